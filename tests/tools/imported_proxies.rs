@@ -8,21 +8,47 @@ mod cases;
 mod nginx;
 mod traefik;
 
-use std::{cell::RefCell, collections::BTreeMap, fmt::Write, fs, net::SocketAddr, ops::Range, path::Path};
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    fmt::Write,
+    fs,
+    ops::Range,
+    path::Path,
+    time::{Duration, Instant},
+};
 use tests::{
     Dev, DevOptions, Upstream,
     client::{Answer, Client, Connection, call},
     cluster::quorate,
+    free_port::free_port,
     json::Value,
     process::Process,
     upstream::Reply,
 };
 
 /// Requests for each generated configuration.
-const REQUESTS: usize = 200;
+const REQUESTS: usize = 100;
+/// Requests in a row that one client sends. Limits count by client, and admit fewer.
+const VISIT_REQUESTS: usize = 4;
+/// The generated limits refill after a minute, so a longer visit is not compared.
+const VISIT_TIME_MAX: Duration = Duration::from_secs(30);
+/// Segments that need `allow_in_path`, or that no route accepts.
+const AMBIGUOUS: [&str; 7] = ["a%2Fb", "a%5Cb", "%2541", "a;v=1", "/a", "./a", "b/../a"];
+/// Segments with more than one spelling.
+const ESCAPED: [&str; 6] = ["%61", "a%20b", "a%40b", "x%2Ephp", "a+b", "a%25"];
 /// The request headers that upstreams report.
-const FORWARDED: [&str; 8] =
-    ["host", "x-env", "x-forwarded-prefix", "x-origin", "x-replaced-path", "x-user", "x-version", "x-account"];
+const FORWARDED: [&str; 9] = [
+    "host",
+    "x-value",
+    "x-env",
+    "x-forwarded-prefix",
+    "x-origin",
+    "x-replaced-path",
+    "x-user",
+    "x-version",
+    "x-account",
+];
 /// The response headers that are compared.
 const RETURNED: [&str; 5] =
     ["access-control-allow-credentials", "access-control-allow-origin", "content-encoding", "x-internal", "x-served"];
@@ -39,6 +65,8 @@ struct ProxyProbe {
     is_tls: bool,
     host: &'static str,
     target: String,
+    /// The value of `X-Client`.
+    client: u64,
     headers: Vec<(&'static str, &'static str)>,
 }
 
@@ -47,31 +75,37 @@ type Observed = BTreeMap<&'static str, String>;
 
 /// The old gateway, with its clients for plain HTTP and for HTTPS.
 struct OldProxy {
+    process: Option<Process>,
     clients: [Client; 2],
-    /// Its listener for plain HTTP.
-    address: SocketAddr,
-    _process: Process,
+    ports: [u16; 2],
+    folder: tempfile::TempDir,
+    /// How many configurations it has had.
+    loads: usize,
 }
 
-/// A node, the upstreams `ONE`, `TWO` and `THREE`, and the authorization service `CHECK`.
+/// Both gateways, the upstreams `ONE`, `TWO` and `THREE`, and the authorization service `CHECK`. `BUSY` responds 503 to
+/// all but POST, `SILENT` never responds, and `DEAD` refuses connections. `@ONE` is an address without its scheme.
 struct ImportBench {
     dev: Dev,
+    old: OldProxy,
+    dead: u16,
     upstreams: Vec<(&'static str, Upstream)>,
 }
 
 /// One configuration, running in both gateways.
 struct ProxyPair {
-    old: OldProxy,
     /// Each remark as `kind: message`.
     remarks: Vec<String>,
     /// The configuration and its import.
     description: String,
     /// To the old gateway and to the node, each for plain HTTP and for HTTPS.
-    connections: RefCell<[[Connection; 2]; 2]>,
-    _folder: tempfile::TempDir,
+    connections: RefCell<[[LazyConnection; 2]; 2]>,
 }
 
-type StartProxy = fn(&Path, &Path, &str) -> OldProxy;
+/// A connection that is opened when a request needs it.
+type LazyConnection = (Client, Option<Connection>);
+
+type StartProxy = fn(&Path, &mut OldProxy, &str);
 
 #[test]
 fn generated_nginx_configurations_mean_the_same_after_the_import() {
@@ -90,24 +124,38 @@ fn compare_generated(product: &str, start: StartProxy, generate: fn(&mut SeededC
         let (from, to) = text.split_once("..").expect("QUORATE_IMPORT_SEEDS is A..B");
         from.parse().unwrap()..to.parse().unwrap()
     });
-    let bench = ImportBench::start();
+    let mut bench = ImportBench::start();
     let (mut counts, mut silent) = (BTreeMap::<&str, usize>::new(), String::new());
     for seed in seeds {
         let mut choices = SeededChoices(seed);
-        let pair = bench.import(product, &program, start, &generate(&mut choices));
+        let pair = bench.import(product, &program, start, &generate(&mut choices).replace("SEED", &seed.to_string()));
         let mut differences = Vec::new();
-        for probe in (0..REQUESTS).map(|_| choices.probe()) {
-            let [old, new] = pair.send(&probe);
-            let verdict = match pair.difference(&probe, &old, &new) {
-                Ok(None) if old.contains_key("upstream") => "forwarded alike",
-                Ok(None) => "responded alike",
-                Ok(Some(remark)) => remark,
-                Err(()) => {
-                    differences.push(format!("{probe:?}\n  before: {old:?}\n  after:  {new:?}\n"));
-                    "silent"
+        let mut sent = 0;
+        while sent < REQUESTS {
+            let started = Instant::now();
+            for probe in choices.visit() {
+                let [old, new] = pair.send(&probe);
+                sent += 1;
+                let verdict = match pair.difference(&probe, &old, &new) {
+                    _ if started.elapsed() > VISIT_TIME_MAX && old["status"] != "504" => break,
+                    Ok(None) if old.contains_key("upstream") => "forwarded alike",
+                    Ok(None) if old["status"] == "504" => "timed out alike",
+                    Ok(None) if matches!(old["status"].as_str(), "429" | "503") => "limited alike",
+                    Ok(None) => "responded alike",
+                    Ok(Some(remark)) => remark,
+                    Err(()) => {
+                        differences.push(format!("{probe:?}\n  before: {old:?}\n  after:  {new:?}\n"));
+                        "silent"
+                    }
+                };
+                *counts.entry(verdict).or_default() += 1;
+                // After a reported difference, the two gateways may have different counts.
+                let is_uncounted =
+                    UNCOUNTED.iter().any(|(status, remark)| old["status"] == *status && pair.reports(remark));
+                if is_uncounted || !verdict.ends_with("alike") {
+                    break;
                 }
-            };
-            *counts.entry(verdict).or_default() += 1;
+            }
         }
         if !differences.is_empty() {
             let first = differences[..differences.len().min(3)].concat();
@@ -131,18 +179,39 @@ const UNLISTED: &str = "unlisted hosts get 404";
 /// The remark for a rewrite that treats `/ab` like `/a/b`.
 const JOINED: &str = "/apix now gets 403";
 
+/// The remark for the segments in [`AMBIGUOUS`].
+const REJECTED_PATHS: &str = "now get 400 unless their route has `allow_in_path`";
+
+/// The remark for the segments in [`ESCAPED`].
+const SPELLING: &str = "another spelling of a path";
+
+/// The remark for an upstream with several targets.
+const FAILOVER: &str = "an unreachable one is always skipped";
+
+/// Rejections that only one gateway counts against a limit, each with its remark.
+const UNCOUNTED: [(&str, &str); 2] =
+    [("403", "denied requests no longer count"), ("401", "counts the requests that the service refuses")];
+
 impl ImportBench {
     fn start() -> Self {
         let reporting = |name: &'static str| {
-            let upstream = Upstream::with(move |seen| {
-                let mut headers = vec![("x-upstream", name.to_owned()), ("x-target", seen.target.clone())];
+            let upstream = Upstream::at([127, 0, 0, 1].into(), 0, move |seen| {
+                if name == "BUSY" && seen.method != "POST" {
+                    return Reply { status: 503, ..Reply::default() };
+                }
+                let pause = seen.headers.get("x-pause").map_or(0, |seconds| seconds.to_str().unwrap().parse().unwrap());
+                let after = Duration::from_secs(if name == "SILENT" { 3_600 } else { pause });
+                let mut headers = vec![("x-upstream", name.replace("BUSY", "ONE")), ("x-target", seen.target.clone())];
                 let values = |header: &&str| {
                     seen.headers.get_all(*header).iter().map(|one| one.to_str().unwrap()).collect::<Vec<_>>().join(", ")
                 };
-                headers.push(("x-headers", FORWARDED.iter().map(|one| format!("{one}={};", values(one))).collect()));
+                headers.push((
+                    "x-headers",
+                    FORWARDED.iter().map(|one| format!("{one}={};", values(one).replace(';', ","))).collect(),
+                ));
                 headers.push(("x-address", values(&"x-real-ip")));
                 headers.extend([("x-internal", "yes".to_owned()), ("content-type", "application/json".to_owned())]);
-                Reply { headers, body: format!("[{}0]", "0,".repeat(1_000)).into(), ..Reply::default() }
+                Reply { headers, after, body: format!("[{}0]", "0,".repeat(1_000)).into(), ..Reply::default() }
             });
             (name, upstream)
         };
@@ -150,20 +219,21 @@ impl ImportBench {
             Some(_) => Reply { headers: vec![("x-user", "ada".to_owned())], ..Reply::default() },
             None => Reply { status: 401, ..Reply::default() },
         });
-        let upstreams = ["ONE", "TWO", "THREE"].map(reporting).into_iter().chain([("CHECK", check)]).collect();
+        let upstreams =
+            ["ONE", "TWO", "THREE", "BUSY", "SILENT"].map(reporting).into_iter().chain([("CHECK", check)]).collect();
         let dev =
             Dev::start_with(DevOptions { arguments: vec!["--nodes".into(), "1".into()], ..DevOptions::default() });
-        Self { dev, upstreams }
+        Self { dev, old: OldProxy::new(), dead: free_port(), upstreams }
     }
 
     /// Starts the old gateway on a configuration, and applies its import.
-    fn import(&self, product: &str, program: &Path, start: StartProxy, text: &str) -> ProxyPair {
-        let folder = tempfile::tempdir().unwrap();
-        let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-        fs::write(folder.path().join("certificate.pem"), own.cert.pem()).unwrap();
-        fs::write(folder.path().join("key.pem"), own.signing_key.serialize_pem()).unwrap();
-        let filled = self.upstreams.iter().fold(text.to_owned(), |text, (name, one)| text.replace(name, &one.url()));
-        let file = folder.path().join("imported");
+    fn import(&mut self, product: &str, program: &Path, start: StartProxy, text: &str) -> ProxyPair {
+        let urls = self.upstreams.iter().map(|(name, one)| (*name, one.url()));
+        let filled = urls
+            .chain([("DEAD", format!("http://127.0.0.1:{}", self.dead))])
+            .fold(text.to_owned(), |text, (name, url)| text.replace(name, &url))
+            .replace("@http://", "");
+        let file = self.old.folder.path().join("imported");
         fs::write(&file, &filled).unwrap();
         let imported = quorate(&["import", product, file.to_str().unwrap(), "--report", "json"]);
         let report: Value = serde_json::from_str(&imported.stderr).unwrap_or_else(|_| panic!("{text}\n{imported}"));
@@ -172,22 +242,24 @@ impl ImportBench {
         // A debug build on a busy machine can take longer for many expressions than the command waits (exit code 3).
         let apply = || self.dev.ctl().run_file("apply", &imported.stdout, &["--prune", "--yes"]);
         (0..3).map(|_| apply()).find(|ran| ran.code != 3).expect("the node responds").done();
-        let old = start(program, folder.path(), &filled);
+        self.old.loads += 1;
+        start(program, &mut self.old, &filled);
         let new = [self.dev.client(1), without_server_name(self.dev.tls_client(1))];
-        let connections =
-            RefCell::new([&old.clients, &new].map(|both| both.each_ref().map(|one| one.connect().unwrap())));
-        ProxyPair { old, connections, remarks, description: format!("{text}\n{}", imported.stdout), _folder: folder }
+        let unconnected = |client: Client| (client.patience(Duration::from_secs(50)), None);
+        let connections = RefCell::new([self.old.clients.clone(), new].map(|both| both.map(unconnected)));
+        ProxyPair { connections, remarks, description: format!("{text}\n{}", imported.stdout) }
     }
 }
 
 impl OldProxy {
-    fn new(process: Process, folder: &Path, ports: [u16; 2]) -> Self {
+    fn new() -> Self {
+        let (folder, ports) = (tempfile::tempdir().unwrap(), [free_port(), free_port()]);
+        let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        fs::write(folder.path().join("certificate.pem"), own.cert.pem()).unwrap();
+        fs::write(folder.path().join("key.pem"), own.signing_key.serialize_pem()).unwrap();
         let [plain, secure] = ports.map(|port| Client::new(&format!("127.0.0.1:{port}")));
-        Self {
-            clients: [plain, without_server_name(secure.tls(&folder.join("certificate.pem")))],
-            address: ([127, 0, 0, 1], ports[0]).into(),
-            _process: process,
-        }
+        let clients = [plain, without_server_name(secure.tls(&folder.path().join("certificate.pem")))];
+        Self { process: None, clients, ports, folder, loads: 0 }
     }
 }
 
@@ -200,10 +272,19 @@ impl ProxyPair {
     /// The responses of the old gateway and of the node.
     fn send(&self, probe: &ProxyProbe) -> [Observed; 2] {
         self.connections.borrow_mut().each_mut().map(|connections| {
-            let request = call(probe.method, &probe.target).host(probe.host);
+            let request =
+                call(probe.method, &probe.target).host(probe.host).header("x-client", &probe.client.to_string());
             let request = probe.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
-            observe(probe, &connections[usize::from(probe.is_tls)].send(request))
+            let (client, connection) = &mut connections[usize::from(probe.is_tls)];
+            let answer = connection.get_or_insert_with(|| client.connect().unwrap()).try_send(request);
+            let answer = answer.unwrap_or_else(|error| panic!("{probe:?}: {error}\n{}", self.description));
+            connection.take_if(|_| answer.header("connection") == Some("close"));
+            observe(probe, &answer)
         })
+    }
+
+    fn reports(&self, text: &str) -> bool {
+        self.remarks.iter().any(|remark| remark.contains(text))
     }
 
     /// The remark that explains how two responses differ, if they do. `Err` if there is none.
@@ -212,7 +293,18 @@ impl ProxyPair {
         fn edit(observed: &mut Observed, keys: &[&str], change: fn(&str) -> String) {
             observed.iter_mut().filter(|(key, _)| keys.contains(key)).for_each(|(_, value)| *value = change(value));
         }
-        let changes: [(&str, Change); 8] = [
+        let changes: [(&str, Change); 11] = [
+            ("proxy_set_header X-Value:", |one| edit(one, &["headers"], |all| without(all, "x-value"))),
+            ("Host header now has the target's", |one| {
+                edit(one, &["headers"], |all| {
+                    if all.starts_with("host=pool") || all.starts_with("host=127.") {
+                        without(all, "host")
+                    } else {
+                        all.to_owned()
+                    }
+                })
+            }),
+            (SPELLING, |one| edit(one, &["target", "location", "headers"], respelled)),
             ("without the route's response headers", |one| {
                 if one["status"] == "401" {
                     one.remove("x-served");
@@ -228,10 +320,13 @@ impl ProxyPair {
             ("X-Forwarded-Prefix has only", |one| edit(one, &["headers"], |all| without(all, "x-forwarded-prefix"))),
             ("X-Replaced-Path now has", |one| edit(one, &["headers"], |all| without(all, "x-replaced-path"))),
         ];
-        let is_reported = |text: &str| self.remarks.iter().any(|remark| remark.contains(text));
+        let is_reported = |text: &str| self.reports(text);
+        let is_ambiguous = AMBIGUOUS.iter().any(|segment| probe.target.contains(&format!("/{segment}")));
+        let path = respelled(&probe.target);
+        let is_same = |old: &Observed, new: &Observed| old.iter().eq(new.iter().filter(|(key, _)| **key != "problem"));
         let (mut old, mut new, mut last) = (old.clone(), new.clone(), None);
         for (remark, change) in changes.into_iter().filter(|(remark, _)| is_reported(remark)) {
-            if old != new {
+            if !is_same(&old, &new) && (remark != SPELLING || path != probe.target) {
                 change(&mut old);
                 change(&mut new);
                 last = Some(remark);
@@ -239,13 +334,26 @@ impl ProxyPair {
         }
         let is_own = |url: &String| url.starts_with(&format!("https://{}/", probe.host));
         match new.get("problem").map(String::as_str) {
-            _ if old.iter().eq(new.iter().filter(|(key, _)| **key != "problem")) => Ok(last),
+            _ if is_same(&old, &new) => Ok(last),
+            _ if is_ambiguous && new["status"] == "400" && is_reported(REJECTED_PATHS) => Ok(Some(REJECTED_PATHS)),
+            _ if old["status"] == "502" && new["status"] == "200" && is_reported(FAILOVER) => Ok(Some(FAILOVER)),
+            _ if [&old, &new].iter().any(|one| matches!(one["status"].as_str(), "429" | "503"))
+                && UNCOUNTED.iter().any(|(status, remark)| {
+                    [&old, &new].iter().any(|one| one["status"] == *status) && is_reported(remark)
+                }) =>
+            {
+                Ok(Some("limits in another order"))
+            }
             Some("unauthenticated") if is_reported("closed: ") => Ok(Some("closed: ")),
-            Some("forbidden") if is_reported(JOINED) && probe.target.contains("/ab") => Ok(Some(JOINED)),
+            Some("forbidden")
+                if is_reported(JOINED) && path.split('/').any(|one| one.len() > 1 && one.starts_with('a')) =>
+            {
+                Ok(Some(JOINED))
+            }
             _ if is_reported(UNLISTED) && new["status"] == "404" && old.get("location").is_some_and(is_own) => {
                 Ok(Some(UNLISTED))
             }
-            _ if self.remarks.iter().any(|remark| names_path(remark, &probe.target)) => Ok(Some(CONFLICT)),
+            _ if self.remarks.iter().any(|remark| names_path(remark, &path)) => Ok(Some(CONFLICT)),
             _ => Err(()),
         }
     }
@@ -257,6 +365,15 @@ fn names_path(remark: &str, target: &str) -> bool {
     let pattern = regex::escape(rest.split(' ').next().unwrap()).replace(r"\{\*rest\}", ".*");
     let pattern = (1..9).fold(pattern, |pattern, number| pattern.replace(&format!(r"\{{p{number}\}}"), "[^/]+"));
     regex::Regex::new(&format!("^{pattern}$")).unwrap().is_match(target.split('?').next().unwrap())
+}
+
+/// One spelling for the segments in [`AMBIGUOUS`] and [`ESCAPED`].
+fn respelled(text: &str) -> String {
+    let escapes = "%/\\;a @.+A".chars();
+    let text = escapes.fold(text.to_owned(), |text, letter| {
+        text.replace(&format!("%{:02X}", u32::from(letter)), &letter.to_string())
+    });
+    text.replace("//", "/")
 }
 
 fn without(headers: &str, name: &str) -> String {
@@ -312,8 +429,27 @@ impl SeededChoices {
         (0..count.min(all.len())).map(|_| left.swap_remove(self.below(left.len()))).collect()
     }
 
+    /// The requests of one client. Some repeat theirs until a limit is used up, and then try another path.
+    fn visit(&mut self) -> Vec<ProxyProbe> {
+        let first = self.probe();
+        if self.below(6) > 0 {
+            return vec![first];
+        }
+        let last = ProxyProbe { target: self.probe().target, ..first.clone() };
+        std::iter::repeat_n(first, VISIT_REQUESTS - 1).chain([last]).collect()
+    }
+
     fn probe(&mut self) -> ProxyProbe {
-        let mut target: String = (0..=self.below(3)).map(|_| format!("/{}", self.one_of(&SEGMENTS))).collect();
+        let count = 1 + self.below(3);
+        let segment = |_| {
+            let all: &[&str] = match self.below(16) {
+                0 => &AMBIGUOUS,
+                1 => &ESCAPED,
+                _ => &SEGMENTS,
+            };
+            format!("/{}", self.one_of(all))
+        };
+        let mut target: String = (0..count).map(segment).collect();
         target.extend([self.maybe(20, &["/"]), self.maybe(30, &["?mode=new", "?mode=old", "?mode=", "?page=2"])]);
         let headers = [
             ("x-version", self.maybe(50, &["1", "2", "25", "0"])),
@@ -325,6 +461,7 @@ impl SeededChoices {
             method: self.one_of(&["GET", "GET", "GET", "POST", "DELETE"]),
             is_tls: self.below(4) == 0,
             host: self.one_of(&HOSTS),
+            client: self.0,
             target,
             headers: headers.into_iter().filter(|(_, value)| !value.is_empty()).collect(),
         }

@@ -79,7 +79,6 @@ pub fn redirect(route: &mut RouteDraft, url: &str, status: u64) -> Result<Option
     }
     let url = url.replace("${", "$").replace('}', "");
     let (origin, rest) = split_origin(&url);
-    let mut paths: Vec<PathRule> = route.paths.iter().map(|rule| path::exact(&rule.pattern, None)).collect();
     let own = OWN_PATH.iter().find_map(|own| Some((rest.strip_suffix(own)?, own)));
     let (before, query) = rest.split_once('?').map_or((rest, None), |(path, query)| (path, Some(query.to_owned())));
     let (fixed, query) = own.map_or((before, query), |(prefix, _)| (prefix, None));
@@ -88,12 +87,12 @@ pub fn redirect(route: &mut RouteDraft, url: &str, status: u64) -> Result<Option
                     the route's path parameters"
             .to_owned());
     }
-    if own.is_some() {
-        path::add_prefix(&mut paths, fixed);
-    } else {
-        let fixed = if fixed.is_empty() { "/" } else { fixed };
-        paths = paths.iter().map(|rule| path::exact(&rule.pattern, Some(fixed))).collect();
-    }
+    let target = |rule: &PathRule| match own {
+        Some(_) => format!("{}{}", fixed.trim_end_matches('/'), rule.own_path()),
+        None if fixed.is_empty() => "/".to_owned(),
+        None => fixed.to_owned(),
+    };
+    let paths = route.paths.iter().map(|rule| rule.to(target(rule))).collect();
     let drops_query = query.is_none() && own.is_none_or(|(_, own)| PATH_ALONE.contains(own));
     let note = redirect_to(route, paths, origin, query, status)?;
     Ok(note.or_else(|| {
@@ -159,7 +158,7 @@ mod tests {
 
     fn redirected(hosts: &[&str], url: &str) -> Result<String, String> {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
-        let mut route = RouteDraft { hosts, paths: path::below("/old/", None), ..RouteDraft::default() };
+        let mut route = RouteDraft { hosts, paths: vec![PathRule::new("/old/{*rest}")], ..RouteDraft::default() };
         redirect(&mut route, url, 301)?;
         let to = |rule: &PathRule| {
             let (_, field) = route.answer.as_ref().unwrap().field(&rule.target());

@@ -10,12 +10,13 @@ mod vars;
 
 use crate::{
     ApisixRouter,
-    draft::{Draft, LostRoute, RankedPath, RankedRoute, RouteDraft, Section, TestDraft},
+    draft::{Draft, LostRoute, RouteDraft, Section},
     header,
     lookup::Lookup,
     matcher::{self, MatchDraft},
     mistake,
-    path::{self, PathRule},
+    ordered::{self, TextSet},
+    path::PathRule,
     plans::{self, PlanTable},
     plugin::PluginUse,
     remark::RemarkKind,
@@ -24,7 +25,7 @@ use crate::{
 };
 use consumer_headers::ConsumerHeaders;
 use resources::{Diagnostic, tree};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 #[cfg(test)]
 pub use options::PLUGINS;
@@ -119,7 +120,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         routes.extend(read_route(draft, &apisix, index, route));
         draft.report_unreadable();
     }
-    draft.put_in_order(routes);
+    ordered::write_ranked(draft, routes);
     Ok(())
 }
 
@@ -186,7 +187,7 @@ fn is_enabled((_, node): &(&str, Lookup<'_>)) -> bool {
 }
 
 /// Returns a route for each alternative of the route's `vars`.
-fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, index: usize, node: Lookup<'a>) -> Vec<RankedRoute> {
+fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, index: usize, node: Lookup<'a>) -> Vec<RouteDraft> {
     // Only ASCII letters and digits survive in a resource name.
     let is_usable = |name: &String| name.contains(|letter: char| letter.is_ascii_alphanumeric());
     let name = node.get("name").text().filter(is_usable).or_else(|| node.get("id").text());
@@ -205,9 +206,8 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, index: usize, node: Lo
     }
     let service = node.get("service_id").text().and_then(|id| apisix.services.get(&id)).copied().unwrap_or_default();
     let shared = node.get("plugin_config_id").text().and_then(|id| apisix.plugin_configs.get(&id)).copied();
-    let originals = paths(node, draft.choices.router == Some(ApisixRouter::WithParameters));
     let has_script = [node, service].iter().any(|owner| owner.either(&["script", "script_id"]).is_there());
-    route.paths = originals.iter().map(|path| path.rule.clone()).collect();
+    route.paths = paths(draft, node);
     route.has_lost_paths =
         ["uri", "uris"].iter().flat_map(|field| node.get(field).texts()).any(|uri| has_placeholder(&uri));
     // For each plugin name, the most specific definition wins.
@@ -310,41 +310,16 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, index: usize, node: Lo
         route.remarks.push(draft.remark(RemarkKind::Closed, route.line, message));
     }
     draft.close_if_unreadable(&mut route);
-    // A rewrite may have split a path, whose parts keep its rank.
-    draft.budget.spend(route.paths.len(), originals.len());
-    let mut seen = BTreeSet::new();
-    let paths: Vec<RankedPath> = std::mem::take(&mut route.paths)
-        .into_iter()
-        .take_while(|_| !draft.budget.is_spent())
-        .filter(|rule| seen.insert(rule.pattern.clone()))
-        .flat_map(|rule| ranked(&originals, &rule))
-        .collect();
     let needs_tls = all.iter().any(|plugin| plugin::redirects_to_https(plugin));
     let mut routes = Vec::new();
     for MatchDraft { methods, conditions, .. } in alternatives {
-        let mut one = RankedRoute { route: RouteDraft { methods, conditions, ..route.clone() }, paths: paths.clone() };
+        let mut one = RouteDraft { methods, conditions, ..route.clone() };
         route.remarks.clear();
         // APISIX uses 301 for GET and HEAD, but only 308 keeps every method.
         let plain = needs_tls.then(|| one.require_https(draft, Some(308)));
         routes.extend([one].into_iter().chain(plain.flatten()));
     }
     routes
-}
-
-/// Gives a path the rank of the original that it comes from. It is repeated for each original that tests its rest.
-fn ranked(originals: &[RankedPath], rule: &PathRule) -> Vec<RankedPath> {
-    let covering = originals.iter().filter(|path| shape::covers(&path.rule.pattern, &rule.pattern));
-    let (plain, tested): (Vec<&RankedPath>, Vec<&RankedPath>) = covering.partition(|path| path.params.is_empty());
-    let plain = plain.into_iter().max_by_key(|path| path.rank);
-    let part = |original: &RankedPath| {
-        if original.params.is_empty() || original.rule.pattern == rule.pattern {
-            Some(RankedPath { rule: rule.clone(), ..original.clone() })
-        } else {
-            // The test does not fit the rest of a longer pattern.
-            plain.is_none().then(|| RankedPath { is_wider: true, ..RankedPath::new(rule.clone(), original.rank) })
-        }
-    };
-    plain.into_iter().chain(tested).filter_map(part).collect()
 }
 
 /// The field of a route that names a service, plugin configuration or upstream that is not in the file, if any.
@@ -375,7 +350,8 @@ fn alternatives(node: Lookup<'_>) -> Result<Vec<MatchDraft>, &'static str> {
 
 /// Translates a route's paths: `/a` is exact, `/a*` is a prefix, and `/a/:id` may have a parameter. APISIX tries exact paths
 /// first, then those with the longer literal start, then the higher `priority`.
-fn paths(node: Lookup<'_>, has_parameters: bool) -> Vec<RankedPath> {
+fn paths(draft: &mut Draft, node: Lookup<'_>) -> Vec<PathRule> {
+    let has_parameters = draft.choices.router == Some(ApisixRouter::WithParameters);
     let mut texts = node.get("uris").texts();
     texts.extend(node.get("uri").texts());
     if texts.is_empty() {
@@ -393,27 +369,31 @@ fn paths(node: Lookup<'_>, has_parameters: bool) -> Vec<RankedPath> {
             None => shape::literal(segment).replace('?', "%3F").replace('#', "%23"),
         };
         let pattern = before.split('/').enumerate().map(segment).collect::<Vec<_>>().join("/");
-        let rule = path::exact(&if after.is_some() { pattern + "{*rest}" } else { pattern }, None);
+        let rule = PathRule::new(&if after.is_some() { pattern + "{*rest}" } else { pattern });
         let start = rule.pattern.split('{').next().unwrap_or_default();
         let rank =
             [i64::from(start == rule.pattern), length(start) - i64::from(is_bare), priority, length(&text), 0, 0];
         let tail = after.and_then(|after| after.split_once('/')).map(|(_, tail)| tail);
         let test = tail.filter(|_| before.ends_with('/') && node.spend(text.len(), 64)).and_then(after_star);
-        let is_wider = tail.is_some() && test.is_none();
+        if tail.is_some() && test.is_none() {
+            let message =
+                format!("uri {text}: the route now gets every path that begins with {before}: add `match.params`");
+            draft.remark_at_line(RemarkKind::Exposed, node.line(), message);
+        }
         let params = test.map(|test| ("rest".to_owned(), test)).into_iter().collect();
-        RankedPath { params, is_wider, ..RankedPath::new(rule, rank) }
+        PathRule { params, rank, ..rule }
     };
     texts.into_iter().map(path).collect()
 }
 
 /// The test for the rest of `/a/*/TAIL`. APISIX makes an expression of such a path, in which a star takes any text and a
 /// dot any character.
-fn after_star(tail: &str) -> Option<TestDraft> {
+fn after_star(tail: &str) -> Option<TextSet> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
     let segments = tail.split('/').map(|segment| match segment.chars().next() {
         Some('*') => Some(".*"),
         Some(':') => Some("[^/]+"),
         _ => segment.bytes().all(is_plain).then_some(segment),
     });
-    TestDraft::regex(format!(".*/{}", segments.collect::<Option<Vec<_>>>()?.join("/")))
+    Some(TextSet::matching(&format!(".*/{}", segments.collect::<Option<Vec<_>>>()?.join("/"))))
 }

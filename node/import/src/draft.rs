@@ -5,12 +5,12 @@ mod conditions;
 mod copied_credentials;
 mod counters;
 mod decided;
+mod defaults;
 mod guard;
 mod guests;
 mod header_keys;
 mod headers;
 mod lost;
-mod order;
 mod rejections;
 mod route;
 mod route_counts;
@@ -20,9 +20,8 @@ pub use conditions::{ConditionsDraft, TestDraft};
 pub use guard::{Guard, GuestAccess};
 pub use guests::ConsumerAccess;
 pub use headers::{HeaderDraft, HeaderEdits};
-pub use lost::{LostRoute, OldMatching};
-pub use order::{RankedPath, RankedRoute};
-pub use route::RouteDraft;
+pub use lost::LostRoute;
+pub use route::{RouteDraft, cors_for_methods};
 pub use route_counts::OldCount;
 
 use crate::{
@@ -40,13 +39,16 @@ use std::{
     rc::Rc,
     sync::Arc,
 };
-use units::Span;
 
 /// Name of the placeholder upstream for closed routes.
 const NOWHERE: &str = "nowhere";
 
-/// The default idle timeout of an upstream.
-const IDLE_TIMEOUT: Span = Span::from_ms(60_000);
+/// Maximum `retries` that an upstream accepts.
+pub const RETRIES_MAX: u64 = 5;
+
+/// The remark for an upstream over TLS that the old gateway trusted in any case.
+pub const UNVERIFIED: &str = "this upstream's certificate was not verified, but Quorate always does: put a private CA, \
+                              or a self-signed certificate, in its `ca`";
 
 /// Name of the policy that keeps routes closed. The name is reserved.
 const CLOSED: &str = "closed-by-import";
@@ -427,20 +429,6 @@ impl Draft {
         self.shared.insert(key, name.clone());
         self.put(section, name.clone(), fields, remarks);
         name
-    }
-
-    /// Raises an upstream's idle timeout to at least `least`.
-    pub fn raise_idle_timeout(&mut self, upstream: &str, least: Span) {
-        let mut entries = self.entries.get_mut(&Section::Upstreams).into_iter().flatten();
-        let Some(DraftBody::Fields(fields)) =
-            entries.rfind(|entry| self.budget.spend(1, 1) && entry.name == upstream).map(|entry| &mut entry.body)
-        else {
-            return;
-        };
-        let now = fields.get("idle_timeout").and_then(Value::as_str).and_then(|text| text.parse::<Span>().ok());
-        if least > now.unwrap_or(IDLE_TIMEOUT) {
-            fields.insert("idle_timeout".to_owned(), json!(least.to_string()));
-        }
     }
 
     /// Makes an upstream receive the caller's token.

@@ -5,14 +5,13 @@ mod config;
 mod consumer;
 mod expression;
 mod options;
-mod path_regex;
 mod paths;
 mod plans;
 mod plugin;
 mod upstream;
 
 use crate::{
-    draft::{Draft, LostRoute, RankedRoute, RouteDraft, Section, TestDraft},
+    draft::{Draft, LostRoute, RouteDraft, Section, TestDraft},
     header,
     lookup::Lookup,
     matcher::{self, MatchDraft, PathTest},
@@ -54,12 +53,12 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         }
         routes.extend(read_route(draft, &config, route));
     }
-    draft.put_in_order(routes);
+    crate::ordered::write_ranked(draft, routes);
     Ok(())
 }
 
 /// Returns a route for each alternative of the route's conditions.
-fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> Vec<RankedRoute> {
+fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> Vec<RouteDraft> {
     let node = route.node;
     let service = route.service.and_then(|service| config.services.get(service));
     let name = node.get("name").text().or_else(|| service.and_then(|service| service.node.get("name").text()));
@@ -94,26 +93,20 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> 
         let mut one = RouteDraft { methods, conditions, ..new.clone() };
         new.remarks.clear();
         read_hosts(draft, &hosts, &mut one);
-        let mut paths = paths::read(draft, config, node, &tests, &address.path, &mut one);
-        one.paths = paths.iter().map(|path| path.rule.clone()).collect();
-        // Plugins change the rewrite of each path, and neither add nor remove one.
+        one.paths = paths::read(draft, config, node, &tests, &address.path, &mut one);
         plugin::apply_all(draft, config, route, &mut one);
-        for (path, rule) in paths.iter_mut().zip(std::mem::take(&mut one.paths)) {
-            path.rule = rule;
-        }
         draft.close_if_unreadable(&mut one);
         if hosts.iter().any(|host| host.contains(".*")) {
-            let patterns = paths.iter().map(|path| path.rule.pattern.clone()).collect();
+            let patterns = one.paths.iter().map(|path| path.pattern.clone()).collect();
             let (name, guard) = (one.name.clone(), one.protection());
             let limits = draft.limits_of(&one);
             draft.lose(LostRoute { name, line: one.line, hosts: Vec::new(), patterns, guard, limits });
         }
-        let patterns = tests.iter().flat_map(paths::matched_by_dots).collect();
+        let patterns = tests.iter().flat_map(|test| paths::matched_by_dots(draft, test)).collect();
         let (name, hosts, guard) = (one.name.clone(), one.hosts.clone(), one.protection());
         draft.lose_dotted(LostRoute { name, line: one.line, hosts, patterns, guard, limits: Vec::new() });
-        let mut ranked = RankedRoute { route: one, paths };
-        let plain = needs_tls.then(|| ranked.require_https(draft, redirect.filter(|status| *status != 426)));
-        routes.extend([ranked].into_iter().chain(plain.flatten()));
+        let plain = needs_tls.then(|| one.require_https(draft, redirect.filter(|status| *status != 426)));
+        routes.extend([one].into_iter().chain(plain.flatten()));
     }
     routes
 }
@@ -149,7 +142,7 @@ fn alternatives(config: &Config<'_>, node: Lookup<'_>) -> Result<Vec<MatchDraft>
         let values = values.texts();
         let alternative = |value: &String| match value.strip_prefix("~*") {
             Some(expression) => format!("(?:{expression})"),
-            None => format!("(?:^{}$)", ::regex::escape(value)),
+            None => format!("(?:^{}$)", regex::escape(value)),
         };
         let test = match values.as_slice() {
             [] => None,
@@ -186,7 +179,7 @@ fn leave_out(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>, mut 
     let known = plain_match(config, route.node);
     let paths = paths::read(draft, config, route.node, &known.paths, "", &mut new);
     let is_known = !route.node.get("expression").is_there() && !new.has_lost_paths;
-    let patterns = paths.into_iter().filter(|_| is_known).map(|path| path.rule.pattern).collect();
+    let patterns = paths.into_iter().filter(|_| is_known).map(|path| path.pattern).collect();
     read_hosts(draft, &known.hosts, &mut new);
     draft.lose(LostRoute { name: new.name, line: new.line, hosts: new.hosts, patterns, guard, limits });
     draft.report_unreadable();

@@ -33,7 +33,6 @@ mod ordered;
 mod path;
 mod plans;
 mod plugin;
-mod regex;
 mod remark;
 mod secret;
 mod settle;

@@ -13,6 +13,10 @@ pub const UNREADABLE_IN_FLIGHT: &str = "the limit is not a whole number of at le
 pub const BEFORE_LOGIN: &str = "limits are checked after authentication, so wrong passwords no longer count against \
                                 this one: see docs/suspensions.md";
 
+/// The same before an address rule.
+pub const BEFORE_ADDRESSES: &str =
+    "limits are checked after access rules, so denied requests no longer count against them";
+
 /// The quota windows and their lengths in seconds.
 const WINDOWS: [(&str, u64); 4] = [("min", 60), ("hour", 3_600), ("day", 86_400), ("month", 2_592_000)];
 /// The rate units and their lengths in seconds.
@@ -28,6 +32,19 @@ pub struct Allowed {
 }
 
 impl Allowed {
+    /// How [`Self::rule`] differs from a count in a window, which the calendar starts or else the first request.
+    pub fn difference(self, follows_calendar: bool) -> Option<String> {
+        let Self { count, seconds } = self;
+        let result = match WINDOWS.iter().any(|(_, length)| *length == seconds) {
+            true if follows_calendar => return None,
+            true => "follows the calendar in UTC instead of beginning with the first request",
+            false => {
+                "is a rate with a burst, which admits up to twice as many in one window: lower `burst` if that is too much"
+            }
+        };
+        Some(format!("the window of {count} in {seconds} s now {result}"))
+    }
+
     /// Builds a quota if the window matches one, otherwise a rate with a burst of `count`. `None` if it would admit
     /// nothing.
     pub fn rule(self) -> Option<Map<String, Value>> {

@@ -3,6 +3,7 @@
 
 mod bundle;
 mod fields;
+mod queries;
 mod security;
 mod segments;
 mod swagger;
@@ -13,10 +14,12 @@ use crate::{
     budget::BYTES_PER_OUTPUT_BYTE,
     draft::{ConditionsDraft, Draft, Guard, RouteDraft, Section},
     lookup::Lookup,
-    mistake, path,
+    mistake,
+    path::PathRule,
     remark::RemarkKind,
     yaml,
 };
+use queries::QueryVariant;
 use resources::{AttachedFile, Diagnostic, tree};
 use security::SecurityRules;
 use serde_json::{Value, json};
@@ -41,6 +44,8 @@ struct OperationGroup {
     conditions: ConditionsDraft,
     /// The paths as the document spells them.
     written: Vec<String>,
+    /// The written path, if its query selects these operations.
+    variant: Option<String>,
     line: u32,
     methods: Vec<String>,
     server: ApiServer,
@@ -71,18 +76,25 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
     let bundled = bundle::bundle(&mut document, &draft.file, included, &budget);
     let joined = (bundled == Ok(true)).then(|| tree::from_json(document.clone()));
     let root = joined.as_ref().map_or(root, |joined| Lookup::root(joined, &budget));
-    let api = match bundled {
+    if is_swagger {
+        document = swagger::to_openapi(&document, &budget);
+    }
+    let variants = queries::variants(&document);
+    let others = queries::separate(&mut document, &variants, &budget).into_iter().filter(|_| bundled.is_ok());
+    let api = match &bundled {
         Err(reason) => {
             draft.remarks.push(draft.remark(RemarkKind::Missing, 0, format!("{UNCHECKED}: {reason}")));
             None
         }
-        Ok(_) if is_swagger => inline_api(draft, swagger::to_openapi(&document, &budget), &title),
+        Ok(_) if is_swagger => inline_api(draft, document, &title),
         Ok(true) => inline_api(draft, document, &title),
         Ok(false) => attached_api(draft, text, document, &title),
     };
+    let others: BTreeMap<usize, String> =
+        others.filter_map(|(number, other)| Some((number, inline_api(draft, other, &title)?))).collect();
     fields::report_unknown(draft, root);
     let rules = SecurityRules::new(draft, root);
-    let mut groups = groups(draft, root, &own, &title, &rules);
+    let mut groups = groups(draft, root, &own, &title, &rules, &variants);
     let narrowed = segments::narrow(&mut groups, &budget);
     for (group, narrowed) in groups.into_iter().zip(narrowed) {
         let (upstream, base) = &group.server;
@@ -98,13 +110,24 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
             conditions: narrowed.unwrap_or(group.conditions),
             line: group.line,
             methods: group.methods,
-            paths: vec![path::exact(&group.pattern, None)],
+            paths: vec![PathRule::new(&group.pattern)],
             written_paths: Some(group.written.join(", ")),
             upstream: upstream.clone(),
             guard: group.guard,
             validate: api.as_ref().map(validate),
             ..RouteDraft::default()
         };
+        if let Some((path, variant)) = group.variant.and_then(|path| variants.get_key_value(&path)) {
+            let query = path.split_once('?').unwrap_or_default().1.replace(['=', '&'], "/");
+            route.name = format!("{}-{}", route.name, route_name(&query));
+            route.conditions.query.clone_from(&variant.tests);
+            route.validate = others.get(&variant.number).map(validate);
+        } else if let Some(path) = group.written.iter().find(|path| variants.contains_key(*path)) {
+            let message =
+                format!("{path}: no query tells it from another path, so its route's {UNCHECKED}: merge the two");
+            route.remarks.push(draft.remark(RemarkKind::Missing, group.line, message));
+            route.validate = None;
+        }
         for (kind, message) in group.said.into_iter().chain(separation) {
             route.remarks.push(draft.remark(kind, group.line, message));
         }
@@ -187,7 +210,6 @@ fn attached_api(draft: &mut Draft, text: &str, document: Value, title: &str) -> 
 /// Adds a converted document as an API resource. `None` if it cannot be used for validation.
 fn inline_api(draft: &mut Draft, mut document: Value, title: &str) -> Option<String> {
     bundle::remove_prose(&mut document);
-    remove_queries(&mut document);
     let removed = unchecked::remove(&mut document);
     let faults = faults(draft, &document, None)?;
     for place in faults.iter().take(MISTAKES_MAX) {
@@ -237,10 +259,11 @@ fn groups(
     main: &ApiServer,
     title: &str,
     rules: &SecurityRules<'_>,
+    variants: &BTreeMap<String, QueryVariant>,
 ) -> Vec<OperationGroup> {
     let mut groups: Vec<OperationGroup> = Vec::new();
     let mut by_shape: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    let tested = segments::conditions(root.get("paths"));
+    let tested = segments::conditions(root.get("paths"), &draft.budget);
     for (text, written) in root.get("paths").entries().filter(|(text, _)| !text.starts_with("x-")) {
         let item = resolved(root, written);
         if let Some(reason) = unread_part(text, written, item) {
@@ -248,7 +271,12 @@ fn groups(
                 format!("{text}: {reason}, so other routes may receive its requests: correct it and import again");
             draft.remark_at_line(RemarkKind::Exposed, written.line(), message);
         }
-        if without_query(text) != text {
+        let variant = variants.get(text).filter(|one| !one.tests.is_empty()).map(|_| text.to_owned());
+        if variant.is_some() {
+            let message = "a path that only its query tells from another has its own route and document, so a `forbid` of \
+                           yours must name both routes";
+            draft.remark_at_line(RemarkKind::Changed, written.line(), message.to_owned());
+        } else if without_query(text) != text {
             let message = format!(
                 "{}: a query or fragment in a path is ignored, so its route matches any query: to require one, set `match.query`",
                 without_query(text)
@@ -277,7 +305,10 @@ fn groups(
             root.spend(alike.len(), 1);
             let known = alike.iter().find(|at| {
                 groups.get(**at).is_some_and(|group| {
-                    group.guard == guard && group.server == server && group.conditions == conditions
+                    group.guard == guard
+                        && group.server == server
+                        && group.conditions == conditions
+                        && group.variant == variant
                 })
             });
             match known.and_then(|at| groups.get_mut(*at)) {
@@ -296,6 +327,7 @@ fn groups(
                         pattern: pattern.clone(),
                         conditions,
                         written: vec![text.to_owned()],
+                        variant: variant.clone(),
                         line,
                         methods: vec![method],
                         server,
@@ -342,19 +374,6 @@ fn without_query(path: &str) -> &str {
     let start = path.split(['?', '#']).next().unwrap_or(path);
     // `/items{?page}` is a URI template.
     start.strip_suffix('{').unwrap_or(start)
-}
-
-/// Gives a copy of the document the paths that its routes have. Two that are then equal stay, and fail validation.
-fn remove_queries(document: &mut Value) {
-    let Some(paths) = document.get_mut("paths").and_then(Value::as_object_mut) else { return };
-    let written: Vec<String> = paths.keys().filter(|path| without_query(path) != *path).cloned().collect();
-    for path in written {
-        if !paths.contains_key(without_query(&path))
-            && let Some(item) = paths.remove(&path)
-        {
-            paths.insert(without_query(&path).to_owned(), item);
-        }
-    }
 }
 
 /// Converts a document path to a route pattern, whose parameters are whole segments with plain names.

@@ -1,4 +1,4 @@
-//! Turns rules of which the first match wins, as in nginx and Traefik, into routes that make the same choice. An
+//! Turns rules of which the first match wins, as in all four gateways, into routes that make the same choice. An
 //! importer describes each rule as a [`RequestSet`] and an action: a route without hosts, paths, methods or conditions.
 //! Where no route can match exactly the requests of a rule, the route is closed or the difference is reported.
 
@@ -6,11 +6,13 @@ mod expression;
 mod language;
 mod paths;
 mod precedence;
+mod ranked;
 mod requests;
 
-pub use expression::{ReplacementStyle, SearchExpression};
+pub use expression::{MatchEnd, ReplacementStyle, SearchExpression};
 pub use language::{SettledComparisons, TextSet};
 pub use paths::{PathMap, PathTarget, decoded};
+pub use ranked::write_ranked;
 pub use requests::{METHODS, RequestSet, TestedValue, is_reserved_header};
 
 use crate::{
@@ -20,12 +22,11 @@ use crate::{
     draft::{ConditionsDraft, Draft, Guard, RouteDraft, Section},
     remark::{Remark, RemarkKind},
 };
-use precedence::{RuleEntry, RulePrecedence};
+use precedence::{RouteNames, RuleEntry, RulePrecedence};
 use resources::document::PathTemplate;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    rc::Rc,
     sync::Arc,
 };
 
@@ -34,6 +35,8 @@ const PATTERN_BYTES_MAX: usize = 1024;
 const SEGMENTS_MAX: usize = 32;
 /// The gateway's bound for the hosts and for the paths of a route.
 const LIST_MAX: usize = 256;
+/// Maximum rewrites that are compared with all earlier rules. With more, their remark is made in any case.
+const JOINED_MAX: usize = 256;
 
 /// Some requests, and what is done with those that no earlier rule takes.
 #[derive(Clone, Debug)]
@@ -85,14 +88,7 @@ impl OrderedRoutes {
     /// Writes the routes for a list of rules. A rule without a host applies to `hosts`, or to all if there are none.
     pub fn write(&mut self, draft: &mut Draft, hosts: &[String], mut rules: Vec<OrderedRule>) {
         rules.retain(|rule| self.is_reachable(draft, rule));
-        let precedence = RulePrecedence::of(&rules, &Rc::clone(&draft.budget));
-        for (first, second, pattern) in &precedence.conflicts {
-            let route = |rule: &usize| Some(&self.actions.get(rules.get(*rule)?.action)?.route);
-            if let Some((first, second)) = route(first).zip(route(second)) {
-                report_conflict(draft, first, second, pattern);
-            }
-        }
-        self.report_joined(draft, &rules, &precedence.entries);
+        let precedence = self.decide(draft, &rules, RouteNames::Numbered);
         let mut hosts_of: BTreeMap<(RouteKey, String), Vec<String>> = BTreeMap::new();
         for entry in precedence.entries.iter().take_while(|_| !draft.budget.is_spent()).collect::<Vec<_>>() {
             let Some(key) = rules.get(entry.rule).and_then(|rule| self.key(draft, rule.action, entry)) else {
@@ -142,6 +138,35 @@ impl OrderedRoutes {
         }
     }
 
+    /// Finds the entries for a list of rules, and reports where the gateway's choice still differs.
+    fn decide(&self, draft: &mut Draft, rules: &[OrderedRule], names: RouteNames) -> RulePrecedence {
+        let precedence = RulePrecedence::of(rules, names, &draft.budget);
+        let route = |rule: &usize| Some(&self.actions.get(rules.get(*rule)?.action)?.route);
+        let outcome = |rule: &usize| rules.get(*rule).map(|rule| (rule.action, rule.requests.path.template()));
+        for (first, second, pattern) in &precedence.conflicts {
+            let differs = names == RouteNames::Numbered || outcome(first) != outcome(second);
+            if let Some((first, second)) = route(first).zip(route(second)).filter(|_| differs) {
+                report_conflict(draft, first, second, pattern);
+            }
+        }
+        self.report_joined(draft, rules, &precedence.entries);
+        for (entry, route) in precedence.entries.iter().filter_map(|entry| Some((entry, route(&entry.rule)?))) {
+            if draft.source != ImportSource::Nginx && !entry.requests.methods.is_empty() {
+                say_once(
+                    draft,
+                    route,
+                    "a request whose path has routes only for other methods now gets 405 instead of 404",
+                );
+            }
+            if entry.lists_methods && !refuses(route) {
+                let message = "routes that differ only by method list their methods, so others, such as PROPFIND, now get \
+                               405: add any that clients use to `methods`";
+                say_once(draft, route, message);
+            }
+        }
+        precedence
+    }
+
     /// If `/apix` is rewritten like `/api/x`, the gateway requires the guards of the route for `/api/x` too.
     fn report_joined(&self, draft: &mut Draft, rules: &[OrderedRule], entries: &[RuleEntry]) {
         let action = |entry: &RuleEntry| rules.get(entry.rule).map(|rule| rule.action);
@@ -150,7 +175,8 @@ impl OrderedRoutes {
             let mut others = entries.iter().take_while(|other| other.rule < entry.rule && draft.budget.spend(1, 2));
             others.any(|other| action(other) != action(entry) && other.requests.overlaps(&below, &draft.budget))
         };
-        let first = entries.iter().filter(|entry| entry.requests.path.joins_paths()).find(is_affected);
+        let mut joined = entries.iter().filter(|entry| entry.requests.path.joins_paths());
+        let first = joined.by_ref().take(JOINED_MAX).find(is_affected).or_else(|| joined.next());
         if let Some(OrderedAction { route, .. }) = first.and_then(action).and_then(|action| self.actions.get(action)) {
             let message = "where a rewrite sends /apix and /api/x to the same place, /apix now gets 403 if /api/x has \
                            another route with other guards (docs/routes.md)";
@@ -187,21 +213,8 @@ impl OrderedRoutes {
             None => !requests.path.is_unchanged() && (!route.upstream.is_empty() || !route.split.is_empty()),
         };
         let target = requests.path.template().filter(|_| has_target);
-        let is_nginx = draft.source == ImportSource::Nginx;
-        let mut say = |message: &str| {
-            if draft.is_news(message) {
-                draft.remarks.push(remark(draft, route, RemarkKind::Changed, message));
-            }
-        };
-        if target.is_some() && requests.path.merges_slashes && is_nginx {
-            say("where a rewritten path had two slashes in a row, it now has one");
-        }
-        if !is_nginx && !requests.methods.is_empty() {
-            say("a request whose path has routes only for other methods now gets 405 instead of 404");
-        }
-        if entry.lists_methods && !refuses(route) {
-            say("routes that differ only by method list their methods, so others, such as PROPFIND, now get 405: add \
-                 any that clients use to `methods`");
+        if target.is_some() && requests.path.merges_slashes && draft.source == ImportSource::Nginx {
+            say_once(draft, route, "where a rewritten path had two slashes in a row, it now has one");
         }
         Some(RouteKey {
             action,
@@ -255,6 +268,18 @@ impl OrderedRoutes {
                 route.remarks.push(remark(draft, &route, RemarkKind::Changed, message));
             }
         }
+        let is_at = |path: &str, prefix: &str| {
+            path.strip_prefix(prefix).is_some_and(|rest| matches!(rest.trim_start_matches('/'), "{rest}" | "{*rest}"))
+        };
+        let undoes_rewrite = |[from, to]: &[String; 2]| {
+            is_rewritten && target.iter().all(|path| is_at(path, from)) && patterns.iter().all(|path| is_at(path, to))
+        };
+        if !route.cookie_paths.iter().all(undoes_rewrite) {
+            route.cookie_paths.clear();
+            let message = "proxy_cookie_path is imported only if it undoes the route's rewrite and proxy_redirect is on, \
+                           so cookies keep their Path";
+            route.remarks.push(remark(draft, &route, RemarkKind::Missing, message));
+        }
         route.remarks.retain(|remark| self.written.insert(remark.clone()));
         route.name =
             format!("{number}{}", route.name.trim_start_matches(|letter: char| !letter.is_ascii_alphanumeric()));
@@ -285,6 +310,13 @@ fn report_conflict(draft: &mut Draft, first: &RouteDraft, second: &RouteDraft, p
         if is_exposed { RemarkKind::Exposed } else { RemarkKind::Missing },
         &message,
     ));
+}
+
+/// Reports a difference at the first route that has it.
+fn say_once(draft: &mut Draft, route: &RouteDraft, message: &str) {
+    if draft.is_news(message) {
+        draft.remarks.push(remark(draft, route, RemarkKind::Changed, message));
+    }
 }
 
 fn remark(draft: &Draft, route: &RouteDraft, kind: RemarkKind, message: &str) -> Remark {

@@ -21,7 +21,8 @@ const FIELD_ROUNDS: usize = 16;
 /// Maximum rounds. Removing a resource can invalidate another that depends on it, and so on.
 const ROUNDS_MAX: usize = 64;
 /// Fields that can be removed without admitting more callers or requests.
-const OPTIONAL: [&str; 9] = [
+const OPTIONAL: [&str; 10] = [
+    "allow_in_path",
     "headers",
     "cors",
     "validate",
@@ -47,6 +48,7 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
     draft.find_exposed();
     draft.report_route_counts();
     draft.remove_replaced_upstreams();
+    draft.keep_defaults();
     if draft.budget.is_spent() {
         return Err(Vec::new());
     }

@@ -1,6 +1,5 @@
 //! Compares route patterns as the gateway does, including prefixes that end inside a segment (`/admin{*rest}`).
 
-use crate::path::{self, PathRule};
 use std::cmp::Reverse;
 
 /// One segment of a pattern.
@@ -22,19 +21,6 @@ impl<'p> ShapeSegment<'p> {
     }
 }
 
-/// The rule for every path that begins with `prefix`. `onto` replaces the prefix in the upstream path, character by
-/// character: with `/api` and `/v2`, `/apix` becomes `/v2x`. If only `onto` ends in a slash, that slash is not doubled.
-pub fn prefix_rule(prefix: &str, onto: Option<&str>) -> PathRule {
-    let rest = |onto: &str| if onto.ends_with('/') { format!("{onto}{{rest}}") } else { format!("{onto}{{*rest}}") };
-    let onto = onto.filter(|onto| *onto != prefix).map(|onto| rest(if onto.is_empty() { "/" } else { onto }));
-    PathRule { rewrite: onto, ..path::exact(&format!("{prefix}{{*rest}}"), None) }
-}
-
-/// The rule that sends a pattern's paths to `target`.
-pub fn rule(pattern: &str, target: String) -> PathRule {
-    PathRule { rewrite: (target != pattern.replace("/{*", "/{")).then_some(target), ..path::exact(pattern, None) }
-}
-
 /// Percent-encodes the characters of a literal path that a pattern cannot hold.
 pub fn literal(text: &str) -> String {
     let encoded = |byte: u8| match byte {
@@ -49,42 +35,6 @@ pub fn parameters(pattern: &str) -> impl Iterator<Item = (usize, &str)> {
     pattern.split('/').enumerate().filter_map(|(place, segment)| {
         Some((place, segment.strip_suffix('}')?.split_once('{')?.1.trim_start_matches('*')))
     })
-}
-
-/// Restricts a rule to the paths of a shape that its pattern covers. They keep their upstream paths.
-pub fn narrow(wide: &PathRule, shape: &str) -> PathRule {
-    if of(&wide.pattern) == shape {
-        return wide.clone();
-    }
-    let own: Vec<&str> = wide.pattern.split('/').collect();
-    let named = |(place, segment): (usize, &str)| match (ShapeSegment::of(segment), own.get(place)) {
-        (ShapeSegment::Literal(text), _) => text.to_owned(),
-        (ShapeSegment::Parameter, Some(own)) if ShapeSegment::of(own) == ShapeSegment::Parameter => (*own).to_owned(),
-        (ShapeSegment::Parameter, _) => format!("{{s{place}}}"),
-        (ShapeSegment::Rest(before), _) => format!("{before}{{*rest}}"),
-    };
-    let segments: Vec<String> = shape.split('/').enumerate().map(named).collect();
-    let filled = |piece: &str| {
-        let (before, name) = piece.strip_suffix('}')?.split_once('{')?;
-        let (place, _) = parameters(&wide.pattern).find(|(_, own)| *own == name.trim_start_matches('*'))?;
-        let ShapeSegment::Rest(prefix) = ShapeSegment::of(own.get(place)?) else { return segments.get(place).cloned() };
-        Some(format!("{before}{}", segments.get(place..)?.join("/").strip_prefix(prefix)?))
-    };
-    let pieces: Vec<String> =
-        target(wide).split('/').map(|piece| filled(piece).unwrap_or_else(|| piece.to_owned())).collect();
-    rule(&segments.join("/"), pieces.join("/").replace("//", "/").replace("/{*", "/{"))
-}
-
-/// Whether a parameter of one pattern meets a prefix of the other that ends inside that segment.
-pub fn splits_parameter(one: &str, other: &str) -> bool {
-    use ShapeSegment::{Parameter, Rest};
-    let mut pairs = one.split('/').map(ShapeSegment::of).zip(other.split('/').map(ShapeSegment::of));
-    pairs.any(|pair| matches!(pair, (Rest(before), Parameter) | (Parameter, Rest(before)) if !before.is_empty()))
-}
-
-/// The path that the upstream sees, or the target of a redirect.
-pub fn target(rule: &PathRule) -> String {
-    rule.rewrite.clone().unwrap_or_else(|| rule.pattern.replace("/{*", "/{"))
 }
 
 /// A pattern without its parameter names. Patterns of equal shape match the same paths.
@@ -157,6 +107,14 @@ pub fn intersection(one: &str, other: &str) -> Option<String> {
     Some(common.join("/"))
 }
 
+/// The host patterns that the gateway tries for a host, in order. The empty one matches any host.
+pub fn hosts_tried(host: &str) -> Vec<String> {
+    let mut all: Vec<String> =
+        std::iter::once(host.to_owned()).chain(wildcards_of(host)).chain([String::new()]).collect();
+    all.dedup();
+    all
+}
+
 /// The wildcard hosts that match a host, the longest first.
 pub fn wildcards_of(host: &str) -> impl Iterator<Item = String> {
     /// DNS has no longer name.
@@ -168,33 +126,6 @@ pub fn wildcards_of(host: &str) -> impl Iterator<Item = String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_prefix_is_replaced_character_by_character() {
-        for (prefix, onto, expected) in [
-            ("/api", None, "/api{*rest}"),
-            ("/api", Some("/"), "/{rest}"),
-            ("/api", Some("/v2"), "/v2{*rest}"),
-            ("/api/", Some("/v2/"), "/v2/{rest}"),
-            ("/api/", None, "/api/{rest}"),
-        ] {
-            assert_eq!(target(&prefix_rule(prefix, onto)), expected, "{prefix} {onto:?}");
-        }
-    }
-
-    #[test]
-    fn a_narrowed_rule_keeps_its_upstream_paths() {
-        for (pattern, onto, shape, expected) in [
-            ("/api{*rest}", "/v2/{rest}", "/api/a{*}", "/api/a{*rest} /v2/a{*rest}"),
-            ("/api{*rest}", "/v2/{rest}", "/apix/{}/{*}", "/apix/{s2}/{*rest} /v2/x/{s2}/{rest}"),
-            ("/api{*rest}", "/v2{*rest}", "/apix", "/apix /v2x"),
-            ("/{id}/{*all}", "/{all}/{id}", "/a/b/c", "/a/b/c /b/c/a"),
-            ("/{*rest}", "/{rest}", "/a{*}", "/a{*rest} /a{*rest}"),
-        ] {
-            let narrowed = narrow(&rule(pattern, onto.to_owned()), shape);
-            assert_eq!(format!("{} {}", narrowed.pattern, target(&narrowed)), expected);
-        }
-    }
 
     #[test]
     fn partial_segments_rank_between_literals_and_parameters() {

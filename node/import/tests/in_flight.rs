@@ -158,7 +158,7 @@ fn traefik_counts_by_host_for_each_router() {
     let two = routers(&[router("a", "Host(`a.test`)"), router("b", "Host(`b.test`)")].join(", "));
     assert_eq!((limits(&two), status(&two)), (vec![of_node(3, "route")], 429));
     assert_ne!(two.route()["limits"], two.1["routes"]["b"]["limits"]);
-    assert!(two.0.remarks.is_empty(), "{}", two.0.resources);
+    assert!(two.0.remarks.iter().all(|remark| remark.line == 0), "{}", two.0.resources);
     assert!(routers(&router("a", "PathPrefix(`/a`)")).whole().says(Changed, "all hosts of a route"));
     let divided = routers(&router("a", "Host(`a.test`) && (Path(`/a`) || Header(`X-A`, `b`))"));
     assert!(divided.says(Exposed, "each route now counts separately"));

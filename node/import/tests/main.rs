@@ -3,6 +3,7 @@
 mod assignments;
 mod callers;
 mod counters;
+mod defaults;
 mod error_pages;
 mod idioms;
 mod in_flight;

@@ -115,9 +115,9 @@ fn an_inner_star_keeps_the_methods_that_a_longer_path_lacks() {
 }
 
 #[test]
-fn a_weaker_route_that_overtakes_an_inner_star_is_flagged() {
+fn an_inner_star_keeps_its_priority_over_a_parameter() {
     let protected = format!("id: a, uri: /a/*/run, priority: 9, {KEY}");
-    assert!(apisix_routes(&[&protected, "id: b, uri: '/a/:id/run'"]).says(Exposed, "go to route b"));
+    assert!(apisix_routes(&[&protected, "id: b, uri: '/a/:id/run'"]).whole().says(Changed, "route a comes first"));
 }
 
 #[test]
@@ -171,4 +171,38 @@ fn a_parameter_inside_a_segment_takes_no_requests_of_a_wider_path() {
     assert_eq!(tested.1["routes"]["s-part1-info"]["match"], json!({ "params": { "part1": { "regex": r".+\.png" } } }));
     assert!(with("/t/{a}.png/info").1["routes"]["t-part1-info"]["match"].is_null());
     assert!(with("/s/{a}%20x/info").says(Exposed, "gets some requests of /s/{a}/{b}"));
+}
+
+#[test]
+fn a_path_with_a_query_is_validated_beside_the_path_without_one() {
+    let post = |name: &str| {
+        let schema = json!({ "$ref": format!("#/components/schemas/{name}") });
+        json!({ "post": { "security": [], "requestBody": { "content": { "application/json": { "schema": schema } } } } })
+    };
+    let document = json!({
+        "openapi": "3.1.0",
+        "paths": { "/a?beta=true": post("New"), "/a": post("Old"), "/b": post("Old"), "/b#c": post("New") },
+        "components": { "schemas": { "Old": { "type": "object" }, "New": { "type": "array" } } }
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let imported = Imported::new(Openapi, file.path().to_str().unwrap(), &document.to_string());
+    let schemas =
+        |route: &Value| imported.1["apis"][route["validate"]["api"].as_str().unwrap()]["components"]["schemas"].clone();
+    let beta = &imported.1["routes"]["a-beta-true"];
+    assert_eq!(beta["match"], json!({ "query": { "beta": "true" } }));
+    assert_eq!(schemas(beta), json!({ "New": { "type": "array" } }));
+    assert_eq!(schemas(imported.route()), json!({ "Old": { "type": "object" } }));
+    assert!(imported.1["routes"]["b"]["validate"].is_null() && imported.says(Missing, "no query tells it"));
+}
+
+#[test]
+fn routes_whose_conditions_tie_keep_their_names() {
+    let imported = apisix_routes(&[
+        "id: b, uri: /a, priority: 2, vars: [[http_x, '~~', '\\bon']]",
+        "id: a, uri: /a, vars: [[http_y, '~~', on]]",
+    ])
+    .whole();
+    let names: Vec<_> = imported.1["routes"].as_object().unwrap().keys().collect();
+    assert_eq!(names, ["b", "b-2", "a"]);
+    assert_eq!(imported.1["routes"]["b-2"]["match"]["headers"].as_object().unwrap().len(), 2);
 }

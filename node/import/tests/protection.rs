@@ -460,7 +460,7 @@ fn requests_that_go_to_a_weaker_route_are_reported() {
         ("paths: [/a/], headers: { a: ['~*1'] }", "/a/", "", false),
         ("paths: [/a/]", "/a/b", "", false),
         ("paths: [/a/]", "~/a/[0-9]+$", "", false),
-        ("paths: [/a/]", "~/a/[0-9]+(/b)?$", "", true),
+        ("paths: [/a/]", "~/a/[0-9]+(/b)?$", "", false),
         ("paths: [/a/]", "/a/", key, true),
     ] {
         let text = kong_routes(&format!(

@@ -41,7 +41,8 @@ fn a_route_that_is_repeated_on_many_paths_is_split() {
         narrow.join(", ")
     );
     let translation = translated(Apisix, &text, &ImportChoices::default());
-    assert_eq!((translation.remarks, translation.counts.last()), (Vec::new(), Some(&("routes", 303))));
+    assert!(translation.remarks.iter().all(|remark| remark.kind == RemarkKind::Changed));
+    assert_eq!(translation.counts.last(), Some(&("routes", 303)));
 }
 
 #[test]

@@ -105,8 +105,8 @@ fn the_documented_examples_match_the_output() {
         let file = folder.path().join(name);
         fs::write(&file, plain(configuration)).unwrap();
         let said = imported(source, &file).replace(&format!("{}/", folder.path().display()), "");
-        assert!(said.contains(plain(report).trim()), "{said}");
-        assert!(unbroken(&said).contains(unbroken(&plain(resources)).trim()), "{said}");
+        assert!(plain(report).split('…').all(|part| said.contains(part.trim())), "{said}");
+        assert!(unbroken(&plain(resources)).split('…').all(|part| unbroken(&said).contains(part.trim())), "{said}");
     }
 }
 

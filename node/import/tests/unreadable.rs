@@ -157,7 +157,7 @@ fn protection_that_depended_on_where_a_request_arrived_is_kept_or_listed() {
     let kong =
         "{ _format_version: '3.0', services: [{ name: s, url: 'http://a.test', routes: [{ name: all, paths: [/] },
         { name: a, paths: ['~/admin/?'], strip_path: false, plugins: [{ name: key-auth }] }] }] }";
-    assert!(warnings(&imported(Kong, kong)).contains("/admin.json"));
+    assert!(imported(Kong, kong).resources.contains("/admin{*rest}"));
     let server = |address: &str, name: &str| {
         format!("server {{ listen {address}; server_name {name}; location / {{ proxy_pass http://u; }} }}")
     };

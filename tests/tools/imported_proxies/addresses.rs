@@ -49,7 +49,7 @@ fn address_rules_admit_the_same_clients_as_nginx() {
     let locations: String = RULES.iter().enumerate().map(location).collect();
     // A location without rules of its own inherits the server's.
     let text = format!("http {{ server {{ listen 80; listen 443 ssl; deny 127.0.2.1; {locations} }} }}");
-    let bench = ImportBench::start();
+    let mut bench = ImportBench::start();
     let pair = bench.import("nginx", &program, nginx::start, &text);
     assert!(pair.remarks.iter().all(|remark| remark.starts_with("changed: ")), "{}", pair.description);
 
@@ -59,7 +59,10 @@ fn address_rules_admit_the_same_clients_as_nginx() {
     let create = ["-o", "json", "keys", "create", "--consumer", "ada", "--basic-user", "ada", "--password-stdin"];
     ctl.run_with_input(create, PASSWORD).done();
 
-    let gateways = [pair.old.address, bench.dev.node(1).gateway.trim_start_matches("http://").parse().unwrap()];
+    let gateways = [
+        SocketAddr::from(([127, 0, 0, 1], bench.old.ports[0])),
+        bench.dev.node(1).gateway.trim_start_matches("http://").parse().unwrap(),
+    ];
     let mut statuses = BTreeSet::new();
     for (number, rules) in RULES.iter().enumerate() {
         for source in SOURCES {

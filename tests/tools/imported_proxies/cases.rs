@@ -22,6 +22,7 @@ fn assert_whole(pair: &ProxyPair, exchanges: &[ExpectedExchange]) {
             host,
             target: target.to_owned(),
             headers: headers.to_vec(),
+            client: 0,
         };
         let [old, new] = pair.send(&probe);
         let text: String = old.iter().map(|(key, value)| format!("{key}={value} ")).collect();
@@ -37,6 +38,7 @@ fn a_typical_nginx_configuration_is_imported_whole() {
     let Some(program) = programs::installed("nginx") else { return };
     let text = r#"http {
         map $http_origin $allowed { default ""; ~^http://localhost(:[0-9]+)?$ $http_origin; }
+        upstream pool { server @BUSY max_fails=0; server @ONE; }
         limit_req_zone $binary_remote_addr zone=slow:1m rate=1r/m;
         server {
             listen 80; server_name shop.test;
@@ -53,6 +55,9 @@ fn a_typical_nginx_configuration_is_imported_whole() {
             location ~ /\.(?!well-known) { deny all; }
             location /admin { return 403; }
             location /slow { limit_req zone=slow; proxy_pass ONE; }
+            location /pool { proxy_next_upstream http_503; proxy_pass http://pool; }
+            location /late { proxy_read_timeout 10ms; proxy_pass SILENT; }
+            location /desk { auth_request /ask; error_page 401 /busy.json; proxy_pass ONE; }
             location /books {
                 if ($request_method = OPTIONS) {
                     add_header Access-Control-Allow-Origin $allowed always;
@@ -86,7 +91,7 @@ fn a_typical_nginx_configuration_is_imported_whole() {
             location @app { proxy_pass ONE; }
         }
     }"#;
-    let bench = ImportBench::start();
+    let mut bench = ImportBench::start();
     let pair = bench.import("nginx", &program, nginx::start, text);
     assert_whole(
         &pair,
@@ -100,6 +105,11 @@ fn a_typical_nginx_configuration_is_imported_whole() {
             ("GET", "https://shop.test/admin.json", &[], &["status=403"]),
             ("GET", "https://shop.test/slow", &[], &["status=200"]),
             ("GET", "https://shop.test/slow", &[], &["status=503", "fixed {word}"]),
+            ("GET", "https://shop.test/pool", &[], &["status=200"]),
+            ("GET", "https://shop.test/pool", &[], &["status=200"]),
+            ("GET", "https://shop.test/late", &[], &["status=504"]),
+            ("GET", "https://shop.test/desk", &[], &["status=401", "fixed {word}"]),
+            ("GET", "https://shop.test/@shop%2Fcart", &[], &["target=/@shop%2Fcart"]),
             ("GET", "https://shop.test/busy.json", &[], &["status=404"]),
             ("OPTIONS", "https://shop.test/books", &[APP], &["status=204", "origin=http://localhost:5173"]),
             ("PUT", "https://shop.test/books/7", &[APP], &["upstream=TWO", "origin=http://localhost:5173"]),
@@ -141,7 +151,7 @@ fn a_typical_traefik_configuration_is_imported_whole() {
 "
     .to_owned()
         + traefik::SERVICES;
-    let bench = ImportBench::start();
+    let mut bench = ImportBench::start();
     let pair = bench.import("traefik", &program, traefik::start, &text);
     assert_whole(
         &pair,
@@ -165,4 +175,23 @@ fn a_typical_traefik_configuration_is_imported_whole() {
             ),
         ],
     );
+}
+
+#[test]
+#[ignore = "waits 32 s for each gateway"]
+fn a_slow_response_outlasts_the_default_timeout() {
+    let site = "http { server { listen 80; location / { proxy_pass ONE; } } }".to_owned();
+    let routers = format!("http:\n  routers:\n    a: {{ rule: 'Path(`/`)', service: one }}\n{}", traefik::SERVICES);
+    let products: [(_, super::StartProxy, _); 2] =
+        [("nginx", nginx::start, site), ("traefik", traefik::start, routers)];
+    std::thread::scope(|scope| {
+        for (product, start, text) in products {
+            let Some(program) = programs::installed(product) else { continue };
+            scope.spawn(move || {
+                let mut bench = ImportBench::start();
+                let pair = bench.import(product, &program, start, &text);
+                assert_whole(&pair, &[("GET", "http://a.test/", &[("x-pause", "32")], &["status=200"])]);
+            });
+        }
+    });
 }

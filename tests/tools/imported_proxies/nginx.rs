@@ -1,8 +1,8 @@
 //! Generates nginx configurations, and runs nginx on one.
 
 use super::{OldProxy, SeededChoices};
-use std::{fs, net::TcpStream, path::Path, process::Command};
-use tests::{eventually, free_port::free_port, process::Process};
+use std::{fs, path::Path, process::Command};
+use tests::{eventually, process::Process};
 
 const NAMES: [&str; 5] = ["a.test", "b.test", "*.b.test", "x.b.test", "*.test"];
 const PREFIXES: [&str; 9] = ["/", "/a", "/a/", "/a/b", "/a/b/", "/ab", "/b/", "/b/7", "/c"];
@@ -57,7 +57,7 @@ const REWRITES: [&str; 11] = [
     "rewrite ^/c/?$ /a/ redirect;",
     "rewrite ^/a/a /c/first last;",
 ];
-const SETTINGS: [&str; 12] = [
+const SETTINGS: [&str; 18] = [
     "proxy_set_header Host $host; proxy_set_header X-Real-IP $remote_addr;",
     "proxy_set_header X-Env prod; proxy_set_header X-Version '';",
     "proxy_set_header X-Origin $scheme://$host$request_uri;",
@@ -70,13 +70,42 @@ const SETTINGS: [&str; 12] = [
     "auth_request /ask;",
     "auth_request /ask; auth_request_set $who $upstream_http_x_user; proxy_set_header X-User $who;",
     "error_page 403 404 @sorry;",
+    "auth_request /ask; error_page 401 @sorry;",
+    "proxy_set_header X-Value $uri;",
+    "proxy_set_header X-Value $request_method:$args:$http_x_version;",
+    "proxy_set_header X-Value $server_name,$http_host,$remote_addr;",
+    "set $first $uri; proxy_set_header X-Value $first;",
+    "set $tier free; set $tier $tier-$arg_mode; proxy_set_header X-Value $tier;",
 ];
+const LIMITS: [&str; 4] = [
+    "limit_req zone=one;",
+    "limit_req zone=two burst=1 nodelay;",
+    "limit_req zone=two burst=1 nodelay; limit_req zone=one; limit_req_status 429;",
+    "limit_req zone=dry; limit_req_dry_run on;",
+];
+/// Ways to forward to an upstream that fails.
+const FAILING: [&str; 5] = [
+    "proxy_next_upstream error http_503; proxy_pass http://pool-busy-SEED;",
+    "proxy_next_upstream http_502 http_503; proxy_next_upstream_tries 2; proxy_pass http://pool-busy-SEED;",
+    "proxy_pass http://pool-dead;",
+    "proxy_next_upstream off; proxy_pass http://pool-dead;",
+    "proxy_read_timeout 5ms; proxy_pass SILENT;",
+];
+/// What every configuration has. An upstream with a new name has a full budget of retries.
+const HEAD: &str = "http {
+  map $http_x_version $release { default old; 2 new; ~^2. next; }
+  limit_req_zone $http_x_client zone=one:64k rate=1r/m;
+  limit_req_zone $http_x_client zone=two:64k rate=1r/m;
+  limit_req_zone $http_x_client zone=dry:64k rate=1r/m;
+  upstream pool-busy-SEED { server @BUSY max_fails=0; server @ONE; }
+  upstream pool-dead { server @DEAD max_fails=0; server @TWO; }
+";
 /// What every server has.
 const COMMON: &str = "location = /ask { internal; auth_request off; proxy_pass CHECK/check; }
     location @sorry { return 200 'fixed apology'; }";
 
 pub fn generate(choices: &mut SeededChoices) -> String {
-    let mut text = "http {\n  map $http_x_version $release { default old; 2 new; ~^2. next; }\n".to_owned();
+    let mut text = HEAD.to_owned();
     let count = 1 + choices.below(3);
     let mut names = choices.some_of(count, &NAMES);
     // A name can have one server for each scheme.
@@ -120,7 +149,7 @@ pub fn generate(choices: &mut SeededChoices) -> String {
 }
 
 fn location(choices: &mut SeededChoices, head: &str, inner: &str) -> String {
-    let mut words = vec![choices.maybe(50, &SETTINGS).to_owned()];
+    let mut words = vec![choices.maybe(50, &SETTINGS).to_owned(), choices.maybe(30, &LIMITS).to_owned()];
     for _ in 0..choices.below(5).saturating_sub(2) {
         words.push(step(choices, true));
     }
@@ -129,6 +158,9 @@ fn location(choices: &mut SeededChoices, head: &str, inner: &str) -> String {
     let path = if head.starts_with('~') { "" } else { choices.maybe(40, &["/", "/v1/", "/v1"]) };
     words.push(if choices.below(6) == 0 {
         choices.one_of(&RETURNS).to_owned()
+    } else if choices.below(5) == 0 && inner.is_empty() && !words.concat().contains("proxy_pass") {
+        // No other upstream may inherit the short timeout.
+        choices.one_of(&FAILING).to_owned()
     } else {
         format!("proxy_pass {upstream}{path};")
     });
@@ -146,8 +178,10 @@ fn step(choices: &mut SeededChoices, is_in_location: bool) -> String {
 }
 
 /// Runs a configuration that has the `http` block, and listens on ports 80 and 443.
-pub fn start(program: &Path, folder: &Path, text: &str) -> OldProxy {
-    let ports = [free_port(), free_port()];
+pub fn start(program: &Path, proxy: &mut OldProxy, text: &str) {
+    // A new process is as cheap as a reload, and its start can be awaited.
+    proxy.process = None;
+    let (folder, ports) = (proxy.folder.path(), proxy.ports);
     let paths =
         ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};")).concat();
     let settings = format!(
@@ -165,7 +199,8 @@ pub fn start(program: &Path, folder: &Path, text: &str) -> OldProxy {
     let mut process = Process::start(command, &folder.join("nginx"));
     eventually("nginx listens", || {
         assert!(process.ended().is_none(), "{}\n{text}", process.tail());
-        fs::metadata(folder.join("pid")).and_then(|_| TcpStream::connect(("127.0.0.1", ports[0])))
+        let pid = fs::read_to_string(folder.join("pid")).unwrap_or_default();
+        (pid.trim() == process.pid().to_string()).then_some(()).ok_or("no pid yet")
     });
-    OldProxy::new(process, folder, ports)
+    proxy.process = Some(process);
 }

@@ -2,7 +2,7 @@
 
 use super::{OldProxy, SeededChoices};
 use std::{collections::BTreeSet, fs, path::Path, process::Command};
-use tests::{client::get, eventually, free_port::free_port, process::Process};
+use tests::{client::get, eventually, process::Process};
 
 const HOSTS: [&str; 5] = [
     "Host(`a.test`)",
@@ -39,7 +39,10 @@ const CONDITIONS: [&str; 10] = [
     "Query(`mode`)",
     "QueryRegexp(`mode`, `^(new|old)$`)",
 ];
-const MIDDLEWARES: [(&str, &str); 17] = [
+const MIDDLEWARES: [(&str, &str); 20] = [
+    ("once", "rateLimit: { average: 1, period: 1h, sourceCriterion: { requestHeaderName: X-Client } }"),
+    ("twice", "rateLimit: { average: 2, period: 1h, burst: 2, sourceCriterion: { requestHeaderName: X-Client } }"),
+    ("again", "retry: { attempts: 3 }"),
     ("strip", "stripPrefix: { prefixes: [/a] }"),
     ("strip-any", "stripPrefix: { prefixes: [/a/b/, /b, /a/] }"),
     ("strip-number", "stripPrefixRegex: { regex: ['/a/[0-9]+/'] }"),
@@ -65,8 +68,8 @@ const MIDDLEWARES: [(&str, &str); 17] = [
     ("both", "chain: { middlewares: [prod, add] }"),
 ];
 /// A certificate, and routers that show when the configuration is loaded.
-const EXTRA: &str = "
-tls: { stores: { default: { defaultCertificate: { certFile: certificate.pem, keyFile: key.pem } } } }
+const EXTRA: &str =
+    "tls: { stores: { default: { defaultCertificate: { certFile: certificate.pem, keyFile: key.pem } } } }
 http:
   routers:
     ready: { rule: 'Host(`ready.invalid`)', priority: 100000, service: noop@internal, entryPoints: [web] }
@@ -92,7 +95,7 @@ pub fn generate(choices: &mut SeededChoices) -> String {
         let port = if index == 0 || choices.below(4) == 0 { "[websecure], tls: {}" } else { "[web]" };
         text += &format!(
             "    r{index}: {{ rule: '{rule}',{priority} service: {}, middlewares: [{}], entryPoints: {port} }}\n",
-            choices.one_of(&["one", "two", "three"]),
+            choices.one_of(&["one", "two", "three", "one", "two", "three", "pool", "silent"]),
             middlewares.join(", ")
         );
     }
@@ -105,32 +108,35 @@ pub const SERVICES: &str = "  services:
     one: { loadBalancer: { servers: [{ url: 'ONE' }] } }
     two: { loadBalancer: { servers: [{ url: 'TWO' }] } }
     three: { loadBalancer: { servers: [{ url: 'THREE' }], passHostHeader: false } }
+    pool: { loadBalancer: { servers: [{ url: 'DEAD' }, { url: 'TWO' }] } }
+    silent: { loadBalancer: { servers: [{ url: 'SILENT' }], serversTransport: hasty } }
+  serversTransports:
+    hasty: { forwardingTimeouts: { responseHeaderTimeout: 5ms } }
 ";
 
 /// Runs a dynamic configuration, with the entry points `web` and `websecure`.
-pub fn start(program: &Path, folder: &Path, text: &str) -> OldProxy {
-    let ports = [free_port(), free_port()];
-    fs::create_dir(folder.join("dynamic")).unwrap();
-    fs::write(folder.join("dynamic/routes.yml"), text).unwrap();
-    fs::write(folder.join("dynamic/extra.yml"), EXTRA).unwrap();
+pub fn start(program: &Path, proxy: &mut OldProxy, text: &str) {
+    let (folder, ports, ready) = (proxy.folder.path(), proxy.ports, format!("ready-{}.invalid", proxy.loads));
+    fs::create_dir_all(folder.join("dynamic")).unwrap();
+    // A running Traefik must never see a part of the file.
+    fs::write(folder.join("next"), text.replacen("http:\n  routers:\n", &EXTRA.replace("ready.invalid", &ready), 1))
+        .unwrap();
+    fs::rename(folder.join("next"), folder.join("dynamic/routes.yml")).unwrap();
     let mut command = Command::new(program);
     command.current_dir(folder).args([
         "--global.checknewversion=false",
         "--global.sendanonymoususage=false",
         "--providers.providersthrottleduration=1ms",
         "--providers.file.directory=dynamic",
-        "--providers.file.watch=false",
+        "--providers.file.watch=true",
         &format!("--entrypoints.web.address=127.0.0.1:{}", ports[0]),
         &format!("--entrypoints.websecure.address=127.0.0.1:{}", ports[1]),
     ]);
-    let proxy = OldProxy::new(Process::start(command, &folder.join("traefik")), folder, ports);
+    proxy.process.get_or_insert_with(|| Process::start(command, &folder.join("traefik")));
     for client in &proxy.clients {
-        eventually("Traefik has loaded its routers", || {
-            match client.try_send(get("/").host("ready.invalid"))?.status {
-                418 => Ok(()),
-                status => Err(format!("status {status}")),
-            }
+        eventually("Traefik has loaded its routers", || match client.try_send(get("/").host(&ready))?.status {
+            418 => Ok(()),
+            status => Err(format!("status {status}")),
         });
     }
-    proxy
 }

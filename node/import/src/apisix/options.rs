@@ -192,9 +192,10 @@ const UPSTREAM: KnownOptions = KnownOptions::plain(
      checks.active.healthy.http_statuses checks.active.healthy.successes checks.active.unhealthy.interval \
      checks.active.unhealthy.http_statuses checks.active.unhealthy.http_failures \
      checks.active.unhealthy.tcp_failures checks.active.unhealthy.timeouts",
-    "timeout.send tls.verify keepalive_pool checks.passive checks.active.concurrency \
+    "tls.verify keepalive_pool checks.passive checks.active.concurrency \
      checks.active.https_verify_certificate",
     &[
+        ("timeout.send", "60", Changed, "is not imported, so the other timeouts bound an upload"),
         ("retry_timeout", "0", Changed, "is not imported, so only `retries` bounds the attempts"),
         ("checks.active.port", "", Missing, "is not imported, so checks go to each target's own port and may eject it"),
         ("checks.active.http_method", r#""GET""#, Missing, "is not imported, so checks use GET"),
@@ -214,8 +215,11 @@ const SECTIONS: [(&str, KnownOptions); 9] = [
         KnownOptions::protective(
             "status uri uris host hosts methods priority vars filter_func remote_addr remote_addrs plugins script \
              script_id plugin_config_id service_id upstream upstream_id enable_websocket timeout.read",
-            "timeout.send",
-            &[("timeout.connect", "", Changed, "is not imported: set `connect_timeout` on the upstream")],
+            "",
+            &[
+                ("timeout.send", "60", Changed, "is not imported, so the other timeouts bound an upload"),
+                ("timeout.connect", "", Changed, "is not imported: set `connect_timeout` on the upstream"),
+            ],
         ),
     ),
     ("services", KnownOptions::protective("hosts plugins script upstream upstream_id enable_websocket", "", &[])),

@@ -1,7 +1,7 @@
 //! Imports APISIX upstreams: weighted nodes, in either of two notations.
 
 use crate::{
-    draft::{Draft, Section},
+    draft::{Draft, RETRIES_MAX, Section, UNVERIFIED},
     lookup::Lookup,
     plugin::HEALTH_STATUSES,
     remark::RemarkKind,
@@ -11,8 +11,6 @@ use serde_json::{Map, Value, json};
 
 /// APISIX's default read timeout.
 const READ_TIMEOUT: &str = "60s";
-/// Maximum `retries` that an upstream accepts.
-const RETRIES_MAX: u64 = 5;
 
 /// Imports an upstream and returns its name. Routes with identical upstreams share one. `host` is the `Host` that a
 /// plugin of the route sets.
@@ -58,7 +56,10 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
     put("targets", targets.collect());
     if node.get("type").text().as_deref() == Some("chash") {
         let key = node.get("key").text().unwrap_or_default();
-        match (node.get("hash_on").text().as_deref(), key.as_str()) {
+        let hash_on = node.get("hash_on").text();
+        let by_cookie = (hash_on.as_deref() == Some("cookie")).then(|| draft.cookie_balance(&key)).flatten();
+        match (hash_on.as_deref(), key.as_str()) {
+            _ if by_cookie.is_some() => put("balance", json!(by_cookie)),
             (Some("consumer"), _) => put("balance", json!("hash:consumer")),
             (Some("header"), header) => {
                 put("balance", json!(format!("hash:header:{}", header.trim_start_matches("http_"))))
@@ -116,6 +117,9 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
         let (reference, message) = crate::draft::client_certificate(&name);
         put("client_certificate", reference);
         remarks.push(draft.remark(RemarkKind::Changed, node.get("tls").line(), message));
+    }
+    if scheme == "https" {
+        remarks.push(draft.remark(RemarkKind::Changed, node.line(), UNVERIFIED));
     }
     Ok(draft.shared(Section::Upstreams, &name, Value::Object(fields), remarks))
 }

@@ -47,8 +47,8 @@ fn comparison(variable: &str, operator: &str, value: Lookup<'_>) -> Option<Vec<M
     }
     let TestDraft::OneOf(values) = test else { return None };
     if let Some(name) = variable.strip_prefix("cookie_") {
-        let values: Vec<String> = values.iter().map(|value| ::regex::escape(value)).collect();
-        let cookie = format!("(.*; *)?(?i:{})=({})(;.*)?", ::regex::escape(name), values.join("|"));
+        let values: Vec<String> = values.iter().map(|value| regex::escape(value)).collect();
+        let cookie = format!("(.*; *)?(?i:{})=({})(;.*)?", regex::escape(name), values.join("|"));
         return Some(vec![MatchDraft::header("cookie", TestDraft::regex(cookie)?)]);
     }
     match variable {

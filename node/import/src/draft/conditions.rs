@@ -1,6 +1,7 @@
 //! The conditions of a route besides host, path and method: the field `match`.
 
-use ::regex::bytes::{Regex, RegexBuilder};
+use crate::{budget::ImportBudget, ordered::TextSet};
+use regex::bytes::{Regex, RegexBuilder};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
@@ -55,16 +56,11 @@ impl ConditionsDraft {
         (agree && other.scheme.is_none_or(|scheme| both.scheme == Some(scheme))).then_some(both)
     }
 
-    /// Whether a request that meets these conditions is known to meet the others.
-    pub fn implies(&self, other: &Self) -> bool {
-        (other.scheme.is_none() || other.scheme == self.scheme)
-            && self.pairs(other).all(|(own, test)| own.is_some_and(|own| own.implies(test)))
-    }
-
-    /// Whether it is known that no request meets both.
-    pub fn excludes(&self, other: &Self) -> bool {
-        self.scheme.zip(other.scheme).is_some_and(|(own, scheme)| own != scheme)
-            || self.pairs(other).any(|(own, test)| own.is_some_and(|own| own.excludes(test) || test.excludes(own)))
+    /// Whether it is known that no path meets the tests of both.
+    pub fn excludes(&self, other: &Self, budget: &ImportBudget) -> bool {
+        self.pairs(other)
+            .filter_map(|(own, test)| own?.texts().zip(test.texts()))
+            .any(|(own, test)| !own.overlaps(&test, budget))
     }
 
     /// On one path, the gateway tries the route with the highest weight first.
@@ -123,38 +119,14 @@ impl TestDraft {
         }
     }
 
-    pub fn accepts(&self, value: &str) -> bool {
+    /// The values that pass. `None` if the subject must be absent.
+    pub fn texts(&self) -> Option<TextSet> {
+        let any_case = |value: &String| TextSet::matching(&format!("(?i){}", regex::escape(value)));
         match self {
-            Self::OneOf(values) => values.iter().any(|one| one == value),
-            Self::AnyCase(values) => values.iter().any(|one| one.eq_ignore_ascii_case(value)),
-            Self::Regex(text) => {
-                compiled(&format!(r"\A(?:{text})\z")).is_some_and(|regex| regex.is_match(value.as_bytes()))
-            }
-            Self::Present(is_present) => *is_present,
-        }
-    }
-
-    fn implies(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::OneOf(values), _) | (Self::AnyCase(values), Self::AnyCase(_)) => {
-                values.iter().all(|value| other.accepts(value))
-            }
-            (Self::AnyCase(_) | Self::Regex(_), Self::Present(true)) => true,
-            _ => self == other,
-        }
-    }
-
-    fn excludes(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::OneOf(values), _) | (Self::AnyCase(values), Self::AnyCase(_)) => {
-                !values.iter().any(|value| other.accepts(value))
-            }
-            (Self::Present(false), _) => self != other,
-            (Self::Regex(own), Self::Regex(other)) => {
-                let (own, other) = (literal_end(own), literal_end(other));
-                !own.ends_with(other) && !other.ends_with(own)
-            }
-            _ => false,
+            Self::OneOf(values) => Some(TextSet::either(values.iter().map(|one| TextSet::literal(one.as_bytes())))),
+            Self::AnyCase(values) => Some(TextSet::either(values.iter().map(any_case))),
+            Self::Regex(expression) => Some(TextSet::matching(expression)),
+            Self::Present(is_present) => is_present.then(TextSet::any),
         }
     }
 
@@ -165,20 +137,13 @@ impl TestDraft {
                 several => json!(several),
             },
             Self::AnyCase(values) => {
-                let escaped: Vec<String> = values.iter().map(|value| ::regex::escape(value)).collect();
+                let escaped: Vec<String> = values.iter().map(|value| regex::escape(value)).collect();
                 json!({ "regex": format!("(?i){}", escaped.join("|")) })
             }
             Self::Regex(expression) => json!({ "regex": expression }),
             Self::Present(is_present) => json!({ "present": is_present }),
         }
     }
-}
-
-/// A text with which every match of an expression ends. It is empty if that takes more than a look at the last characters.
-fn literal_end(expression: &str) -> &str {
-    let start = expression.trim_end_matches(|letter: char| letter.is_ascii_alphanumeric() || "/:_".contains(letter));
-    let is_plain = !start.contains(['|', '(']) && !start.ends_with('\\');
-    expression.strip_prefix(start).filter(|_| is_plain).unwrap_or_default()
 }
 
 fn compiled(expression: &str) -> Option<Regex> {

@@ -21,8 +21,9 @@ impl Draft {
         }
         route.cors = route.cors.take().and_then(|cors| cors_for_methods(cors, &route.methods));
         let mut fields = route.fields(patterns, target.filter(|_| !goes_nowhere), &route.conditions);
-        if let Some(Value::Object(rewrite)) = fields.get_mut("rewrite").filter(|_| !maps_back) {
-            rewrite.insert("reverse".to_owned(), json!(false));
+        if let Some(Value::Object(rewrite)) = fields.get_mut("rewrite") {
+            rewrite.extend((!maps_back).then(|| ("reverse".to_owned(), json!(false))));
+            rewrite.extend((!route.cookie_paths.is_empty()).then(|| ("cookies".to_owned(), json!(true))));
         }
         let policy = route.guard.policy(&name);
         let bytes = json!(fields).to_string().len() + policy.as_ref().map_or(0, String::len);

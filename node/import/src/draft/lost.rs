@@ -1,13 +1,9 @@
 //! Finds requests that a protected route of the old gateway received, and that a weaker route receives now: because the
-//! route is left out, because its prefix ended inside a segment, or because routes are chosen in another order.
+//! route is left out, or because a dot in its expression is taken literally.
 
 use super::{Draft, DraftBody, Guard, PathClaim, Section};
-use crate::{
-    ImportSource, path,
-    remark::{Remark, RemarkKind, plain},
-    shape,
-};
-use std::{cell::Cell, collections::BTreeSet, sync::Arc};
+use crate::{path, remark::RemarkKind, shape};
+use std::{cell::Cell, collections::BTreeSet};
 
 /// Maximum comparisons of routes, whose number is quadratic. Beyond it, the report says that the search is incomplete.
 const COMPARISONS_MAX: usize = 50_000_000;
@@ -26,26 +22,12 @@ pub struct LostRoute {
     pub limits: Vec<DraftBody>,
 }
 
-/// How the old gateway chose a route, where Quorate differs.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct OldMatching {
-    /// Of two routes that matched a request, the one with the higher priority won.
-    pub priority: i64,
-    /// Whether `/admin` also matched `/admins`.
-    pub has_string_prefixes: bool,
-    /// Whether the patterns match more than the expression did.
-    pub is_wider: bool,
-}
-
 /// A route of the old gateway.
 #[derive(Debug)]
 pub(super) struct OldRoute {
-    pub file: Arc<str>,
-    pub line: u32,
     pub guard: Guard,
     /// The names of its rate limits.
     pub limits: Vec<String>,
-    pub matching: OldMatching,
 }
 
 /// A host, the shape of a path, and a route that takes both.
@@ -55,8 +37,6 @@ struct ExposureSearch<'d> {
     draft: &'d Draft,
     claims: Vec<Claimed<'d>>,
     comparisons: Cell<usize>,
-    /// Whether any route has a priority, or matches more than it did. If not, none can overtake another.
-    has_rivals: bool,
 }
 
 impl Draft {
@@ -80,9 +60,7 @@ impl Draft {
             .taken
             .iter()
             .flat_map(|((host, shape), all)| all.iter().map(|one| (host.as_str(), shape.as_str(), one)));
-        let is_rival = |claim: &PathClaim| claim.old.matching.is_wider || claim.old.matching.priority != 0;
-        let has_rivals = self.taken.values().flatten().any(is_rival);
-        let search = ExposureSearch { draft: self, claims: claims.collect(), has_rivals, comparisons: Cell::new(0) };
+        let search = ExposureSearch { draft: self, claims: claims.collect(), comparisons: Cell::new(0) };
         let mut remarks = Vec::new();
         for lost in &self.lost {
             if let Some(heir) = search.heir_of_lost(lost) {
@@ -105,19 +83,6 @@ impl Draft {
                     heir.described()
                 );
                 remarks.push(self.remark(RemarkKind::Exposed, lost.line, message));
-            }
-        }
-        let mut seen = BTreeSet::new();
-        for claimed in &search.claims {
-            let OldRoute { file, line, .. } = &*claimed.2.old;
-            for message in [search.beyond_prefix(*claimed), search.overtaken(*claimed), search.widened(*claimed)]
-                .into_iter()
-                .flatten()
-            {
-                let message = plain(&format!("{}: {message}", claimed.2.route));
-                if seen.insert(message.clone()) {
-                    remarks.push(Remark { kind: RemarkKind::Exposed, file: Arc::clone(file), line: *line, message });
-                }
             }
         }
         if !search.may_compare() {
@@ -150,66 +115,13 @@ impl<'d> ExposureSearch<'d> {
         let alike = |body: &DraftBody| all().filter(|limit| limit.body == *body).map(|limit| &limit.name).collect();
         let needed: Vec<BTreeSet<&String>> = lost.limits.iter().map(alike).collect();
         let heir = self.others().find(|other| {
-            let OldRoute { guard, limits, .. } = &*other.2.old;
+            let OldRoute { guard, limits } = &*other.2.old;
             let lacks_limit =
                 !guard.is_closed && needed.iter().any(|alike| !limits.iter().any(|it| alike.contains(it)));
             (lacks_limit || guard.admits_more_than(&lost.guard))
                 && hosts.iter().take_while(|_| self.may_compare()).any(|host| takes(*other, &host.to_ascii_lowercase()))
         });
         heir.map(|(_, _, heir)| heir)
-    }
-
-    /// Looks for a weaker route that receives the paths which continue the last segment of a prefix.
-    fn beyond_prefix(&self, (host, shape, claim): Claimed<'_>) -> Option<String> {
-        // nginx rejects the methods that a location does not take. The other gateways try the next route.
-        let rejects_methods = self.draft.source == ImportSource::Nginx && !claim.methods.is_empty();
-        let is_protected = rejects_methods || claim.old.guard != Guard::default();
-        if !is_protected || !claim.old.matching.has_string_prefixes || shape.ends_with(['}', '/']) {
-            return None;
-        }
-        self.draft.taken.get(&(host.to_owned(), format!("{shape}/{{*}}")))?;
-        let longer = [format!("{shape}.x"), format!("{shape}.x/{{}}")];
-        let heir = longer.iter().flat_map(|path| self.receivers(host, path)).find(|heir| {
-            heir.is_weaker_than(claim) || (rejects_methods && heir.methods.is_empty() && !heir.old.guard.is_closed)
-        })?;
-        Some(format!(
-            "the prefix also protected paths such as {shape}.json, which now go to {}: add any that exist to `paths`",
-            heir.described()
-        ))
-    }
-
-    /// Looks for a weaker route that is more specific, but did not win in the old gateway.
-    fn overtaken(&self, (host, shape, claim): Claimed<'_>) -> Option<String> {
-        if !self.has_rivals || claim.old.guard == Guard::default() {
-            return None;
-        }
-        let (_, _, heir) = self.others().find(|other| {
-            let OldMatching { priority, is_wider, .. } = other.2.old.matching;
-            (is_wider || priority < claim.old.matching.priority)
-                && other.2.is_weaker_than(claim)
-                && self.receives(*other, host, shape)
-        })?;
-        let cause = if heir.old.matching.is_wider {
-            "matches more paths than its regular expression did"
-        } else {
-            "is more specific"
-        };
-        Some(format!(
-            "some requests of this protected route now go to {}, which {cause}: narrow or protect that route",
-            heir.described()
-        ))
-    }
-
-    /// Checks whether an open route forwards paths that its expression did not match, and that no other route served.
-    fn widened(&self, (host, shape, claim): Claimed<'_>) -> Option<String> {
-        let is_open = claim.old.guard == Guard::default();
-        let others =
-            || self.receivers_among(host, shape, |claims| claims.iter().any(|other| !other.old.matching.is_wider));
-        (claim.old.matching.is_wider && is_open && others().iter().all(|other| other.old.guard.is_closed)).then(|| {
-            "this open route matches more paths than its regular expression did, including paths \
-                      that were rejected: narrow its `paths`"
-                .to_owned()
-        })
     }
 
     /// Whether a route receives some of the requests for this host and shape.
@@ -220,17 +132,12 @@ impl<'d> ExposureSearch<'d> {
     }
 
     /// The routes that Quorate chooses from by method, for a typical path of this shape.
-    fn receivers(&self, host: &str, shape: &str) -> Vec<&'d PathClaim> {
-        self.receivers_among(host, shape, |_| true)
-    }
-
     /// A request that fails a route's conditions goes on, so the list ends with the first path that has a route without.
-    fn receivers_among(&self, host: &str, shape: &str, counts: fn(&[PathClaim]) -> bool) -> Vec<&'d PathClaim> {
+    fn receivers(&self, host: &str, shape: &str) -> Vec<&'d PathClaim> {
         let mut receivers = Vec::new();
-        for host in hosts_tried(host) {
+        for host in shape::hosts_tried(host) {
             let all = self.draft.shapes_of(&host).take_while(|_| self.may_compare());
-            let mut paths: Vec<_> =
-                all.filter(|(other, claims)| counts(claims) && shape::covers(other, shape)).collect();
+            let mut paths: Vec<_> = all.filter(|(other, _)| shape::covers(other, shape)).collect();
             paths.sort_by_cached_key(|(other, _)| shape::rank(other));
             for (_, claims) in paths {
                 receivers.extend(claims);
@@ -252,22 +159,10 @@ impl<'d> ExposureSearch<'d> {
 }
 
 impl PathClaim {
-    fn is_weaker_than(&self, other: &Self) -> bool {
-        let takes_any = self.methods.is_empty() || other.methods.is_empty();
-        self.old.guard.admits_more_than(&other.old.guard)
-            && (takes_any || self.methods.iter().any(|method| other.methods.contains(method)))
-    }
-
     fn described(&self) -> String {
         let kind = if self.old.guard == Guard::default() { "open" } else { "less protected" };
         format!("the {kind} route {}", self.route)
     }
-}
-
-/// The host patterns that Quorate tries for a host, in order. The empty one matches any host.
-pub(super) fn hosts_tried(host: &str) -> impl Iterator<Item = String> {
-    let wildcards = crate::shape::wildcards_of(host);
-    std::iter::once(host.to_owned()).chain(wildcards).chain([String::new()])
 }
 
 /// The narrower of two host patterns, if one contains the other.

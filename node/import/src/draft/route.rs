@@ -2,8 +2,7 @@
 //! exist in all its paths.
 
 use super::{
-    ConditionsDraft, Draft, DraftBody, DraftEntry, Guard, HeaderEdits, LostRoute, OldMatching, PathClaim, Section,
-    lost::OldRoute, order::METHODS,
+    ConditionsDraft, Draft, DraftBody, DraftEntry, Guard, HeaderEdits, LostRoute, PathClaim, Section, lost::OldRoute,
 };
 use crate::{
     answer::ResponseDraft,
@@ -22,9 +21,6 @@ use std::{
 /// The most paths that the gateway accepts for one route.
 const PATHS_MAX: usize = 256;
 const REMEDY: &str = "correct it, or import again with --env";
-
-/// Paths, keyed by the hosts and the methods for which they are still free.
-type Remainders = BTreeMap<(Vec<String>, Vec<String>), Vec<PathRule>>;
 
 /// A route as the source gateway defines it.
 #[derive(Clone, Debug, Default)]
@@ -45,7 +41,6 @@ pub struct RouteDraft {
     pub conditions: ConditionsDraft,
     /// Whether some of the route's paths have no equivalent and were dropped.
     pub has_lost_paths: bool,
-    pub matching: OldMatching,
     /// Empty if the route has no upstream.
     pub upstream: String,
     /// Weighted upstreams, used instead of `upstream`.
@@ -71,6 +66,8 @@ pub struct RouteDraft {
     pub hides_token: bool,
     /// Whether `rewrite` gets `reverse: false`, because the old gateway left `Location` as it was.
     pub keeps_locations: bool,
+    /// Prefixes of the `Path` of cookies, each with its replacement. Neither ends in a slash.
+    pub cookie_paths: Vec<[String; 2]>,
     /// The field `compress`.
     pub compress: Option<Value>,
     /// The field `errors`.
@@ -97,7 +94,7 @@ impl Draft {
 
     /// The guard and the limits that `apply` gives a route. It runs on a scratch draft, so it leaves no resources or remarks behind.
     pub fn scratch_route(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> (Guard, Vec<DraftBody>) {
-        let mut route = RouteDraft { paths: path::below("/", None), ..RouteDraft::default() };
+        let mut route = RouteDraft { paths: vec![PathRule::new("/{*rest}")], ..RouteDraft::default() };
         let mut scratch = Self { budget: Rc::clone(&self.budget), ..Self::new(self.source, &self.file) };
         apply(&mut scratch, &mut route);
         let mut limits = scratch.limits_of(&route);
@@ -151,16 +148,14 @@ impl Draft {
             self.lose(LostRoute { name, line: route.line, hosts, patterns: Vec::new(), guard, limits });
         }
         let name = self.name(Section::Routes, &route.name);
-        let remainders = self.without_overlaps(&mut route, &name);
-        // Each remainder has fewer hosts or fewer methods than the route, so the recursion ends.
-        for ((hosts, methods), paths) in remainders {
-            if self.budget.is_spent() {
-                return;
+        if let Some(methods) = self.yield_taken_methods(&mut route) {
+            // Fewer methods are left each time, so the recursion ends.
+            if !methods.is_empty() {
+                self.put_route(RouteDraft { methods, remarks: Vec::new(), ..route.clone() });
             }
-            let cors = route.cors.clone().and_then(|cors| cors_for_methods(cors, &methods));
-            let remarks = Vec::new();
-            self.put_route(RouteDraft { hosts, methods, paths, cors, has_lost_paths: false, remarks, ..route.clone() });
+            route.paths.clear();
         }
+        self.claim(&route, &name);
         if route.paths.is_empty() {
             self.leave_out(Section::Routes, &name, route.remarks);
             return;
@@ -174,7 +169,7 @@ impl Draft {
         let mut parts: Vec<(_, Vec<String>)> = Vec::new();
         for rule in &route.paths {
             let rewrite = match &route.answer {
-                Some(ResponseDraft::Redirect { .. }) => Some(shape::target(rule)),
+                Some(ResponseDraft::Redirect { .. }) => Some(rule.target()),
                 Some(ResponseDraft::Fixed { .. }) => None,
                 None => rule.rewrite.clone().filter(|_| !goes_nowhere),
             };
@@ -222,7 +217,7 @@ impl Draft {
         let has_star =
             |rule: &mut PathRule| rule.rewrite.as_ref().is_some_and(|path| path.replace("{*", "").contains('*'));
         let paths: Vec<PathRule> =
-            route.paths.extract_if(.., has_star).map(|rule| path::exact(&rule.pattern, None)).collect();
+            route.paths.extract_if(.., has_star).map(|rule| PathRule::new(&rule.pattern)).collect();
         let Some(first) = paths.first() else { return };
         let message = format!("requests for {} get 404, because a `rewrite` cannot have a literal star", first.pattern);
         let mut rejecting = RouteDraft {
@@ -262,96 +257,44 @@ impl Draft {
             && route.remarks.iter().all(|remark| self.budget.spend(remark.message.len(), BYTES_PER_OUTPUT_BYTE))
     }
 
-    /// Removes paths that an earlier route already claims. Validation would reject the overlap. Returns the removed
-    /// paths that are still free for some of the route's hosts or methods.
-    fn without_overlaps(&mut self, route: &mut RouteDraft, name: &str) -> Remainders {
-        let mut remainders = Remainders::new();
-        let hosts = if route.hosts.is_empty() { vec![String::new()] } else { route.hosts.clone() };
-        let file = Arc::clone(route.file.as_ref().unwrap_or(&self.file));
-        let (guard, limits) = (route.protection(), route.limits.clone());
-        let old = Rc::new(OldRoute { file, line: route.line, guard, limits, matching: route.matching });
-        let is_weaker = |other: &PathClaim| other.old.guard.admits_more_than(&old.guard);
-        let mut lost: Vec<(String, String, bool, bool)> = Vec::new();
-        route.paths.retain(|rule| {
-            if self.budget.is_spent() {
-                return false;
+    /// Records what a route matches, for the search for lost protection.
+    fn claim(&mut self, route: &RouteDraft, name: &str) {
+        let old = Rc::new(OldRoute { guard: route.protection(), limits: route.limits.clone() });
+        let any = [String::new()];
+        for host in if route.hosts.is_empty() { &any[..] } else { &route.hosts } {
+            for rule in &route.paths {
+                let (methods, conditions) = (route.methods.clone(), route.conditions.for_path(&rule.pattern));
+                let claim = PathClaim { methods, conditions, route: name.to_owned(), old: Rc::clone(&old) };
+                self.taken.entry((host.to_ascii_lowercase(), shape::of(&rule.pattern))).or_default().push(claim);
             }
-            let shape = shape::of(&rule.pattern);
-            let conditions = route.conditions.for_path(&rule.pattern);
-            let key = |host: &String| (host.to_ascii_lowercase(), shape.clone());
-            let same_methods = |other: &&PathClaim| {
-                let takes_any = other.methods.is_empty() || route.methods.is_empty();
-                self.budget.spend(other.methods.len() + 1, route.methods.len() + 1)
-                    && other.conditions == conditions
-                    && (takes_any || other.methods.iter().any(|method| route.methods.contains(method)))
-            };
-            // Hosts, keyed by the methods that are free on them.
-            let mut free: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();
-            let mut others: Vec<&PathClaim> = Vec::new();
-            for host in &hosts {
-                let claims: Vec<&PathClaim> =
-                    self.taken.get(&key(host)).into_iter().flatten().filter(same_methods).collect();
-                let mut methods = route.methods.clone();
-                if methods.is_empty() && !claims.is_empty() {
-                    methods = METHODS.map(str::to_owned).to_vec();
-                }
-                methods.retain(|method| {
-                    !claims.iter().any(|other| other.methods.is_empty() || other.methods.contains(method))
-                });
-                if claims.is_empty() || !methods.is_empty() {
-                    free.entry(methods).or_default().push(host.clone());
-                }
-                others.extend(claims);
-            }
-            // A weaker route is the one to report.
-            if let Some(other) = others.into_iter().min_by_key(|other| !is_weaker(other)) {
-                if other.route != name {
-                    lost.push((
-                        rule.pattern.clone(),
-                        other.route.clone(),
-                        is_weaker(other),
-                        other.old.guard == Guard::default(),
-                    ));
-                }
-                for (methods, free_hosts) in free {
-                    let free_hosts = if route.hosts.is_empty() { Vec::new() } else { free_hosts };
-                    remainders.entry((free_hosts, methods)).or_default().push(rule.clone());
-                }
-                return false;
-            }
-            for host in &hosts {
-                let taking = PathClaim {
-                    methods: route.methods.clone(),
-                    conditions: conditions.clone(),
-                    route: name.to_owned(),
-                    old: Rc::clone(&old),
-                };
-                self.taken.entry(key(host)).or_default().push(taking);
-            }
-            true
-        });
-        for (pattern, other, is_exposed, is_open) in lost {
-            let kind = if is_exposed { RemarkKind::Exposed } else { RemarkKind::Missing };
-            if let Some(written) = &route.written_paths {
-                let result = match (is_exposed, is_open) {
-                    (true, true) => "is now open",
-                    (true, false) => "is now less protected",
-                    (false, _) => "is not imported",
-                };
-                let message = format!(
-                    "path {written} {result}, because parameters match whole segments and route {other} gets its \
-                     requests: add a route for it with `match.params` (docs/routes.md)"
-                );
-                route.remarks.push(self.remark(kind, route.line, message));
-                continue;
-            }
-            let message = format!(
-                "path {pattern} is not imported, because route {other} already matches it: give the routes \
-                         different hosts, paths or methods"
-            );
-            self.say(route, kind, &message);
         }
-        remainders
+    }
+
+    /// Reports an OpenAPI path that has the pattern and a method of an earlier one, and returns its other methods.
+    fn yield_taken_methods(&self, route: &mut RouteDraft) -> Option<Vec<String>> {
+        let (written, pattern) = (route.written_paths.as_ref()?, &route.paths.first()?.pattern);
+        let (conditions, guard) = (route.conditions.for_path(pattern), route.protection());
+        let overlaps = |other: &&PathClaim| {
+            self.budget.spend(other.methods.len() + 1, route.methods.len() + 1)
+                && other.conditions == conditions
+                && other.methods.iter().any(|method| route.methods.contains(method))
+        };
+        let others: Vec<_> = self.taken.get(&(String::new(), shape::of(pattern)))?.iter().filter(overlaps).collect();
+        let is_weaker = |other: &PathClaim| other.old.guard.admits_more_than(&guard);
+        let other = others.iter().min_by_key(|other| !is_weaker(other))?;
+        let (kind, result) = match is_weaker(other) {
+            true if other.old.guard == Guard::default() => (RemarkKind::Exposed, "is now open"),
+            true => (RemarkKind::Exposed, "is now less protected"),
+            false => (RemarkKind::Missing, "is not imported"),
+        };
+        let message = format!(
+            "path {written} {result}, because parameters match whole segments and route {} gets its requests: add a \
+             route for it with `match.params` (docs/routes.md)",
+            other.route
+        );
+        route.remarks.push(self.remark(kind, route.line, message));
+        let is_free = |method: &&String| !others.iter().any(|other| other.methods.contains(method));
+        Some(route.methods.iter().filter(is_free).cloned().collect())
     }
 
     /// Adds a remark about the whole route.
@@ -365,7 +308,7 @@ impl Draft {
 }
 
 /// Narrows the field `cors` to a route's methods, as validation requires. `None` if it allows none of them.
-pub(super) fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
+pub fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
     if !methods.is_empty()
         && let Some(allowed) = cors.get_mut("methods").and_then(Value::as_array_mut)
     {
@@ -378,6 +321,36 @@ pub(super) fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Va
 }
 
 impl RouteDraft {
+    /// Restricts the route to HTTPS. Returns the route that responds to its requests over HTTP: with a redirect of this
+    /// status, or else with 426.
+    pub fn require_https(&mut self, draft: &Draft, redirect: Option<u16>) -> Option<Self> {
+        if self.conditions.scheme.is_some() {
+            return None;
+        }
+        let mut remarks = Vec::new();
+        if redirect.is_some() && self.hosts.is_empty() {
+            let message = "a redirect to HTTPS needs a route with `hosts`, so plain HTTP gets 426: list the hosts, or \
+                           set gateway.https_redirect on each node";
+            remarks.push(draft.remark(RemarkKind::Changed, self.line, message));
+        }
+        let answer = match redirect.filter(|_| !self.hosts.is_empty()) {
+            Some(status) => ResponseDraft::Redirect { origin: "https://{host}".to_owned(), query: None, status },
+            None => ResponseDraft::Fixed { status: 426, content_type: None, body: "HTTPS is required".to_owned() },
+        };
+        self.conditions.scheme = Some("https");
+        Some(Self {
+            name: format!("{}-http", self.name),
+            line: self.line,
+            hosts: self.hosts.clone(),
+            methods: self.methods.clone(),
+            paths: self.paths.iter().map(|rule| PathRule { prefix: None, ..rule.to(rule.own_path()) }).collect(),
+            conditions: ConditionsDraft { scheme: Some("http"), ..self.conditions.clone() },
+            answer: Some(answer),
+            remarks,
+            ..Self::default()
+        })
+    }
+
     /// The route's access rules. A fixed error response counts as closed.
     pub fn protection(&self) -> Guard {
         let refuses = matches!(self.answer, Some(ResponseDraft::Fixed { status: 400.., .. }));

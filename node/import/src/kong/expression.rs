@@ -100,7 +100,7 @@ fn predicate(field: &str, operator: &str, value: String, is_lower: bool) -> Opti
     }
     let test = || {
         let flags = if is_lower { "(?i)" } else { "" };
-        let plain = ::regex::escape(&value);
+        let plain = regex::escape(&value);
         match operator {
             "==" if is_lower => Some(TestDraft::any_case(vec![value.clone()])),
             "==" => Some(TestDraft::OneOf(vec![value.clone()])),

@@ -135,8 +135,11 @@ const ROUTE: KnownOptions = KnownOptions::protective(
 const SERVICE: KnownOptions = KnownOptions::protective(
     "name enabled url protocol host port path retries connect_timeout read_timeout routes plugins filter_chains \
      tls_verify ca_certificates client_certificate",
-    "write_timeout",
-    &[("tls_verify_depth", "", Changed, "is not imported, so longer certificate chains are accepted")],
+    "",
+    &[
+        ("write_timeout", "60000", Changed, "is not imported, so the other timeouts bound an upload"),
+        ("tls_verify_depth", "", Changed, "is not imported, so longer certificate chains are accepted"),
+    ],
 );
 const UPSTREAM: KnownOptions = KnownOptions::plain(
     "name targets algorithm hash_on hash_on_header hash_on_cookie hash_on_cookie_path hash_on_query_arg \

@@ -1,12 +1,12 @@
 //! A route's paths: what they match, the path that the service gets, and their place in Kong's order.
 
-use super::{config::Config, path_regex};
+use super::config::Config;
 use crate::{
-    draft::{Draft, RankedPath, RouteDraft},
+    draft::{Draft, RouteDraft},
     lookup::Lookup,
     matcher::PathTest,
-    path::PathRule,
-    regex,
+    ordered::{MatchEnd, SearchExpression},
+    path::{self, PathRule},
     remark::RemarkKind,
     shape,
     variables::has_placeholder,
@@ -29,7 +29,7 @@ pub fn read(
     tests: &[PathTest],
     base: &str,
     route: &mut RouteDraft,
-) -> Vec<RankedPath> {
+) -> Vec<PathRule> {
     let mut say = |kind, message: String| route.remarks.push(draft.remark(kind, node.line(), message));
     let base = if base.is_empty() { "/" } else { base };
     let wants_v1 = node.get("path_handling").text().as_deref() == Some("v1") && !base.ends_with('/');
@@ -41,7 +41,7 @@ pub fn read(
     let handling = PathHandling { base, strips, is_v1: wants_v1 && !config.marks_expressions };
     let (mut paths, mut is_lost, all) = (Vec::new(), false, [PathTest::Prefix("/".to_owned())]);
     for test in if tests.is_empty() { &all[..] } else { tests } {
-        if !draft.budget.spend(4, base.len() + size_of::<RankedPath>()) {
+        if !draft.budget.spend(4, base.len() + size_of::<PathRule>()) {
             break;
         }
         let rank = rank(node, test, tests.is_empty());
@@ -73,30 +73,33 @@ pub fn read(
             let is_prefix = matches!(test, PathTest::Prefix(_));
             let pattern = shape::literal(text) + if is_prefix { "{*rest}" } else { "" };
             let prefix = (strips && text != "/").then(|| shape::literal(text));
-            let rules = handling.rules(&pattern, is_prefix).into_iter();
-            paths.extend(rules.map(|rule| RankedPath { prefix: prefix.clone(), ..RankedPath::new(rule, rank) }));
-        } else if let Some(patterns) = path_regex::translate(text) {
-            if strips && patterns.iter().any(|one| one.ends_in_parameter) {
+            paths.extend(handling.rules(&PathRule { rank, prefix, ..PathRule::new(&pattern) }, is_prefix));
+        } else if let Some(found) = of_expression(draft, &path::with_dots_as(text, r"\.")) {
+            if path::with_dots_as(text, "") != *text {
+                say(RemarkKind::Changed, format!("path {text}: {}", path::LITERAL_DOTS));
+            }
+            if strips && found.iter().any(|(rule, end)| end.is_in_parameter && !rule.pattern.contains("{*")) {
                 let message = format!(
                     "path {text}: strip_path now removes the whole last segment, even if only its start matches: end \
                      the expression with $ to reject such paths"
                 );
                 say(RemarkKind::Changed, message);
+            } else if found.iter().any(|(_, end)| end.is_in_parameter) && text.ends_with(')') {
+                say(
+                    RemarkKind::Changed,
+                    format!(
+                        "path {text}: its last group now holds the whole parameter, even if only its start matches"
+                    ),
+                );
             }
-            for one in patterns {
-                let rules = handling.rules(&one.pattern, one.has_remainder).into_iter();
-                paths
-                    .extend(rules.map(|rule| RankedPath { params: one.params.clone(), ..RankedPath::new(rule, rank) }));
-            }
-        } else if let Some(found) = regex::translate(text).filter(|_| !strips || text.ends_with(['$', '*', ')'])) {
-            let message = format!(
-                "path {text}: the regular expression is converted to patterns that may match other paths: check the \
-                 route's `paths` and `rewrite`"
-            );
-            say(RemarkKind::Missing, message);
-            for rule in found.patterns.iter().flat_map(|one| handling.rules(&one.pattern, false)) {
-                draft.budget.spend(2, size_of::<RankedPath>() + base.len() + rule.pattern.len());
-                paths.push(RankedPath { is_wider: true, ..RankedPath::new(rule, rank) });
+            for (rule, end) in found.into_iter().take_while(|_| draft.budget.spend(2, base.len())) {
+                let rule = PathRule { rank, ..rule };
+                // No parameter holds what follows a match that ends somewhere in the rest of the path.
+                if strips && end.is_in_parameter && !end.has_remainder && rule.pattern.contains("{*") {
+                    paths.push(PathRule { is_doubtful: true, ..rule });
+                } else {
+                    paths.extend(handling.rules(&rule, end.has_remainder));
+                }
             }
         } else {
             let message = format!(
@@ -112,13 +115,32 @@ pub fn read(
 }
 
 /// Examples of the patterns that a path matched only because a dot in its expression stands for any character.
-pub fn matched_by_dots(test: &PathTest) -> Vec<String> {
+pub fn matched_by_dots(draft: &Draft, test: &PathTest) -> Vec<String> {
     let PathTest::Regex(text) = test else { return Vec::new() };
-    let Some(text) = path_regex::with_dots_replaced(text) else { return Vec::new() };
-    match path_regex::translate(&text) {
-        Some(exact) => exact.into_iter().map(|one| one.pattern).collect(),
-        None => regex::translate(&text).into_iter().flat_map(|found| found.patterns).map(|one| one.pattern).collect(),
+    let other = Some(path::with_dots_as(text, "x")).filter(|other| other != text);
+    other.and_then(|other| of_expression(draft, &other)).into_iter().flatten().map(|(rule, _)| rule.pattern).collect()
+}
+
+/// The patterns for an expression. `None` if it has no equivalent, or matches no path.
+fn of_expression(draft: &Draft, text: &str) -> Option<Vec<(PathRule, MatchEnd)>> {
+    // Kong merges slashes before it routes, so a final `/*` is at most one.
+    let (open, end) = text.strip_suffix('$').map_or((text, ""), |open| (open, "$"));
+    let text = open.strip_suffix("/*").map_or_else(|| text.to_owned(), |start| format!("{start}/?{end}"));
+    // It compares escapes as they are, and sets of paths are decoded.
+    let mut pieces = text.split('%');
+    let first = pieces.next()?.to_owned();
+    let text = pieces.fold(first, |text, piece| {
+        let is_escape =
+            piece.get(..2).is_some_and(|digits| u8::from_str_radix(digits, 16).is_ok_and(|byte| byte != b'/'));
+        text + if is_escape { r"\x" } else { "%" } + piece
+    });
+    let mut found = SearchExpression::new(&text, false)?.beginnings(&draft.budget)?;
+    // Of `/a/` and `/a`, the second gets the route's name.
+    if matches!(found.as_slice(), [(longer, _), (shorter, _)] if longer.pattern.starts_with(&format!("{}/", shorter.pattern)))
+    {
+        found.reverse();
     }
+    (!found.is_empty()).then_some(found)
 }
 
 /// Kong tries expression routes first, by their priority. Then come routes with more kinds of conditions, with plain
@@ -141,10 +163,11 @@ fn rank(node: Lookup<'_>, test: &PathTest, has_no_paths: bool) -> [i64; 6] {
 
 impl PathHandling<'_> {
     /// The rules for a pattern. `has_remainder` means that its `{*rest}` is not part of Kong's match.
-    fn rules(&self, pattern: &str, has_remainder: bool) -> Vec<PathRule> {
+    fn rules(&self, rule: &PathRule, has_remainder: bool) -> Vec<PathRule> {
+        let pattern = rule.pattern.as_str();
         let (base, bare) = (self.base, self.base.trim_end_matches('/'));
         let matched = if has_remainder { pattern.trim_end_matches("{*rest}") } else { pattern };
-        let whole = pattern.replace("/{*", "/{");
+        let whole = rule.own_path();
         // The upstream path if nothing follows the match, and otherwise.
         let alone = match matched {
             "/" => base.to_owned(),
@@ -160,10 +183,10 @@ impl PathHandling<'_> {
             (false, true) => format!("{base}{}", pattern.trim_start_matches('/')).replace("/{*", "/{"),
         };
         if !has_remainder {
-            return vec![shape::rule(pattern, if alone.is_empty() { longer } else { alone })];
+            return vec![rule.to(if alone.is_empty() { longer } else { alone })];
         }
         let is_implied = alone.is_empty() || self.is_v1 || alone.ends_with('/');
-        let first = (!is_implied).then(|| shape::rule(matched, alone));
-        first.into_iter().chain([shape::rule(pattern, longer)]).collect()
+        let first = (!is_implied).then(|| PathRule { pattern: matched.to_owned(), ..rule.clone() }.to(alone));
+        first.into_iter().chain([rule.to(longer)]).collect()
     }
 }

@@ -5,7 +5,7 @@ use super::{
     service_name,
 };
 use crate::{
-    draft::{Draft, RouteDraft, Section},
+    draft::{Draft, RETRIES_MAX, RouteDraft, Section, UNVERIFIED},
     lookup::Lookup,
     plugin::HEALTH_STATUSES,
     remark::RemarkKind,
@@ -14,8 +14,6 @@ use crate::{
 use serde_json::{Map, Value, json};
 use url::Url;
 
-/// Maximum `retries` that an upstream accepts.
-const RETRIES_MAX: u64 = 5;
 /// Kong's default read timeout.
 const READ_TIMEOUT_MS: u64 = 60_000;
 
@@ -54,6 +52,8 @@ pub fn read(
             return None;
         }
     };
+    let sticky = config.upstream(&server.host).filter(|one| one.get("hash_on").text().as_deref() == Some("cookie"));
+    let by_cookie = sticky.and_then(|one| draft.cookie_balance(&one.get("hash_on_cookie").text()?));
     let mut remarks = Vec::new();
     let mut say = |kind, line, message: String| remarks.push(draft.remark(kind, line, message));
     let scheme = if server.is_tls { "https" } else { "http" };
@@ -62,7 +62,7 @@ pub fn read(
     let mut fixed_host = None;
     if let Some(upstream) = config.upstream(&server.host) {
         put("targets", json!(targets(config, upstream, scheme, &name, &mut say)));
-        if let Some(balance) = balance(upstream, &name, &mut say) {
+        if let Some(balance) = by_cookie.or_else(|| balance(upstream, &name, &mut say)) {
             put("balance", json!(balance));
         }
         if let Some(text) = upstream.get("host_header").text().filter(|_| !keeps_host) {
@@ -98,9 +98,7 @@ pub fn read(
     let read = node.get("read_timeout").number().filter(|ms| *ms > 0).unwrap_or(READ_TIMEOUT_MS);
     put("response_timeout", json!(units::Span::from_ms(read).to_string()));
     if server.is_tls && node.get("tls_verify").truth() != Some(true) {
-        let message = "Kong did not verify this upstream's certificate, but Quorate always does: for a private CA, set \
-                       `ca` on the upstream";
-        say(RemarkKind::Changed, node.line(), message.to_owned());
+        say(RemarkKind::Changed, node.line(), UNVERIFIED.to_owned());
     }
     if server.is_tls && node.get("client_certificate").is_there() {
         let (reference, message) = crate::draft::client_certificate(&name);

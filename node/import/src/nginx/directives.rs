@@ -20,7 +20,7 @@ const WITHOUT_EFFECT: &str = "
     postpone_output tcp_nodelay tcp_nopush keepalive_disable keepalive_requests keepalive_time keepalive_timeout
     lingering_close lingering_time lingering_timeout reset_timedout_connection resolver resolver_timeout
     client_body_buffer_size client_body_in_file_only client_body_in_single_buffer client_body_temp_path
-    client_header_buffer_size chunked_transfer_encoding merge_slashes recursive_error_pages
+    client_header_buffer_size chunked_transfer_encoding recursive_error_pages
     absolute_redirect port_in_redirect server_name_in_redirect
     gzip_buffers gzip_comp_level gzip_disable gzip_http_version gzip_proxied gzip_static gzip_vary gzip_window
     brotli_buffers brotli_comp_level brotli_static brotli_window
@@ -33,11 +33,10 @@ const WITHOUT_EFFECT: &str = "
     http2_push_preload http2_recv_buffer_size http2_recv_timeout http3 http3_hq http3_max_concurrent_streams
     http3_stream_buffer_size quic_active_connection_id_limit quic_bpf quic_gso quic_host_key quic_retry
     proxy_http_version proxy_buffer_size proxy_buffering proxy_buffers proxy_busy_buffers_size proxy_request_buffering
-    proxy_max_temp_file_size proxy_temp_file_write_size proxy_temp_path proxy_next_upstream proxy_next_upstream_timeout
-    proxy_next_upstream_tries proxy_socket_keepalive proxy_send_timeout proxy_ignore_client_abort proxy_ignore_headers
+    proxy_max_temp_file_size proxy_temp_file_write_size proxy_temp_path proxy_socket_keepalive proxy_ignore_headers
     proxy_ssl_certificate_key proxy_ssl_server_name proxy_ssl_session_reuse proxy_ssl_verify_depth
-    grpc_buffer_size grpc_ignore_headers grpc_next_upstream grpc_next_upstream_timeout grpc_next_upstream_tries
-    grpc_send_timeout grpc_socket_keepalive grpc_ssl_server_name grpc_ssl_session_reuse grpc_ssl_verify
+    grpc_buffer_size grpc_ignore_headers
+    grpc_socket_keepalive grpc_ssl_server_name grpc_ssl_session_reuse grpc_ssl_verify
     grpc_ssl_verify_depth auth_delay";
 
 /// Beginnings of the directives of other protocols. Their locations are closed.
@@ -58,12 +57,13 @@ const READ: &DirectiveTable = &[
          limit_req_status proxy_pass proxy_method proxy_pass_request_headers proxy_hide_header proxy_pass_header
          proxy_read_timeout proxy_connect_timeout proxy_ssl_certificate proxy_ssl_name proxy_ssl_verify grpc_pass
          grpc_hide_header grpc_pass_header proxy_intercept_errors grpc_intercept_errors limit_conn_dry_run
-         limit_conn_status",
+         limit_conn_status proxy_next_upstream_tries grpc_next_upstream_tries grpc_connect_timeout grpc_read_timeout",
         1,
         "",
     ),
     ("location map geo split_clients set return expires auth_request_set proxy_set_header grpc_set_header", 2, ""),
     ("if limit_except server_name try_files error_page gzip_types brotli_types", ANY, ""),
+    ("proxy_next_upstream grpc_next_upstream proxy_cookie_path", ANY, ""),
     ("add_header", 2, "always"),
     ("rewrite", 2, "last break redirect permanent"),
     ("limit_req", 0, "zone burst nodelay delay"),
@@ -236,7 +236,14 @@ fn of_directive(directive: &Directive, is_internal: bool) -> Option<(RemarkKind,
         "large_client_header_buffers" => lost(Changed, "the node's bound applies: set gateway.header_bytes_max"),
         "client_header_timeout" => lost(Changed, "the node's bound applies: set gateway.header_timeout"),
         "client_body_timeout" | "send_timeout" => lost(Changed, "the node's bound applies: set gateway.idle_timeout"),
-        "grpc_connect_timeout" | "grpc_read_timeout" => lost(Changed, "the upstream's timeouts apply: set them there"),
+        "proxy_send_timeout" | "grpc_send_timeout" => lost(Changed, "the other timeouts bound an upload"),
+        "proxy_next_upstream_timeout" | "grpc_next_upstream_timeout" => {
+            lost(Changed, "only `retries` bounds the attempts")
+        }
+        "proxy_ignore_client_abort" if is_off => None,
+        "proxy_ignore_client_abort" => lost(Changed, "a request to the upstream may end when its client leaves"),
+        "merge_slashes" if is_off => lost(Changed, "paths with // need `allow_in_path: [empty-segment]`"),
+        "merge_slashes" => None,
         "ssl_protocols" if directive.words.iter().any(|word| word == "TLSv1.2") => None,
         "ssl_protocols" => lost(Exposed, "clients can now connect with TLS 1.2"),
         "ssl_conf_command" => lost(Changed, "the gateway's own TLS settings apply (docs/certificates.md)"),
@@ -251,8 +258,7 @@ fn of_directive(directive: &Directive, is_internal: bool) -> Option<(RemarkKind,
         ),
         // An authorization service gets a GET without a body, whatever its location says.
         "proxy_pass_request_body" if is_internal || directive.word(0) == "on" => None,
-        "proxy_cookie_path" | "proxy_cookie_domain" if is_off => None,
-        "proxy_cookie_path" if directive.word(0) == directive.word(1) => None,
+        "proxy_cookie_domain" if is_off => None,
         "proxy_ssl_protocols" if directive.words.iter().any(|word| word == "TLSv1.2") => {
             lost(Changed, "the gateway connects to upstreams with TLS 1.2 or 1.3")
         }

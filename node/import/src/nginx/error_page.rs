@@ -81,6 +81,8 @@ pub fn apply(
             Some((problem, u16::try_from(error.get("status")?.as_u64()?).ok()?))
         });
     let errors = problems.into_iter().chain(limited.map(|(status, _)| ("rate-limited", status))).chain(refusals);
+    let of_service = [("401", 401), ("403", 403)];
+    let errors = errors.chain(of_service.into_iter().filter(|_| guard.forward_auth.is_some()));
     let own = scope;
     for (problem, status) in errors.chain(of_keys).collect::<Vec<_>>() {
         let scope = limited.filter(|_| problem == "rate-limited").map_or(scope, |(_, scope)| scope);
@@ -104,13 +106,10 @@ pub fn apply(
             draft.remark_once(remark(RemarkKind::Missing, intercept, message));
         }
     }
-    // These are the service's own responses here.
-    for status in [401, 403].into_iter().filter(|_| route.guard.forward_auth.is_some()) {
-        if let Some(page) = page_for(scope, status) {
-            let message = "error_page: it does not apply to the rejections of `forward_auth`: make the service send the \
-                           page or the redirect";
-            draft.remark_once(remark(RemarkKind::Missing, page, message));
-        }
+    if let Some(Value::Object(service)) = &mut route.guard.forward_auth
+        && of_service.iter().any(|(key, _)| route.errors.contains_key(*key))
+    {
+        service.insert("use_errors".to_owned(), json!(true));
     }
 }
 

@@ -313,6 +313,7 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             }
         }
         state.location = None;
+        super::limit::report_uncounted(self.draft, &server.scope);
         if let Some(root) = server.scope.nearest_one("root") {
             let message = "static files are not served, so paths without a location get 404: serve the files from a web \
                            server, and add a route to it";
@@ -361,6 +362,9 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
     ) {
         self.ask(&mut state);
         let scope = self.scope(state);
+        if scope.nearest_one("deny").is_some() {
+            super::limit::report_uncounted(self.draft, &scope);
+        }
         if guard::denies_all(&scope) {
             return self.refuse(location.directive, 403, requests, state, rules);
         }

@@ -68,6 +68,17 @@ pub fn apply<'s, 'a>(
     Some((status, scope))
 }
 
+/// Reports that the rate limits in scope miss the requests that nginx rejected after it had counted them.
+pub fn report_uncounted(draft: &mut Draft, scope: &BlockScope<'_>) {
+    if let Some(used) = scope.nearest_one("limit_req") {
+        draft.remark_once(remark(
+            RemarkKind::Changed,
+            used,
+            format!("{}, nor do those without a route", limit::BEFORE_ADDRESSES),
+        ));
+    }
+}
+
 /// Adds the limit for one directive. Returns its name and its `per`.
 fn put(
     draft: &mut Draft,

@@ -60,8 +60,14 @@ pub fn action(draft: &mut Draft, source: &ActionSource<'_, '_>, answer: Option<R
         // `return` and redirects respond before limits are checked.
         let limited = limit::apply(draft, source, &mut route);
         headers::of_request(draft, source, &mut route);
-        let read = scope.nearest_one("proxy_read_timeout").and_then(|one| target::duration(one.word(0)));
+        let read = target::timeout(scope, pass(state), "read_timeout");
         route.response_timeout = read.map(|read| read.to_string()).filter(|read| read != target::READ_TIMEOUT);
+        let cookies = scope
+            .nearest(&["proxy_cookie_path"])
+            .into_iter()
+            .filter(|one| !["off", one.word(1)].contains(&one.word(0)));
+        route.cookie_paths =
+            cookies.map(|one| [0, 1].map(|at| one.word(at).trim_end_matches('/').to_owned())).collect();
         defaults::apply(draft, source.shared, scope, pass(state), &mut route);
         error_page::apply(draft, server, scope, limited, &mut route);
     }

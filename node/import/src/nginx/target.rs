@@ -1,16 +1,17 @@
 //! Resolves the destination of `proxy_pass` and creates its upstream.
 
 use super::{
-    BlockScope, NginxGlobals, assignments, names, remark,
+    BlockScope, NginxGlobals, assignments, defaults, names, remark,
     rewritten::{self, ORIGINAL, UNKNOWN},
     syntax::Directive,
 };
 use crate::{
-    draft::{Draft, Section},
+    draft::{Draft, RETRIES_MAX, Section, UNVERIFIED},
     remark::{Remark, RemarkKind},
     weight,
 };
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 use units::Span;
 
 /// nginx's default read timeout.
@@ -131,8 +132,12 @@ pub fn upstream(
     match shared.upstreams.get(address.server.as_str()) {
         Some(group) => {
             draft.budget.spend(1, group.cost());
-            put("targets", json!(targets(group, scheme, &mut remarks)));
-            if let Some(balance) = balance(group, &mut remarks) {
+            let targets = targets(group, scheme, &mut remarks);
+            put("targets", json!(targets));
+            if targets.len() > 1 {
+                retries(scope, pass, targets.len() as u64 - 1, &mut put);
+            }
+            if let Some(balance) = balance(draft, group, &mut remarks) {
                 put("balance", json!(balance));
             }
         }
@@ -159,11 +164,12 @@ pub fn upstream(
             draft.remark_once(remark(RemarkKind::Changed, pass, message));
         }
     }
-    let time = |name: &str| scope.nearest_one(name).and_then(|one| duration(one.word(0)));
-    if let Some(connect) = time("proxy_connect_timeout") {
+    if let Some(connect) = timeout(scope, Some(pass), "connect_timeout") {
         put("connect_timeout", json!(connect.to_string()));
     }
-    put("response_timeout", json!(READ_TIMEOUT));
+    // A route has its own read timeout, but `forward_auth` has only that of its upstream.
+    let read = scope.subrequest.and_then(|_| timeout(scope, Some(pass), "read_timeout"));
+    put("response_timeout", json!(read.map_or_else(|| READ_TIMEOUT.to_owned(), |read| read.to_string())));
     if let Some(certificate) = scope.nearest_one("proxy_ssl_certificate").filter(|_| address.is_tls) {
         let (reference, message) = crate::draft::client_certificate(&address.server);
         put("client_certificate", reference);
@@ -179,16 +185,28 @@ pub fn upstream(
     }
     let verifies = scope.nearest_one("proxy_ssl_verify").is_some_and(|one| one.word(0) == "on");
     if address.is_tls && !verifies {
-        let message = "nginx did not verify this upstream's certificate, but Quorate always does: for a private CA, \
-                       set `ca` on the upstream";
-        remarks.push(remark(RemarkKind::Changed, pass, message));
+        remarks.push(remark(RemarkKind::Changed, pass, UNVERIFIED));
     }
-    let name = draft.shared(Section::Upstreams, &address.server, Value::Object(fields), remarks);
-    // nginx sets the read timeout per location, but an upstream here has one idle timeout, so keep the longest.
-    if let Some(read) = time("proxy_read_timeout") {
-        draft.raise_idle_timeout(&name, read);
+    draft.shared(Section::Upstreams, &address.server, Value::Object(fields), remarks)
+}
+
+/// The value of a directive such as `proxy_read_timeout` or `grpc_read_timeout`.
+pub fn timeout(scope: &BlockScope<'_>, pass: Option<&Directive>, suffix: &str) -> Option<Span> {
+    duration(defaults::of_module(scope, pass, suffix).last()?.word(0))
+}
+
+/// Translates `proxy_next_upstream`. By default, nginx tries each of the `others` once.
+fn retries(scope: &BlockScope<'_>, pass: &Directive, others: u64, put: &mut impl FnMut(&str, Value)) {
+    let words = |suffix| defaults::of_module(scope, Some(pass), suffix).into_iter().flat_map(|one| &one.words);
+    let tries = words("next_upstream_tries").find_map(|tries| tries.parse::<u64>().ok()?.checked_sub(1));
+    let is_off = words("next_upstream").any(|cause| cause == "off");
+    let retries = if is_off { 0 } else { tries.unwrap_or(others).min(others).min(RETRIES_MAX) };
+    put("retries", json!(retries));
+    let statuses: BTreeSet<u16> =
+        words("next_upstream").filter_map(|cause| cause.strip_prefix("http_")?.parse().ok()).collect();
+    if retries > 0 && !statuses.is_empty() {
+        put("retry_on", json!(statuses));
     }
-    name
 }
 
 fn host_header<'a>(scope: &BlockScope<'a>) -> Option<&'a Directive> {
@@ -238,11 +256,14 @@ fn targets(group: &Directive, scheme: &str, remarks: &mut Vec<Remark>) -> Vec<Va
     .collect()
 }
 
-fn balance(group: &Directive, remarks: &mut Vec<Remark>) -> Option<String> {
+fn balance(draft: &mut Draft, group: &Directive, remarks: &mut Vec<Remark>) -> Option<String> {
     let directive = group.inside().iter().find(|one| ["ip_hash", "hash", "sticky"].contains(&one.name.as_str()))?;
     match (directive.name.as_str(), directive.word(0)) {
         ("ip_hash", _) | ("hash", "$remote_addr" | "$binary_remote_addr") => return Some("hash:ip".to_owned()),
         ("hash", variable) => {
+            if let Some(balance) = variable.strip_prefix("$cookie_").and_then(|name| draft.cookie_balance(name)) {
+                return Some(balance);
+            }
             if let Some(name) = variable.strip_prefix("$http_").filter(|name| !name.contains('$')) {
                 return Some(format!("hash:header:{}", name.replace('_', "-")));
             }

@@ -19,7 +19,7 @@ const COMPILE_COST: usize = 64;
 
 /// The conditions for each path that needs them. The paths of one pattern get none if a request could meet the conditions
 /// of two, because the routes' names would then decide who may call it.
-pub fn conditions(paths: Lookup<'_>) -> BTreeMap<&str, ConditionsDraft> {
+pub fn conditions<'d>(paths: Lookup<'d>, budget: &ImportBudget) -> BTreeMap<&'d str, ConditionsDraft> {
     let mut by_shape: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (text, _) in paths.entries() {
         by_shape.entry(shape::of(&pattern(without_query(text)))).or_default().push(text);
@@ -30,7 +30,7 @@ pub fn conditions(paths: Lookup<'_>) -> BTreeMap<&str, ConditionsDraft> {
             alike.iter().map(|text| paths.spend(text.len(), COMPILE_COST).then(|| of_path(without_query(text)))?);
         let Some(all) = each.collect::<Option<Vec<_>>>() else { continue };
         let tested = || all.iter().filter(|one| !one.is_empty());
-        if tested().all(|one| tested().all(|other| one == other || one.excludes(other))) {
+        if tested().all(|one| tested().all(|other| one == other || one.excludes(other, budget))) {
             found.extend(alike.into_iter().zip(all));
         }
     }

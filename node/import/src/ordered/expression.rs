@@ -1,11 +1,11 @@
-//! Reads the regular expressions of nginx and Traefik, which search a text: without `^` or `$`, anything may come before
+//! Reads the regular expressions of all gateways, which search a text: without `^` or `$`, anything may come before
 //! or after the match. An expression for paths becomes a list of [`PathMap`], in the order in which it prefers them.
 
 use super::{
     language::TextSet,
     paths::{PathMap, PathPart, PathTarget, TargetPiece},
 };
-use crate::budget::ImportBudget;
+use crate::{budget::ImportBudget, path::PathRule};
 use regex_syntax::{
     ParserBuilder,
     hir::{Hir, HirKind, Look},
@@ -32,6 +32,17 @@ pub enum ReplacementStyle {
     WholePath,
     /// Go replaces only the match, and its references extend over all following letters and digits.
     Match,
+    /// APISIX replaces only the first match, and its references are numbers.
+    FirstMatch,
+}
+
+/// Where a match from the start of a path ends in its pattern.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MatchEnd {
+    /// Whether `{*rest}` follows the match.
+    pub has_remainder: bool,
+    /// Whether the match may end inside the last parameter before any remainder.
+    pub is_in_parameter: bool,
 }
 
 /// An element of one alternative.
@@ -51,10 +62,11 @@ enum BranchToken {
 type Branch = Vec<BranchToken>;
 
 /// Which alternatives get a branch of their own. Those with anchors always do.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct BranchSplitting {
     at_literal_start: bool,
     at_groups: bool,
+    at_slashes: bool,
 }
 
 enum ReplacementPiece {
@@ -78,7 +90,7 @@ impl SearchExpression {
 
     /// The texts in which the expression finds a match.
     pub fn texts(&self) -> Option<TextSet> {
-        let branches = self.branches(BranchSplitting { at_literal_start: false, at_groups: false })?;
+        let branches = self.branches(BranchSplitting::default())?;
         Some(TextSet::either(branches.iter().filter_map(|branch| {
             let (tokens, has_start, has_end) = anchored(branch)?;
             let ends = [has_start, has_end].map(|is_anchored| (!is_anchored).then(TextSet::any));
@@ -99,10 +111,56 @@ impl SearchExpression {
         Some(found)
     }
 
+    /// The paths that begin with a match, as Kong reads an expression. A parameter that is a group has the group's name,
+    /// or is called `g1`, `g2` and so on.
+    pub fn beginnings(&self, budget: &ImportBudget) -> Option<Vec<(PathRule, MatchEnd)>> {
+        let (mut names, mut found) = (BTreeMap::new(), Vec::new());
+        group_names(&self.0, &mut names);
+        for branch in self.branches(BranchSplitting { at_slashes: true, ..BranchSplitting::default() })? {
+            let Some((mut tokens, _, has_end)) = anchored(&branch) else { continue };
+            if !has_end && !tokens.iter().any(BranchToken::is_text) {
+                tokens.push(BranchToken::Byte(b'/'));
+            }
+            let Some((mut parts, marks)) = shape(&tokens, true, budget)? else { continue };
+            let is_greedy = !matches!(tokens.iter().rfind(|token| token.is_text()), Some(BranchToken::Wild(_, false)));
+            let widen = |texts: &mut TextSet, tail| {
+                let wider = TextSet::sequence([texts.clone(), tail]);
+                let grows = !wider.is_within(texts, budget);
+                if grows {
+                    *texts = wider;
+                }
+                grows || !is_greedy
+            };
+            let rest = PathPart::Rest(TextSet::any());
+            let (is_in_parameter, remainders) = match parts.last_mut()? {
+                _ if has_end => (false, vec![Vec::new()]),
+                PathPart::Byte(_) => (false, vec![vec![rest]]),
+                PathPart::Segment(texts) => {
+                    (widen(texts, TextSet::segment(0)), vec![Vec::new(), vec![PathPart::Byte(b'/'), rest]])
+                }
+                PathPart::Rest(texts) => (widen(texts, TextSet::any()), vec![Vec::new()]),
+            };
+            let name = |index: usize| {
+                let spans = |group: &u32| {
+                    marks.get(&(*group, true)) == Some(&index) && marks.get(&(*group, false)) == Some(&(index + 1))
+                };
+                let group = marks.keys().map(|(group, _)| *group).find(spans)?;
+                let named = names.iter().find(|(_, own)| **own == group);
+                Some(named.map_or_else(|| format!("g{group}"), |(name, _)| name.clone()))
+            };
+            for remainder in remainders {
+                let end = MatchEnd { has_remainder: !remainder.is_empty(), is_in_parameter };
+                let map = PathMap::new([parts.clone(), remainder].concat(), PathTarget::Same);
+                found.extend(budget.spend(1, map.cost()).then(|| (map.rule(name), end)));
+            }
+        }
+        Some(found)
+    }
+
     /// The paths in which the expression finds a match, each with its replacement as the target.
     pub fn rewrites(&self, replacement: &str, style: ReplacementStyle, budget: &ImportBudget) -> Option<Vec<PathMap>> {
         let mut pieces = self.replacement(replacement, style);
-        if let Some(pieces) = pieces.as_mut().filter(|_| style == ReplacementStyle::Match) {
+        if let Some(pieces) = pieces.as_mut().filter(|_| style != ReplacementStyle::WholePath) {
             pieces.push(ReplacementPiece::Group(TAIL));
         }
         let has_groups = pieces.iter().flatten().any(|piece| matches!(piece, ReplacementPiece::Group(_)));
@@ -113,11 +171,11 @@ impl SearchExpression {
             for ending in endings {
                 // Go would replace further matches in the tail too.
                 let repeats = style == ReplacementStyle::Match && !has_start && ending.len() > tokens.len();
-                found.extend(rewritten(&ending, pieces.as_deref().filter(|_| !repeats), budget)?);
+                found.extend(rewritten(&ending, pieces.as_deref().filter(|_| !repeats), style, budget)?);
             }
             if !has_start {
                 let tokens = [vec![anything()], tokens, (!has_end).then(anything).into_iter().collect()].concat();
-                elsewhere.extend(rewritten(&tokens, pieces.as_deref().filter(|_| !has_groups), budget)?);
+                elsewhere.extend(rewritten(&tokens, pieces.as_deref().filter(|_| !has_groups), style, budget)?);
             }
         }
         // The match that begins first wins.
@@ -136,7 +194,7 @@ impl SearchExpression {
         let literal = |text: &str| Some(super::paths::decoded(text)?.into_iter().map(ReplacementPiece::Byte));
         let mut pieces: Vec<ReplacementPiece> = literal(parts.next()?)?.collect();
         for part in parts {
-            let is_digit = style == ReplacementStyle::WholePath && part.starts_with(|one: char| one.is_ascii_digit());
+            let is_digit = style != ReplacementStyle::Match && part.starts_with(|one: char| one.is_ascii_digit());
             let end = part.find(|one: char| !one.is_ascii_alphanumeric() && one != '_').unwrap_or(part.len());
             let (name, rest) = match part.strip_prefix('{') {
                 Some(braced) => braced.split_once('}')?,
@@ -154,9 +212,9 @@ impl SearchExpression {
 
     /// Splits `^/(api|auth)/` into plain prefixes, unless that gives too many.
     fn shortest_branches(&self, at_groups: bool) -> Option<Vec<Branch>> {
-        [true, false]
-            .into_iter()
-            .find_map(|at_literal_start| self.branches(BranchSplitting { at_literal_start, at_groups }))
+        [true, false].into_iter().find_map(|at_literal_start| {
+            self.branches(BranchSplitting { at_literal_start, at_groups, at_slashes: false })
+        })
     }
 
     fn branches(&self, splitting: BranchSplitting) -> Option<Vec<Branch>> {
@@ -204,6 +262,7 @@ fn expand(hir: &Hir, mut branch: Branch, splitting: BranchSplitting) -> Option<V
         !hir.properties().look_set().is_empty()
             || (splitting.at_literal_start && is_literal_start())
             || (splitting.at_groups && has_groups)
+            || (splitting.at_slashes && TextSet::of(hir).is_some_and(|texts| texts.uses(b'/')))
     };
     let found = match hir.kind() {
         HirKind::Concat(parts) => parts.iter().try_fold(vec![branch], |branches, part| {
@@ -291,10 +350,13 @@ fn texts_of(tokens: &[BranchToken]) -> TextSet {
 fn rewritten(
     tokens: &[BranchToken],
     pieces: Option<&[ReplacementPiece]>,
+    style: ReplacementStyle,
     budget: &ImportBudget,
 ) -> Option<Option<PathMap>> {
     let mut unknown = None;
-    for has_parameters in [false, true] {
+    // APISIX's routes have such parameters themselves.
+    let prefers_parameters = style == ReplacementStyle::FirstMatch;
+    for has_parameters in [prefers_parameters, !prefers_parameters] {
         let Some((parts, marks)) = shape(tokens, has_parameters, budget)? else { return Some(None) };
         let target = |piece: &ReplacementPiece| match piece {
             ReplacementPiece::Byte(byte) => Some(vec![TargetPiece::Byte(*byte)]),
@@ -415,6 +477,24 @@ mod tests {
         ] {
             let parsed = SearchExpression::new(expression, false).unwrap();
             assert_eq!(shown(parsed.rewrites(replacement, style, &ImportBudget::default())), expected, "{expression}");
+        }
+    }
+
+    #[test]
+    fn beginnings_have_a_named_parameter_for_each_segment() {
+        for (expression, expected) in [
+            (r"/a/(?<id>\d+)$", "/a/{id} [0-9]+"),
+            (r"^/a/\d+", "/a/{p2} [0-9]+[^/]*, /a/{p2}/{*rest} [0-9]+[^/]*"),
+            ("/(ab|cd)/[^/]+/b", "/{g1}/{p2}/b{*rest} ab|cd"),
+            ("/a/([^/]+)/(.*)", "/a/{g1}/{*g2}"),
+            ("/a/.+/b$", "/a/{*rest} .+/b"),
+            ("/a/?b$", "/a/b, /ab"),
+        ] {
+            let found = SearchExpression::new(expression, false).unwrap().beginnings(&ImportBudget::default()).unwrap();
+            let shown = |(rule, _): (PathRule, _)| {
+                rule.params.values().fold(rule.pattern, |text, test| format!("{text} {}", test.expression()))
+            };
+            assert_eq!(found.into_iter().map(shown).collect::<Vec<_>>().join(", "), expected, "{expression}");
         }
     }
 

@@ -34,6 +34,8 @@ pub enum TextSet {
     /// Sorted. Without options, the set is empty.
     Either(Vec<Self>),
     Repeat(Box<Self>, u32, Option<u32>),
+    /// An expression with a feature such as `\b`. It counts as too large for every comparison.
+    Opaque(String),
 }
 
 const ANY_BYTE: [(u8, u8); 1] = [(0, u8::MAX)];
@@ -104,6 +106,12 @@ impl TextSet {
         })
     }
 
+    /// The texts that pass a route's `regex` condition.
+    pub fn matching(expression: &str) -> Self {
+        let parsed = super::SearchExpression::new(&format!("^(?:{expression})$"), false);
+        parsed.and_then(|parsed| parsed.texts()).unwrap_or_else(|| Self::Opaque(expression.to_owned()))
+    }
+
     pub fn is_any(&self) -> bool {
         matches!(self, Self::Repeat(inner, 0, None) if inner.is_any_byte())
     }
@@ -118,13 +126,13 @@ impl TextSet {
             Self::Byte(ranges) => matches!(ranges.as_slice(), [(from, to)] if from == to)
                 .then(|| ranges.iter().map(|(byte, _)| *byte).collect()),
             Self::Sequence(parts) => Some(parts.iter().map(Self::only_text).collect::<Option<Vec<_>>>()?.concat()),
-            Self::Either(_) | Self::Repeat(..) => None,
+            Self::Either(_) | Self::Repeat(..) | Self::Opaque(_) => None,
         }
     }
 
     pub fn has_empty_text(&self) -> bool {
         match self {
-            Self::Byte(_) => false,
+            Self::Byte(_) | Self::Opaque(_) => false,
             Self::Sequence(parts) => parts.iter().all(Self::has_empty_text),
             Self::Either(options) => options.iter().any(Self::has_empty_text),
             Self::Repeat(inner, least, _) => *least == 0 || inner.has_empty_text(),
@@ -191,7 +199,7 @@ impl TextSet {
     fn derivative(&self, byte: u8) -> Self {
         match self {
             Self::Byte(ranges) if holds(ranges, byte) => Self::EMPTY_TEXT,
-            Self::Byte(_) | Self::Repeat(_, _, Some(0)) => Self::NOTHING,
+            Self::Byte(_) | Self::Repeat(_, _, Some(0)) | Self::Opaque(_) => Self::NOTHING,
             Self::Either(options) => Self::either(options.iter().map(|option| option.derivative(byte))),
             Self::Sequence(parts) => {
                 let mut options = Vec::new();
@@ -220,12 +228,13 @@ impl TextSet {
     }
 
     pub fn nodes(&self) -> usize {
-        1 + self.inner().iter().map(Self::nodes).sum::<usize>()
+        let own = if matches!(self, Self::Opaque(_)) { NODES_MAX + 1 } else { 1 };
+        own + self.inner().iter().map(Self::nodes).sum::<usize>()
     }
 
     fn inner(&self) -> &[Self] {
         match self {
-            Self::Byte(_) => &[],
+            Self::Byte(_) | Self::Opaque(_) => &[],
             Self::Sequence(all) | Self::Either(all) => all,
             Self::Repeat(inner, ..) => std::slice::from_ref(inner),
         }
@@ -255,6 +264,7 @@ impl TextSet {
                 None => write_class(out, ranges),
             },
             Self::Sequence(parts) => parts.iter().for_each(|part| part.write(out, ignores_case, false)),
+            Self::Opaque(expression) => out.extend(["(?:", expression, ")"]),
             Self::Either(options) if options.is_empty() => out.push_str("[a&&b]"),
             Self::Either(options) => {
                 out.push_str(if is_alone { "" } else { "(" });

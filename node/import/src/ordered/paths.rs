@@ -1,6 +1,8 @@
 //! Sets of paths that one pattern and its conditions can describe, each with the path that it is rewritten to. Paths are
 //! percent-decoded here, as nginx and Traefik compare them.
 
+mod rules;
+
 use super::language::TextSet;
 use crate::budget::ImportBudget;
 use resources::document::PathTemplate;
@@ -129,6 +131,16 @@ impl PathMap {
         Self::new(self.parts.clone(), target)
     }
 
+    /// All paths of the pattern, whatever its conditions.
+    pub fn untested(&self) -> Self {
+        let part = |part: &PathPart| match part {
+            PathPart::Byte(byte) => PathPart::Byte(*byte),
+            PathPart::Segment(_) => PathPart::Segment(TextSet::segment(1)),
+            PathPart::Rest(_) => PathPart::Rest(TextSet::any()),
+        };
+        Self::new(self.parts.iter().map(part).collect(), PathTarget::Same)
+    }
+
     /// The same paths with a fixed target, which may be percent-encoded.
     pub fn to_fixed(&self, path: &str) -> Self {
         let pieces = decoded(path).map(|path| path.into_iter().map(TargetPiece::Byte).collect());
@@ -250,33 +262,45 @@ impl PathMap {
 
     /// The pattern for a route's `paths`.
     pub fn pattern(&self) -> String {
+        self.pattern_with(&|index| self.name(index))
+    }
+
+    fn pattern_with(&self, name: &dyn Fn(usize) -> String) -> String {
         let part = |(index, part): (usize, &PathPart)| match part {
             PathPart::Byte(byte) => encoded(*byte),
-            PathPart::Segment(_) => format!("{{{}}}", self.name(index)),
-            PathPart::Rest(_) => "{*rest}".to_owned(),
+            PathPart::Segment(_) => format!("{{{}}}", name(index)),
+            PathPart::Rest(_) => format!("{{*{}}}", name(index)),
         };
         self.parts.iter().enumerate().map(part).collect()
     }
 
     /// The parameters that do not accept every value.
     pub fn tests(&self) -> Vec<(String, &TextSet)> {
+        self.tests_with(&|index| self.name(index))
+    }
+
+    fn tests_with(&self, name: &dyn Fn(usize) -> String) -> Vec<(String, &TextSet)> {
         let all = self.parts.iter().enumerate().filter_map(|(index, part)| Some((index, part, part.texts()?)));
         all.filter(|(_, part, texts)| !texts.is_any() && **part != PathPart::Segment(TextSet::segment(1)))
-            .map(|(index, _, texts)| (self.name(index), texts))
+            .map(|(index, _, texts)| (name(index), texts))
             .collect()
     }
 
     /// The target for `rewrite` or `redirect`. `None` if a template cannot describe it.
     pub fn template(&self) -> Option<String> {
+        self.template_with(&|index| self.name(index)).filter(|text| PathTemplate::new(text).is_ok())
+    }
+
+    fn template_with(&self, name: &dyn Fn(usize) -> String) -> Option<String> {
         let mut text = String::new();
         for piece in self.pieces()? {
             text.push_str(&match piece {
                 TargetPiece::Byte(byte) => encoded(byte),
-                TargetPiece::Part(index) if text.ends_with('/') => format!("{{{}}}", self.name(index)),
-                TargetPiece::Part(index) => format!("{{*{}}}", self.name(index)),
+                TargetPiece::Part(index) if text.ends_with('/') => format!("{{{}}}", name(index)),
+                TargetPiece::Part(index) => format!("{{*{}}}", name(index)),
             });
         }
-        PathTemplate::new(&text).is_ok().then_some(text)
+        Some(text)
     }
 
     /// Mirrors the order of `resources::table`. The differential test watches that they agree.

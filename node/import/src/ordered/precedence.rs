@@ -3,14 +3,31 @@
 //! Take the rules `\.php$` and then `/shop/`. The gateway prefers the second for `/shop/a.php`, because its prefix is
 //! longer. So the first gets another entry for the requests that both match: `/shop/{*rest}` with a condition on `rest`.
 //! That entry is more specific than the second rule, and may in turn take requests from a still earlier rule. Entries are
-//! added until none does. Entries that the gateway ranks equally are put in order by their names.
+//! added until none does. Entries that the gateway ranks equally are put in order as [`RouteNames`] allows.
 
 use super::{
     OrderedRule,
     requests::{METHODS, RequestSet, RouteRank},
 };
-use crate::{budget::ImportBudget, draft::ConditionsDraft};
+use crate::{budget::ImportBudget, draft::ConditionsDraft, shape};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// From this many added entries on one path, no combinations of conditions are added. The gateway accepts 256 routes.
+const COMBINATIONS_MAX: usize = 128;
+
+/// Who chooses the names of routes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RouteNames {
+    /// A number before the name orders entries of equal rank.
+    #[default]
+    Numbered,
+    /// The configuration does, so a tie needs an entry with the conditions of both. Other added entries keep their rule's
+    /// conditions if they can, because they then share its route and its name.
+    Given,
+}
+
+/// Indexes of entries, by the text that their paths begin with and by their hosts.
+type EntryIndex = BTreeMap<Vec<u8>, BTreeMap<String, Vec<usize>>>;
 
 /// Requests of one rule that one route matches.
 #[derive(Clone, Debug)]
@@ -22,6 +39,7 @@ pub struct RuleEntry {
     pub tie: Option<usize>,
     /// Whether it lists the usual methods, although its rule took all.
     pub lists_methods: bool,
+    pub is_added: bool,
     rank: RouteRank,
 }
 
@@ -32,19 +50,33 @@ pub struct RulePrecedence {
     /// Pairs of rules of which the second takes requests of the first, because no route can match just those.
     /// The third item is the pattern that takes them.
     pub conflicts: BTreeSet<(usize, usize, String)>,
-    /// The rules' own entries, by the text that their paths begin with.
-    by_lead: BTreeMap<Vec<u8>, Vec<usize>>,
+    /// Pairs of rules of which the first takes all requests of the second, for at least one method.
+    pub hiding: BTreeSet<(usize, usize)>,
+    names: RouteNames,
+    /// The rules' own entries.
+    own: EntryIndex,
     /// The added entries of each rule.
-    added: BTreeMap<usize, Vec<usize>>,
+    added: BTreeMap<usize, EntryIndex>,
+    /// The number of added entries for each host and pattern.
+    crowds: BTreeMap<(String, String), usize>,
 }
 
 impl RulePrecedence {
-    pub fn of(rules: &[OrderedRule], budget: &ImportBudget) -> Self {
-        let mut all = Self::default();
+    pub fn of(rules: &[OrderedRule], names: RouteNames, budget: &ImportBudget) -> Self {
+        let mut all = Self { names, ..Self::default() };
         for (rule, OrderedRule { requests, .. }) in rules.iter().enumerate() {
-            if budget.spend(1, requests.cost()) && !all.is_hidden(rule, requests, budget) {
-                all.by_lead.entry(requests.path.lead()).or_default().push(all.entries.len());
-                all.entries.push(RuleEntry::new(rule, requests.clone()));
+            if !budget.spend(1, requests.cost()) {
+                break;
+            }
+            let mut hiding = all.near(&all.own, requests, budget);
+            hiding.retain(|other| {
+                requests.shares_method(&other.requests) && requests.is_within_but_for_methods(&other.requests, budget)
+            });
+            let is_hidden = hiding.iter().any(|other| other.requests.has_methods_of(requests));
+            let pairs: Vec<_> = hiding.iter().map(|other| (other.rule, rule)).collect();
+            all.hiding.extend(pairs);
+            if !is_hidden {
+                all.push(RuleEntry::new(rule, requests.clone()));
             }
         }
         let mut next = 0;
@@ -54,60 +86,120 @@ impl RulePrecedence {
         }
         all.entries.sort_by_key(|entry| entry.rule);
         all.separate_methods();
-        all.mark_ties(budget);
+        match names {
+            RouteNames::Numbered => all.mark_ties(budget),
+            RouteNames::Given => all.remove_needless(budget),
+        }
         all
     }
 
-    /// The rules' own entries whose paths may overlap with these.
-    fn near(&self, requests: &RequestSet, budget: &ImportBudget) -> Vec<&RuleEntry> {
-        let lead = requests.path.lead();
-        let shorter = (0..lead.len()).filter_map(|length| self.by_lead.get(lead.get(..length)?));
-        let longer = self.by_lead.range(lead.clone()..).take_while(|(other, _)| other.starts_with(&lead));
-        let all = shorter.chain(longer.map(|(_, all)| all)).flatten().take_while(|_| budget.spend(1, 2));
-        all.filter_map(|index| self.entries.get(*index)).collect()
+    fn push(&mut self, entry: RuleEntry) {
+        let index = if entry.is_added { self.added.entry(entry.rule).or_default() } else { &mut self.own };
+        let hosts = index.entry(entry.requests.path.lead()).or_default();
+        hosts.entry(entry.requests.host.clone()).or_default().push(self.entries.len());
+        self.entries.push(entry);
     }
 
-    /// Whether an earlier rule takes all of these requests.
-    fn is_hidden(&self, rule: usize, requests: &RequestSet, budget: &ImportBudget) -> bool {
-        self.near(requests, budget).iter().any(|other| other.rule < rule && requests.is_within(&other.requests, budget))
+    /// The entries whose paths may overlap with these, on the same host or a wider one.
+    fn near(&self, index: &EntryIndex, requests: &RequestSet, budget: &ImportBudget) -> Vec<&RuleEntry> {
+        let (lead, hosts) = (requests.path.lead(), shape::hosts_tried(&requests.host));
+        let shorter = (0..lead.len()).filter_map(|length| index.get(lead.get(..length)?));
+        let longer = index.range(lead.clone()..).take_while(|(other, _)| other.starts_with(&lead));
+        let leads = shorter.chain(longer.map(|(_, all)| all)).take_while(|_| budget.spend(1, 1));
+        let all =
+            leads.flat_map(|all| hosts.iter().filter_map(|host| all.get(host)).flatten().collect::<BTreeSet<_>>());
+        all.take_while(|_| budget.spend(1, 1)).filter_map(|index| self.entries.get(*index)).collect()
     }
 
     /// Adds entries for the requests that this one would take from other rules.
     fn give_back(&mut self, entry: &RuleEntry, budget: &ImportBudget) {
-        let loses = |other: &&RuleEntry| {
-            let is_overtaken =
-                other.rule < entry.rule && entry.rank < other.rank && entry.requests.shares_method(&other.requests);
-            // The gateway responds 405 instead of trying a less specific path.
-            let is_blocked = entry.rank.place < other.rank.place && !entry.requests.has_methods_of(&other.requests);
-            (is_overtaken || is_blocked) && other.requests.overlaps(&entry.requests, budget)
+        let is_numbered = self.names == RouteNames::Numbered;
+        // Of two entries with equal conditions, `separate_methods` prefers the first.
+        let precedes = |one: &RuleEntry| {
+            one.rank < entry.rank
+                || (one.rank == entry.rank && (is_numbered || one.requests.conditions() == entry.requests.conditions()))
         };
-        let losers: Vec<RuleEntry> = self.near(&entry.requests, budget).into_iter().filter(loses).cloned().collect();
+        let is_due = |one: &RuleEntry| one.rule < entry.rule && entry.requests.shares_method(&one.requests);
+        let is_beside = |one: &RuleEntry| one.rank.place <= entry.rank.place;
+        let loses = |other: &&RuleEntry| {
+            // The gateway responds 405 instead of trying a less specific path.
+            let is_blocked = !is_beside(other) && !entry.requests.has_methods_of(&other.requests);
+            ((is_due(other) && !precedes(other)) || is_blocked) && other.requests.overlaps(&entry.requests, budget)
+        };
+        let losers: Vec<RuleEntry> =
+            self.near(&self.own, &entry.requests, budget).into_iter().filter(loses).cloned().collect();
         for loser in losers {
-            let Some(mut shared) = loser.requests.and_for_own_methods(&entry.requests, budget) else { continue };
-            shared.is_wider = loser.requests.is_wider;
-            let new = RuleEntry::new(loser.rule, shared);
-            let suffices = |one: &RuleEntry| {
-                if loser.rule < entry.rule { one.rank <= entry.rank } else { one.rank.place <= entry.rank.place }
-            };
-            if !suffices(&new) || !new.requests.is_within(&loser.requests, budget) {
-                self.conflicts.insert((loser.rule, entry.rule, entry.requests.path.pattern()));
-                continue;
+            let must_precede = if is_numbered { loser.rule < entry.rule } else { is_due(&loser) };
+            let suffices = |one: &RuleEntry| if must_precede { precedes(one) } else { is_beside(one) };
+            if !is_numbered
+                && !is_beside(&loser)
+                && let Some(new) = loser.narrowed(&entry.requests.untested(), budget)
+                && is_beside(&new)
+                && new.requests.is_within(&loser.requests, budget)
+            {
+                let is_done = suffices(&new);
+                self.add(new, |one| if is_done { suffices(one) } else { is_beside(one) }, budget);
+                if is_done {
+                    continue;
+                }
             }
-            let mut added = self.added.get(&loser.rule).into_iter().flatten().filter_map(|at| self.entries.get(*at));
-            let is_known =
-                added.any(|one| budget.spend(1, 8) && suffices(one) && new.requests.is_within(&one.requests, budget));
-            if !is_known && !self.is_hidden(new.rule, &new.requests, budget) {
-                self.added.entry(new.rule).or_default().push(self.entries.len());
-                self.entries.push(new);
+            let Some(new) = loser.narrowed(&entry.requests, budget) else { continue };
+            let has_room = is_numbered || self.crowds.get(&new.slot()).is_none_or(|count| *count < COMBINATIONS_MAX);
+            if has_room && suffices(&new) && new.requests.is_within(&loser.requests, budget) {
+                self.add(new, suffices, budget);
+            } else {
+                self.conflicts.insert((loser.rule, entry.rule, entry.requests.path.pattern()));
             }
         }
+    }
+
+    /// Adds an entry, unless an earlier rule or a sufficient entry of its own rule has all of its requests.
+    fn add(&mut self, new: RuleEntry, suffices: impl Fn(&RuleEntry) -> bool, budget: &ImportBudget) {
+        let added = self.added.get(&new.rule).into_iter().flat_map(|index| self.near(index, &new.requests, budget));
+        let earlier = self.near(&self.own, &new.requests, budget).into_iter().filter(|one| one.rule < new.rule);
+        let is_known = added
+            .filter(|one| budget.spend(1, 8) && suffices(one))
+            .chain(earlier)
+            .any(|one| new.requests.is_within(&one.requests, budget));
+        if !is_known {
+            *self.crowds.entry(new.slot()).or_default() += 1;
+            self.push(new);
+        }
+    }
+
+    /// Removes the added entries whose requests reach a wider entry of their rule, now that methods are separated.
+    fn remove_needless(&mut self, budget: &ImportBudget) {
+        let mut slots: BTreeMap<_, Vec<RuleEntry>> = BTreeMap::new();
+        for entry in std::mem::take(&mut self.entries) {
+            slots.entry(entry.slot()).or_default().push(entry);
+        }
+        for mut slot in slots.into_values() {
+            for at in (0..slot.len()).rev() {
+                let Some(entry) = slot.get(at).filter(|one| one.is_added && budget.spend(slot.len(), 8)) else {
+                    continue;
+                };
+                let own = &entry.requests;
+                let replaces = |wider: &RuleEntry| {
+                    let mut rivals = slot.iter().filter(|one| one.rule > entry.rule && one.rank <= wider.rank);
+                    own.is_within(&wider.requests, budget)
+                        && !rivals.any(|one| own.shares_method(&one.requests) && own.overlaps(&one.requests, budget))
+                };
+                if slot.iter().filter(|one| one.rule == entry.rule && one.rank > entry.rank).any(replaces) {
+                    slot.remove(at);
+                }
+            }
+            self.entries.extend(slot);
+        }
+        self.entries.sort_by_key(|entry| entry.rule);
     }
 
     /// Leaves each method to the first of the entries that differ in nothing else. The gateway rejects overlaps.
     fn separate_methods(&mut self) {
         let named = self.entries.iter().flat_map(|entry| &entry.requests.methods);
-        let unusual: BTreeSet<&String> = named.filter(|method| !METHODS.contains(&method.as_str())).collect();
-        let every: Vec<String> = METHODS.map(str::to_owned).into_iter().chain(unusual.into_iter().cloned()).collect();
+        let mut usual = METHODS.to_vec();
+        usual.extend(["TRACE", "QUERY"].into_iter().filter(|_| self.names == RouteNames::Given));
+        let unusual: BTreeSet<&str> = named.map(String::as_str).filter(|method| !usual.contains(method)).collect();
+        let every: Vec<String> = usual.into_iter().chain(unusual).map(str::to_owned).collect();
         let mut taken: BTreeMap<(String, String, ConditionsDraft), BTreeSet<String>> = BTreeMap::new();
         self.entries.retain_mut(|RuleEntry { requests, lists_methods, .. }| {
             let taken =
@@ -149,6 +241,17 @@ impl RulePrecedence {
 
 impl RuleEntry {
     fn new(rule: usize, requests: RequestSet) -> Self {
-        Self { rule, rank: requests.rank(), requests, tie: None, lists_methods: false }
+        Self { rule, rank: requests.rank(), requests, tie: None, lists_methods: false, is_added: false }
+    }
+
+    /// An entry for those of its requests that are in `other`, whatever their methods. It may have more requests.
+    fn narrowed(&self, other: &RequestSet, budget: &ImportBudget) -> Option<Self> {
+        let mut shared = self.requests.and_for_own_methods(other, budget)?;
+        shared.is_wider = self.requests.is_wider;
+        Some(Self { is_added: true, ..Self::new(self.rule, shared) })
+    }
+
+    fn slot(&self) -> (String, String) {
+        (self.requests.host.clone(), self.requests.path.pattern())
     }
 }

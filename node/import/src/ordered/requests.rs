@@ -43,6 +43,8 @@ pub struct RequestSet {
     pub scheme: Option<&'static str>,
     /// The values that are allowed, or `None` if the subject must be absent.
     tests: BTreeMap<TestedValue, Option<TextSet>>,
+    /// How the configuration wrote some of those values. A list may be too long for an expression.
+    spellings: BTreeMap<TextSet, TestDraft>,
     /// Whether the set has requests that it should not have, because a route cannot tell them apart.
     pub is_wider: bool,
 }
@@ -68,7 +70,33 @@ impl RequestSet {
     }
 
     pub const fn of(path: PathMap) -> Self {
-        Self { host: String::new(), path, methods: Vec::new(), scheme: None, tests: BTreeMap::new(), is_wider: false }
+        Self {
+            host: String::new(),
+            path,
+            methods: Vec::new(),
+            scheme: None,
+            tests: BTreeMap::new(),
+            spellings: BTreeMap::new(),
+            is_wider: false,
+        }
+    }
+
+    /// The requests that meet the conditions on headers, the query and the scheme.
+    pub fn meeting(conditions: &ConditionsDraft) -> Self {
+        let mut all = Self { scheme: conditions.scheme, ..Self::all() };
+        let headers = conditions.headers.iter().map(|(name, test)| (TestedValue::Header(name.clone()), test));
+        let query = conditions.query.iter().map(|(name, test)| (TestedValue::Query(name.clone()), test));
+        for (subject, test) in headers.chain(query) {
+            let texts = test.texts();
+            all.spellings.extend(texts.clone().map(|texts| (texts, test.clone())));
+            all.tests.insert(subject, texts);
+        }
+        all
+    }
+
+    /// All requests for the host and the pattern.
+    pub fn untested(&self) -> Self {
+        Self { host: self.host.clone(), ..Self::of(self.path.untested()) }
     }
 
     /// The requests in which a header or query parameter has one of these values, or is absent. `written` is the
@@ -117,7 +145,16 @@ impl RequestSet {
         }
         let host = if is_host_within(&self.host, &other.host) { &self.host } else { &other.host }.clone();
         let (methods, scheme) = (self.methods.clone(), self.scheme.or(other.scheme));
-        Some(Self { host, path, methods, scheme, tests, is_wider: is_wider || self.is_wider || other.is_wider })
+        let spellings = other.spellings.clone().into_iter().chain(self.spellings.clone()).collect();
+        Some(Self {
+            host,
+            path,
+            methods,
+            scheme,
+            tests,
+            spellings,
+            is_wider: is_wider || self.is_wider || other.is_wider,
+        })
     }
 
     /// The requests whose rewritten path is in `next`, rewritten again.
@@ -149,12 +186,15 @@ impl RequestSet {
 
     /// Whether every request is known to be in `other` too.
     pub fn is_within(&self, other: &Self, budget: &ImportBudget) -> bool {
+        other.has_methods_of(self) && self.is_within_but_for_methods(other, budget)
+    }
+
+    pub fn is_within_but_for_methods(&self, other: &Self, budget: &ImportBudget) -> bool {
         let meets = |(subject, theirs): (&TestedValue, &Option<TextSet>)| match (self.tests.get(subject), theirs) {
             (Some(Some(own)), Some(theirs)) => own.is_within(theirs, budget),
             (own, theirs) => own == Some(theirs),
         };
         is_host_within(&self.host, &other.host)
-            && other.has_methods_of(self)
             && (other.scheme.is_none() || self.scheme == other.scheme)
             && other.tests.iter().all(meets)
             && self.path.is_within(&other.path, budget)
@@ -172,12 +212,9 @@ impl RequestSet {
     }
 
     pub fn conditions(&self) -> ConditionsDraft {
-        let test = |texts: Option<&TextSet>| match texts.map(|texts| (texts, texts.only_text().map(String::from_utf8)))
-        {
+        let test = |texts: Option<&TextSet>| match texts {
+            Some(texts) => self.spellings.get(texts).cloned().unwrap_or_else(|| test_for(texts)),
             None => TestDraft::Present(false),
-            Some((texts, _)) if texts.is_any() => TestDraft::Present(true),
-            Some((_, Some(Ok(text)))) => TestDraft::OneOf(vec![text]),
-            Some((texts, _)) => TestDraft::Regex(texts.expression()),
         };
         let mut conditions = ConditionsDraft { scheme: self.scheme, ..ConditionsDraft::default() };
         for (subject, values) in &self.tests {
@@ -186,22 +223,13 @@ impl RequestSet {
                 TestedValue::Query(name) => conditions.query.insert(name.clone(), test(values.as_ref())),
             };
         }
-        conditions.params = self.path.tests().into_iter().map(|(name, texts)| (name, test(Some(texts)))).collect();
+        conditions.params = self.path.tests().into_iter().map(|(name, texts)| (name, test_for(texts))).collect();
         conditions
     }
 
     pub fn rank(&self) -> RouteRank {
-        let conditions = self.conditions();
-        let tests =
-            || [&conditions.headers, &conditions.query, &conditions.params].into_iter().flat_map(BTreeMap::values);
-        let scheme = usize::from(self.scheme.is_some());
-        let counts = [
-            tests().count() + scheme,
-            tests().filter(|test| matches!(test, TestDraft::OneOf(_))).count() + scheme,
-            tests().filter(|test| matches!(test, TestDraft::Regex(_))).count(),
-        ];
         let host = (self.host.is_empty() || self.host.starts_with('*'), Reverse(self.host.len()));
-        RouteRank { place: (host, self.path.rank()), conditions: Reverse(counts) }
+        RouteRank { place: (host, self.path.rank()), conditions: Reverse(self.conditions().weight()) }
     }
 
     /// The cost of copying the set, for the import's budget.
@@ -209,6 +237,15 @@ impl RequestSet {
         let tests: usize =
             self.tests.values().map(|texts| ITEM_BYTES + 4 * texts.as_ref().map_or(0, TextSet::nodes)).sum();
         4 * ITEM_BYTES + self.host.len() + self.path.cost() + budget::of_texts(&self.methods) + tests
+    }
+}
+
+/// The condition that these values pass.
+pub fn test_for(texts: &TextSet) -> TestDraft {
+    match texts.only_text().map(String::from_utf8) {
+        _ if texts.is_any() => TestDraft::Present(true),
+        Some(Ok(text)) => TestDraft::OneOf(vec![text]),
+        _ => TestDraft::Regex(texts.expression()),
     }
 }
 

@@ -258,7 +258,10 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
     }
 }
 
-fn allow_list(draft: &Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
+fn allow_list(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
+    if !route.limits.is_empty() {
+        middleware.say(draft, RemarkKind::Changed, limit::BEFORE_ADDRESSES);
+    }
     let config = middleware.config;
     let networks = config.any_case("sourceRange").texts();
     if networks.is_empty() {

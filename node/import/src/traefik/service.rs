@@ -3,7 +3,7 @@
 use super::{local_name, options};
 use crate::{
     answer::ResponseDraft,
-    draft::{Draft, RouteDraft, Section},
+    draft::{Draft, RouteDraft, Section, UNVERIFIED},
     lookup::Lookup,
     remark::RemarkKind,
     weight,
@@ -119,19 +119,31 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
         let message = format!("service {name}: a healthCheck without a path is not imported: set `health`");
         remarks.push(draft.remark(RemarkKind::Changed, health.line(), message));
     }
-    if balancer.any_case("sticky").is_there() {
-        let message = format!(
-            "service {name}: sticky cookies are not supported: set `balance` to hash:consumer, \
-                               hash:ip or hash:header:NAME"
-        );
-        remarks.push(draft.remark(RemarkKind::Changed, balancer.any_case("sticky").line(), message));
+    let cookie = balancer.any_case("sticky").lenient().any_case("cookie");
+    if cookie.is_set() {
+        // Any name works, because the gateway sets the cookie.
+        let own = cookie.any_case("name").text().and_then(|name| draft.cookie_balance(&name));
+        fields.insert("balance".to_owned(), json!(own.or_else(|| draft.cookie_balance("sticky"))));
     }
-    if balancer.any_case("serversTransport").is_there() {
-        let message = format!(
-            "service {name}: serversTransport is not imported: set `ca`, `server_name`, \
-                               `client_certificate` and `connect_timeout` on the upstream"
-        );
-        remarks.push(draft.remark(RemarkKind::Missing, balancer.any_case("serversTransport").line(), message));
+    let named = balancer.any_case("serversTransport");
+    if let Some(transport) = named.text() {
+        let transport = http.any_case("serversTransports").get(local_name(&transport)).lenient();
+        for (own, field) in [("dialTimeout", "connect_timeout"), ("responseHeaderTimeout", "response_timeout")] {
+            let time = transport.any_case("forwardingTimeouts").any_case(own).text().and_then(|text| duration(&text));
+            fields.extend(time.map(|time| (field.to_owned(), json!(time))));
+        }
+        if transport.any_case("insecureSkipVerify").truth() == Some(true) {
+            remarks.push(draft.remark(RemarkKind::Changed, named.line(), UNVERIFIED));
+        }
+        let is_read =
+            |key: &str| ["forwardingTimeouts", "insecureSkipVerify"].iter().any(|one| one.eq_ignore_ascii_case(key));
+        if !transport.is_set() || !transport.entries().all(|(key, _)| is_read(key)) {
+            let message = format!(
+                "service {name}: of a serversTransport, only timeouts in this file are imported: set `ca`, `server_name` \
+                 and `client_certificate` on the upstream"
+            );
+            remarks.push(draft.remark(RemarkKind::Missing, named.line(), message));
+        }
     }
     Ok(draft.shared(Section::Upstreams, local_name(name), Value::Object(fields), remarks))
 }

@@ -18,7 +18,11 @@ pub fn rate(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let Some(per) = subject(draft, plugin, route) else { return };
     let rule = if plugin.name == "limit-count" {
         let (count, seconds) = (config.get("count").number(), config.get("time_window").number());
-        count.zip(seconds).and_then(|(count, seconds)| Allowed { count, seconds }.rule())
+        let allowed = count.zip(seconds).map(|(count, seconds)| Allowed { count, seconds });
+        if let Some(text) = allowed.and_then(|allowed| allowed.difference(false)) {
+            plugin.remark_once(draft, route, RemarkKind::Changed, &text);
+        }
+        allowed.and_then(Allowed::rule)
     } else {
         let rate = config.get("rate").number().unwrap_or_default();
         let burst = config.get("burst").number().unwrap_or_default();

@@ -4,11 +4,10 @@ use crate::{
     draft::{Draft, HeaderEdits, RouteDraft},
     header,
     lookup::Lookup,
+    ordered::{PathMap, ReplacementStyle, SearchExpression},
     path::{self, PathRule},
     plugin::{PluginUse, trusted_variable},
-    regex,
     remark::RemarkKind,
-    shape,
 };
 use resources::document::PathTemplate;
 
@@ -34,6 +33,9 @@ pub fn apply_to_request(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut R
     let config = plugin.config;
     if route.answer.is_none() && !rewrite_paths(draft, config, &mut route.paths) {
         plugin.close(draft, route, "the new path has no equivalent: set `rewrite` with the route's path parameters");
+    }
+    if config.get("regex_uri").texts().iter().step_by(2).any(|text| path::with_dots_as(text, "") != *text) {
+        plugin.remark_once(draft, route, RemarkKind::Changed, path::LITERAL_DOTS);
     }
     let mut edits = route.request_headers.clone();
     edit_headers(draft, plugin, route, &mut edits, true);
@@ -69,79 +71,50 @@ fn rewrite_paths(draft: &Draft, config: Lookup<'_>, rules: &mut Vec<PathRule>) -
         let is_plain = !fixed.contains(['$', '{']) && (fixed.is_empty() || PathTemplate::new(fixed).is_ok());
         if is_plain && draft.budget.spend(rules.len(), uri.len()) {
             for rule in rules {
-                let own = if keeps_path { rule.pattern.replace("/{*", "/{") } else { String::new() };
-                *rule = shape::rule(&rule.pattern, format!("{fixed}{own}"));
+                let own = if keeps_path { rule.own_path() } else { String::new() };
+                *rule = rule.to(format!("{fixed}{own}"));
             }
         }
         return is_plain;
     }
+    let pairs = config.get("regex_uri").texts();
+    if !pairs.is_empty() && rules.iter().any(|rule| rule.rewrite.is_some()) {
+        return false;
+    }
     // The first expression that matches applies.
-    let mut done: Vec<PathRule> = Vec::new();
-    let mut is_imported = true;
-    for pair in config.get("regex_uri").texts().chunks(2) {
+    let (mut done, mut left, budget) = (Vec::new(), rules.clone(), &draft.budget);
+    for pair in pairs.chunks(2) {
         let [expression, replacement] = pair else { return false };
-        if !draft.budget.spend(2, path::cost(rules) + rules.len() * replacement.len()) {
-            break;
-        }
-        // `(^/api)/…` means the same as `^(/api)/…`.
-        let moved = expression.strip_prefix("(^").filter(|rest| !rest.contains('|')).map(|rest| format!("^({rest}"));
-        let expression = moved.as_ref().unwrap_or(expression);
-        let has_whole_segments = rules.iter().all(|rule| rule.pattern.contains("/{*") || !rule.pattern.contains("{*"));
-        let found = prefix_replacement(expression, replacement).or_else(|| unanchored(rules, expression, replacement));
-        let found = found.map(|wide| vec![wide]);
-        let Some(found) =
-            found.or_else(|| with_optional_slash(expression, replacement).filter(|_| !has_whole_segments))
-        else {
-            is_imported &= has_whole_segments && regex::rewrite(rules, expression, replacement);
-            continue;
+        let maps = |text: &str| {
+            SearchExpression::new(&path::with_dots_as(text, r"\."), false)?.rewrites(
+                replacement,
+                ReplacementStyle::FirstMatch,
+                budget,
+            )
         };
-        for wide in found {
-            rules.retain(|rule| {
-                let Some(common) = shape::intersection(&shape::of(&rule.pattern), &shape::of(&wide.pattern)) else {
-                    return true;
-                };
-                is_imported &= rule.rewrite.is_none() && !shape::splits_parameter(&rule.pattern, &wide.pattern);
-                done.push(shape::narrow(&wide, &common));
-                !shape::covers(&wide.pattern, &rule.pattern)
+        let Some(exact) = maps(expression) else { return false };
+        // On a route for `/orders/{id}/details`, the group in `^/orders/(.*)/details$` can only match one segment.
+        let by_segment = maps(&expression.replace("(.*)", "([^/]+)").replace("(.+)", "([^/]+)")).unwrap_or_default();
+        let is_needed = exact.iter().all(|map| map.template().is_none());
+        let by_segment = by_segment.iter().filter(|map| is_needed && !map.pattern().contains("{*"));
+        for (map, must_cover) in by_segment.map(|map| (map, true)).chain(exact.iter().map(|map| (map, false))) {
+            if !budget.spend(2, path::cost(&left) + left.len() * map.cost()) {
+                return false;
+            }
+            left.retain(|rule| {
+                let own = PathMap::of_rule(rule);
+                let covers = own.is_within(map, budget);
+                match map.and(&own, budget).filter(|_| covers || !must_cover) {
+                    Some((part, false)) => done.push(part.part_of(rule)),
+                    Some((_, true)) => done.push(PathRule { is_doubtful: true, ..rule.clone() }),
+                    None => {}
+                }
+                !covers
             });
         }
     }
-    rules.splice(..0, done);
-    is_imported
-}
-
-/// The rule for an expression without `^`, such as `/api/(.*)`, if it can match these paths only at their start.
-fn unanchored(rules: &[PathRule], expression: &str, replacement: &str) -> Option<PathRule> {
-    let wide = prefix_replacement(&format!("^{expression}"), replacement)?;
-    let prefix = wide.pattern.strip_suffix("{*rest}")?;
-    let is_decided = |rule: &PathRule| {
-        rule.pattern.starts_with(prefix) || !(rule.pattern.contains('{') || rule.pattern.contains(prefix))
-    };
-    rules.iter().all(is_decided).then_some(wide)
-}
-
-/// The rules for `^/api/?(.*)`: with the slash, and then without it.
-fn with_optional_slash(expression: &str, replacement: &str) -> Option<Vec<PathRule>> {
-    let start = expression.trim_end_matches('$').strip_suffix("/?(.*)")?;
-    ["/", ""].iter().map(|slash| prefix_replacement(&format!("{start}{slash}(.*)"), replacement)).collect()
-}
-
-/// The rule for an expression that replaces a literal prefix: `^/api/(.*)` and `/v2/$1`, `^/api(/.*)` and `$1`, or
-/// `^/api` and `/v2`.
-fn prefix_replacement(expression: &str, replacement: &str) -> Option<PathRule> {
-    let expression = expression.strip_prefix('^')?.replace(r"\/", "/").replace(r"\.", ".");
-    let replacement = replacement.replace("${1}", "$1");
-    let open = expression.strip_suffix('$').unwrap_or(&expression);
-    let (prefix, onto) = if let Some(prefix) = open.strip_suffix("(.*)") {
-        (prefix.to_owned(), replacement.strip_suffix("$1")?.to_owned())
-    } else if let Some(prefix) = open.strip_suffix("(/.*)") {
-        (format!("{prefix}/"), format!("{}/", replacement.strip_suffix("$1")?))
-    } else {
-        (expression.clone(), replacement)
-    };
-    let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~:@,=".contains(&byte));
-    let is_path = prefix.starts_with('/') && (onto.is_empty() || onto.starts_with('/'));
-    (is_path && is_plain(&prefix) && is_plain(&onto)).then(|| shape::prefix_rule(&prefix, Some(&onto)))
+    *rules = [done, left].concat();
+    true
 }
 
 /// `headers` is either a map of values, or has `add`, `set` and `remove`.

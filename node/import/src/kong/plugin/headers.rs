@@ -24,7 +24,7 @@ pub fn apply_to_request(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut R
     if !draft.budget.spend(route.paths.len(), uri.len()) {
         return;
     }
-    let rules = route.paths.iter().map(|rule| Some(shape::rule(&rule.pattern, upstream_path(&uri, &rule.pattern)?)));
+    let rules = route.paths.iter().map(|rule| Some(rule.to(upstream_path(&uri, &rule.pattern)?)));
     match rules.collect::<Option<Vec<_>>>() {
         Some(rules) => route.paths = rules,
         None => {

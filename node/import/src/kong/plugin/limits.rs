@@ -63,6 +63,9 @@ fn put(
     counts_by: Lookup<'_>,
 ) {
     let Some(rule) = allowed.rule() else { return plugin.close(draft, route, limit::UNREADABLE) };
+    if let Some(text) = allowed.difference(true) {
+        plugin.remark_once(draft, route, RemarkKind::Changed, &text);
+    }
     let status = plugin.config.get("error_code").number().filter(|status| *status != 429);
     let message = plugin.config.get("error_message").text().filter(|text| text != "API rate limit exceeded");
     plugin.rejected_with(route, "rate-limited", status.unwrap_or(429));
