@@ -44,15 +44,23 @@ const newClient = () => new Client({ name: 'test', version: '1' }, { versionNego
 // The first attempt ends with the login.
 const first = newTransport()
 await newClient().connect(first).catch((error) => { if (!saved.callback) throw error })
-await first.finishAuth(release === 'current' ? saved.callback : saved.callback.get('code'))
+const finishLogin = (on) => on.finishAuth(release === 'current' ? saved.callback : saved.callback.get('code'))
+await finishLogin(first)
 
 const [client, transport] = [newClient(), newTransport()]
 await client.connect(transport)
-const call = (name, values) => client.callTool({ name, arguments: values }).then((result) => result.content[0].text, () => status)
+const errors = []
+const failed = (error) => {
+  errors.push(error.message)
+  return status
+}
+const call = (name, values) => client.callTool({ name, arguments: values }).then((result) => result.content[0].text, failed)
 const { tools } = await client.listTools()
 const calls = []
 while (calls.length < 4) calls.push(await call('echo', { message: 'to ann@example.com' }))
 calls.push(await call('get-sum', { a: 1, b: 2 }))
+const weather = () => client.callTool({ name: 'get-structured-content', arguments: { location: 'Chicago' } })
+const { humidity } = (await weather().catch(() => finishLogin(transport).then(weather))).structuredContent
 await transport.terminateSession()
-console.log(JSON.stringify({ revision: transport.protocolVersion, lists_all: tools.some((tool) => tool.name === 'get-sum'), calls }))
+console.log(JSON.stringify({ revision: transport.protocolVersion, tools: tools.map((tool) => tool.name), calls, errors, humidity }))
 await client.close()

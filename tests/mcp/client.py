@@ -47,6 +47,7 @@ class Browser:
 
 async def main(url: str) -> None:
     statuses: list[int] = []
+    errors: list[str] = []
 
     async def note(response: httpx2.Response) -> None:
         if response.request.method == "POST":
@@ -63,13 +64,16 @@ async def main(url: str) -> None:
         async def call(tool: str, arguments: dict[str, Any]) -> str | int:
             try:
                 return (await client.call_tool(tool, arguments)).content[0].text
-            except MCPError:
+            except MCPError as error:
+                errors.append(str(error))
                 return statuses[-1]
 
         tools = [tool.name for tool in (await client.list_tools()).tools]
         calls = [await call("echo", {"message": "to ann@example.com"}) for _ in range(4)]
         calls.append(await call("get-sum", {"a": 1, "b": 2}))
-        print(json.dumps({"revision": client.protocol_version, "lists_all": "get-sum" in tools, "calls": calls}))
+        weather = (await client.call_tool("get-structured-content", {"location": "Chicago"})).structured_content
+        seen = {"tools": tools, "calls": calls, "errors": errors, "humidity": weather["humidity"]}
+        print(json.dumps({"revision": client.protocol_version, **seen}))
 
 
 asyncio.run(main(sys.argv[1]))

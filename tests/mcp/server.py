@@ -18,6 +18,11 @@ def get_sum(a: int, b: int) -> int:
     return a + b
 
 
+@server.tool(name="get-structured-content")
+def weather(location: str) -> dict[str, int]:
+    return {"humidity": len(location)}
+
+
 listener = socket.create_server(("127.0.0.1", 0))
 print(f"http://127.0.0.1:{listener.getsockname()[1]}", flush=True)
 uvicorn.Server(uvicorn.Config(server.streamable_http_app(), log_level="warning")).run([listener])

@@ -15,14 +15,14 @@ http.Server.prototype.listen = function () {
 const login = http.createServer().listen()
 const issuer = await servers.pop()
 const provider = new Provider(issuer, {
-  scopes: ['openid', 'offline_access', 'tools'],
+  scopes: ['openid', 'offline_access', 'tools', 'weather'],
   findAccount: (_context, sub) => ({ accountId: sub, claims: () => ({ sub }) }),
   features: {
     devInteractions: { enabled: false },
     registration: { enabled: true },
     resourceIndicators: {
       enabled: true,
-      getResourceServerInfo: (_context, audience) => ({ scope: 'tools', audience, accessTokenFormat: 'jwt' }),
+      getResourceServerInfo: (_context, audience) => ({ scope: 'tools weather', audience, accessTokenFormat: 'jwt' }),
     },
   },
 })
@@ -34,7 +34,7 @@ login.on('request', async (request, response) => {
   const accountId = `user-${++users}`
   const grant = new provider.Grant({ accountId, clientId: params.client_id })
   grant.addOIDCScope(params.scope)
-  grant.addResourceScope(params.resource, 'tools')
+  grant.addResourceScope(params.resource, params.scope)
   await provider.interactionFinished(request, response, { login: { accountId }, consent: { grantId: await grant.save() } })
 })
 

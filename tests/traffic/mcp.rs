@@ -1,5 +1,6 @@
 //! MCP tools as routes: which route a body selects, the bodies that are refused, discovery, sessions and `apply`.
 
+mod agents;
 mod clients;
 
 use serde_json::{Value, json};
@@ -40,7 +41,7 @@ routes:
       mcp: { resource: "https://api.test/mcp", scopes: [tools] } }
   search: { ON, mcp: { tools: [search, süß] }, limits: [searches] }
   delete: { ON, mcp: { tools: [delete] } }
-  people: { ON, mcp: { tools: [people] }, mask: [{ fields: ["**.ssn"] }] }
+  people: { ON, mcp: { tools: [people] }, mask: [{ fields: ["**.ssn"], find: [email] }] }
   reports: { ON, mcp: { tools: [report] }, match: { role: admin } }
 "#;
 const ON: &str = r#"hosts: [api.test], paths: [/mcp], upstream: tools, authenticate: [api_key, "token:corp"]"#;
@@ -62,6 +63,7 @@ fn tools_are_routes() {
     masks_apply_to_json_and_to_events(&rig);
     clients_discover_the_issuer(&rig);
     a_session_stays_on_one_target(&rig);
+    agents::run(&rig);
     explain_and_diff_know_the_tools(&rig);
     apply_checks_the_routes_of_a_server(&rig);
     a_group_for_all_others_takes_no_listed_tool(&rig);
@@ -191,7 +193,9 @@ fn each_group_has_its_own_policies_and_quota(rig: &McpRig) {
 
 fn masks_apply_to_json_and_to_events(rig: &McpRig) {
     for request in [tool("people"), tool("people").header("x-events", "yes")] {
-        assert!(rig.send(request).ok().text().contains(r#""ssn":"***""#));
+        assert!(rig.send(request.clone()).ok().text().contains(r#""ssn":"***""#));
+        let large = rig.send(request.header("x-image", "yes")).ok().text();
+        assert!(large.contains(&format!(r#""{} ***","ssn":"***""#, image())), "{large:.200}");
     }
     assert!(rig.send(message("ping")).ok().text().contains("078-05"));
     rig.send(get("/mcp")).ok();
@@ -216,16 +220,7 @@ fn clients_discover_the_issuer(rig: &McpRig) {
     assert_eq!(rig.send_as("wrong", get("/mcp")).header("www-authenticate"), Some(&*invalid));
     assert_eq!(rig.send(tool("people").header("x-refuse", "yes")).header("www-authenticate"), Some(CHALLENGE));
 
-    let form = format!(
-        "grant_type=urn:ietf:params:oauth:grant-type:token-exchange\
-         &subject_token_type=urn:quorate:token-type:api-key&subject_token={}",
-        rig.agent
-    );
-    let token = eventually("the cluster signs tokens", || {
-        let request = call("POST", "/login").header("content-type", "application/x-www-form-urlencoded");
-        let answer = rig.dev.client(1).send(request.body(form.clone()));
-        if answer.status == 200 { Ok(text(&answer.json(), "access_token").to_owned()) } else { Err(answer.to_string()) }
-    });
+    let token = rig.token();
     let refused = anonymous(tool("delete").header("authorization", &format!("Bearer {token}")));
     let lacking = format!(r#"{CHALLENGE}, error="insufficient_scope", scope="tools""#);
     assert_eq!((refused.status, refused.header("www-authenticate")), (403, Some(&*lacking)));
@@ -281,6 +276,14 @@ fn apply_checks_the_routes_of_a_server(rig: &McpRig) {
         assert!(refused.code == 1 && refused.to_string().contains(problem), "{file}: {refused}");
     }
     for (file, warning) in [
+        (
+            route("mcp", "mcp: {}, limits: [few]") + "\nlimits: { few: { in_flight: 2, per: consumer } }",
+            "each idle MCP client",
+        ),
+        (
+            route("mcp", &format!("mcp: {{}} }}, more: {{ {ON}, mcp: {{ tools: [a], scopes: [b] }}")),
+            "cannot ask for these scopes",
+        ),
         (route("mcp", "mcp: { resource: 'https://b.test/mcp' }"), "among its `audiences`"),
         ("upstreams: { tools: { targets: ['http://127.0.0.1:1'], forward_token: true } }".to_owned(), "pass it on"),
     ] {
@@ -347,9 +350,13 @@ impl McpRig {
         let targets = ["one", "two"].map(|name| {
             Upstream::with(move |seen| {
                 let result = r#"{"jsonrpc":"2.0","id":7,"result":{"structuredContent":{"ssn":"078-05-1120"}}}"#;
+                let result = match seen.headers.contains_key("x-image") {
+                    true => result.replace(r#""ssn""#, &format!(r#""data":"{} ann@example.com","ssn""#, image())),
+                    false => result.to_owned(),
+                };
                 let (media, body) = match seen.headers.contains_key("x-events") {
                     true => ("text/event-stream", format!("id: 1\ndata: \n\nevent: message\ndata: {result}\n\n")),
-                    false => ("application/json", result.to_owned()),
+                    false => ("application/json", result),
                 };
                 let mut headers = vec![("content-type", media.to_owned()), ("mcp-session-id", name.to_owned())];
                 let refuses = seen.headers.contains_key("x-refuse");
@@ -369,6 +376,24 @@ impl McpRig {
         self.dev.ctl().key(consumer)
     }
 
+    /// A token of the agent, without scopes.
+    fn token(&self) -> String {
+        let form = format!(
+            "grant_type=urn:ietf:params:oauth:grant-type:token-exchange\
+             &subject_token_type=urn:quorate:token-type:api-key&subject_token={}",
+            self.agent
+        );
+        eventually("the cluster signs tokens", || {
+            let request = call("POST", "/login").header("content-type", "application/x-www-form-urlencoded");
+            let answer = self.dev.client(1).send(request.body(form.clone()));
+            if answer.status == 200 {
+                Ok(text(&answer.json(), "access_token").to_owned())
+            } else {
+                Err(answer.to_string())
+            }
+        })
+    }
+
     fn send(&self, request: Call) -> Answer {
         self.send_as(&self.agent, request)
     }
@@ -376,6 +401,11 @@ impl McpRig {
     fn send_as(&self, key: &str, request: Call) -> Answer {
         self.dev.client(1).send(request.host("api.test").key(key))
     }
+}
+
+/// Longer than the events and strings that masks buffer on other routes.
+fn image() -> String {
+    "iVBORw0K".repeat(40_000)
 }
 
 fn route(name: &str, fields: &str) -> String {

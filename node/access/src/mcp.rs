@@ -1,6 +1,10 @@
 //! Decides a request to an MCP server. The base route decides every request, and a tool call must then also be permitted
 //! on the route of its tool. The gateway reads the body, between a decision without the message and one with it.
 
+mod shown;
+
+pub use shown::{ShownTools, ToolListing};
+
 use crate::{
     authorize::active_masks,
     decide::{Access, AccessRequest, Denied, Rules, Stage, decide_on},
@@ -141,7 +145,7 @@ fn for_server<'s>(
         denied.stage = Stage::Identify;
         return Err(denied);
     }
-    decided.map_err(|denied| naming_scopes(base, denied))
+    decided.map_err(|denied| naming_scopes(base, route, denied))
 }
 
 /// Whether the caller's token is meant for another service than `url`. Some providers cannot write a URL into `aud`, so
@@ -198,13 +202,19 @@ fn escapes_masks(
     })
 }
 
-/// Tells a client whose token lacks one of the published scopes that another login may help.
-fn naming_scopes(base: &CompiledRoute, mut denied: Box<Denied>) -> Box<Denied> {
-    let lacks_scope = |caller: &Identity| {
-        let (has, mut published) = (caller.scopes(), base.mcp().into_iter().flat_map(|mcp| &mcp.scopes));
-        caller.token().is_some() && published.any(|scope| !has.contains(&scope.as_str()))
+/// Whether policies have rejected a token that lacks one of the route's scopes, or else of those that `base` publishes.
+fn lacks_scope(base: &CompiledRoute, route: &CompiledRoute, denied: &Denied) -> bool {
+    let named = route.mcp().filter(|mcp| !mcp.scopes.is_empty()).or_else(|| base.mcp());
+    let lacks_one = |caller: &Identity| {
+        let has = caller.scopes();
+        caller.token().is_some() && named.iter().flat_map(|mcp| &mcp.scopes).any(|it| !has.contains(&it.as_str()))
     };
-    if denied.rejection.reason == Reason::NotPermitted && denied.identity.as_ref().is_some_and(lacks_scope) {
+    denied.rejection.reason == Reason::NotPermitted && denied.identity.as_ref().is_some_and(lacks_one)
+}
+
+/// Tells a client whose token lacks a scope that another login may help.
+fn naming_scopes(base: &CompiledRoute, route: &CompiledRoute, mut denied: Box<Denied>) -> Box<Denied> {
+    if lacks_scope(base, route, &denied) {
         denied.rejection = denied.rejection.lacking_scope();
     }
     denied

@@ -12,6 +12,7 @@ mod request;
 mod usage;
 mod usage_event;
 
+pub use json::JsonSpan;
 pub use request::ModelRequest;
 pub use usage_event::{UsageEventFilter, UsageRequest};
 

@@ -16,6 +16,7 @@ pub(crate) mod context;
 pub(crate) mod cors;
 pub(crate) mod firewall;
 pub(crate) mod mask;
+mod mcp;
 mod meter;
 mod translate;
 mod validate;
@@ -58,6 +59,7 @@ impl RouteFilters {
                 Filter::Compress
                 | Filter::Deprecation(_)
                 | Filter::Mask(_)
+                | Filter::Mcp
                 | Filter::Vary(_)
                 | Filter::Headers
                 | Filter::Cors => {}
@@ -85,6 +87,7 @@ impl RouteFilters {
                 Filter::Compress
                 | Filter::Deprecation(_)
                 | Filter::Mask(_)
+                | Filter::Mcp
                 | Filter::Vary(_)
                 | Filter::Headers
                 | Filter::Cors => {}
@@ -109,6 +112,7 @@ impl RouteFilters {
                 Filter::Cors => cors::clean_answer(response.headers_mut()),
                 Filter::Headers => change_headers(&cx, response.headers_mut()),
                 Filter::Vary(inputs) => vary::add(inputs, response.headers_mut()),
+                Filter::Mcp => mcp::change(&mut cx, response)?,
                 Filter::Mask(rules) => mask::change(&mut cx, rules, response)?,
                 Filter::Deprecation(headers) => headers.write(response.headers_mut()),
                 Filter::Meter => meter::change(&mut cx, response),
@@ -150,6 +154,7 @@ impl Filter {
             // A rule that sets `Cache-Control` or `Content-Type` for the route's content would be wrong on a 429.
             Self::Vary(_) | Self::Headers => !matches!(origin, Gateway),
             Self::Mask(_) | Self::Cors => matches!(origin, Upstream | Cache | Upgrade),
+            Self::Mcp => matches!(origin, Upstream | Cache),
             // Any client can cause a rejection, so it must stay cheap.
             Self::Compress => matches!(origin, Upstream | Cache | Route),
             // A cached response was checked when it was fetched.

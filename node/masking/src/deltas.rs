@@ -65,7 +65,8 @@ impl DeltaJoiner {
     }
 
     pub(crate) fn push(&mut self, event: UnmaskedEvent) {
-        if self.kinds.is_empty() {
+        // No model streams a piece this long, and its tree would take many times its size.
+        if self.kinds.is_empty() || event.data.len() > HELD_BYTES_MAX {
             return self.events.push_back(event);
         }
         let json: Value = serde_json::from_str(&event.data).unwrap_or_default();

@@ -2,14 +2,14 @@
 //! until it is complete, because its data can span several lines.
 
 use crate::{
-    HELD_BYTES_MAX, JsonMasker, MaskError,
+    JsonMasker, MaskError,
     deltas::{DeltaJoiner, UnmaskedEvent},
 };
 
 /// Masks one streaming response of events.
 #[derive(Debug)]
 pub struct EventMasker {
-    masker: JsonMasker,
+    pub(crate) masker: JsonMasker,
     joiner: DeltaJoiner,
     /// The bytes of the current event. `lines` is how many of them form complete lines.
     event: Vec<u8>,
@@ -21,9 +21,13 @@ impl EventMasker {
         Self { joiner: DeltaJoiner::new(masker.kinds()), masker, event: Vec::new(), lines: 0 }
     }
 
+    pub(crate) const fn held_bytes(&self) -> usize {
+        self.event.len() + self.masker.held_bytes()
+    }
+
     pub(crate) fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), MaskError> {
         for line in piece.split_inclusive(|byte| *byte == b'\n') {
-            if self.event.len() + line.len() > HELD_BYTES_MAX {
+            if self.event.len() + line.len() > self.masker.bytes_max {
                 return Err(MaskError::TooLarge);
             }
             self.event.extend_from_slice(line);

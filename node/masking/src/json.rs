@@ -6,7 +6,7 @@ use crate::{COVER, MaskError, MaskRules, Positions, ValueKind};
 use memchr::memchr2;
 use std::{borrow::Cow, sync::Arc};
 
-/// Maximum buffered length of one string. A longer string that needs inspection is masked entirely.
+/// The default maximum of a buffered string or event. A longer string that needs inspection is masked entirely.
 pub const HELD_BYTES_MAX: usize = 256 * 1024;
 /// Maximum nesting depth. The parsers that clients use give up earlier.
 const LEVELS_MAX: usize = 512;
@@ -24,6 +24,8 @@ pub struct JsonMasker {
     /// The level and rule of the masked array or object that is being skipped, if any.
     muted: Option<(usize, usize)>,
     held: Vec<u8>,
+    /// Maximum bytes of a buffered string or event.
+    pub(crate) bytes_max: usize,
     /// Whether the current string was too long to buffer.
     is_over: bool,
     /// Whether the last byte was a backslash.
@@ -67,6 +69,7 @@ impl JsonMasker {
             next: (Positions::new(), None),
             muted: None,
             held: Vec::new(),
+            bytes_max: HELD_BYTES_MAX,
             is_over: false,
             is_escaped: false,
         }
@@ -89,7 +92,11 @@ impl JsonMasker {
 
     /// Resets the parser, discarding any incomplete value.
     pub(crate) fn restart(&mut self) {
-        *self = Self::new(Arc::clone(&self.rules), self.active);
+        *self = Self { bytes_max: self.bytes_max, ..Self::new(Arc::clone(&self.rules), self.active) };
+    }
+
+    pub(crate) const fn held_bytes(&self) -> usize {
+        self.held.capacity()
     }
 
     /// Masks the next chunk and appends to `out` the output that is ready.
@@ -249,7 +256,7 @@ impl JsonMasker {
         let (content, behind) = bytes.split_at_checked(end).unwrap_or((bytes, &[]));
         if !self.holds() {
             self.pass(content, out);
-        } else if self.is_over || self.held.len() + content.len() > HELD_BYTES_MAX {
+        } else if self.is_over || self.held.len() + content.len() > self.bytes_max {
             if self.expected == ExpectedToken::NameText {
                 return Err(MaskError::TooLarge);
             }

@@ -264,6 +264,23 @@ impl MaskRules {
 }
 
 impl Masker {
+    /// Replaces [`HELD_BYTES_MAX`], for a caller that has a budget for [`Self::held_bytes`].
+    pub const fn set_bytes_max(&mut self, bytes_max: usize) {
+        if let Self::Json(masker) | Self::Events(EventMasker { masker, .. }) = self {
+            masker.bytes_max = bytes_max;
+        }
+    }
+
+    /// The bytes that are buffered for the current string and event.
+    #[must_use]
+    pub const fn held_bytes(&self) -> usize {
+        match self {
+            Self::Json(masker) => masker.held_bytes(),
+            Self::Events(masker) => masker.held_bytes(),
+            Self::Nothing => 0,
+        }
+    }
+
     /// Masks the next chunk of a response and appends to `out` the output that is ready.
     ///
     /// # Errors

@@ -6,6 +6,7 @@ use std::{path::Path, process::Command, thread};
 use tests::{Dev, eventually, process::Process, programs};
 
 /// `/sessions` leads to two instances of the reference server, and `/current` to a server of the current revision.
+/// A client gets the scope `weather` with a second login, as another user, in the middle of its session.
 const RESOURCES: &str = r#"
 issuers: { corp: { issuer: "ISSUER", audiences: ["GATEWAY/sessions", "GATEWAY/current"] } }
 upstreams:
@@ -14,15 +15,19 @@ upstreams:
 limits: { echoes: { quota: 3/month, per: consumer } }
 policies:
   tools: permit(principal is Subject, action, resource) when { context.scopes.contains("tools") };
+  weather: forbid(principal, action, resource) when { [Route::"sessions-weather", Route::"current-weather"].contains(resource) && !context.scopes.contains("weather") };
 routes:
 "#;
 const ROUTES: &str = r#"
   NAME:
     { paths: [/NAME], upstream: NAME, rewrite: { path: /mcp }, authenticate: ["token:corp"],
-      mcp: { resource: "GATEWAY/NAME", scopes: [tools] } }
+      mcp: { resource: "GATEWAY/NAME", scopes: [tools] }, mask: [{ find: [email] }] }
   NAME-echo:
     { paths: [/NAME], upstream: NAME, rewrite: { path: /mcp }, authenticate: ["token:corp"],
       mcp: { tools: [echo] }, limits: [echoes], mask: [{ find: [email] }] }
+  NAME-weather:
+    { paths: [/NAME], upstream: NAME, rewrite: { path: /mcp }, authenticate: ["token:corp"],
+      mcp: { tools: [get-structured-content], scopes: [tools, weather] }, mask: [{ fields: ["**.humidity"] }] }
 "#;
 
 #[test]
@@ -67,12 +72,17 @@ fn official_clients_log_in_and_spend_the_quota_of_a_tool() {
             scope.spawn(move || {
                 let mut client = start(program, &[arguments.as_slice(), &[url.as_str()]].concat(), &index.to_string());
                 assert_eq!(client.exit_code(), Some(0), "{arguments:?} {path}\n{}", client.tail());
+                let mut printed: Value = serde_json::from_str(&client.stdout()).unwrap();
+                let errors = printed["errors"].take();
+                for (place, words) in ["quota", "no route serves this tool"].into_iter().enumerate() {
+                    assert!(errors[place].as_str().unwrap().contains(words), "{arguments:?} {path}: {errors}");
+                }
                 let echo = "Echo: to ***";
-                assert_eq!(
-                    serde_json::from_str::<Value>(&client.stdout()).unwrap(),
-                    json!({ "revision": revision, "lists_all": true, "calls": [echo, echo, echo, 429, 403] }),
-                    "{arguments:?} {path}"
-                );
+                let expected = json!({
+                    "revision": revision, "tools": ["echo", "get-structured-content"], "errors": null,
+                    "calls": [echo, echo, echo, 429, 403], "humidity": "***",
+                });
+                assert_eq!(printed, expected, "{arguments:?} {path}");
             });
         }
     });

@@ -6,15 +6,17 @@ use std::borrow::Cow;
 
 /// One value of a valid JSON text.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct JsonSpan<'t> {
-    pub(super) text: &'t [u8],
+pub struct JsonSpan<'t> {
+    /// The value as it is written.
+    pub text: &'t [u8],
     /// The position of `text` in the whole body.
-    pub(super) start: usize,
+    pub start: usize,
 }
 
 impl<'t> JsonSpan<'t> {
     /// `None` unless `body` is exactly one JSON object.
-    pub(super) fn object(body: &'t [u8]) -> Option<Self> {
+    #[must_use]
+    pub fn object(body: &'t [u8]) -> Option<Self> {
         let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii_start();
         let span = Self { text: text.trim_ascii_end(), start: body.len() - text.len() };
         (span.is_object() && serde_json::from_slice::<IgnoredAny>(text).is_ok()).then_some(span)
@@ -34,7 +36,8 @@ impl<'t> JsonSpan<'t> {
     }
 
     /// The content of a string.
-    pub(super) fn string(self) -> Option<Cow<'t, str>> {
+    #[must_use]
+    pub fn string(self) -> Option<Cow<'t, str>> {
         let raw = self.raw_string()?;
         if raw.contains(&b'\\') {
             serde_json::from_slice::<String>(self.text).ok().map(Cow::Owned)
@@ -44,12 +47,12 @@ impl<'t> JsonSpan<'t> {
     }
 
     /// The items of an array. Other values have none.
-    pub(super) fn items(self) -> impl Iterator<Item = Self> {
+    pub fn items(self) -> impl Iterator<Item = Self> {
         self.children(self.is_array())
     }
 
     /// The members of an object. Other values have none.
-    pub(super) fn members(self) -> impl Iterator<Item = (Cow<'t, str>, Self)> {
+    pub fn members(self) -> impl Iterator<Item = (Cow<'t, str>, Self)> {
         let mut children = self.children(self.is_object());
         std::iter::from_fn(move || Some((children.next()?.string().unwrap_or_default(), children.next()?)))
     }

@@ -2,7 +2,7 @@
 
 mod escapes;
 
-use super::{json::JsonSpan, *};
+use super::*;
 use Preset::{Anthropic, Gemini, OpenAi};
 use http::{HeaderMap, Method};
 use proptest::prelude::*;
@@ -175,6 +175,14 @@ fn each_reported_token_is_counted_once_at_its_own_price() {
             Gemini,
             json!([{ "interaction": { "usage": { "total_input_tokens": 3, "total_output_tokens": 2, "total_tokens": 9 } } }]),
             [6, 3, 0, 0, 0],
+        ),
+        (
+            Gemini,
+            json!([
+                { "usage": { "total_input_tokens": 3, "total_output_tokens": 2, "total_tokens": 5 } },
+                { "interaction": { "usage": { "total_input_tokens": 30, "total_output_tokens": 20, "total_tokens": 50 } } },
+            ]),
+            [20, 30, 0, 0, 0],
         ),
     ] {
         let [output, input, cache_read, cache_write, long_cache_write] = expected;

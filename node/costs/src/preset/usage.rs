@@ -88,8 +88,9 @@ static ANTHROPIC_STEPS: LazyLock<UsageFields> = LazyLock::new(|| UsageFields {
 static ANTHROPIC_STEPS_PATH: LazyLock<Vec<ValuePath>> = LazyLock::new(|| paths(&["usage."], &["iterations"]));
 
 static GEMINI: LazyLock<UsageFields> = LazyLock::new(|| {
+    // In a stream, `usage` is that of a step, and the final figures are in `interaction`.
     let usage = |of_content: &str, of_interaction: &str| {
-        [paths(&["usageMetadata."], &[of_content]), paths(&["usage.", "interaction.usage."], &[of_interaction])]
+        [paths(&["usageMetadata."], &[of_content]), paths(&["interaction.usage.", "usage."], &[of_interaction])]
             .concat()
     };
     UsageFields {

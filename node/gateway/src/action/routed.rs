@@ -8,11 +8,13 @@ use crate::{
     },
     admission::{
         authorize::{self, AuthorizedRequest, UNREADABLE},
+        facts::McpFacts,
         standing::WaitingRequest,
     },
     client::{client_body::ClientBody, in_flight::unless_cancelled},
     filter::FilterContext,
     forward::{self, UploadBody, UpstreamPool},
+    message::mcp::ids::{SESSION_ID, TargetTag},
     request::{context::RequestContext, upload::read_whole},
     state::worker::Worker,
 };
@@ -93,12 +95,16 @@ impl<'s> RoutedRequest<'s> {
             taken: None,
         };
         if !matches!(route.upstream, Ok(None)) {
-            let choice = || match route.split_by() {
-                Some(by) => {
+            let choice = || match (
+                context.facts.mcp.as_deref().and_then(|mcp| mcp_part(context, mcp, &routed.access)),
+                route.split_by(),
+            ) {
+                (Some(choice), _) => choice,
+                (None, Some(by)) => {
                     let headers = routed.access.arrived.as_deref().unwrap_or(&parts.headers);
                     hash(by.per(), &routed.access.traits(&context.facts, &context.record, headers), worker)
                 }
-                None => context.facts.mcp_session().unwrap_or_else(|| worker.random.next()),
+                (None, None) => worker.random.next(),
             };
             let pool = state.pool(&snapshot.view.registry, choice).ok_or(UNREADABLE)?;
             routed.pool = Some(pool);
@@ -164,13 +170,21 @@ impl<'s> RoutedRequest<'s> {
     }
 
     /// The hash that sends related requests to the same target, or 0 if any target will do.
-    pub(crate) fn affinity(&self, context: &RequestContext, pool: &UpstreamPool, headers: &HeaderMap) -> u64 {
-        let session = context.facts.mcp_session();
-        let Balance::Hash(per) = &pool.upstream().balance else { return session.unwrap_or(0) };
-        // The request that begins a session does not have its id yet.
-        if let Some(session) = session.filter(|_| matches!(per, Per::Header(name) if name == "mcp-session-id")) {
-            return session;
+    pub(crate) fn affinity(&self, context: &mut RequestContext, pool: &UpstreamPool, headers: &HeaderMap) -> u64 {
+        if let Some(affinity) = context.facts.mcp.as_deref().and_then(|mcp| mcp_affinity(context, mcp, pool)) {
+            return affinity;
         }
+        let per = match &pool.upstream().balance {
+            Balance::Hash(per) => per,
+            Balance::Cookie(cookies) => {
+                return super::cookie_affinity::choose(
+                    context,
+                    cookies,
+                    self.access.arrived.as_deref().unwrap_or(headers),
+                );
+            }
+            _ => return 0,
+        };
         hash(
             std::slice::from_ref(per),
             &self.access.traits(&context.facts, &context.record, headers),
@@ -232,6 +246,31 @@ impl<'s> RoutedRequest<'s> {
             headers,
         })
     }
+}
+
+/// The choice among the parts of a split, if an MCP session or task decides it.
+#[inline(never)]
+fn mcp_part(context: &RequestContext, mcp: &McpFacts, access: &AuthorizedRequest<'_>) -> Option<u64> {
+    let named = access.state.choice_of(|pool| mcp_target(context, mcp, pool).is_some());
+    named.or(mcp.affinity.filter(|_| access.route.split_by().is_none()))
+}
+
+/// The affinity of a request, if an MCP session or task decides it.
+#[inline(never)]
+fn mcp_affinity(context: &RequestContext, mcp: &McpFacts, pool: &UpstreamPool) -> Option<u64> {
+    // The request that begins a session does not have its id yet.
+    let is_session = |per: &Per| matches!(per, Per::Header(name) if *name == SESSION_ID);
+    match (mcp_target(context, mcp, pool), &pool.upstream().balance) {
+        (Some(target), _) => Some(forward::balance::naming(target, mcp.affinity.unwrap_or(0))),
+        (None, Balance::Hash(per)) if !is_session(per) => None,
+        (None, _) => mcp.affinity,
+    }
+}
+
+/// The target that the id of a session or a task names, if `pool` has it.
+fn mcp_target(context: &RequestContext, mcp: &McpFacts, pool: &UpstreamPool) -> Option<u8> {
+    let (named, cluster) = (mcp.ids.target?, &context.record.snapshot.view.registry.cluster);
+    pool.upstream().targets.iter().position(|target| TargetTag::of(cluster, &target.text) == named)?.try_into().ok()
 }
 
 /// Hashes the request attributes that `per` selects, or the client address if the request lacks them.

@@ -1,8 +1,10 @@
 //! What admission knows about a request. Nothing here refers to the connection on which the request arrived.
 
-use crate::forward::headers::Trace;
+use crate::{forward::headers::Trace, message::mcp::ids::SentIds};
 use access::{
-    AccessRequest, ClientCertificate, ExchangeOptions, FieldsSeen, Presented, mcp::McpMessage, target::RequestTarget,
+    AccessRequest, ClientCertificate, ExchangeOptions, FieldsSeen, Presented,
+    mcp::{McpMessage, ShownTools},
+    target::RequestTarget,
 };
 use connections::client_network::client_network;
 use http::{HeaderMap, HeaderValue, Method, Uri};
@@ -56,8 +58,16 @@ pub(crate) struct McpFacts {
     pub(crate) message: McpMessage,
     /// The message's id, for an error response.
     pub(crate) id: serde_json::Value,
-    /// If the message begins or continues a session, the hash that keeps it on one target. Never 0.
-    pub(crate) session: Option<u64>,
+    /// Whether the client takes a rejection as a JSON-RPC error.
+    pub(crate) reads_errors: bool,
+    /// If the message may begin or continue a session or a task, the hash of its caller. It chooses the target unless
+    /// `ids` name one. Never 0.
+    pub(crate) affinity: Option<u64>,
+    pub(crate) ids: SentIds,
+    /// Whether the response may name tasks that no session keeps on their target.
+    pub(crate) has_tasks: bool,
+    /// The tools that the caller is shown, if the response may list them.
+    pub(crate) tools: Option<ShownTools>,
     /// The settings of the server's base route.
     pub(crate) base: McpRoute,
     /// The name of the base route.
@@ -65,12 +75,6 @@ pub(crate) struct McpFacts {
 }
 
 impl AdmissionFacts {
-    /// See [`McpFacts::session`].
-    #[inline]
-    pub(crate) fn mcp_session(&self) -> Option<u64> {
-        self.mcp.as_ref()?.session
-    }
-
     /// The path for the log. The query is omitted because it may contain anything.
     pub(crate) fn path(&self) -> &str {
         self.canonical.as_deref().unwrap_or_else(|| self.uri.path())

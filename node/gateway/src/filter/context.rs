@@ -2,16 +2,17 @@
 //! reach the client's connection or the limits.
 
 use crate::{
-    admission::{cost::Metering, trace_notes::TracedStage},
+    admission::{cost::Metering, facts::McpFacts, trace_notes::TracedStage},
     forward::{UploadBody, upstream_body::ContentError},
     io::held::HeldBytes,
-    message::{ResponseContent, decode, encode::NegotiatedCoding},
+    message::{ResponseContent, decode, encode::NegotiatedCoding, mcp::ids::TargetTag},
     request::{context::RequestContext, upload::read_whole},
     state::{filters::ActiveMasks, worker::Shared},
 };
 use access::{Stage, credential, problem::Rejection};
 use bytes::Bytes;
 use http::{Method, Response};
+use machine::Feature;
 use reasons::Reason;
 use resources::compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledRoute};
 use std::{net::IpAddr, sync::Arc};
@@ -61,6 +62,16 @@ impl<'c> FilterContext<'c> {
     /// Takes what [`super::compress::negotiate`] chose for the response.
     pub(super) const fn take_coding(&mut self) -> Option<Box<NegotiatedCoding>> {
         self.request.coding.take()
+    }
+
+    pub(super) fn mcp(&mut self) -> Option<&mut McpFacts> {
+        self.request.facts.mcp.as_deref_mut()
+    }
+
+    /// The tag of the target that has responded. `None` while a node of an older release could be sent it.
+    pub(super) fn target_tag(&self) -> Option<TargetTag> {
+        let (target, registry) = (self.request.record.upstream.as_ref()?, &self.request.record.snapshot.view.registry);
+        registry.has(Feature::McpOptions).then(|| TargetTag::of(&registry.cluster, target))
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {

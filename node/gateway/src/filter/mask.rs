@@ -18,11 +18,14 @@ use crate::{
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use machine::Registry;
-use masking::{HASH_KEY_BYTES_MIN, MaskRules, Masker};
+use masking::{HASH_KEY_BYTES_MIN, HELD_BYTES_MAX, MaskRules, Masker};
 use reasons::Reason;
 use resources::{compile::Compiled, document::BodyForm};
 use std::sync::Arc;
 use zeroize::Zeroizing;
+
+/// Maximum bytes of an event or a searched string on an MCP route. A tool returns an image as one string in one event.
+const TOOL_RESULT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Loads the keys of all hash masks. May read files.
 pub(crate) fn find_mask_keys(compiled: &Compiled, registry: &Registry, source: &dyn SecretSource) {
@@ -92,7 +95,7 @@ fn mask_body(cx: &FilterContext<'_>, rules: &Arc<MaskRules>, response: &mut Resp
         return Some(());
     }
     let media = response.headers().get(header::CONTENT_TYPE)?.to_str().ok()?;
-    let masker = rules.masker(cx.masks().bodies, media)?;
+    let mut masker = rules.masker(cx.masks().bodies, media)?;
     let declared = charset::declared(response.headers())?;
     if declared != encoding_rs::UTF_8 {
         let kept = media.split(';').filter(|part| !part.trim().to_ascii_lowercase().starts_with("charset"));
@@ -100,7 +103,12 @@ fn mask_body(cx: &FilterContext<'_>, rules: &Arc<MaskRules>, response: &mut Resp
         response.headers_mut().insert(header::CONTENT_TYPE, media);
         response.body_mut().pipe(Utf8Converter::new(declared));
     }
-    response.body_mut().pipe(masker);
+    if cx.route.mcp().is_some() {
+        masker.set_bytes_max(TOOL_RESULT_BYTES_MAX);
+        response.body_mut().pipe(BudgetedMasker { masker, held: cx.held() });
+    } else {
+        response.body_mut().pipe(masker);
+    }
     Some(())
 }
 
@@ -113,6 +121,23 @@ impl BodyTransform for Masker {
             return Err(ContentError::Unmaskable);
         }
         Ok(out.into())
+    }
+}
+
+/// Counts what a masker buffers beyond the usual maximum against the node's budget.
+struct BudgetedMasker {
+    masker: Masker,
+    held: HeldBytes,
+}
+
+impl BodyTransform for BudgetedMasker {
+    fn push(&mut self, data: Bytes, is_last: bool) -> Result<Bytes, ContentError> {
+        let out = BodyTransform::push(&mut self.masker, data, is_last)?;
+        let excess = self.masker.held_bytes().saturating_sub(HELD_BYTES_MAX);
+        if excess == 0 {
+            self.held.release();
+        }
+        self.held.grow_to(excess).then_some(out).ok_or(ContentError::NoRoom)
     }
 }
 

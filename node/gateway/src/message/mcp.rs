@@ -2,6 +2,8 @@
 //! bytes with another parser, so whatever two parsers could read differently is refused. Arguments are checked for
 //! their syntax, and never kept.
 
+pub(crate) mod edit;
+pub(crate) mod ids;
 #[cfg(test)]
 mod tests;
 

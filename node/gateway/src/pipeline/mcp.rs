@@ -2,11 +2,20 @@
 //! responses that its clients expect. `access::mcp` decides the request.
 
 use crate::{
-    admission::{authorize::AuthorizedRequest, facts::McpFacts},
+    admission::{
+        authorize::{self, AuthorizedRequest},
+        facts::McpFacts,
+    },
     client::client_body::ClientBody,
     forward::affinity,
     io::held::HeldBytes,
-    message::{mcp::JsonRpcMessage, media},
+    message::{
+        mcp::{
+            JsonRpcMessage,
+            ids::{self, SESSION_ID, SentIds},
+        },
+        media,
+    },
     request::{
         context::RequestContext,
         response_body::ResponseBody,
@@ -15,7 +24,8 @@ use crate::{
     },
 };
 use access::{
-    Stage,
+    RouteLookup, Stage,
+    mcp::{ShownTools, TOOL_CALL},
     problem::{INSUFFICIENT_SCOPE, ProblemType, Rejection},
     target::RequestTarget,
 };
@@ -23,7 +33,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use reasons::Reason;
 use resources::{
-    compile::{CHECKED_BYTES_MAX, CompiledRoute},
+    compile::{CHECKED_BYTES_MAX, Compiled, CompiledRoute},
     route::mcp::{METADATA_PATH, McpRoute},
 };
 use serde_json::{Map, Value, json};
@@ -62,31 +72,83 @@ pub(super) async fn read(
     context.record.selected_limits = None;
     context.record.stage = Stage::Validate;
     check_head(parts)?;
-    let bytes = buffer(context, &base, &parts.headers, incoming).await?;
+    let mut body = buffer(context, &base, &parts.headers, incoming).await?;
     let read = match parts.method {
-        Method::POST => JsonRpcMessage::read(&bytes).map_err(malformed)?,
-        _ if bytes.is_empty() => JsonRpcMessage::default(),
+        Method::POST => JsonRpcMessage::read(&body.bytes).map_err(malformed)?,
+        _ if body.bytes.is_empty() => JsonRpcMessage::default(),
         _ => return Err(malformed("only a POST may have a body")),
     };
     let contradicting = read.contradicting_header(&parts.headers);
-    let has_session =
-        read.message.method.as_deref() == Some("initialize") || parts.headers.contains_key("mcp-session-id");
-    // Every message of a session passes the base route with the same caller, whichever route then serves it.
+    let method = read.message.method.as_deref();
+    let has_session = method == Some("initialize") || parts.headers.contains_key(SESSION_ID);
+    let has_tasks = !has_session
+        && match method {
+            Some(TOOL_CALL) => ids::accepts_task(&body.bytes),
+            Some(method) => method.starts_with("tasks/") || read.message.fetches_result,
+            None => false,
+        };
+    // Before the second decision, so that its conditions and limits read the ids that the server will.
+    let mut ids = SentIds::default();
+    ids.untag_session(&mut parts.headers);
+    if !has_session
+        && (method.is_none() || (has_tasks && method != Some(TOOL_CALL)))
+        && let Some(untagged) = ids.untag_tasks(&body.bytes, &mut parts.headers)
+    {
+        body.bytes = untagged.into();
+    }
     let caller =
         || context.record.subject.as_ref().map_or_else(|| context.queued_caller(), |it| affinity(it.as_bytes()));
-    let session = has_session.then(|| caller().max(1));
+    let affinity = (has_session || has_tasks).then(|| caller().max(1));
     let (base_name, base) = (base.route.name.clone(), base.route.mcp().cloned().unwrap_or_default());
-    context.facts.mcp = Some(Box::new(McpFacts { message: read.message, id: read.id, session, base, base_name }));
+    context.facts.mcp = Some(Box::new(McpFacts {
+        message: read.message,
+        id: read.id,
+        reads_errors: reads_errors(parts),
+        affinity,
+        ids,
+        has_tasks,
+        tools: None,
+        base,
+        base_name,
+    }));
     if let Some(header) = contradicting {
         return Err(Rejection::new(ProblemType::BadRequest, Reason::McpHeaderMismatch)
             .telling(format!("the header {header} must be sent once, with the value in the body")));
     }
     if parts.method == Method::POST {
-        describe_body(&mut parts.headers, bytes.len());
+        describe_body(&mut parts.headers, body.bytes.len());
     }
-    *incoming = Some(ClientBody::Whole(bytes));
+    *incoming = Some(ClientBody::Whole(Bytes::from_owner(body)));
     context.record.renew(&context.connection.worker);
     Ok(())
+}
+
+/// Decides which tools the caller is shown, if the response may list them. A resumed stream may.
+#[inline(never)]
+pub(super) fn note_tools(
+    context: &mut RequestContext,
+    base: &AuthorizedRequest<'_>,
+    target: &RequestTarget<'_>,
+    headers: &HeaderMap,
+) {
+    let method = context.facts.mcp.as_ref().and_then(|facts| facts.message.method.as_deref());
+    if !method.map_or_else(|| headers.contains_key("last-event-id"), |method| method == "tools/list") {
+        return;
+    }
+    let worker = &context.connection.worker;
+    let rules = authorize::rules(worker, &context.facts, &context.record.snapshot, true);
+    let request = context.facts.access_request(target, headers);
+    let lookup = RouteLookup { rules: &rules, request: &request, now: &|| worker.shared.clock.presumed() };
+    let tools = ShownTools::of(lookup, base.route, base.identity.as_ref());
+    if let Some(facts) = &mut context.facts.mcp {
+        facts.tools = Some(tools);
+    }
+}
+
+/// Whether the request asks for a JSON-RPC response, as the protocol requires of clients.
+fn reads_errors(parts: &Parts) -> bool {
+    let mut accepted = parts.headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    parts.method == Method::POST && accepted.any(|types| types.contains(media::JSON))
 }
 
 fn check_head(parts: &Parts) -> Result<(), Rejection> {
@@ -107,7 +169,7 @@ async fn buffer(
     base: &AuthorizedRequest<'_>,
     headers: &HeaderMap,
     incoming: &mut Option<ClientBody>,
-) -> Result<Bytes, Rejection> {
+) -> Result<HeldMessage, Rejection> {
     let of_node = context.connection.worker.shared.settings.caps.body_bytes_max;
     let most = base.route.body_bytes_max.unwrap_or(MESSAGE_BYTES_DEFAULT.min(of_node)).min(CHECKED_BYTES_MAX);
     let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
@@ -122,7 +184,7 @@ async fn buffer(
     if !held.grow(bytes.len()) {
         return Err(Rejection::new(ProblemType::Overloaded, Reason::BodiesHeld));
     }
-    Ok(Bytes::from_owner(HeldMessage { bytes, _held: held }))
+    Ok(HeldMessage { bytes, _held: held })
 }
 
 /// Makes the server read the body as the gateway has. As a form, the text of an argument could name another tool.
@@ -165,16 +227,10 @@ pub(super) fn metadata(context: &mut RequestContext, target: &RequestTarget<'_>)
     let mut response = match context.facts.method {
         Method::GET | Method::HEAD => {
             let McpRoute { resource, scopes, .. } = base.mcp()?;
-            let issuers = plan.compiled.issuers.iter().map(|issuer| &issuer.settings);
-            let issuers = issuers.filter(|issuer| {
-                base.authenticate.takes_tokens_of(&issuer.name) && plan.compiled.accepts_issuer(base, &issuer.name)
-            });
-            let urls =
-                issuers.map(|it| &*it.issuer).filter(|it| it.starts_with("https://") || it.starts_with("http://"));
             let mut document = Map::from_iter([("resource".to_owned(), resource.as_ref()?.url.as_str().into())]);
             // RFC 9728, section 3.2: a parameter without values is omitted.
             let lists: [(&str, Vec<&str>); 3] = [
-                ("authorization_servers", urls.collect()),
+                ("authorization_servers", authorization_servers(&plan.compiled, base, &resource.as_ref()?.url)),
                 ("scopes_supported", scopes.iter().map(String::as_str).collect()),
                 ("bearer_methods_supported", vec!["header"]),
             ];
@@ -198,29 +254,44 @@ pub(super) fn metadata(context: &mut RequestContext, target: &RequestTarget<'_>)
     Some(response)
 }
 
+/// Clients log in at the first of these. So if any issuer has the server's `url` as an audience, only those are listed.
+fn authorization_servers<'c>(compiled: &'c Compiled, base: &CompiledRoute, url: &str) -> Vec<&'c str> {
+    let accepted = compiled.issuers.iter().map(|issuer| &issuer.settings).filter(|it| {
+        let is_url = it.issuer.starts_with("https://") || it.issuer.starts_with("http://");
+        is_url && base.authenticate.takes_tokens_of(&it.name) && compiled.accepts_issuer(base, &it.name)
+    });
+    let (own, others): (Vec<_>, Vec<_>) = accepted.partition(|it| it.audiences.iter().any(|audience| audience == url));
+    let listed = if own.is_empty() { others } else { own };
+    listed.into_iter().map(|it| &*it.issuer).collect()
+}
+
 /// Names the metadata in the challenge of an error response, whether it is the gateway's, the upstream's or an
 /// authorization service's.
 #[cold]
 pub(super) fn challenge(context: &RequestContext, response: &mut Response<ResponseBody>) {
     let base = context.facts.mcp.as_ref().map(|facts| &facts.base).or_else(|| context.record.route()?.mcp());
     let Some(McpRoute { resource: Some(resource), scopes, .. }) = base else { return };
+    let group = context.record.route().and_then(|route| route.mcp()).filter(|mcp| !mcp.tools.is_empty());
+    let of_group = group.map(|group| &group.scopes).filter(|scopes| !scopes.is_empty());
     let is_bearer =
         |value: &HeaderValue| value.as_bytes().get(..6).is_some_and(|it| it.eq_ignore_ascii_case(b"bearer"));
     let (bearers, others): (Vec<_>, Vec<_>) =
         response.headers().get_all(header::WWW_AUTHENTICATE).iter().cloned().partition(is_bearer);
-    let error = match response.status() {
+    let (error, scopes) = match response.status() {
         StatusCode::UNAUTHORIZED
             if bearers.iter().any(|it| it.to_str().is_ok_and(|it| it.contains("invalid_token"))) =>
         {
-            r#", error="invalid_token""#.to_owned()
+            (r#", error="invalid_token""#, of_group)
         }
-        StatusCode::UNAUTHORIZED => String::new(),
+        StatusCode::UNAUTHORIZED => ("", of_group),
         _ if context.record.problem.is_some() && bearers.contains(&INSUFFICIENT_SCOPE) => {
-            format!(r#", error="insufficient_scope", scope="{}""#, scopes.join(" "))
+            (r#", error="insufficient_scope""#, of_group.or(Some(scopes)))
         }
         _ => return,
     };
-    let Ok(ours) = HeaderValue::try_from(format!(r#"Bearer resource_metadata="{}"{error}"#, resource.metadata_url))
+    let scope = scopes.map(|scopes| format!(r#", scope="{}""#, scopes.join(" "))).unwrap_or_default();
+    let Ok(ours) =
+        HeaderValue::try_from(format!(r#"Bearer resource_metadata="{}"{error}{scope}"#, resource.metadata_url))
     else {
         return;
     };
@@ -231,21 +302,50 @@ pub(super) fn challenge(context: &RequestContext, response: &mut Response<Respon
     }
 }
 
-/// Builds the response to a rejected request. The protocol prescribes the one for headers that disagree with the body.
+/// Builds the response to a rejected request. MCP clients show their agent the reason only if it is a JSON-RPC error.
 #[cold]
 pub(super) fn of_rejection(
     context: &mut RequestContext,
     parts: &Parts,
     rejection: Rejection,
 ) -> Response<ResponseBody> {
-    let error = context.facts.mcp.as_ref().filter(|_| rejection.reason == Reason::McpHeaderMismatch).map(|facts| {
-        json!({ "jsonrpc": "2.0", "id": facts.id, "error": { "code": HEADER_MISMATCH, "message": rejection.detail() } })
-    });
+    let (is_mismatch, error) = (rejection.reason == Reason::McpHeaderMismatch, error_of(context, parts, &rejection));
     let mut response = super::response::of_rejection(context, parts, rejection);
     if let Some(error) = error {
-        *response.status_mut() = StatusCode::BAD_REQUEST;
+        if is_mismatch {
+            *response.status_mut() = StatusCode::BAD_REQUEST;
+        }
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media::JSON));
         *response.body_mut() = ResponseBody::text(error.to_string().into());
     }
     response
+}
+
+/// The JSON-RPC error for a rejection, if the client gets one. Its id is null unless the message has been read.
+fn error_of(context: &RequestContext, parts: &Parts, rejection: &Rejection) -> Option<Value> {
+    context.record.route()?.mcp()?;
+    let facts = context.facts.mcp.as_ref();
+    let response = |error: Value| json!({ "jsonrpc": "2.0", "id": facts.map(|facts| &facts.id), "error": error });
+    if rejection.reason == Reason::McpHeaderMismatch {
+        return Some(response(json!({ "code": HEADER_MISMATCH, "message": rejection.detail() })));
+    }
+    let custom = context.record.snapshot.plan.compiled.custom_error(context.record.route, rejection.selector());
+    let is_read = facts.map_or_else(|| reads_errors(parts), |facts| facts.reads_errors);
+    if !is_read || context.facts.is_grpc || custom.is_some_and(|custom| custom.has_body()) {
+        return None;
+    }
+    let usual = rejection.clone().response(context.facts.request_id(), custom);
+    let problem: Map<String, Value> = serde_json::from_slice(usual.body()).ok()?;
+    let message = match (rejection.problem.title(), rejection.detail()) {
+        (title, "") => title.to_owned(),
+        (title, detail) => format!("{title}: {detail}"),
+    };
+    let mut data = problem.clone();
+    data.retain(|name, _| !matches!(name.as_str(), "title" | "detail" | "status"));
+    let wait = usual.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    data.extend(wait.map(|seconds| ("retry_after".to_owned(), seconds.into())));
+    // The protocol reserves no positive code. The problem's members stay, for the programs that read them.
+    let mut response = response(json!({ "code": usual.status().as_u16(), "message": message, "data": data }));
+    response.as_object_mut()?.extend(problem);
+    Some(response)
 }

@@ -30,6 +30,7 @@ pub(crate) enum Filter {
     Compress,
     Deprecation(Arc<DeprecationHeaders>),
     Mask(Arc<MaskRules>),
+    Mcp,
     Vary(Box<[VaryInput]>),
     Headers,
     Cors,
@@ -72,6 +73,7 @@ impl RouteFilters {
             // Nearer to the client than the masks, which could otherwise remove what it adds.
             VaryInput::of_responses(route).map(Filter::Vary),
             route.masks.clone().map(Filter::Mask),
+            route.mcp().map(|_| Filter::Mcp),
             (!route.headers().response.is_empty() || !route.headers().always.is_empty()).then_some(Filter::Headers),
             route.cors.is_some().then_some(Filter::Cors),
             RouteFirewall::of(route, rules).map(Filter::Firewall),
@@ -111,7 +113,7 @@ impl Filter {
     fn needs(&self, masks: ActiveMasks) -> FilterNeeds {
         let whole_if = |reads| if reads { BodyNeed::Whole } else { BodyNeed::Nothing };
         let (inspects, body, excludes_websockets) = match self {
-            Self::Compress | Self::Deprecation(_) | Self::Vary(_) | Self::Headers | Self::Cors => {
+            Self::Compress | Self::Deprecation(_) | Self::Vary(_) | Self::Headers | Self::Cors | Self::Mcp => {
                 (false, BodyNeed::Nothing, false)
             }
             Self::Mask(_) => (false, whole_if(masks.bodies != 0), masks.bodies != 0),

@@ -244,6 +244,12 @@ impl RouteState {
         self.pool.iter().chain(split).chain(self.mirror.iter().map(|mirror| mirror.pool())).chain(service)
     }
 
+    /// A `choice` with which [`Self::pool`] selects the first wanted part of a split, of those with any weight.
+    pub(crate) fn choice_of(&self, is_wanted: impl Fn(&UpstreamPool) -> bool) -> Option<u64> {
+        let part = self.split.iter().position(|(pool, weight)| *weight > 0 && is_wanted(pool))?;
+        Some(self.split.iter().take(part).map(|(_, weight)| u64::from(*weight)).sum())
+    }
+
     /// The pool for a request, or `None` if a required document cannot be read. `choice` selects the part of a split.
     pub(crate) fn pool(&self, registry: &Registry, choice: impl FnOnce() -> u64) -> Option<&Arc<UpstreamPool>> {
         if let Some(to) = self.split_meter.as_ref().and_then(|meter| meter.returned_to(registry)) {

@@ -28,6 +28,7 @@ impl ResourceSet {
             let limits: Vec<_> =
                 route.charged_limits().filter_map(|name| Some((name, self.in_flight_limit(name)?))).collect();
             check_costs(name, route, &limits, findings);
+            check_idle_streams(name, route, &limits, findings);
             let needs_lease = |limit: &LimitDocument| limit.scope == Scope::Cluster && limit.mode == LimitMode::Enforce;
             for (limit, _) in limits.iter().filter(|(_, limit)| needs_lease(limit)) {
                 for opt_out in opt_outs(route, defaults.map(|(_, defaults)| defaults)) {
@@ -86,6 +87,22 @@ fn check_costs(name: &Name, route: &Route, limits: &[(&Name, &LimitDocument)], f
             );
             findings.errors.push(about("limit_messages", message));
         }
+    }
+}
+
+/// An MCP client keeps a `GET` or `subscriptions/listen` open on the base route for as long as it runs.
+fn check_idle_streams(name: &Name, route: &Route, limits: &[(&Name, &LimitDocument)], findings: &mut Findings) {
+    let is_base = route.mcp.is_some() && route.tools().is_empty();
+    for (limit, _) in limits.iter().filter(|(_, limit)| is_base && limit.mode == LimitMode::Enforce) {
+        let message = format!(
+            "each idle MCP client keeps a stream open, which takes a place of the in_flight limit {limit:?}: to limit \
+             calls, list it only on the routes with `tools`"
+        );
+        let field = named_by(route).find(|(_, named)| named == limit).map(|(field, _)| field);
+        findings.warnings.push(Finding {
+            other: Some((ResourceKind::Document(Kind::Limit), (*limit).clone())),
+            ..finding(Kind::Route, name, field.as_deref().unwrap_or("limits"), message)
+        });
     }
 }
 

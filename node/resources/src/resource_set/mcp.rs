@@ -140,6 +140,13 @@ fn check_base(
                 );
                 findings.warnings.push(involving((Kind::Route, base), name, "mcp.tools", message));
             }
+            Some((base, route))
+                if group.mcp.as_ref().is_some_and(|mcp| !mcp.scopes.is_empty())
+                    && route.mcp.as_ref().is_some_and(|mcp| mcp.resource.is_none()) =>
+            {
+                let message = format!("clients cannot ask for these scopes: add `resource` to the base route {base:?}");
+                findings.warnings.push(involving((Kind::Route, base), name, "mcp.scopes", message));
+            }
             Some(_) => {}
         }
     }

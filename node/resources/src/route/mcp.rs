@@ -11,7 +11,7 @@ use crate::{
 use http::{Method, Uri};
 use machine::Feature;
 use serde::{Serialize, Serializer};
-use strict_http::path;
+use strict_http::path::{self, ambiguity::Ambiguities};
 
 /// The path of a resource's metadata is this, followed by the resource's own path (RFC 9728, section 3.1).
 pub const METADATA_PATH: &str = "/.well-known/oauth-protected-resource";
@@ -43,7 +43,11 @@ const MCP: FieldTable = FieldTable::new(
             Is::Text,
             "On the base route, the server's public URL. Publishes the metadata by which clients find the issuer.",
         ),
-        FieldSpec::new("scopes", Is::List(&Is::Text), "The scopes that this metadata tells clients to ask for."),
+        FieldSpec::new(
+            "scopes",
+            Is::List(&Is::Text),
+            "The scopes that clients are told to ask for: by that metadata, or on a group when it rejects a call.",
+        ),
     ],
 );
 
@@ -94,10 +98,13 @@ impl ProtectedResource {
         if authority.as_str().contains('@') {
             return Err("must not contain a user name or a password".to_owned());
         }
+        let canonical = path::canonical(uri.path()).map_err(|error| error.to_string())?;
+        let allowed = Ambiguities::ENCODED_SLASH | Ambiguities::SEMICOLON | Ambiguities::EMPTY_SEGMENT;
+        canonical.holds.check(allowed).map_err(|error| error.to_string())?;
         let suffix = if uri.path() == "/" { "" } else { uri.path() };
         Ok(Self {
             url: text.to_owned(),
-            path: path::canonical(uri.path()).map_err(|error| error.to_string())?.path.into_owned(),
+            path: canonical.path.into_owned(),
             metadata_url: format!("{scheme}://{authority}{METADATA_PATH}{suffix}"),
         })
     }
@@ -142,12 +149,22 @@ impl DocumentReader<'_> {
         let resource = self
             .field(&fields, path, "resource", |reader, node, path| reader.parsed(node, path, ProtectedResource::new));
         let scopes = self.field(&fields, path, "scopes", |reader, node, path| reader.mcp_items(node, path, scope));
-        for (key, node) in ["resource", "scopes"].into_iter().filter_map(|key| Some((key, fields.get(key)?))) {
-            if fields.get("tools").is_some() {
-                self.wrong(node.position, &Path::Key(path, key), "belongs on the base route, which has no `tools`");
-            } else if fields.get("resource").is_none() {
-                self.wrong(node.position, &Path::Key(path, key), "has no effect: add `resource`, which publishes it");
+        match (fields.get("tools"), fields.get("resource"), fields.get("scopes")) {
+            (Some(_), Some(node), _) => {
+                self.wrong(
+                    node.position,
+                    &Path::Key(path, "resource"),
+                    "belongs on the base route, which has no `tools`",
+                );
             }
+            (None, None, Some(node)) => {
+                self.wrong(
+                    node.position,
+                    &Path::Key(path, "scopes"),
+                    "has no effect: add `resource`, which publishes it",
+                );
+            }
+            _ => {}
         }
         let mut mcp = McpRoute { tools: tools.unwrap_or_default(), resource, scopes: scopes.unwrap_or_default() };
         mcp.tools.sort_unstable();
@@ -195,6 +212,12 @@ impl DocumentReader<'_> {
     }
 }
 
+/// The feature level that `scopes` on a stored group needs. The field itself is older.
+pub(crate) fn scopes_level(document: &serde_json::Value) -> u32 {
+    let scopes = document.get(FIELD.name).and_then(|mcp| mcp.get("tools").and(mcp.get("scopes")));
+    scopes.map_or(0, |_| Feature::McpOptions.level())
+}
+
 fn tool_name(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > ITEM_BYTES_MAX || text.contains(char::is_control) {
         return Err(format!("a tool's name has 1 to {ITEM_BYTES_MAX} bytes, without control characters"));
@@ -214,4 +237,17 @@ fn scope(text: &str) -> Result<String, String> {
         ));
     }
     Ok(text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_the_scopes_of_a_group_need_the_later_level() {
+        let level = |mcp| scopes_level(&json!({ "mcp": mcp }));
+        assert_eq!(level(json!({ "tools": ["a"], "scopes": ["b"] })), Feature::McpOptions.level());
+        assert_eq!([json!({ "tools": ["a"] }), json!({ "scopes": ["b"] })].map(level), [0, 0]);
+    }
 }
