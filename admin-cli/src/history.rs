@@ -51,7 +51,8 @@ pub async fn show(session: &Session, query: HistoryQuery) -> Result<CommandOutpu
         return Ok(CommandOutput::new(data, people));
     }
     let (kind, name) = (kind.unwrap_or_default(), name.unwrap_or_default());
-    let request = ListHistoryRequest { kind, name, before: before.unwrap_or(0), limit, brief };
+    let request =
+        ListHistoryRequest { kind, name, before: before.unwrap_or(0), limit, brief, without_consumers: false };
     let reply = session.client.read(async |channel| history(channel).list(request.clone()).await).await?;
     let data = HistoryData {
         revisions: reply.revisions.into_iter().map(RevisionData::from).collect(),

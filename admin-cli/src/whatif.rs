@@ -120,12 +120,17 @@ fn sentences(reply: &WhatIfReply, nodes: &[NodeStatus]) -> Vec<(&'static str, St
 }
 
 fn row(lost: &LostTokens) -> Vec<String> {
+    /// The amount by which the admin API reports `unlimited`.
+    const UNLIMITED: u64 = 1_000_000_000_000;
     let missing = about(lost.missing_ms);
     vec![
         lost.limit.clone(),
         lost.buckets.to_string(),
         lost.tokens.to_string(),
-        format!("{} of {}", lost.of_one_bucket, lost.limit_value),
+        match lost.limit_value {
+            UNLIMITED.. => format!("{} of unlimited", lost.of_one_bucket),
+            amount => format!("{} of {amount}", lost.of_one_bucket),
+        },
         match (lost.quota, lost.in_flight) {
             (true, _) => format!("until the window ends, within {missing}"),
             (_, true) => format!("for about {missing}, then these places return"),
@@ -156,4 +161,16 @@ fn names(nodes: &[NodeStatus], ids: &[u64]) -> Vec<String> {
 
 fn list(nodes: &[NodeStatus], ids: &[u64]) -> String {
     if ids.is_empty() { "no node".to_owned() } else { names(nodes, ids).join(", ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unlimited_amount_is_no_number() {
+        let share =
+            |limit_value| row(&LostTokens { of_one_bucket: 30, limit_value, ..LostTokens::default() }).remove(3);
+        assert_eq!([100, 1_000_000_000_000].map(share), ["30 of 100", "30 of unlimited"]);
+    }
 }

@@ -82,7 +82,7 @@ async function spentQuota(id) {
   await press("Grant…");
   await sees("+granted: 100");
   await press("Grant globex 100 more of monthly");
-  await region("Response of each node").waitFor();
+  await heading("The grant is recorded");
 }
 
 async function recovery() {

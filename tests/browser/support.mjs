@@ -7,7 +7,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { get } from "node:http";
-import { heading, look, open, page, sees, signIn, walk } from "./session.mjs";
+import { context, heading, look, open, page, sees, signIn, walk } from "./session.mjs";
 
 const [gateway] = process.argv.slice(2);
 const press = (name) => page.getByRole("button", { name, exact: true }).click();
@@ -26,7 +26,7 @@ async function signUp() {
   const plan = page.getByRole("combobox", { name: "Plan" });
   assert.deepEqual(await plan.getByRole("option").allInnerTexts(), ["No plan", "shop-gold", "shop-pro"]);
   await plan.selectOption("shop-pro");
-  await page.getByLabel("Roles").fill("customer");
+  await page.getByRole("checkbox", { name: "customer" }).check();
   await look("sign-up");
   await press("Sign up");
   await heading("acme is signed up");
@@ -41,6 +41,10 @@ async function createKey() {
   await heading("acme has a new key");
   const key = await page.getByText(/^qk_/).innerText();
   await look("key-created");
+  await context.grantPermissions(["clipboard-read", "clipboard-write"]);
+  await press("Copy the key");
+  await page.getByRole("button", { name: "Copied", exact: true }).waitFor();
+  assert.equal(await page.evaluate(() => navigator.clipboard.readText()), key);
   assert.ok(!page.url().includes(key));
   // A reload sends the form again.
   await page.reload();

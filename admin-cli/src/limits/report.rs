@@ -131,16 +131,9 @@ pub fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-/// A CSV field that a spreadsheet shows as text. A leading apostrophe keeps it from being run as a formula.
+/// A CSV field on one line.
 pub fn csv_text(text: &str) -> String {
-    let text = one_line(text);
-    let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
-    // Some locales split at semicolons, and would start a formula in the middle of the field.
-    if text.contains([',', '"', ';']) {
-        format!("\"{guard}{}\"", text.replace('"', "\"\""))
-    } else {
-        format!("{guard}{text}")
-    }
+    units::text::csv_field(&one_line(text))
 }
 
 #[cfg(test)]

@@ -180,12 +180,13 @@ impl Admin {
 }
 
 fn filter(request: &ListHistoryRequest) -> Result<HistoryFilter, Problem> {
-    match (request.kind.as_str(), request.name.as_str()) {
-        ("", "") => Ok(HistoryFilter::default()),
-        ("", _) => Err(Problem::invalid("`name` needs `kind`")),
-        (kind, "") => Ok(HistoryFilter { resource_kind: Some(object(kind)?), name: None }),
-        (kind, text) => Ok(HistoryFilter { resource_kind: Some(object(kind)?), name: Some(name(text)?) }),
-    }
+    let (resource_kind, name) = match (request.kind.as_str(), request.name.as_str()) {
+        ("", "") => (None, None),
+        ("", _) => return Err(Problem::invalid("`name` needs `kind`")),
+        (kind, "") => (Some(object(kind)?), None),
+        (kind, text) => (Some(object(kind)?), Some(name(text)?)),
+    };
+    Ok(HistoryFilter { resource_kind, name, without_consumers: request.without_consumers })
 }
 
 /// Describes revisions for one response.

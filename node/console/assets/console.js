@@ -1,4 +1,4 @@
-// Three things that pages do better with a script; all of them work without.
+// Four things that pages do better with a script; all of them work without.
 "use strict";
 
 // Signs in with the code behind the # of the address, and takes it out of the address and the history first.
@@ -17,6 +17,22 @@ document.addEventListener("submit", (event) => {
   if (event.timeStamp - sentAt < RESEND_MS) event.preventDefault();
   else sentAt = event.timeStamp;
 });
+
+// Copies a new key. If the browser refuses, the key is selected instead.
+const copy = document.getElementById("copy");
+if (copy) {
+  copy.hidden = false;
+  copy.addEventListener("click", async () => {
+    const secret = document.querySelector(".secret");
+    try {
+      await navigator.clipboard.writeText(secret.textContent);
+      copy.textContent = "Copied";
+    } catch {
+      getSelection().selectAllChildren(secret);
+      copy.textContent = "Not copied: copy the selected text";
+    }
+  });
+}
 
 // Keeps the parts marked data-live up to date. A part in which somebody works is left alone.
 const EVERY_MS = 3000;

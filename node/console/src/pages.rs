@@ -278,6 +278,10 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
         (None, Some(revision)) => {
             ("Revision", "/history", Box::pin(history::revision(&visit, revision)) as PageFuture<'_>)
         }
+        (None, None) if !is_form && path == usage::FILE => match usage::file(&visit).await {
+            Ok(file) => return file,
+            Err(failure) => ("Usage", "/usage", Box::pin(std::future::ready(Err(failure))) as PageFuture<'_>),
+        },
         (None, None) if !is_form && path.starts_with("/requests/") => {
             ("Request", "/requests", Box::pin(requests::at(&visit, path)) as PageFuture<'_>)
         }

@@ -119,6 +119,11 @@ impl FormFields {
         self.0.iter().find(|(of, _)| of == name).map_or("", |(_, value)| value)
     }
 
+    /// All values of a field, such as those of checkboxes.
+    pub(crate) fn all<'f>(&'f self, name: &'f str) -> impl Iterator<Item = &'f str> {
+        self.0.iter().filter(move |(of, _)| of == name).map(|(_, value)| value.as_str())
+    }
+
     /// How many of these fields have a value.
     pub(crate) fn count(&self, names: &[&str]) -> usize {
         names.iter().filter(|name| !self.get(name).is_empty()).count()

@@ -59,6 +59,16 @@ pub(crate) fn page(status: StatusCode, page: Html) -> PageResponse {
     response
 }
 
+/// A table that the browser saves as a file.
+pub(crate) fn csv(name: &str, text: String) -> PageResponse {
+    let mut response = protected(StatusCode::OK, "text/csv; charset=utf-8", Bytes::from(text));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if let Ok(saved) = HeaderValue::try_from(format!("attachment; filename=\"{name}.csv\"")) {
+        response.headers_mut().insert(header::CONTENT_DISPOSITION, saved);
+    }
+    response
+}
+
 /// A 303 redirect, optionally setting a cookie.
 pub(crate) fn see_other(path: &'static str, cookie: Option<&str>) -> PageResponse {
     let mut response = page(StatusCode::SEE_OTHER, Html::default());

@@ -49,6 +49,8 @@ pub struct HistoryFilter {
     pub resource_kind: Option<ResourceKind>,
     /// Only resources with this name.
     pub name: Option<Name>,
+    /// Only documents.
+    pub without_consumers: bool,
 }
 
 /// What one revision did to the selected resources.
@@ -223,7 +225,9 @@ impl HistoryFilter {
         let consumers = change.consumers.iter().map(|(name, _)| (ResourceKind::Consumer, name));
         let all = documents.chain(consumers).chain(change.owners.iter().map(|(resource, _)| parts(resource)));
         let selected = all.filter(|(kind, name)| {
-            self.resource_kind.is_none_or(|wanted| wanted == *kind) && self.name.as_ref().is_none_or(|it| it == *name)
+            self.resource_kind.is_none_or(|wanted| wanted == *kind)
+                && self.name.as_ref().is_none_or(|it| it == *name)
+                && !(self.without_consumers && *kind == ResourceKind::Consumer)
         });
         let sorted: BTreeSet<_> = selected.map(|(kind, name)| (kind == ResourceKind::Consumer, kind, name)).collect();
         sorted.into_iter().map(|(_, kind, name)| (kind, name.clone())).collect()

@@ -47,6 +47,19 @@ pub fn is_deceptive(c: char) -> bool {
     is_format || (c.is_control() && c != '\n' && c != '\t')
 }
 
+/// A CSV field that a spreadsheet shows as text. A leading apostrophe keeps it from being run as a formula.
+#[must_use]
+pub fn csv_field(text: &str) -> String {
+    let text = text.replace(char::is_control, " ");
+    let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
+    // Some locales split at semicolons, and would start a formula in the middle of the field.
+    if text.contains([',', '"', ';']) {
+        format!("\"{guard}{}\"", text.replace('"', "\"\""))
+    } else {
+        format!("{guard}{text}")
+    }
+}
+
 /// Writes deceptive characters as JSON escapes, such as `\u001b`. JSON text keeps its meaning.
 #[must_use]
 pub fn escaped(text: &str) -> Cow<'_, str> {

@@ -131,6 +131,42 @@ fn a_form_that_is_sent_twice_acts_once() {
     let credit = form(&browser.get("/change?do=credit&name=shop-monthly&subject=acme&amount=70"));
     twice("/change", &credit, "The credit is granted");
     browser.showing("/consumers?name=acme", &["<dt>Credit left</dt><dd>70<", "<b>ada</b> created a key of "]);
+    support_staff_see_all_that_applies(&company, &browser);
+}
+
+fn support_staff_see_all_that_applies(company: &Company, browser: &Browser) {
+    company.shop.apply("limits:
+  shop-monthly: { quota: 100/month, per: consumer, overage: 9, plans: { shop-gold: { quota: 900/month }, shop-top: unlimited } }
+  shop-burst: { rate: 20/s, per: consumer, plans: { shop-gold: { rate: 50/s } } }
+  shop-places: { in_flight: 4, per: key }");
+    let form = browser.showing(
+        "/consumers/new",
+        &["name=\"role\" value=\"customer\"", "900/month and 9 of overage in", "4 in flight in"],
+    );
+    let top = form.split("<tr>").find(|row| row.starts_with("<th scope=\"row\">shop-top<")).unwrap();
+    assert!(top.contains(">20/s") && top.contains(">unlimited in"), "{top}");
+    browser.showing("/consumers?name=acme", &["<dt>Overage allowed</dt><dd>9<", "A grant ends with this window"]);
+
+    for (name, roles) in [("bolt", "&role=customer&roles=customer"), ("cora", "")] {
+        let send = |path: &str, typed: String| browser.post(path, &browser.filled(path, &typed));
+        for page in [
+            send("/consumers/new", format!("name={name}{roles}")),
+            send("/keys/new", format!("consumer={name}&life=0")),
+            browser.get(&format!("/consumers?name={name}")),
+        ] {
+            assert_eq!((page.status, page.text().contains("can call no route")), (200, roles.is_empty()), "{page}");
+        }
+    }
+    let graphs = browser.showing("/traffic", &["class=\"mark\""]);
+    assert!(!graphs.contains("consumer cora"), "{graphs}");
+
+    eventually("the file is the report of quoratectl", || {
+        let file = browser.get("/usage.csv?quota=shop-monthly").ok();
+        assert_eq!(file.header("content-disposition"), Some("attachment; filename=\"shop-monthly-current.csv\""));
+        let printed = company.shop.run(["limits", "report", "shop-monthly", "--csv"]).stdout;
+        if file.text() == printed && printed.contains("\nacme,") { Ok(()) } else { Err(format!("{file}\n{printed}")) }
+    });
+    assert!(matches!(browser.get("/usage.csv?quota=zebra-monthly").status, 403 | 404));
 }
 
 #[test]

@@ -52,6 +52,7 @@ pub(super) fn limits(
     let routes = routes_by_limit(compiled, consumer, |route| is_seen(Kind::Route, route));
     let mut reply = ConsumerLimitsReply {
         plan_attribute: plan_attribute(caller, registry)?.to_string(),
+        calls_no_route: calls_no_route(compiled, consumer),
         ..ConsumerLimitsReply::default()
     };
     let (quotas, rates): (Vec<_>, Vec<_>) = compiled
@@ -114,6 +115,15 @@ fn routes_by_limit<'c>(
         }
     }
     by_limit
+}
+
+/// An open route does not count, because a key gives no access to it.
+fn calls_no_route(compiled: &Compiled, consumer: &Consumer) -> bool {
+    let routes = compiled
+        .routes
+        .iter()
+        .filter(|route| route.authenticate.identifies() && compiled.accepts_consumer(route, &consumer.name));
+    routes.enumerate().all(|(place, route)| place < ROUTES_EVALUATED_MAX && !may_call(route, consumer))
 }
 
 /// Whether the route's policies permit some request of the consumer. It may be disabled at the moment.

@@ -30,7 +30,8 @@ const DURATIONS: [(&str, &str); 5] = [
 pub(super) fn links(visit: &Visit, subject: &str, usage: &LimitUsageReply) -> Html {
     let to = |form, text| form_link(visit, &usage.limit, subject, form, text);
     let grants = takes_grants(usage).then(|| html!("{}{}", to("grant", "Grant…"), to("credit", "Grant credit…")));
-    html!("{}{}", grants, to("override", "Override…"))
+    let help = grants.as_ref().filter(|links| !links.is_empty()).map(|_| html!("<small>A grant ends with this window. Credit lasts until it is spent. An override replaces the plan's amount.</small>"));
+    html!("{}{}{}", grants, to("override", "Override…"), help)
 }
 
 /// Renders a link to the form `grant`, `credit` or `override`.

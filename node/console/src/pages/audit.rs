@@ -10,7 +10,7 @@ use crate::{
     html::{Html, html},
     parts::{ago, choice, empty, input, link, moment, search, section, table},
 };
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use http::StatusCode;
 use proto::admin::{AuditEntry, ReadAuditRequest};
 use std::{collections::VecDeque, time::Duration};
@@ -93,7 +93,9 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
         last,
         ..ReadAuditRequest::default()
     };
-    let stream = read(client.read(request)).await?;
+    let (stream, status) = futures::join!(read(client.read(request)), visit.console.recent.status(&visit.admin));
+    let nodes = status.map(|status| status.answer.nodes.clone()).unwrap_or_default();
+    let stream = stream?.map_ok(move |entry| wording::with_node_names(entry, &nodes));
     newest_of(stream, wanted, most, SEARCH_TIMEOUT).await
 }
 

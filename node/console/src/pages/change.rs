@@ -6,12 +6,12 @@ use super::{PageContent, Visit, adjust, history, resource};
 use crate::{
     api::{ApiFailure, ReadAt, read, write, write_options},
     html::{Html, html},
-    parts::{diff, hidden, link, list, notice, still, table},
+    parts::{diff, hidden, link, list, notice, still},
 };
 use http::StatusCode;
 use proto::admin::{
-    FenceNode, LiftSuspensionRequest, ListSuspensionsRequest, RevokeKeyRequest, SetConsumerEnabledRequest,
-    ShowKeyRequest, WriteResult,
+    LiftSuspensionRequest, ListSuspensionsRequest, RevokeKeyRequest, SetConsumerEnabledRequest, ShowKeyRequest,
+    WriteResult,
 };
 
 /// A change that the operator is asked to confirm.
@@ -160,41 +160,38 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
     }
 }
 
-/// Renders the result of a write on every node.
+/// Renders the result of a write.
 pub(super) async fn done(visit: &Visit, result: &WriteResult) -> Html {
-    let name = visit.node_names().await;
-    let pending: Vec<String> =
-        result.fence.iter().filter(|node| node.state == "pending").map(|node| name(node.node)).collect();
-    let summary = match pending.is_empty() {
-        true => {
-            notice("good", "Done on every node", &format!("Revision {}, in {} ms.", result.revision, result.elapsed_ms))
-        }
-        false => notice(
-            "warn",
-            &format!("Committed, but not yet confirmed by {}", list(&pending)),
-            &format!(
-                "Revision {}. The node still holds an earlier lease: see the overview for how long.",
-                result.revision
-            ),
-        ),
-    };
-    let row = |node: &FenceNode| vec![html!("{}", name(node.node)), html!("{}", fence_state(&node.state))];
-    let rows: Vec<Vec<Html>> = result.fence.iter().map(row).collect();
     let notices: Html = result.notices.iter().map(|text| html!("<p>{}</p>", text)).collect();
-    html!(
-        "{}{}{}",
-        summary,
-        notices,
-        still("nodes", "Response of each node", &table("Nodes", &["Node", "State"], &rows, &Html::default()))
+    html!("{}{}", outcome(result, visit.node_names().await), notices)
+}
+
+/// Says whether a write is in force. Only the nodes that have not confirmed it are named.
+fn outcome(result: &WriteResult, name: impl Fn(u64) -> String) -> Html {
+    let others = || result.fence.iter().filter(|node| node.state != "applied");
+    let names = list(&Vec::from_iter(others().map(|node| name(node.node))));
+    let (kind, title) = if names.is_empty() {
+        ("good", "Done on every node".to_owned())
+    } else if others().all(|node| node.state == "expired") {
+        ("good", "Done: it applies to every request".to_owned())
+    } else {
+        ("warn", format!("Committed, but not yet confirmed by {names}"))
+    };
+    let states: Html = others().map(|node| html!("<p>{} {}.</p>", name(node.node), fence_state(&node.state))).collect();
+    notice(
+        kind,
+        &title,
+        &html!("Revision {}, in {} ms.{}", result.revision.to_string(), result.elapsed_ms.to_string(), states),
     )
 }
 
 fn fence_state(state: &str) -> &str {
     match state {
-        "applied" => "enforces it",
-        "expired" => "did not respond; its lease has expired, so it admits no requests under the old configuration",
-        "serving_isolated" => "did not respond; routes with when_isolated: serve may still use the old configuration",
-        "pending" => "has not responded yet",
+        "expired" => "did not respond, and admits no request until it has the change",
+        "serving_isolated" => {
+            "did not respond, and may still serve routes with when_isolated: serve without the change"
+        }
+        "pending" => "has not responded yet, and may still admit requests without the change",
         other => other,
     }
 }
@@ -205,4 +202,30 @@ pub(super) fn request_random() -> Result<String, ApiFailure> {
     aws_lc_rs::rand::fill(&mut random)
         .map_err(|_| ApiFailure::new(StatusCode::INTERNAL_SERVER_ERROR, "The random number generator failed", ""))?;
     Ok(hex::encode(random))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proto::admin::FenceNode;
+
+    #[test]
+    fn a_write_is_done_on_every_node_only_if_each_has_confirmed_it() {
+        for (state, title) in [
+            ("applied", "Done on every node"),
+            ("expired", "Done: it applies to every request"),
+            ("serving_isolated", "not yet confirmed by n2<"),
+            ("pending", "not yet confirmed by n2<"),
+        ] {
+            let fence = [(1, "applied"), (2, state)].map(|(node, state)| FenceNode {
+                node,
+                state: state.to_owned(),
+                ..FenceNode::default()
+            });
+            let result = WriteResult { fence: fence.into(), ..WriteResult::default() };
+            let shown = outcome(&result, |id| format!("n{id}")).into_string();
+            assert!(shown.contains(title) && !shown.contains("n1"), "{shown}");
+            assert_eq!(shown.contains("<p>n2 "), state != "applied");
+        }
+    }
 }

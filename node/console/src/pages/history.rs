@@ -90,8 +90,21 @@ pub(super) async fn newest(visit: &Visit, kind: &str, name: &str, most: u32) -> 
     Ok(read(visit.admin.history(ReadAt::Here).list(listing(kind, name, most))).await?.revisions)
 }
 
+/// The newest revisions that changed more than consumers, whose sign-ups would crowd out the others.
+pub(super) async fn newest_of_documents(visit: &Visit, most: u32) -> Result<Vec<RevisionInfo>, ApiFailure> {
+    let request = ListHistoryRequest { without_consumers: true, ..listing("", "", most) };
+    Ok(read(visit.admin.history(ReadAt::Here).list(request)).await?.revisions)
+}
+
 fn listing(kind: &str, name: &str, limit: u32) -> ListHistoryRequest {
-    ListHistoryRequest { kind: kind.to_owned(), name: name.to_owned(), before: 0, limit, brief: true }
+    ListHistoryRequest {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        before: 0,
+        limit,
+        brief: true,
+        without_consumers: false,
+    }
 }
 
 fn revisions(visit: &Visit, revisions: &[RevisionInfo], none: &Html) -> Html {

@@ -5,7 +5,7 @@ mod of_caller;
 mod running_out;
 mod subject;
 
-pub(super) use of_caller::CallerLimits;
+pub(super) use of_caller::{CallerLimits, access_warning};
 pub(super) use subject::{LimitSubject, left, shortage};
 
 use super::{PageContent, Visit, adjust, resource};
@@ -108,7 +108,7 @@ async fn details(visit: &Visit, limit: &ResourceInfo, subject: &LimitSubject, us
 }
 
 /// The parts of a limit's `per` field.
-fn per(json: &str) -> Vec<String> {
+pub(super) fn per(json: &str) -> Vec<String> {
     let spec: Value = serde_json::from_str(json).unwrap_or_default();
     match spec.get("per") {
         Some(Value::String(one)) => one.split(',').map(|part| part.trim().to_owned()).collect(),
@@ -121,7 +121,7 @@ fn per(json: &str) -> Vec<String> {
 fn plans(limit: &ResourceInfo) -> Html {
     let spec: Value = serde_json::from_str(&limit.json).unwrap_or_default();
     let Some(plans) = spec.get("plans").and_then(Value::as_object) else { return Html::default() };
-    let row = |name: Html, rule: &Value| vec![name, html!("{}", rule_text(rule))];
+    let row = |name: Html, rule: &Value| vec![name, html!("{}", amount_text(&spec, rule))];
     let mut rows: Vec<Vec<Html>> = plans.iter().map(|(name, rule)| row(code(name), rule)).collect();
     rows.push(row(html!("Any other, or none"), &spec));
     let by = match plan_by(&spec).strip_prefix("claim:") {
@@ -136,8 +136,18 @@ pub(super) fn plan_by(spec: &Value) -> &str {
     spec.get("plan_by").and_then(Value::as_str).unwrap_or("plan")
 }
 
+/// What `limit` gives under `rule`, which is one of its plans or the limit itself. A plan inherits the overage.
+pub(super) fn amount_text(limit: &Value, rule: &Value) -> String {
+    let amount = rule_text(rule);
+    match rule.get("overage").or_else(|| limit.get("overage")).filter(|_| amount != UNLIMITED) {
+        Some(Value::String(word)) => format!("{amount} and {word} overage"),
+        Some(tokens) if *tokens != 0 => format!("{amount} and {tokens} of overage"),
+        _ => amount,
+    }
+}
+
 /// The amount of a limit or a plan, as its resource file has it.
-pub(super) fn rule_text(rule: &Value) -> String {
+fn rule_text(rule: &Value) -> String {
     if let Some(places) = rule.get("in_flight") {
         return format!("{places}{IN_FLIGHT}");
     }

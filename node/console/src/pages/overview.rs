@@ -134,7 +134,7 @@ fn row(node: &NodeStatus, leader: u64) -> Vec<Html> {
     };
     let clock = node.clock_offset_ms.map_or_else(|| "unknown".to_owned(), |ms| format!("{ms:+} ms"));
     vec![
-        html!("{}", node.name),
+        html!("{}<small class=\"address\">{}</small>", node.name, node.address),
         state,
         role,
         behind,

@@ -59,7 +59,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 
 /// The newest revisions, for the marks in graphs.
 pub(super) async fn revisions(visit: &Visit) -> Vec<RevisionInfo> {
-    history::newest(visit, "", "", MARKS_MAX).await.unwrap_or_default()
+    history::newest_of_documents(visit, MARKS_MAX).await.unwrap_or_default()
 }
 
 /// The graphs, the revisions that they mark, and which nodes they cover. `revisions` are newest first.

@@ -7,12 +7,20 @@ use crate::{
     graph::{bar, percent},
     html::{Html, html},
     parts::{button, choice, count, empty, link, moment, notice, still, table_with_caption, tabs, url},
+    respond::{self, PageResponse},
 };
+use http::StatusCode;
+use jiff::Timestamp;
 use proto::admin::{LimitReportReply, LimitReportRequest, SubjectUsage};
 use std::{cmp::Reverse, collections::BTreeMap};
+use units::text::csv_field;
 
 const REPORT: &str = "/usage";
 pub(super) const TOP: &str = "/usage/top";
+pub(super) const FILE: &str = "/usage.csv";
+/// INVARIANT: the file is that of `quoratectl limits report --csv`. Watched by `support_staff_see_all_that_applies`.
+const FILE_HEADER: &str = "subject,plan,window_start,window_end,used,unconfirmed,final,held,granted,forgiven,\
+                           consumer,unit,amount,estimated,overage,credit_used\n";
 const WINDOWS: [(&str, &str); 2] = [("current", "current"), ("previous", "previous")];
 /// Subjects that one page of the report reads.
 const PAGE_SUBJECTS: u32 = 100;
@@ -56,13 +64,12 @@ pub(super) async fn report(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let to =
         |token: &str, text| button(REPORT, &[("quota", &query.quota), ("window", query.window), ("page", token)], text);
     let content = html!(
-        "{}{}<p class=\"actions\">{}{}<span class=\"quiet\">As a file: <code>quoratectl limits report {} --window {} --csv</code></span></p>",
+        "{}{}<p class=\"actions\">{}{}{}</p>",
         warnings(&reply.warnings),
         table_with_caption(caption, &columns, &rows, &none),
         (!token.is_empty()).then(|| to("", "First page")),
         (!reply.next_page_token.is_empty()).then(|| to(&reply.next_page_token, "Next page")),
-        query.quota,
-        query.window
+        button(FILE, &[("quota", &query.quota), ("window", query.window)], "Download as CSV")
     );
     Ok(query.frame(REPORT, "Usage report", &content))
 }
@@ -83,6 +90,46 @@ fn report_row(usage: &SubjectUsage) -> Vec<(&'static str, Html)> {
         ("Unconfirmed", html!("{}", usage.unconfirmed)),
         ("Window ends", html!("{}{}", moment(usage.window_end_ms), usage.r#final.then_some(" (final)"))),
     ]
+}
+
+/// `/usage.csv`. A report with too many subjects fails, because a part of it could be taken for the whole.
+pub(super) async fn file(visit: &Visit) -> Result<PageResponse, ApiFailure> {
+    let query = UsageQuery::read(visit).await?.ok_or_else(|| ApiFailure::not_found("quota"))?;
+    let (mut text, mut token) = (FILE_HEADER.to_owned(), String::new());
+    for _ in 0..SCANS_MAX {
+        let reply = query.page(visit, &token, SCAN_SUBJECTS).await?;
+        text.extend(reply.rows.iter().map(file_row));
+        token = reply.next_page_token;
+        if token.is_empty() {
+            return Ok(respond::csv(&format!("{}-{}", query.quota, query.window), text));
+        }
+    }
+    let hint = format!("Run quoratectl limits report {} --window {} --csv", query.quota, query.window);
+    Err(ApiFailure::new(StatusCode::BAD_REQUEST, "The report is too large for the console", &hint))
+}
+
+fn file_row(usage: &SubjectUsage) -> String {
+    let SubjectUsage {
+        used,
+        unconfirmed,
+        r#final: is_final,
+        held,
+        granted,
+        forgiven,
+        estimated,
+        overage,
+        credit_used,
+        ..
+    } = usage;
+    let [subject, plan, consumer, unit] =
+        [&usage.subject, &usage.plan, &usage.consumer, &usage.unit].map(|it| csv_field(it));
+    let [start, end] = [usage.window_start_ms, usage.window_end_ms]
+        .map(|ms| i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX));
+    let amount = usage.amount.map(|amount| amount.to_string()).unwrap_or_default();
+    format!(
+        "{subject},{plan},{start},{end},{used},{unconfirmed},{is_final},{held},{granted},{forgiven},\
+         {consumer},{unit},{amount},{estimated},{overage},{credit_used}\n"
+    )
 }
 
 /// `/usage/top`

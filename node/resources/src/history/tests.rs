@@ -117,7 +117,7 @@ proptest! {
         };
         let [upstream, limit] = [Kind::Upstream, Kind::Limit].map(ResourceKind::Document);
         for (kind, wanted) in [(ResourceKind::Consumer, "acme"), (upstream, "shop"), (limit, "plan")] {
-            let one = HistoryFilter { resource_kind: Some(kind), name: Some(name(wanted)) };
+            let one = HistoryFilter { resource_kind: Some(kind), name: Some(name(wanted)), without_consumers: false };
             prop_assert_eq!(diffs(&one, wanted), diffs(&HistoryFilter::default(), wanted));
         }
         for (revision, before) in exports.keys().rev().zip(exports.values().rev().skip(1)) {
@@ -140,7 +140,11 @@ fn a_list_is_filtered_and_paged_and_has_the_diff_of_each_revision() {
     let updated = cluster.apply(&file([2, 1, 0]), None, &Removal::Nothing);
     let adopted = cluster.apply(&file([2, 2, 0]), Some("shop"), &Removal::Nothing);
     let deleted = cluster.apply(&file([0, 2, 0]), Some("shop"), &Removal::Unnamed);
-    let acme = HistoryFilter { resource_kind: Some(ResourceKind::Consumer), name: Some(name("acme")) };
+    let acme = HistoryFilter {
+        resource_kind: Some(ResourceKind::Consumer),
+        name: Some(name("acme")),
+        without_consumers: false,
+    };
     let listed = |before, most| -> Vec<(u64, Action, String)> {
         let summary = |one: RevisionChanges| {
             let listing = one.changes[0].listing();

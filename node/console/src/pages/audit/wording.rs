@@ -4,7 +4,7 @@ use crate::{
     html::{Html, html},
     parts::{code, link},
 };
-use proto::admin::AuditEntry;
+use proto::admin::{AuditEntry, NodeStatus};
 
 /// Ends the subject of a change whose further entries are left out.
 pub(super) const CONTINUED: &str = " and more";
@@ -70,7 +70,7 @@ const WORDS: &[(&str, &str, SubjectForm)] = &[
     ("member.promote", "gave the right to vote to node", Text),
     ("member.remove", "removed node", Text),
     ("member.serve_isolated", "served without the cluster:", Text),
-    ("member.update", "updated the details of node", Text),
+    ("member.update", "reported a new address, zone or version of node", Text),
     ("member.vote_moved", "moved the vote of node", Text),
     ("note.put", "saved the progress of the job", Code),
     ("operator.create", "created the operator", Text),
@@ -114,6 +114,23 @@ pub(in crate::pages) fn told(entry: &AuditEntry) -> Html {
 pub(in crate::pages) fn by(actor: &str, did: &Html, message: &str) -> Html {
     let message = (!message.is_empty()).then(|| html!("<q class=\"message\">{}</q>", message));
     html!("<b>{}</b> {}{}", actor, did, message)
+}
+
+/// Names the current members that an entry has by their ids. An update does not record what it changed, so it gets the
+/// member's present address.
+pub(super) fn with_node_names(mut entry: AuditEntry, nodes: &[NodeStatus]) -> AuditEntry {
+    if !entry.action.starts_with("member.") {
+        return entry;
+    }
+    let node = |id: &str| nodes.iter().find(|node| id.parse() == Ok(node.id));
+    if let Some(actor) = entry.actor.strip_prefix("node-").and_then(node) {
+        entry.actor.clone_from(&actor.name);
+    }
+    if let Some(NodeStatus { name, address, .. }) = node(&entry.subject) {
+        entry.subject =
+            if entry.action == "member.update" { format!("{name} (now at {address})") } else { name.clone() };
+    }
+    entry
 }
 
 /// The text in which a search looks, in lower case.
@@ -203,6 +220,16 @@ mod tests {
         let mut actions = BTreeSet::new();
         actions_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../raft/machine/src"), &mut actions);
         assert_eq!(actions, WORDS.iter().map(|(action, ..)| (*action).to_owned()).collect::<BTreeSet<_>>());
+    }
+
+    #[test]
+    fn a_member_is_named_with_its_address() {
+        let [actor, action, subject, name, address] =
+            ["node-7", "member.update", "7", "west", "west:7400"].map(str::to_owned);
+        let entry = AuditEntry { actor, action, subject, ..AuditEntry::default() };
+        assert_eq!(with_node_names(entry.clone(), &[]), entry);
+        let named = with_node_names(entry, &[NodeStatus { id: 7, name, address, ..NodeStatus::default() }]);
+        assert_eq!([named.actor, named.subject], ["west", "west (now at west:7400)"]);
     }
 
     #[test]

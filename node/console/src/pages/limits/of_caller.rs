@@ -5,7 +5,7 @@ use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
     pages::{Visit, adjust},
-    parts::{empty, facts, link, section},
+    parts::{empty, facts, link, notice, section},
 };
 use futures::future::join_all;
 use proto::admin::{ConsumerLimit, ConsumerLimitsReply, ConsumerLimitsRequest, LimitUsageReply};
@@ -23,6 +23,20 @@ struct CountedSubject {
     subject: LimitSubject,
     usage: Result<LimitUsageReply, ApiFailure>,
     windows: subject::ClosedWindows,
+}
+
+/// Renders a warning if a consumer that was just written can call no route.
+pub(in crate::pages) async fn access_warning(visit: &Visit, consumer: &str) -> Option<Html> {
+    let request = ConsumerLimitsRequest { consumer: consumer.to_owned(), key: String::new() };
+    without_access(&read(visit.admin.limits(ReadAt::Cluster).of_consumer(request)).await.ok()?)
+}
+
+fn without_access(found: &ConsumerLimitsReply) -> Option<Html> {
+    let text = html!(
+        "Its keys are rejected, because no {} permits it on a route. It usually lacks a role: add one with <i>Edit…</i> on the consumer's page.",
+        link("/policies", &[], "policy")
+    );
+    found.calls_no_route.then(|| notice("warn", "This consumer can call no route", &text))
 }
 
 impl CallerLimits {
@@ -48,10 +62,15 @@ impl CallerLimits {
         self.found.as_ref().map_or("plan", |found| &found.plan_attribute)
     }
 
-    /// Renders a notice for each quota that is used up, for the top of the page.
+    /// Renders a notice for each quota that is used up and for a lack of access, for the top of the page.
     pub(in crate::pages) fn alerts(&self, visit: &Visit) -> Html {
         let alert = |one: &CountedSubject| Some(subject::alert(visit, &one.subject, one.usage.as_ref().ok()?));
-        html!("<div id=\"spent\" data-live>{}</div>", self.subjects.iter().filter_map(alert).collect::<Html>())
+        let closed = self.found.as_ref().ok().and_then(without_access);
+        html!(
+            "<div id=\"spent\" data-live>{}{}</div>",
+            closed,
+            self.subjects.iter().filter_map(alert).collect::<Html>()
+        )
     }
 
     /// Renders the limits, and the history of the quotas among them.
@@ -61,7 +80,9 @@ impl CallerLimits {
             Err(trouble) => return section("left", "Limits", &trouble.to_html()),
         };
         let mut limits: Html = found.limits.iter().map(|limit| self.limit(visit, limit)).collect();
-        if limits.is_empty() {
+        if limits.is_empty() && found.calls_no_route {
+            limits = html!("<p class=\"about\">Its limits appear here once it can call a route.</p>");
+        } else if limits.is_empty() {
             limits =
                 empty("No limit counts this caller", &"No route that it may call has a limit by consumer or by key.");
         }

@@ -110,7 +110,7 @@ pub(in crate::pages) fn shortage(visit: &Visit, subject: &LimitSubject, usage: &
 
 /// Renders the usage bar and its caption.
 pub(super) fn gauge(usage: &LimitUsageReply) -> Html {
-    if usage.rule == UNLIMITED {
+    if usage.rule == UNLIMITED || usage.overage_allowed == UNLIMITED {
         return Html::default();
     }
     if usage.limit_value == 0 && usage.window_end_ms.is_none() {
@@ -157,7 +157,11 @@ pub(super) fn amounts(visit: &Visit, usage: &LimitUsageReply) -> Vec<(&'static s
     shown.extend(usage.override_until_ms.map(|end| ("Override ends", moment(end))));
     shown.extend(some("Of which granted", Some(usage.granted)));
     shown.extend(usage.credit_left.map(|tokens| ("Credit left", html!("{}", tokens))));
+    let allowed = &usage.overage_allowed;
+    let allowed = allowed.parse::<u64>().map_or_else(|_| html!("{}", allowed), |tokens| html!("{}", tokens));
+    shown.extend((usage.rule != UNLIMITED).then_some(("Overage allowed", allowed)));
     shown.extend(usage.used.map(|tokens| ("Used", html!("{}", tokens))));
+    shown.extend(some("Of which overage", usage.overage));
     shown.extend(usage.in_use.filter(|_| usage.rule == UNLIMITED).map(|places| ("In flight", html!("{}", places))));
     shown.extend(some("Unconfirmed", usage.unconfirmed));
     shown.extend(some("Carried over", usage.carried));

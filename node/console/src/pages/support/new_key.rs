@@ -5,7 +5,7 @@ use super::{WriteForm, check_role, helped, invalid, items, options};
 use crate::{
     api::{ApiFailure, ReadAt, read, write},
     html::html,
-    pages::{PageContent, Visit, change::done},
+    pages::{PageContent, Visit, change::done, limits::access_warning},
     parts::{button, choice, facts, input, link, moment, notice, still},
 };
 use aws_lc_rs::digest::{SHA256, digest};
@@ -100,13 +100,15 @@ async fn created(visit: &Visit, reply: CreateKeyReply) -> PageContent {
         ("Expires", if reply.expires_at_ms == 0 { html!("never") } else { moment(reply.expires_at_ms) }),
     ]);
     let secret = html!(
-        "{}<pre class=\"secret\" tabindex=\"0\">{}</pre>{}",
+        "{}<pre class=\"secret\" tabindex=\"0\">{}</pre>\
+         <p class=\"actions next\"><button id=\"copy\" class=\"primary\" aria-live=\"polite\" hidden>Copy the key</button></p>{}",
         notice("warn", "Copy the key now", &"It is shown only once. The cluster keeps only its hash."),
         reply.key,
         about
     );
     let done = done(visit, &reply.result.unwrap_or_default()).await;
-    let content = html!("{}{}", still("secret", "The new key", &secret), done);
+    let warning = access_warning(visit, &reply.consumer).await;
+    let content = html!("{}{}{}", warning, still("secret", "The new key", &secret), done);
     PageContent::titled(format!("{} has a new key", reply.consumer), content)
 }
 

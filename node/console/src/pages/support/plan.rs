@@ -9,7 +9,7 @@ use crate::{
 };
 use proto::admin::{ResourceInfo, ResourcePageRequest, UpdateConsumerRequest};
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 pub(in crate::pages) const PATH: &str = "/consumers/plan";
 /// The label of the choice that leaves a consumer without a plan.
@@ -19,10 +19,11 @@ const NO_PLAN: &str = "No plan";
 pub(super) struct OfferedPlans {
     /// The attribute that names a consumer's plan.
     pub attribute: String,
-    /// Each plan's amounts: the limit, and its rule.
-    plans: BTreeMap<String, Vec<(String, String)>>,
-    /// The amounts of those limits without a plan.
-    defaults: Vec<(String, String)>,
+    plans: BTreeSet<String>,
+    /// The limits that list any of these plans, each with its name.
+    limits: Vec<(String, Value)>,
+    /// The limits without plans that count consumers or keys.
+    common: Vec<(String, Value)>,
 }
 
 pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -105,23 +106,27 @@ impl OfferedPlans {
     pub(super) async fn read(visit: &Visit) -> Result<Self, ApiFailure> {
         let request = ResourcePageRequest { kind: "consumer".to_owned(), page_size: 1, ..Default::default() };
         let attribute = read(visit.admin.lists(ReadAt::Here).resources(request)).await?.plan_attribute;
-        let mut offered = Self { attribute, plans: BTreeMap::new(), defaults: Vec::new() };
+        let mut offered = Self { attribute, plans: BTreeSet::new(), limits: Vec::new(), common: Vec::new() };
         for limit in routes::all(visit, "limit").await? {
             let spec = Value::Object(spec(&limit));
-            let listed = spec.get("plans").and_then(Value::as_object);
-            let Some(listed) = listed.filter(|_| limits::plan_by(&spec) == offered.attribute) else { continue };
-            for (plan, rule) in listed {
-                offered.plans.entry(plan.clone()).or_default().push((limit.name.clone(), limits::rule_text(rule)));
+            match spec.get("plans").and_then(Value::as_object) {
+                Some(listed) if limits::plan_by(&spec) == offered.attribute => {
+                    offered.plans.extend(listed.keys().cloned());
+                    offered.limits.push((limit.name, spec));
+                }
+                None if limits::per(&limit.json).iter().any(|part| part == "consumer" || part == "key") => {
+                    offered.common.push((limit.name, spec));
+                }
+                _ => {}
             }
-            offered.defaults.push((limit.name.clone(), limits::rule_text(&spec)));
         }
         Ok(offered)
     }
 
     /// The list to choose from. It includes the `current` plan, even if no limit lists it.
     pub(super) fn choice(&self, chosen: &str, current: &str) -> Html {
-        let unlisted = Some(current).filter(|plan| !plan.is_empty() && !self.plans.contains_key(*plan));
-        let plans = unlisted.into_iter().chain(self.plans.keys().map(String::as_str));
+        let unlisted = Some(current).filter(|plan| !plan.is_empty() && !self.plans.contains(*plan));
+        let plans = unlisted.into_iter().chain(self.plans.iter().map(String::as_str));
         let options: Vec<(&str, &str)> = std::iter::once(("", NO_PLAN)).chain(plans.map(|it| (it, it))).collect();
         let help = match self.plans.is_empty() {
             true => "No limit lists a plan yet.",
@@ -135,13 +140,22 @@ impl OfferedPlans {
         if self.plans.is_empty() {
             return Html::default();
         }
-        let amount = |(limit, rule): &(String, String)| {
-            html!("<div>{} in {}</div>", rule, link("/limits", &[("name", limit)], limit))
+        let row = |plan: &str, limits: &[(String, Value)]| {
+            let amounts = limits.iter().map(|(name, limit)| {
+                let rule = limit.get("plans").and_then(|plans| plans.get(plan)).unwrap_or(limit);
+                let shadow = limit.get("mode").filter(|mode| *mode == "shadow").map(|_| " (not enforced)");
+                html!(
+                    "<div>{} in {}{}</div>",
+                    limits::amount_text(limit, rule),
+                    link("/limits", &[("name", name)], name),
+                    shadow
+                )
+            });
+            vec![html!("{}", plan), amounts.collect()]
         };
-        let plans = self.plans.iter().map(|(plan, amounts)| (plan.as_str(), amounts));
-        let rows: Vec<Vec<Html>> = (std::iter::once((NO_PLAN, &self.defaults)).chain(plans))
-            .map(|(plan, amounts)| vec![html!("{}", plan), amounts.iter().map(amount).collect()])
-            .collect();
+        let plans = std::iter::once(NO_PLAN).chain(self.plans.iter().map(String::as_str));
+        let mut rows: Vec<Vec<Html>> = plans.map(|plan| row(plan, &self.limits)).collect();
+        rows.extend((!self.common.is_empty()).then(|| row("Also, with any plan or none", &self.common)));
         still("plans", "What each plan gives", &table("Plans", &["Plan", "Amounts"], &rows, &Html::default()))
     }
 }

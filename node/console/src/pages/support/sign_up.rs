@@ -3,24 +3,26 @@
 use super::{WriteForm, check_role, helped, invalid, items, options, plan::OfferedPlans};
 use crate::{
     api::{ApiFailure, ReadAt, write},
-    html::html,
-    pages::{PageContent, Visit, change::done},
+    html::{Html, html},
+    pages::{PageContent, Visit, change::done, limits::access_warning, routes},
     parts::{button, input, link},
 };
 use proto::admin::{ConsumerReply, CreateConsumerRequest};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(in crate::pages) const PATH: &str = "/consumers/new";
+/// Maximum roles on offer. With all of them chosen, the form stays below the maximum of fields.
+const ROLES_MAX: usize = 40;
 
 pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     check_role(visit)?;
     let plans = OfferedPlans::read(visit).await?;
     if !visit.is_form {
-        return form(visit, &plans, None);
+        return form(visit, &plans, None).await;
     }
     let reply = match create(visit, &plans).await {
         Ok(reply) => reply,
-        Err(failure) => return form(visit, &plans, Some(&failure)),
+        Err(failure) => return form(visit, &plans, Some(&failure)).await,
     };
     let name = visit.fields.get("name");
     let next = html!(
@@ -29,26 +31,41 @@ pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFail
         button("/consumers", &[("name", name)], "Open the consumer")
     );
     let done = done(visit, &reply.result.unwrap_or_default()).await;
-    Ok(PageContent::titled(format!("{name} is signed up"), html!("{}{}", next, done)))
+    let warning = access_warning(visit, name).await;
+    Ok(PageContent::titled(format!("{name} is signed up"), html!("{}{}{}", warning, next, done)))
 }
 
-fn form(visit: &Visit, plans: &OfferedPlans, failure: Option<&ApiFailure>) -> Result<PageContent, ApiFailure> {
+async fn form(visit: &Visit, plans: &OfferedPlans, failure: Option<&ApiFailure>) -> Result<PageContent, ApiFailure> {
+    let offered = offered_roles(visit).await;
     let text = |label, field, hint| input(label, field, visit.fields.get(field), hint);
     let inputs = html!(
-        "{}{}{}{}",
+        "{}{}{}{}{}",
         helped(
             &text("Name", "name", "such as customer-1042"),
             "It stays in the audit log and in usage records, so prefer a number to a person's name."
         ),
         plans.choice(visit.fields.get("plan"), ""),
-        helped(
-            &text("Roles", "roles", "such as customer"),
-            "Optional, separated by commas. Policies permit requests by role."
-        ),
+        offered,
+        helped(&text(if offered.is_some() { "Other roles" } else { "Roles" }, "roles", ""), "Separated by commas."),
         helped(&text("Attributes", "attributes", "such as company=Acme, country=NL"), "Optional, separated by commas."),
     );
     let form = WriteForm { action: PATH, inputs, submit: "Sign up", cancel: link("/consumers", &[], "Cancel") };
     Ok(PageContent::from(html!("{}{}", form.render(visit, failure)?, plans.table())).failed(failure))
+}
+
+/// A checkbox for each role that the operator's policies name. `None` if they name none.
+async fn offered_roles(visit: &Visit) -> Option<Html> {
+    let policies = routes::all(visit, "policy").await.ok()?;
+    let texts: Vec<String> = policies.iter().filter_map(|policy| serde_json::from_str(&policy.json).ok()).collect();
+    let lines = texts.iter().flat_map(|text| text.lines()).filter(|line| !line.trim_start().starts_with("//"));
+    let roles: BTreeSet<&str> =
+        lines.flat_map(|line| line.split("Role::\"").skip(1)).filter_map(|rest| rest.split('"').next()).collect();
+    let boxes = roles.iter().take(ROLES_MAX).map(|role| {
+        let checked = visit.fields.all("role").any(|chosen| chosen == *role).then_some(" checked");
+        html!("<label><input type=\"checkbox\" name=\"role\" value=\"{}\"{}>{}</label>", role, checked, role)
+    });
+    let list = html!("<fieldset class=\"roles\"><legend>Roles</legend>{}</fieldset>", boxes.collect::<Html>());
+    (!roles.is_empty()).then(|| helped(&list, "Policies name these roles. Without the right one, a key gets 403."))
 }
 
 async fn create(visit: &Visit, plans: &OfferedPlans) -> Result<ConsumerReply, ApiFailure> {
@@ -63,10 +80,11 @@ async fn create(visit: &Visit, plans: &OfferedPlans) -> Result<ConsumerReply, Ap
             return Err(invalid("An attribute is given twice", "Remove one. The plan is an attribute too."));
         }
     }
+    let roles: BTreeSet<String> = visit.fields.all("role").map(str::to_owned).chain(items(visit, "roles")).collect();
     let request = CreateConsumerRequest {
         write: Some(options(visit)),
         name: visit.fields.get("name").to_owned(),
-        roles: items(visit, "roles"),
+        roles: roles.into_iter().collect(),
         attributes,
     };
     write(visit.admin.consumers(ReadAt::Cluster).create(request)).await
