@@ -96,3 +96,10 @@ routes:
         if ended == 3 { Ok(()) } else { Err(format!("{log:?}")) }
     });
 }
+
+#[test]
+#[ignore = "installs seven applications, and takes minutes"]
+fn real_applications_work_with_their_own_clients() {
+    let Some(script) = script("applications.py", "venv") else { return };
+    run(&script, &[programs::quorate().parent().unwrap().to_str().unwrap()]);
+}

@@ -34,7 +34,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
 };
-use strict_http::path::{self, Canonical};
+use strict_http::path;
 use suspended::ExplainedCaller;
 
 /// A request that is not sent.
@@ -137,9 +137,8 @@ fn explained(
         Some(authority) => target::host_of(authority.as_str()).ok_or("the URL has no host")?.into_owned(),
         None => String::new(),
     };
-    let Canonical { path, holds } = path::canonical(uri.path()).map_err(|error| format!("400 bad-request: {error}"))?;
-    let target =
-        RequestTarget { authority: HeaderValue::from_static(""), host: host.into(), path, query: uri.query(), holds };
+    let canonical = path::canonical(uri.path()).map_err(|error| format!("400 bad-request: {error}"))?;
+    let target = RequestTarget::new(HeaderValue::from_static(""), host.into(), &uri, canonical);
     let rules = Rules {
         view,
         compiled,
@@ -154,10 +153,13 @@ fn explained(
     let scheme = uri.scheme_str().unwrap_or("http");
     let presented = request.credential;
     let client = request.client.unwrap_or(LOOPBACK);
-    let (headers, certificate) = (&routing::header_map(headers)?, request.certificate);
+    let mut headers = routing::header_map(headers)?;
+    let overridden = crate::method_override::take(&method, &mut headers, false)
+        .map_err(|rejection| format!("400 bad-request: {}", rejection.detail()))?;
+    let (headers, certificate) = (&headers, request.certificate);
     let asked = AccessRequest {
         target: &target,
-        method: &method,
+        method: overridden.as_ref().unwrap_or(&method),
         presented,
         headers,
         scheme,
@@ -167,11 +169,13 @@ fn explained(
         mcp: message.as_ref(),
     };
     let registry = &view.registry;
-    let route = || target::find(compiled, &asked).ok().and_then(|index| compiled.routes.get(index));
-    if target.path != uri.path() && route().is_some_and(|route| route.decides_only()) {
-        return Err(format!("400 bad-request: a decide_only route needs the normalized path {:?}", target.path));
-    }
     let mut decided = decide(rules, asked, || now);
+    if overridden.is_some()
+        && let Ok(access) = &decided
+        && !access.route.takes_method_override()
+    {
+        return Err(format!("400 bad-request: the route {} needs `method_override: true`", access.route.name));
+    }
     let policy = decided.as_mut().map_or_else(|denied| denied.policy.as_mut(), |access| access.policy.as_mut());
     if let Some((policy, team)) = policy.zip(team) {
         team::hide_policies(policy, registry, team);

@@ -22,6 +22,8 @@ pub struct FieldsSeen {
     pub expect: bool,
     /// `Content-Length` or `Transfer-Encoding`.
     pub framing: bool,
+    /// See [`crate::method_override`].
+    pub method_override: bool,
     /// `Origin`.
     pub origin: bool,
     /// See [`TRACEPARENT`].
@@ -47,6 +49,7 @@ impl FieldsSeen {
                     "cdn-loop" => seen.cdn_loop = true,
                     "traceparent" => seen.traceparent = true,
                     "x-api-key" => seen.api_key = true,
+                    "x-http-method-override" | "x-http-method" | "x-method-override" => seen.method_override = true,
                     _ => {}
                 },
             }
@@ -70,6 +73,9 @@ mod tests {
         assert_eq!(seen("cdn-loop"), FieldsSeen { cdn_loop: true, ..of("cdn-loop") });
         assert_eq!(seen("content-length"), FieldsSeen { framing: true, ..of("content-length") });
         assert_eq!(seen("transfer-encoding"), FieldsSeen { framing: true, ..of("transfer-encoding") });
+        for name in crate::method_override::NAMES {
+            assert_eq!(seen(name), FieldsSeen { method_override: true, ..of(name) });
+        }
         assert_eq!(seen("origin"), FieldsSeen { origin: true, ..of("origin") });
         assert_eq!(seen("expect"), FieldsSeen { expect: true, ..of("expect") });
         assert_eq!(seen("traceparent"), FieldsSeen { traceparent: true, ..of("traceparent") });

@@ -19,6 +19,7 @@ mod limits;
 mod lookup;
 pub mod manual_suspension;
 pub mod mcp;
+pub mod method_override;
 pub mod password;
 mod pending;
 pub mod problem;

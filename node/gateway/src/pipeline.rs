@@ -83,11 +83,16 @@ async fn pass(
     let connection = Arc::clone(&context.connection);
     let worker = &*connection.worker;
 
+    if context.facts.seen.method_override {
+        screen::override_method(context, parts, incoming.as_ref())?;
+    }
+
     // Screen and authorize. After a wait for the credential or for an MCP message, both run again with the view that is
     // current by then.
     let mut checks = 0;
     let mut snapshot;
     let arrived_uri;
+    let mut repriced;
     let (target, mut routed) = loop {
         snapshot = Arc::clone(&context.record.snapshot);
         let is_first = checks == 0 && context.facts.exchange.is_none() && context.facts.mcp.is_none();
@@ -102,9 +107,12 @@ async fn pass(
         }
         let pending = match authorize(worker, &context.facts, &mut context.record, &snapshot, &target, &parts.headers) {
             Ok(access) if arrival::has_work(&access, &snapshot.plan.compiled, &target) => {
-                if access.route.mcp().is_some() && context.facts.mcp.is_none() {
-                    Box::pin(mcp::read(context, access, parts, incoming)).await?;
-                    continue;
+                if access.route.mcp().is_some() {
+                    if context.facts.mcp.is_none() {
+                        Box::pin(mcp::read(context, access, parts, incoming)).await?;
+                        continue;
+                    }
+                    mcp::note_tools(context, &access, &target, &parts.headers);
                 }
                 arrived_uri = Box::new(parts.uri.clone());
                 let target = target.detached(&arrived_uri);
@@ -122,6 +130,9 @@ async fn pass(
         // Boxed so that the future stays small for requests that do not wait.
         Box::pin(wait_for_credential(context, pending, &mut checks, parts, incoming)).await?;
     };
+    if context.facts.seen.method_override {
+        access::method_override::check(routed.access.route)?;
+    }
     routed.check_length(&parts.headers, incoming.as_ref())?;
     routed.check_throttle(context, &parts.method)?;
     header_rules::prepare_response(context, &routed, &parts.headers)?;
@@ -134,6 +145,12 @@ async fn pass(
     }
 
     // Charge the limits. All other checks on the head have run, so a request that fails one spends no tokens.
+    if let Some(cost) = context.facts.asked.and_then(|asked| asked.cost) {
+        repriced = Box::new(routed.access.limits.clone());
+        repriced.cost = cost.get().into();
+        routed.access.limits = &repriced;
+        admission::limit::check_fit(worker, &context.facts, &mut context.record, &routed.access, &parts.headers)?;
+    }
     let read = match &routed.access.limits.told {
         Some(costs) => assess::assess(context, costs, &routed, &parts.headers, incoming).await?,
         None => None,
@@ -243,8 +260,7 @@ async fn fetch(
     // These are now the headers sent to the upstream, and may contain its credential.
     parts.headers.clear();
     if let Ok(answer) = &mut answered {
-        // The challenge of an MCP server is replaced, so its headers must be read.
-        if !wants_websocket && context.facts.mcp.is_none() && response::may_pass(context, routed, answer) {
+        if !wants_websocket && response::may_pass(context, routed, answer) {
             return Ok(response::passed(context, routed, answer));
         }
         answer.read_fields();

@@ -15,6 +15,7 @@ mod introspection;
 mod issuer;
 mod limit;
 mod list;
+mod listed_certificates;
 mod routes;
 pub(crate) mod schema;
 mod suspension;

@@ -19,8 +19,8 @@ pub use crate::{
         suspension::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions, UnusualCallers},
         team::{SharedItem, TeamDocument, TeamPrefix},
         upstream::{
-            Balance, HealthCheck, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target, TargetLookup, Upstream,
-            UpstreamProtocol, UpstreamTarget,
+            AffinityCookies, Balance, HealthCheck, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target,
+            TargetLookup, Upstream, UpstreamProtocol, UpstreamTarget,
             credential::{Credentials, SecretReference},
         },
     },

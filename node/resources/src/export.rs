@@ -268,6 +268,7 @@ mod tests {
                         [connections_max.unwrap_or(0) as usize % 3],
                     proxy_protocol: (preserve && connections_max.unwrap_or(0) % 3 == 0).then_some(ProxyProtocol::V2),
                     retries,
+                    retry_on: if retries == Some(1) { vec![502, 503] } else { Vec::new() },
                     health,
                     ca: None,
                     server_name,
@@ -323,6 +324,7 @@ mod tests {
                 mirror: bits[0].then(|| MirrorTo { upstream: upstream.clone(), percent: bits[1].then_some(7) }),
                 forward_key: bits[2],
                 keep_request_id: false,
+                method_override: false,
                 anonymous_limits: None,
                 forward_auth: None,
                 split_return: (!bits[1]).then(|| SplitReturn {
@@ -331,8 +333,11 @@ mod tests {
                     latency: bits[2].then(|| Span::from_ms(500)),
                 }),
                 priority: if bits[3] { Priority::High } else { Priority::Normal },
-                rewrite: bits[2]
-                    .then(|| Rewrite { path: PathTemplate::new("/v2").unwrap(), reverse: bits[0].then_some(false) }),
+                rewrite: bits[2].then(|| Rewrite {
+                    path: PathTemplate::new("/v2").unwrap(),
+                    reverse: bits[0].then_some(false),
+                    cookies: !bits[0],
+                }),
                 headers: HeaderRules {
                     request: HeaderChanges(if bits[3] {
                         vec![
@@ -453,6 +458,7 @@ mod tests {
                 PriceTable::new(vec![("gpt-4o*".into(), prices.clone()), ("*".into(), prices[..1].to_vec())])
             }),
             model: number.is_multiple_of(6).then(|| "a.model".parse().unwrap()),
+            cuts_on_disconnect: false,
             on_overrun: if number.is_multiple_of(4) { OnOverrun::Cut } else { OnOverrun::Finish },
         };
         if number % 8 < 5 || limits.is_empty() {

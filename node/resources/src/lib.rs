@@ -163,12 +163,15 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
     let Ok(json) = serde_json::from_slice(bytes) else { return 0 };
     // The field tables cannot see a new form of value in an old field.
     let forms = [
+        route::allow_in_path::level(&json),
         route::headers::names_level(&json),
         route::headers::variables_level(&json),
         route::cors::patterns_level(&json),
         route::errors::keys_level(&json),
+        route::mcp::scopes_level(&json),
         route::conditions::patterns_level(&json),
         document::Authenticate::level(&json),
+        document::Balance::level(&json),
         if kind == Kind::Limit { document::LimitDocument::level(&json) } else { 0 },
     ];
     forms.into_iter().fold(shape.level(&json), u32::max)

@@ -1,6 +1,7 @@
 //! Routes: their fields, how they are read, and their compiled form. Each option has a module with its type, its
 //! fields, its reader and what the gateway asks of it.
 
+pub(crate) mod allow_in_path;
 pub(crate) mod anonymous;
 pub(crate) mod authenticate;
 pub(crate) mod cache;
@@ -18,6 +19,7 @@ pub mod guards;
 pub(crate) mod headers;
 pub(crate) mod mask;
 pub mod mcp;
+mod method_override;
 pub(crate) mod mirror;
 pub(crate) mod priority;
 mod references;
@@ -62,7 +64,7 @@ use machine::{Feature, Name, cap};
 use masking::MaskRules;
 use policy::{RoutePolicies, StatementGroup};
 use serde::Serialize;
-use std::{collections::BTreeMap, ops::BitOr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use strict_http::path::ambiguity::Ambiguities;
 use units::Span;
 
@@ -92,16 +94,11 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             "If the path matches only for other methods, the response is 405 with `Allow`.",
         )
         .or("any"),
+        method_override::FIELD,
         FieldSpec::new("match", Is::Table(&conditions::MATCH), "Further conditions that a request must meet.")
             .since(Feature::Conditions),
         mcp::FIELD,
-        FieldSpec::new(
-            "allow_in_path",
-            Is::List(&Is::Choice(&["encoded-slash", "semicolon", "empty-segment"])),
-            "Allows `%2F`, `;` or `//`, which are rejected by default because upstreams interpret them \
-         differently.",
-        )
-        .stored_as("paths_may_hold"),
+        allow_in_path::FIELD,
         FieldSpec::new(
             "upstream",
             Is::Name,
@@ -239,6 +236,9 @@ pub struct Route {
     /// The methods to match. Empty matches any method.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub methods: Vec<http::Method>,
+    /// Whether a `POST` may name its real method in a header.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub method_override: bool,
     /// The further conditions that a request must meet.
     #[serde(rename = "match", skip_serializing_if = "Option::is_none")]
     pub conditions: Option<conditions::RouteConditions>,
@@ -404,6 +404,7 @@ impl DocumentReader<'_> {
             hosts: hosts.unwrap_or_default(),
             paths: paths.unwrap_or_default(),
             methods: methods.unwrap_or_default(),
+            method_override: self.field(&fields, path, "method_override", Self::switch).unwrap_or_default(),
             paths_may_hold: self.field(&fields, path, "allow_in_path", Self::ambiguities).unwrap_or_default(),
             authenticate: self.field(&fields, path, "authenticate", Self::authenticate).unwrap_or_default(),
             accept_teams: self.field(&fields, path, "accept_teams", Self::accepted_teams).unwrap_or_default(),
@@ -465,12 +466,6 @@ impl DocumentReader<'_> {
             self.wrong(position, &Path::Key(path, "body_bytes_max"), message);
         }
         (self.places.len() == before).then_some(route)
-    }
-
-    fn ambiguities(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Ambiguities> {
-        let list =
-            self.list(node, path, |reader, node, path| reader.one_of(node, path, Ambiguities::NAMED.as_slice()))?;
-        Some(list.into_iter().fold(Ambiguities::default(), BitOr::bitor))
     }
 
     fn policy_mode(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<PolicyMode> {

@@ -371,6 +371,7 @@ mod tests {
             mirror: None,
             forward_key: false,
             keep_request_id: false,
+            method_override: false,
             anonymous_limits: None,
             forward_auth: None,
             rewrite: None,

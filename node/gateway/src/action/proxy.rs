@@ -23,7 +23,7 @@ use crate::{
     },
 };
 use access::problem::{ProblemType, Rejection};
-use http::{Response, header};
+use http::{Response, StatusCode, header};
 use reasons::Reason;
 use std::{sync::Arc, time::Duration};
 use strict_http::http1::response::FieldLines;
@@ -62,6 +62,14 @@ struct Forwarding<'f> {
     may_share: bool,
     /// When the current attempt began.
     now_us: u64,
+    declined: Option<Box<DeclinedAttempt>>,
+}
+
+/// The last response with a status in `retry_on`. The client gets it if no other target can be reached.
+struct DeclinedAttempt {
+    response: UpstreamResponse,
+    target: Option<Arc<str>>,
+    answered_us: u64,
 }
 
 /// Sends a request and waits for the response head.
@@ -89,9 +97,10 @@ pub(crate) async fn forward(
         let (taken, is_pinned) = forwarding.check_out(context, request.affinity);
         let mut pooled = match taken {
             PoolCheckout::Idle(pooled) if forwarding.retry.may_repeat() => pooled,
-            other => match forwarding.make_ready(context, other, request.response_timeout).await? {
-                Some(pooled) => pooled,
-                None => continue,
+            other => match forwarding.make_ready(context, other, request.response_timeout).await {
+                Ok(Some(pooled)) => pooled,
+                Ok(None) => continue,
+                Err(rejection) => return forwarding.give_up(context, rejection),
             },
         };
         if request.clearance(context).is_none() {
@@ -110,6 +119,9 @@ pub(crate) async fn forward(
         }
         match wait_for_answer(&mut pooled, &forwarding.watch, context.upload.as_deref(), request.response_timeout).await
         {
+            Ok(response) if forwarding.tries_another(context, response.status(), &pooled, is_pinned) => {
+                forwarding.set_aside(context, pooled, response, request.response_timeout);
+            }
             Ok(response) => {
                 record_answer(context, pool, &pooled, &mut forwarding.place, &response, forwarding.now_us);
                 let idle_timeout =
@@ -120,7 +132,7 @@ pub(crate) async fn forward(
             Err(failure) => forwarding.classify(context, request, &pooled, failure, was_sent)?,
         }
     }
-    Err(forwarding.retry.rejection())
+    forwarding.give_up(context, forwarding.retry.rejection())
 }
 
 impl UpstreamRequest<'_> {
@@ -146,6 +158,7 @@ impl<'f> Forwarding<'f> {
             watch: worker.deadlines.watch(request.response_timeout),
             retry: RetryState::new(request.head.method, !request.body.is_empty()),
             place: None,
+            declined: None,
             logs_in,
             may_share: pool.can_share() && !logs_in && !request.head.headers.contains_key(header::UPGRADE),
             now_us,
@@ -241,6 +254,53 @@ impl<'f> Forwarding<'f> {
             }
         }
         Ok(Some(pooled))
+    }
+
+    /// Whether the request goes to another target after this status. An MCP session or a connection's login exists on
+    /// one target only.
+    #[inline]
+    fn tries_another(
+        &mut self,
+        context: &RequestContext,
+        status: StatusCode,
+        pooled: &PooledConnection,
+        is_pinned: bool,
+    ) -> bool {
+        status.as_u16() >= 400
+            && self.pool.upstream().retry_on.contains(&status.as_u16())
+            && context.facts.mcp.is_none()
+            && (!is_pinned || self.pool.upstream().proxy_protocol.is_some())
+            && self.retry.declined(self.pool, pooled.target())
+    }
+
+    /// Keeps a response while another target is tried. The request keeps its place at the upstream.
+    #[cold]
+    fn set_aside(
+        &mut self,
+        context: &mut RequestContext,
+        pooled: PooledConnection,
+        response: Response<FieldLines>,
+        timeout: Duration,
+    ) {
+        record_answer(context, self.pool, &pooled, &mut None, &response, self.now_us);
+        let (answered_us, idle_timeout) =
+            (std::mem::take(&mut context.record.answered_us), self.pool.upstream().idle_timeout);
+        let body = UpstreamBody::new(pooled, self.worker.deadlines.watch(idle_timeout), idle_timeout, answered_us);
+        let (response, target) = (UpstreamResponse::new(response, body), context.record.upstream.clone());
+        self.declined = Some(Box::new(DeclinedAttempt { response, target, answered_us }));
+        if self.pool.upstream().proxy_protocol.is_some() {
+            // The next attempt would take the client's own connection again, whatever its target.
+            while context.connection.pinned.take(self.pool).is_some() {}
+        }
+        self.watch.rearm(timeout);
+    }
+
+    /// The result of a request that no further target can take.
+    #[cold]
+    fn give_up(&mut self, context: &mut RequestContext, rejection: Rejection) -> Result<UpstreamResponse, Rejection> {
+        let DeclinedAttempt { response, target, answered_us } = *self.declined.take().ok_or(rejection)?;
+        (context.record.upstream, context.record.answered_us) = (target, answered_us);
+        Ok(response)
     }
 
     /// Records a failed attempt, and rejects the request unless it may be sent again. `was_sent` is whether an earlier

@@ -1,8 +1,9 @@
 //! Translates between the client's URLs and the upstream's, on routes with `rewrite` or `host: target`. The upstream is
-//! told a removed prefix, and URLs in its response headers are mapped back. Bodies and cookies are not changed.
+//! told a removed prefix, and URLs in its response headers are mapped back. Bodies are not changed.
 //!
 //! A route for `/shop/{*rest}` that rewrites to `/inner/{rest}` turns `Location: /inner/login` into `/shop/login`. A
 //! URL is mapped only if the gateway would forward the result to the same upstream, with the path that the URL named.
+//! A URL with a target's own address is mapped in any case, because that address is not for clients.
 
 use crate::{
     action::routed::RoutedRequest,
@@ -33,11 +34,7 @@ pub(crate) struct PublicUrl {
     outer_prefix: String,
     /// The host that a trusted proxy was asked for.
     outer_host: Option<HeaderValue>,
-}
-
-/// Whether a response header with this name may have to be mapped.
-pub(crate) fn holds_url(name: &[u8]) -> bool {
-    URL_HEADERS.iter().any(|known| name.eq_ignore_ascii_case(known.as_str().as_bytes()))
+    maps_cookies: bool,
 }
 
 impl PublicUrl {
@@ -57,7 +54,15 @@ impl PublicUrl {
         let outer: Vec<&str> = outer.filter_map(|value| value.to_str().ok()).collect();
         let outer_prefix = outer.join(",").trim_end_matches('/').to_owned();
         let outer_host = of_proxy.and_then(|headers| headers.get(FORWARDED_HOST)).cloned();
-        Some(Box::new(Self { removed, added, outer_prefix, outer_host }))
+        let maps_cookies = route.rewrite().is_some_and(|rewrite| rewrite.cookies);
+        Some(Box::new(Self { removed, added, outer_prefix, outer_host, maps_cookies }))
+    }
+
+    /// Whether a response header with this name may have to be mapped.
+    #[inline]
+    pub(crate) fn maps(&self, name: &[u8]) -> bool {
+        URL_HEADERS.iter().any(|known| name.eq_ignore_ascii_case(known.as_str().as_bytes()))
+            || (self.maps_cookies && name.eq_ignore_ascii_case(b"set-cookie"))
     }
 
     /// Sets `X-Forwarded-Prefix`, if the route only removes a prefix. Upstreams put the value before their own paths,
@@ -79,6 +84,11 @@ impl PublicUrl {
     /// Maps the URLs in a response's headers.
     pub(crate) fn map_headers(&self, context: &RequestContext, routed: &RoutedRequest<'_>, headers: &mut HeaderMap) {
         let Some(pool) = routed.pool else { return };
+        if self.maps_cookies
+            && let header::Entry::Occupied(mut cookies) = headers.entry(header::SET_COOKIE)
+        {
+            cookies.iter_mut().for_each(|cookie| self.map_cookie(cookie));
+        }
         let mapper = UrlMapper { public: self, context, routed, upstream: pool.upstream() };
         for name in &URL_HEADERS {
             let header::Entry::Occupied(mut entry) = headers.entry(name) else { continue };
@@ -93,6 +103,62 @@ impl PublicUrl {
                     *value = mapped;
                 }
             }
+        }
+    }
+
+    fn map_cookie(&self, cookie: &mut HeaderValue) {
+        // Browsers accept such a cookie only with `Path=/`.
+        if cookie.as_bytes().get(..7).is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"__Host-")) {
+            return;
+        }
+        let map = |attribute: &[u8]| {
+            let (name, path) = str::from_utf8(attribute).ok()?.split_once('=')?;
+            let path = name.trim().eq_ignore_ascii_case("path").then(|| self.cookie_path(path.trim()))??;
+            // The prefix can hold a parameter of the request, which must not add an attribute.
+            Some(format!("{name}={}", path.replace(';', "%3B")).into_bytes())
+        };
+        let mut pieces: Vec<_> = cookie.as_bytes().split(|byte| *byte == b';').map(<[u8]>::to_vec).collect();
+        for attribute in pieces.iter_mut().skip(1) {
+            if let Some(mapped) = map(attribute) {
+                *attribute = mapped;
+            }
+        }
+        if let Ok(mapped) = HeaderValue::try_from(pieces.join(&b';')) {
+            *cookie = mapped;
+        }
+    }
+
+    /// The public form of a cookie's path, or `None` if it stays as it is.
+    fn cookie_path(&self, path: &str) -> Option<String> {
+        if !path.starts_with('/') || self.is_public(path) {
+            return None;
+        }
+        // A cookie for the whole application must also be sent to `/shop`, so it gets no final slash.
+        if is_below(&self.added, path.trim_end_matches('/')) {
+            return Some(if self.removed.is_empty() { "/" } else { &self.removed }.to_owned());
+        }
+        let rest = path.strip_prefix(&self.added).filter(|rest| rest.starts_with('/'))?;
+        Some(format!("{}{rest}", self.removed))
+    }
+
+    /// Whether the upstream has written the public prefix itself. If its own prefix fits too, the longer one decides.
+    fn is_public(&self, path: &str) -> bool {
+        let Self { removed, added, outer_prefix, .. } = self;
+        let fits = |prefix: &str| {
+            !prefix.is_empty() && is_below(path, prefix) && (!is_below(path, added) || prefix.len() > added.len())
+        };
+        fits(removed) || fits(&format!("{outer_prefix}{removed}"))
+    }
+
+    /// The public form of a path that no route forwards to the same place.
+    fn unrouted(&self, path: &str) -> String {
+        let rest = path.strip_prefix(&self.added).filter(|_| is_below(path, &self.added));
+        let public = rest.map_or_else(|| path.to_owned(), |rest| format!("{}{rest}", self.removed));
+        match public.as_bytes() {
+            [] => "/".to_owned(),
+            // A browser would read the rest as a host.
+            [_, b'/' | b'\\' | b'\t', ..] => format!("/.{public}"),
+            _ => public,
         }
     }
 }
@@ -120,34 +186,36 @@ impl UrlMapper<'_> {
         };
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let path = if path.is_empty() { "/" } else { path };
-        let is_named = |known: &HeaderValue| {
-            let known = known.to_str().unwrap_or_default();
+        let is_authority = |known: &str| {
             let [one, other] = [known, authority].map(|text| text.strip_suffix(default_port).unwrap_or(text));
             one.eq_ignore_ascii_case(other)
         };
+        let is_named = |known: &HeaderValue| is_authority(known.to_str().unwrap_or_default());
         if is_named(&self.routed.authority) || self.public.outer_host.as_ref().is_some_and(is_named) {
             return Some(format!("{scheme}//{authority}{}{query}", self.path(path, false)?));
         }
-        let target = self.upstream.targets.iter().find(|target| is_named(&target.authority))?;
+        let target = self.upstream.targets.iter().find(|target| {
+            is_named(&target.authority) || target.text.split_once("//").is_some_and(|(_, own)| is_authority(own))
+        })?;
         // Without its scheme, a redirect to the same path over HTTPS would be a loop.
         let is_upgrade = default_port == ":443" && target.tls.is_none();
         let is_same = self.routed.uri.path_and_query().is_some_and(|sent| sent.as_str() == format!("{path}{query}"));
         if is_upgrade && is_same {
             return None;
         }
-        Some(format!("{}{query}", self.path(path, true)?))
+        // The target may be another party's site, whose login or download the client must visit itself.
+        let may_be_public = default_port == ":443"
+            && authority.rsplit_once('.').is_some_and(|(_, last)| last.bytes().all(|byte| byte.is_ascii_alphabetic()));
+        let public = self.path(path, true).or_else(|| (!may_be_public).then(|| self.public.unrouted(path)))?;
+        Some(format!("{public}{query}"))
     }
 
     /// The public form of an absolute path. `names_target` says whether its URL named a target of the upstream.
     fn path(&self, spelled: &str, names_target: bool) -> Option<String> {
-        let PublicUrl { removed, added, outer_prefix, .. } = self.public;
+        let PublicUrl { removed, added, .. } = self.public;
         let canonical = path::canonical(spelled).ok()?.path;
         let is_inside = is_below(&canonical, added);
-        // An upstream that knows its public prefix writes it itself. If both prefixes fit, the longer one decides.
-        let is_public = |prefix: &str| {
-            !prefix.is_empty() && is_below(&canonical, prefix) && (!is_inside || prefix.len() > added.len())
-        };
-        let mapped = if is_public(removed) || is_public(&format!("{outer_prefix}{removed}")) {
+        let mapped = if self.public.is_public(&canonical) {
             spelled.to_owned()
         } else if added.is_empty() && !names_target && self.is_of_other_route(&canonical) {
             return None;

@@ -22,6 +22,8 @@ const ALL_ERRORS: u64 = 1_024;
 /// A request on a failing target costs this many times as much as on the best working one. The remaining requests show
 /// when the target has recovered.
 const FAILING_FACTOR: u64 = 4;
+/// An affinity from here up names a target in its lowest byte. One hash in 2^40 does so by chance, which does no harm.
+const NAMING: u64 = u64::MAX << 24;
 
 /// The share of errors among about the last eight requests to a target, out of [`ALL_ERRORS`].
 #[derive(Clone, Copy, Default)]
@@ -59,7 +61,7 @@ impl TargetLoad {
                 self.cost_of_success().max(best.unwrap_or(0).saturating_mul(FAILING_FACTOR))
             }
             Balance::LeastBusy => self.cost_of_success(),
-            Balance::RoundRobin | Balance::Hash(_) => COST,
+            Balance::RoundRobin | Balance::Hash(_) | Balance::Cookie(_) => COST,
         };
         base.saturating_mul(10) / (10 - self.slow_start_tenths.min(9)) / u64::from(self.weight.max(1))
     }
@@ -95,6 +97,16 @@ pub(crate) fn affinity(subject: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(subject);
     hasher.finish()
+}
+
+/// The affinity of a request that needs the target with this index. `hash` spreads such requests if that target fails.
+pub(crate) fn naming(target: u8, hash: u64) -> u64 {
+    NAMING | (hash << 8) | u64::from(target)
+}
+
+/// The target of an affinity from [`naming`].
+pub(super) fn named(affinity: u64) -> Option<usize> {
+    usize::try_from(affinity & 0xff).ok().filter(|_| affinity >= NAMING)
 }
 
 /// Scores a target for requests with this affinity; the highest score wins (rendezvous hashing, Thaler and Ravishankar,

@@ -206,7 +206,8 @@ impl UpstreamPool {
             let Some(index) = self.next(&state, wanted.affinity, passed) else { break };
             passed.insert(index);
             // A standby replaces targets that have failed, not targets that are busy.
-            if full.is_some() && self.tier(index) > busy_tier {
+            // Nor can any other take the place of a busy target that the request names.
+            if full.is_some() && (self.tier(index) > busy_tier || balance::named(wanted.affinity).is_some()) {
                 continue;
             }
             busy_tier = self.tier(index);
@@ -260,15 +261,15 @@ impl UpstreamPool {
     /// Picks the next target that is not in `passed`, preferring healthy ones, and then primaries.
     fn next(&self, state: &PoolState, affinity: u64, passed: TargetSet) -> Option<usize> {
         let upstream = self.upstream();
-        let rank = |index: usize, target: &PooledTarget| match &upstream.balance {
-            Balance::LeastBusy | Balance::RoundRobin if affinity == 0 => target.turn,
-            _ => {
-                let of = upstream.targets.get(index);
-                u64::MAX - of.map_or(0, |of| balance::suits(affinity, &of.text, of.weight))
-            }
-        };
         let left = state.targets.iter().enumerate().filter(|(index, _)| !passed.holds(*index));
-        left.min_by_key(|(index, target)| (self.class(*index), rank(*index, target))).map(|(index, _)| index)
+        if affinity == 0 && matches!(upstream.balance, Balance::LeastBusy | Balance::RoundRobin) {
+            return left.min_by_key(|(index, target)| (self.class(*index), target.turn)).map(|(index, _)| index);
+        }
+        let suits =
+            |index: usize| upstream.targets.get(index).map_or(0, |of| balance::suits(affinity, &of.text, of.weight));
+        let named = balance::named(affinity).filter(|index| !passed.holds(*index) && self.targets.is_well(*index));
+        named
+            .or_else(|| left.map(|(index, _)| index).min_by_key(|index| (self.class(*index), u64::MAX - suits(*index))))
     }
 
     /// Requests are balanced among the targets of the lowest class.
@@ -295,6 +296,11 @@ impl UpstreamPool {
             weight: self.upstream().targets.get(index).map_or(1, |target| target.weight),
             slow_start_tenths: self.targets.slow_start_tenths(index, now_us),
         }
+    }
+
+    /// Whether a healthy target is left for a request that has `tried` these.
+    pub(super) fn has_healthy_besides(&self, tried: TargetSet) -> bool {
+        (0..self.upstream().targets.len()).any(|index| !tried.holds(index) && self.targets.is_well(index))
     }
 
     /// Takes one retry from the [`RetryBudget`]. Returns `false` if it has none.

@@ -2,9 +2,9 @@
 //! and sending are not done here.
 //!
 //! A request is resent if none of it was sent, if an HTTP/2 upstream refused it unprocessed, or if it is idempotent, has
-//! no body and got no response. It is charged to its limits once, however often it is sent. A missing response on an
-//! idle connection that the upstream has just closed is not a failure. Any other resend after a missing response counts
-//! against the [`RetryBudget`].
+//! no body and got no response or a status in `retry_on`. It is charged to its limits once, however often it is sent. A
+//! missing response on an idle connection that the upstream has just closed is not a failure. Any other resend of a request
+//! that may have arrived counts against the [`RetryBudget`].
 
 use super::{
     connect::ConnectError,
@@ -34,8 +34,8 @@ pub(crate) struct RetryState {
     may_repeat: bool,
     /// Attempts begun, including the current one.
     attempts: u8,
-    /// Attempts that a target accepted and did not respond to.
-    unanswered: u8,
+    /// Attempts that a target accepted, and that got no response or a status in `retry_on`.
+    failures: u8,
     /// Attempts that an HTTP/2 upstream did not process.
     refusals: u8,
     /// The targets that failed. Nearly always `None`.
@@ -50,7 +50,7 @@ impl RetryState {
         Self {
             may_repeat: method.is_idempotent() && !has_body,
             attempts: 0,
-            unanswered: 0,
+            failures: 0,
             refusals: 0,
             tried: None,
             problem: ProblemType::UpstreamUnavailable { sent: false },
@@ -132,10 +132,21 @@ impl RetryState {
             if upstream.targets.len() > 1 {
                 self.tried.get_or_insert_default().insert(target);
             }
-            self.unanswered += 1;
-            u32::from(self.unanswered) <= upstream.retries && pool.spend_retry()
+            self.failures += 1;
+            u32::from(self.failures) <= upstream.retries && pool.spend_retry()
         };
         if may_go_on { Ok(()) } else { Err(Rejection::new(problem, CLOSED_WITHOUT_ANSWER)) }
+    }
+
+    /// Decides whether to try another target after this one responded with a status in `retry_on`.
+    #[cold]
+    pub(crate) fn declined(&mut self, pool: &UpstreamPool, target: usize) -> bool {
+        self.tried.get_or_insert_default().insert(target);
+        self.failures += 1;
+        self.may_repeat
+            && u32::from(self.failures) <= pool.upstream().retries
+            && pool.has_healthy_besides(self.tried())
+            && pool.spend_retry()
     }
 
     /// The rejection for a request that has no attempt or no target left.

@@ -36,7 +36,7 @@ use access::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use reasons::Reason;
-use resources::document::{ForwardAuth, RequestVariable};
+use resources::document::{ErrorSelector, ErrorValues, ForwardAuth, RequestVariable};
 use std::{pin::pin, sync::Arc};
 
 /// Maximum bytes of the service's response body that are read. A refusal with a longer body is relayed without it.
@@ -148,8 +148,8 @@ pub(super) async fn check(
         // The service may have used up a refresh token, so the client gets its cookies even if the request fails later.
         let for_client = selected(response.headers(), |name| name == header::SET_COOKIE || settings.tells_client(name));
         if !for_client.is_empty() {
-            let earlier = context.from_service.replace(Box::new(for_client));
-            if let (Some(earlier), Some(all)) = (earlier, &mut context.from_service) {
+            let earlier = context.personal_headers.replace(Box::new(for_client));
+            if let (Some(earlier), Some(all)) = (earlier, &mut context.personal_headers) {
                 add(*earlier, all);
             }
         }
@@ -273,11 +273,7 @@ fn relay(
     context.record.reason = Some(DENIED);
     context.leaves_unread = context.is_uploading();
     if context.facts.is_grpc {
-        let problem = match refusal.status() {
-            StatusCode::UNAUTHORIZED => ProblemType::Unauthenticated,
-            StatusCode::TOO_MANY_REQUESTS => ProblemType::RateLimited,
-            _ => ProblemType::Forbidden,
-        };
+        let problem = problem_of(refusal.status());
         context.record.problem = Some(problem);
         return grpc::reject(Rejection::new(problem, DENIED), context.facts.request_id());
     }
@@ -285,12 +281,57 @@ fn relay(
     let mut response = Response::new(ResponseBody::new(FilteredBody::new(content, ResponseOrigin::Gateway)));
     *response.status_mut() = head.status;
     let is_usual = |name: &str| RELAYED.contains(&name) || RELAYED_PREFIXES.iter().any(|it| name.starts_with(it));
-    *response.headers_mut() = selected(&head.headers, |name| is_usual(name.as_str()) || settings.tells_client(name));
+    *response.headers_mut() = selected(&head.headers, |name| {
+        is_usual(name.as_str()) || headers::is_required_by(head.status, name) || settings.tells_client(name)
+    });
+    if settings.use_errors && head.status.is_client_error() {
+        customize(context, &mut response);
+    }
     if context.record.route().is_some_and(|route| route.cors.is_some()) {
         cors::clean_answer(response.headers_mut());
     }
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
+}
+
+/// The gateway's own rejection that is closest to a refusal with this status.
+fn problem_of(status: StatusCode) -> ProblemType {
+    match status {
+        StatusCode::UNAUTHORIZED => ProblemType::Unauthenticated,
+        StatusCode::TOO_MANY_REQUESTS => ProblemType::RateLimited,
+        _ => ProblemType::Forbidden,
+    }
+}
+
+/// Applies the entry of `errors` for a refusal. What the entry does not set stays the service's.
+fn customize(context: &RequestContext, refusal: &mut Response<ResponseBody>) {
+    let (status, problem) = (refusal.status(), problem_of(refusal.status()));
+    // The entry for `forbidden` is not meant for a 404.
+    let key = if problem.status() == status { problem.name() } else { "" };
+    let selector = ErrorSelector { problem: key, status, is_quota_spent: false };
+    let Some(custom) = context.record.snapshot.plan.compiled.custom_error(context.record.route, selector) else {
+        return;
+    };
+    let retry_after = refusal.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let values = ErrorValues {
+        request_id: context.facts.request_id(),
+        status: custom.status.unwrap_or(status),
+        problem: problem.name(),
+        title: problem.title(),
+        detail: "",
+        retry_after: retry_after.unwrap_or(0),
+    };
+    *refusal.status_mut() = values.status;
+    if let Some((content_type, body)) = custom.body(&values) {
+        headers::remove_where(refusal.headers_mut(), |name| {
+            name.as_str().starts_with("content-") && !headers::is_required_by(status, name)
+        });
+        refusal.headers_mut().insert(header::CONTENT_TYPE, content_type);
+        *refusal.body_mut() = ResponseBody::text(body.into());
+    }
+    for (name, value) in &custom.headers {
+        refusal.headers_mut().insert(name, value.clone());
+    }
 }
 
 /// Adds the service's headers to a later response, whose own headers win. Both keep their cookies, and the later ones

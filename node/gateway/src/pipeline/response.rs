@@ -4,7 +4,6 @@
 use crate::{
     action::{
         caching::{self, CacheFetch},
-        public_url,
         routed::RoutedRequest,
     },
     admission::suspension,
@@ -19,6 +18,7 @@ use crate::{
     pipeline::{forward_auth, unread},
     request::{
         context::RequestContext,
+        diagnosis,
         filtered_body::{FilteredBody, ResponseOrigin},
         grpc,
         response_body::ResponseBody,
@@ -163,11 +163,11 @@ pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, ans
     has_lines
         && context.facts.method != Method::HEAD
         && routed.access.state.filters.is_empty()
-        && context.from_service.is_none()
+        && context.personal_headers.is_none()
         && !is_read
         && (routed.access.state.caller_headers.keyed.is_empty()
             || !answer.fields.iter().any(|(name, _)| is_named(name, b"vary")))
-        && (routed.public_url.is_none() || !answer.fields.iter().any(|(name, _)| public_url::holds_url(name)))
+        && routed.public_url.as_ref().is_none_or(|url| !answer.fields.iter().any(|(name, _)| url.maps(name)))
         && headers::may_pass(answer.response.status(), &answer.fields)
 }
 
@@ -214,6 +214,7 @@ pub(crate) fn of_rejection(
     );
     context.record.problem = Some(rejection.problem);
     context.record.reason = Some(rejection.reason);
+    context.record.clue = diagnosis::of_rejection(context, &parts.headers, &rejection);
     context.leaves_unread = context.is_uploading();
     if context.facts.is_grpc {
         grpc::reject(rejection, context.facts.request_id())
@@ -246,6 +247,7 @@ pub(crate) fn of_upgrade(
     let (upstream, idle_timeout) = body.into_upgraded().ok_or(unavailable(Reason::UpgradeBrokeOff))?;
     let mut response = Response::from_parts(head, ());
     headers::clean_answer(&mut response).map_err(unavailable)?;
+    routed.map_urls(context, response.headers_mut());
     match &context.upgrade {
         Some(upgrade) => upgrade.accept(&mut response)?,
         None => tunnel::write_upgrade(response.headers_mut()),
@@ -259,10 +261,10 @@ pub(crate) fn of_upgrade(
 pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: &mut Response<ResponseBody>) {
     let state = context.record.route.and_then(|route| context.record.snapshot.plan.route_states.get(route));
     let mut earlier_vary = None;
-    let is_personal = context.from_service.is_some();
+    let is_personal = context.personal_headers.is_some();
     let is_changed = is_personal || state.is_none_or(|state| !state.filters.is_empty());
     if is_changed {
-        if let Some(added) = context.from_service.take() {
+        if let Some(added) = context.personal_headers.take() {
             forward_auth::add(*added, response.headers_mut());
         }
         earlier_vary = context.record.route().and_then(|route| vary::before_rules(route, response.headers()));
@@ -365,7 +367,7 @@ fn filter(context: &mut RequestContext, parts: &Parts, response: &mut Response<R
         let unchanged = std::mem::replace(response, Response::new(ResponseBody::text(Bytes::new())));
         let mut changed = unchanged.map(|mut body| std::mem::take(&mut body.content));
         if let Err(reason) = state.filters.change(FilterContext::new(context, route), &mut changed) {
-            *response = of_rejection(context, parts, unavailable(reason));
+            *response = super::mcp::of_rejection(context, parts, unavailable(reason));
             // No filter fails on a rejection, so this recursion ends.
             return filter(context, parts, response);
         }

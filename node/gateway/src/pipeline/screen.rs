@@ -3,6 +3,7 @@
 use crate::{
     action::respond,
     admission::{shed::shed, suspension},
+    client::client_body::ClientBody,
     filter::cors,
     pipeline::loops,
     request::{context::RequestContext, response_body::ResponseBody},
@@ -13,6 +14,7 @@ use access::{
     target::{self, RequestTarget},
 };
 use http::{Response, request::Parts};
+use http_body::Body as _;
 use reasons::Reason;
 
 /// The result of screening a request.
@@ -43,10 +45,6 @@ pub(crate) fn screen<'r>(
     }
     let target = target::read(parts, seen, shared.settings.caps.head_limits())?;
     if target.path != parts.uri.path() {
-        if facts.asked.is_some() {
-            // The proxy forwards the client's spelling, which its upstream may route differently.
-            return Err(Rejection::new(ProblemType::BadRequest, Reason::Path).telling("the path is not normalized"));
-        }
         facts.canonical = Some(target.path.clone().into());
     }
     facts.vary = record.snapshot.plan.compiled.vary(&target.host, &target.path);
@@ -83,4 +81,23 @@ pub(crate) fn screen<'r>(
         return Ok(Screened::Answered(Box::new(answer)));
     }
     Ok(Screened::Target(target))
+}
+
+/// Gives a request the method that its headers name. `seen.method_override` then says whether the method has changed.
+///
+/// # Errors
+/// As [`access::method_override::take`].
+#[cold]
+pub(super) fn override_method(
+    context: &mut RequestContext,
+    parts: &mut Parts,
+    body: Option<&ClientBody>,
+) -> Result<(), Rejection> {
+    let has_body = body.is_some_and(|body| !body.is_end_stream() && body.size_hint().exact() != Some(0));
+    let named = access::method_override::take(&parts.method, &mut parts.headers, has_body)?;
+    context.facts.seen.method_override = named.is_some();
+    if let Some(method) = named {
+        (context.facts.method, parts.method) = (method.clone(), method);
+    }
+    Ok(())
 }

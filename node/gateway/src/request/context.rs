@@ -49,8 +49,8 @@ pub(crate) struct RequestContext {
     pub(crate) leaves_unread: bool,
     /// The route's response rules with this request's values, if they have variables.
     pub(crate) response_rules: Option<HeaderChanges>,
-    /// The headers for the client from an authorization service that admitted the request, such as a renewed cookie.
-    pub(crate) from_service: Option<Box<HeaderMap>>,
+    /// Response headers for this client alone: those of an authorization service's admission, and an affinity cookie.
+    pub(crate) personal_headers: Option<Box<HeaderMap>>,
     /// The URL of a write that the upstream may apply even if the client leaves before its response.
     pub(crate) open_write: Option<Box<OutdatedUrl>>,
 }
@@ -115,7 +115,7 @@ impl RequestContext {
             coding: None,
             leaves_unread: false,
             response_rules: None,
-            from_service: None,
+            personal_headers: None,
             open_write: None,
             connection,
             stream,

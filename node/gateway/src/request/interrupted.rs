@@ -14,12 +14,20 @@ const READ_ON_MAX: Duration = Duration::from_secs(600);
 
 /// Ends a request whose response was not read to its end. If the client has left a call to a language model, the rest
 /// of the response is read first: the usage comes last, so a client could take the text and leave before it.
+/// With `on_disconnect: cut`, the call costs its reserved output instead.
 #[cold]
 pub(crate) fn interrupted(mut context: Box<RequestContext>, content: &mut ResponseContent) {
     let is_answered = context.record.problem.is_none();
     let call = context.record.call.as_mut().filter(|call| is_answered && call.follows_answer());
     let Some(model) = call.and_then(|call| call.model.as_mut()) else { return };
     model.is_interrupted = true;
+    if context
+        .record
+        .route()
+        .is_some_and(|route| route.metered_costs().told().iter().any(|cost| cost.cuts_on_disconnect))
+    {
+        return;
+    }
     // With a reason, the gateway or the upstream has ended the response.
     let Some(runtime) = tokio::runtime::Handle::try_current().ok().filter(|_| context.record.reason.is_none()) else {
         return;

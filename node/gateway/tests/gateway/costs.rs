@@ -391,3 +391,26 @@ async fn a_preset_cuts_a_stream_that_outgrows_its_reservation() {
     }
     assert_eq!(scene.costs(2).await, ["{\"t\":40}"; 2]);
 }
+
+#[tokio::test]
+async fn a_route_can_close_the_stream_of_a_client_that_has_left() {
+    let mut scene = Scene::of_routes(&[("r", "cost: { preset: anthropic, on_disconnect: cut }")]).await;
+    let (opened, mut streams) = tokio::sync::mpsc::channel(1);
+    let model = Upstream::start(move |_| {
+        let (events, body) = tokio::sync::mpsc::channel(1);
+        events.try_send(Ok(Frame::data(Bytes::from(ANTHROPIC.split_inclusive("\n\n").next().unwrap())))).unwrap();
+        opened.try_send(events).unwrap();
+        let body: AnyBody = BoxBody::new(StreamBody::new(tokio_stream::wrappers::ReceiverStream::new(body)));
+        std::future::ready(Response::builder().header("content-type", "text/event-stream").body(body).unwrap())
+    })
+    .await;
+    scene.cluster.apply(&format!("upstreams: {{ u: {{ targets: ['{}'] }} }}", model.url())).await;
+    let request = Request::post("/r/v1/messages").header("x-api-key", scene.key.text().as_str());
+    let request = request.body(full(r#"{"max_tokens":100,"stream":true}"#)).unwrap();
+    let mut response = Client::connect(scene.cluster.address()).await.send(request).await.unwrap();
+    soon("the first event", response.frame()).await.unwrap().unwrap();
+    drop(response);
+    soon("the end of the model's stream", streams.recv().await.unwrap().closed()).await;
+    // The reported input and the reserved output.
+    assert_eq!(scene.costs(1).await, [r#"{"t":125}"#]);
+}

@@ -438,3 +438,55 @@ async fn a_limit_counts_by_what_the_service_says_and_plain_rates_still_protect_i
     let uncopied = route("upstream: u, forward_auth: { upstream: checker }, limits: [user]");
     assert!(crate::anonymous::objection(&gateway.cluster, &uncopied).contains("add x-tenant to the `copy_headers`"));
 }
+
+#[tokio::test]
+async fn errors_apply_to_refusals_if_the_route_asks() {
+    let errors = "upstream: u, errors: { unauthenticated: { body: '{status} {type}', headers: { X-Own: a } }, \
+        forbidden: { status: 404 }, default: { body: 'wait {retry_after}' } }";
+    let mut gateway = CheckedGateway::start(errors).await;
+    let headers = [("www-authenticate", "Basic"), ("retry-after", "7"), ("content-encoding", "br")];
+    assert_eq!(gateway.decide(gateway.get(), verdict(401, &headers, "page")).await.1.body, "page");
+    gateway.cluster.apply(&route(&format!("{errors}, forward_auth: {{ upstream: checker, use_errors: true }}"))).await;
+    for (refused, status, body) in [
+        (401, 401, "401 unauthenticated"),
+        (403, 404, "page"),
+        (429, 429, "wait 7"),
+        (402, 402, "wait 7"),
+        (302, 302, "page"),
+    ] {
+        let (_, reply) = gateway.decide(gateway.get(), verdict(refused, &headers, "page")).await;
+        assert_eq!((reply.status.as_u16(), &*reply.body), (status, body.as_bytes()));
+        let has = ["www-authenticate", "content-encoding", "x-own"].map(|name| reply.headers.contains_key(name));
+        assert_eq!(has, [true, body == "page", refused == 401], "{reply:?}");
+        assert!(gateway.logged(&reply).await.ends_with("forward-auth-denied"));
+    }
+    assert!(!gateway.has_forwarded());
+}
+
+#[tokio::test]
+async fn a_status_of_a_service_or_an_upstream_keeps_its_required_header() {
+    let mut gateway = CheckedGateway::start("upstream: u").await;
+    let required = [
+        (401, "www-authenticate", "Basic"),
+        (405, "allow", "PUT"),
+        (407, "proxy-authenticate", "Basic"),
+        (416, "content-range", "bytes */7"),
+        (426, "upgrade", "websocket"),
+    ];
+    let headers = required.map(|(_, name, value)| (name, value));
+    for options in ["upstream: u, forward_auth: { upstream: checker }", "upstream: checker"] {
+        gateway.cluster.apply(&route(options)).await;
+        for (status, name, value) in required {
+            let (_, reply) = gateway.decide(gateway.get(), verdict(status, &headers, "")).await;
+            assert_eq!(reply.headers[name], value, "{options}");
+            let has = ["proxy-authenticate", "upgrade", "connection"].map(|name| reply.headers.contains_key(name));
+            assert_eq!(has, [status == 407, status == 426, status == 426], "{reply:?}");
+        }
+        // HTTP/2 forbids `Upgrade`.
+        let (mut client, request) =
+            (Client::http2(TcpStream::connect(gateway.cluster.address()).await.unwrap()).await, gateway.get());
+        let refusing = async { gateway.next_check().await.1.send(verdict(426, &headers, "")).unwrap() };
+        let (reply, ()) = tokio::join!(client.ask(request), refusing);
+        assert_eq!((reply.status.as_u16(), reply.headers.get("upgrade")), (426, None));
+    }
+}

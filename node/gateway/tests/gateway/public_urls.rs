@@ -23,12 +23,20 @@ async fn scene(settings: GatewayOptions) -> (Cluster, Upstream) {
     };
     let text = [
         format!(
-            "upstreams: {{ u: {{ targets: ['{0}'] }}, named: {{ targets: ['{0}'], host: target }} }}\n",
+            "upstreams: {{ u: {{ targets: ['{0}'] }}, named: {{ targets: ['{0}'], host: target }}, \
+             site: {{ targets: ['{0}'], host: {{ fixed: www.other.test }} }} }}\n",
             upstream.url()
         ),
         "routes:\n".to_owned(),
         route("strip", "/app", "u", "rewrite: { path: '/{rest}' }, "),
-        route("tenant", "/t/{tenant}", "u", "rewrite: { path: '/{rest}' }, "),
+        route(
+            "tenant",
+            "/t/{tenant}",
+            "u",
+            "rewrite: { path: '/{rest}', cookies: true }, allow_in_path: [semicolon], ",
+        ),
+        route("jar", "/jar", "u", "rewrite: { path: '/in/v2/{rest}', cookies: true }, "),
+        route("site", "/site", "site", ""),
         route("swap", "/shop", "named", "rewrite: { path: '/inner/{rest}' }, cache: { ttl: 1h }, "),
         route("deeper", "/api", "u", "rewrite: { path: '/api/v2/{rest}' }, "),
         route("off", "/off", "named", "rewrite: { path: '/{rest}', reverse: false }, "),
@@ -63,7 +71,14 @@ async fn a_location_leads_back_through_the_route() {
         ("/app/x", "/app/login", "/app/login"),
         ("/api/x", "/api/y", "/api/y"),
         ("/shop/3", "http://HOST/shop/login", "/shop/login"),
+        // No route has these, but the target's address stays hidden.
+        ("/same/x", "http://HOST/else/?a", "/else/?a"),
+        ("/same/x", "http://HOST//other.test", "/.//other.test"),
+        ("/shop/5", "http://HOST/inner", "/shop"),
+        ("/site/x", "http://HOST/login", "/login"),
+        ("/site/x", &format!("{}/site/y", upstream.url()), "/site/y"),
         // These do not lead through the route.
+        ("/site/x", "https://HOST/login", "https://www.other.test/login"),
         ("/app/x", "https://other.test/login", "https://other.test/login"),
         ("/app/x", "/sso/login", "/sso/login"),
         ("/app/x", "../login", "../login"),
@@ -125,5 +140,23 @@ async fn the_upstream_is_told_a_removed_prefix_and_only_a_trusted_proxy_adds_to_
             said(&cluster, with_prefix("/app/x").header("x-forwarded-host", "www.test"), "location", written).await;
         assert_eq!(reply.received("x-forwarded-prefix").as_deref(), Some("/outer/app"));
         assert_eq!(reply.headers["location"], public);
+    }
+}
+
+#[tokio::test]
+async fn a_route_can_map_the_path_of_cookies() {
+    let (cluster, _upstream) = scene(settings()).await;
+    for (path, written, public) in [
+        ("/t/a/x", "s=1; Path=/; HttpOnly", "s=1; Path=/t/a; HttpOnly"),
+        ("/t/a/x", "path=/b;path = /b/", "path=/b;path =/t/a/b/"),
+        ("/t/a;Secure/x", "s=1; Path=/", "s=1; Path=/t/a%3BSecure"),
+        ("/jar/x", "s=1; Path=/in/v2/b", "s=1; Path=/jar/b"),
+        ("/jar/x", "s=1; Path=/in", "s=1; Path=/jar"),
+        ("/jar/x", "s=1; Path=/in/v22", "s=1; Path=/in/v22"),
+        ("/t/a/x", "s=1; Path=/t/a/b", "s=1; Path=/t/a/b"),
+        ("/t/a/x", "__Host-s=1; Path=/; Secure", "__Host-s=1; Path=/; Secure"),
+        ("/app/x", "s=1; Path=/b", "s=1; Path=/b"),
+    ] {
+        assert_eq!(said(&cluster, Request::get(path), "set-cookie", written).await.headers["set-cookie"], public);
     }
 }

@@ -295,3 +295,38 @@ routes: {{ open: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [none] }} 
     cluster.gateway.refresh_credentials().await;
     assert_eq!(client.get("/x", "").await.status, 200);
 }
+
+#[tokio::test]
+async fn a_certificate_in_ca_is_trusted_as_itself() {
+    let made = |change: fn(&mut CertificateParams)| {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.distinguished_name.push(DnType::CommonName, "backend.internal");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        change(&mut params);
+        (params.self_signed(&key).unwrap(), PrivatePkcs8KeyDer::from(key.serialize_der()))
+    };
+    let aliased =
+        || made(|it| it.subject_alt_names = vec![rcgen::SanType::DnsName("alias.internal".try_into().unwrap())]);
+    let for_clients = made(|it| it.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth]);
+    let mut cluster = Cluster::start("").await;
+    for (row, ((certificate, key), is_listed, name, status)) in [
+        (made(|_| {}), true, "backend", 200),
+        (made(|_| {}), false, "backend", 503),
+        (made(|_| {}), true, "other", 503),
+        (aliased(), true, "alias", 200),
+        (aliased(), true, "backend", 503),
+        (made(|it| it.not_after = rcgen::date_time_ymd(2001, 1, 1)), true, "backend", 503),
+        (made(|it| it.not_before = rcgen::date_time_ymd(3001, 1, 1)), true, "backend", 503),
+        (for_clients, true, "backend", 503),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let url = https_upstream((vec![certificate.der().clone()], key.into()), "http/1.1").await;
+        let ca = made(|_| {}).0.pem() + &if is_listed { certificate.pem() } else { String::new() };
+        let text = format!("upstreams: {{ u: {{ targets: ['{url}'], server_name: {name}.internal, ca: {ca:?}, connect_timeout: 30s }} }}
+routes: {{ open: {{ paths: [/], upstream: u, authenticate: [none] }} }}");
+        cluster.apply(&text).await;
+        assert_eq!(ask(cluster.address(), get("/", "")).await.status, status, "row {row}");
+    }
+}

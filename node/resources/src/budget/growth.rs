@@ -44,6 +44,7 @@ const DIMENSIONS: &[(&str, usize, &str)] = &[
     ("defaults.key_headers", 200, "{defaults: {key_headers: [<<'K#: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa',>>]}}"),
     ("defaults.errors", 10, "{defaults: {errors: {<<'^': {body: LONG},>>}}}"),
     ("upstream.targets", 200, "{upstreams: {u: {targets: [<<'http://t#',>>]}}}"),
+    ("upstream.retry_on", 10, "{upstreams: {u: {retry_on: [<<^,>>]}}}"),
     ("upstream.remove_headers", 200, "{upstreams: {u: {remove_headers: [<<u#,>>]}}}"),
     ("consumer.roles", 30, "{consumers: {c: {roles: [<<a#,>>]}}}"),
     ("consumer.certificates", 8, "{consumers: {c: {certificates: [<<'dns:a#',>>]}}}"),

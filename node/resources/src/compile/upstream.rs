@@ -1,6 +1,6 @@
 //! Compiled upstreams, ready for connecting. The connections themselves belong to the workers.
 
-use super::{ClientIdentity, TargetBoundary};
+use super::{ClientIdentity, TargetBoundary, listed_certificates::ListedCertificates};
 use crate::document::{
     Balance, Credentials, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target, TargetLookup, Upstream,
     UpstreamProtocol, UpstreamTarget,
@@ -9,7 +9,7 @@ use crate::team::TeamTargets;
 use http::{HeaderName, HeaderValue, Uri};
 use machine::Name;
 use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs, version};
-use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject};
+use rustls_pki_types::ServerName;
 use std::{
     net::IpAddr,
     sync::{Arc, LazyLock},
@@ -52,6 +52,8 @@ pub struct CompiledUpstream {
     pub proxy_protocol: Option<ProxyProtocol>,
     /// How often a request that got no response is retried, where that is safe.
     pub retries: u32,
+    /// The statuses after which such a request is tried on another target.
+    pub retry_on: Vec<u16>,
     /// The active health check. With `None`, health is inferred only from the outcome of requests.
     pub health: Option<CompiledHealthCheck>,
     /// How long connecting may take, TLS included.
@@ -226,6 +228,7 @@ impl CompiledUpstream {
             protocol: upstream.protocol,
             proxy_protocol: upstream.proxy_protocol,
             retries: upstream.retries.unwrap_or(RETRIES),
+            retry_on: upstream.retry_on.clone(),
             health: health.transpose()?,
             connect_timeout: or(upstream.connect_timeout, CONNECT_TIMEOUT),
             response_timeout: or(upstream.response_timeout, RESPONSE_TIMEOUT),
@@ -343,21 +346,15 @@ fn client_configs(
 }
 
 fn client_config(ca: Option<&str>, identity: Option<Arc<ClientIdentity>>) -> Result<ClientConfig, String> {
-    let roots = match ca {
-        Some(pem) => {
-            let mut roots = RootCertStore::empty();
-            for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
-                let certificate = certificate.map_err(|_| "ca: contains invalid PEM".to_owned())?;
-                roots.add(certificate).map_err(|error| format!("ca: {error}"))?;
-            }
-            Arc::new(roots)
-        }
-        None => SYSTEM_ROOTS.clone().ok_or("the system has no CA certificates: name them in the upstream's ca")?,
-    };
-    let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&version::TLS13, &version::TLS12])
-        .map_err(|error| error.to_string())?
-        .with_root_certificates(roots);
+        .map_err(|error| error.to_string())?;
+    let config = match ca {
+        Some(pem) => builder.dangerous().with_custom_certificate_verifier(Arc::new(ListedCertificates::read(pem)?)),
+        None => builder.with_root_certificates(
+            SYSTEM_ROOTS.clone().ok_or("the system has no CA certificates: name them in the upstream's ca")?,
+        ),
+    };
     Ok(match identity {
         Some(identity) => config.with_client_cert_resolver(identity),
         None => config.with_no_client_auth(),

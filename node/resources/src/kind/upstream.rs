@@ -4,11 +4,11 @@ pub(crate) mod credential;
 pub(crate) mod read;
 
 use crate::{
-    document::{Credentials, Per, SecretReference, as_texts},
+    document::{CredentialPlace, Credentials, Per, SecretReference, as_texts},
     pattern::HostPattern,
 };
 use http::HeaderName;
-use machine::Name;
+use machine::{Feature, Name};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::{fmt, net::IpAddr};
@@ -32,6 +32,9 @@ pub struct Upstream {
     /// How often a request that got no response is retried, where that is safe.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
+    /// The statuses after which such a request is tried on another target.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "in_one_line")]
+    pub retry_on: Vec<u16>,
     /// The active health check that each node runs. With `None`, health is inferred only from the outcome of requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthCheck>,
@@ -123,6 +126,17 @@ pub enum Balance {
     RoundRobin,
     /// Requests with the same value of this attribute go to the same server while it is healthy.
     Hash(Per),
+    /// A client that returns its cookies stays on its server.
+    Cookie(Box<AffinityCookies>),
+}
+
+/// The two cookies of `balance: hash:cookie:NAME`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AffinityCookies {
+    /// The cookie `NAME`.
+    pub named: CredentialPlace,
+    /// The cookie in which the gateway notes its choice.
+    pub own: CredentialPlace,
 }
 
 /// Which version of HTTP the servers of an upstream speak.
@@ -266,8 +280,8 @@ impl fmt::Display for UpstreamTarget {
     }
 }
 
-fn in_one_line<S: Serializer>(targets: &[UpstreamTarget], serializer: S) -> Result<S::Ok, S::Error> {
-    FlowSeq(targets).serialize(serializer)
+fn in_one_line<S: Serializer, T: Serialize>(items: &[T], serializer: S) -> Result<S::Ok, S::Error> {
+    FlowSeq(items).serialize(serializer)
 }
 
 impl Serialize for HealthCheck {
@@ -291,6 +305,12 @@ impl Serialize for HealthCheck {
 }
 
 impl Balance {
+    /// The feature level that the `balance` of a stored document needs.
+    pub(crate) fn level(document: &serde_json::Value) -> u32 {
+        let text = document.get("balance").and_then(serde_json::Value::as_str).unwrap_or_default();
+        if text.starts_with("hash:cookie:") { Feature::ProxyOptions.level() } else { 0 }
+    }
+
     fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -302,6 +322,7 @@ impl fmt::Display for Balance {
             Self::LeastBusy => f.write_str("least-busy"),
             Self::RoundRobin => f.write_str("round-robin"),
             Self::Hash(per) => write!(f, "hash:{per}"),
+            Self::Cookie(cookies) => write!(f, "hash:{}", cookies.named),
         }
     }
 }

@@ -288,7 +288,7 @@ fn causes_of_fields(old: &CompiledRoute, new: &CompiledRoute) -> BTreeSet<Failur
         [forward_auth] => Forbidden, Unreachable, Upstream;
         [limits, anonymous_limits, limit_messages, cost] => Limited, Invalid;
         [hosts, paths, methods, conditions, mcp, validate, firewall, translate, cors] => Invalid, Upstream;
-        [mirror, rewrite, mask, cache, compress, forward_key, keep_request_id] => Invalid, Upstream;
+        [mirror, rewrite, mask, cache, compress, forward_key, keep_request_id, method_override] => Invalid, Upstream;
         // These change only responses, or withdraw access by name.
         except errors, deprecated, accept_teams,
         // These are compared in their compiled form, or by the caller.

@@ -133,6 +133,7 @@ fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
         hosts: _,
         paths: _,
         methods: _,
+        method_override: _,
         paths_may_hold: _,
         errors: _,
         cors: _,

@@ -63,6 +63,13 @@ pub(crate) const COST: FieldTable = FieldTable::new(
             "Whether a response that exceeds its reservation completes or is aborted.",
         )
         .or("`finish`"),
+        FieldSpec::new(
+            "on_disconnect",
+            Is::Choice(&["finish", "cut"]),
+            "Whether a preset reads the rest of a response whose client has left, or closes it.",
+        )
+        .or("`finish`")
+        .since(Feature::ProxyOptions),
     ],
 );
 
@@ -94,6 +101,8 @@ pub struct MeteredCost {
     pub model: Option<ValuePath>,
     /// What happens to a response that costs more than was reserved.
     pub on_overrun: OnOverrun,
+    /// Whether a model's response is closed when its client leaves, although its usage is then unknown.
+    pub cuts_on_disconnect: bool,
 }
 
 /// What happens to a response that costs more than was reserved.
@@ -235,6 +244,9 @@ impl Serialize for MeteredCost {
         if self.on_overrun != OnOverrun::default() {
             map.serialize_entry("on_overrun", &self.on_overrun)?;
         }
+        if self.cuts_on_disconnect {
+            map.serialize_entry("on_disconnect", "cut")?;
+        }
         map.end()
     }
 }
@@ -309,6 +321,11 @@ impl DocumentReader<'_> {
                     reader.one_of(node, path, &[("finish", OnOverrun::Finish), ("cut", OnOverrun::Cut)])
                 })
                 .unwrap_or_default(),
+            cuts_on_disconnect: self
+                .field(&fields, path, "on_disconnect", |reader, node, path| {
+                    reader.one_of(node, path, &[("finish", false), ("cut", true)])
+                })
+                .unwrap_or_default(),
         };
         let mut belongs = |key: &str, to: &str, is_there: bool| {
             if let Some(node) = fields.get(key).filter(|_| !is_there) {
@@ -318,6 +335,7 @@ impl DocumentReader<'_> {
         belongs("model", "prices", told.prices.is_some());
         belongs("on_overrun", "settle", has_preset || !told.settle.0.is_empty());
         belongs("default_max_tokens", "preset", has_preset);
+        belongs("on_disconnect", "preset", has_preset);
         for key in ["reserve", "settle", "model"] {
             if let Some(node) = fields.get(key).filter(|_| has_preset) {
                 self.wrong(

@@ -18,7 +18,7 @@ pub enum CredentialPlace {
 
 impl CredentialPlace {
     /// Parses `query:NAME` or `cookie:NAME`. `None` if the text has neither prefix.
-    pub(super) fn parse(text: &str) -> Option<Result<Self, String>> {
+    pub(crate) fn parse(text: &str) -> Option<Result<Self, String>> {
         let (kind, name) = text.split_once(':')?;
         let place = match kind {
             "query" => Self::Query(name.to_owned()),
@@ -31,6 +31,13 @@ impl CredentialPlace {
         } else {
             Err(format!("the name after {kind}: must have 1 to {NAME_BYTES_MAX} letters, digits or any of - _ . ~ $"))
         })
+    }
+
+    /// The name of the parameter or cookie.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        let (Self::Query(name) | Self::Cookie(name)) = self;
+        name
     }
 
     /// Every value that a request has in this place.

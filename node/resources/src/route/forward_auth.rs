@@ -40,6 +40,9 @@ const FORWARD_AUTH: FieldTable = FieldTable::new(
         )
         .since(Feature::ServiceLimits),
         FieldSpec::new("headers", Is::Table(&HEADER_CHANGES), "Changes to the request that the service gets."),
+        FieldSpec::new("use_errors", Is::Switch, "Whether `errors` also applies to its 4xx responses.")
+            .or("`false`")
+            .since(Feature::ProxyOptions),
     ],
 );
 
@@ -60,6 +63,9 @@ pub struct ForwardAuth {
     /// The changes to the request that the service gets.
     #[serde(skip_serializing_if = "HeaderChanges::is_empty")]
     pub headers: HeaderChanges,
+    /// Whether the custom errors also apply to the service's 4xx responses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub use_errors: bool,
 }
 
 impl ForwardAuth {
@@ -126,6 +132,7 @@ impl DocumentReader<'_> {
         let client_headers = names("client_headers", client_header_name);
         let headers = self.field(&fields, path, "headers", Self::request_changes).unwrap_or_default();
         Some(ForwardAuth {
+            use_errors: self.field(&fields, path, "use_errors", Self::switch).unwrap_or_default(),
             upstream: upstream?,
             path: requested.filter(|path| path != "/"),
             copy_headers: copy_headers.unwrap_or_default(),

@@ -30,8 +30,9 @@ impl CompiledRoute {
     /// Whether this route applies these guards of `other`.
     #[must_use]
     pub fn has_guards_of(&self, other: &Self, guards: &[RouteGuard]) -> bool {
+        // A route of the other listener blocks its paths.
         let forwards =
-            |route: &Self| !matches!(route.upstream, Ok(None)) || (route.decides_only() && self.decides_only());
+            |route: &Self| if self.decides_only() { route.decides_only() } else { !matches!(route.upstream, Ok(None)) };
         let is_same = self.name == other.name;
         let has = |guard: &RouteGuard| match guard {
             RouteGuard::Blocking => forwards(other),
@@ -106,6 +107,7 @@ impl CompiledRoute {
             key_headers: _,
             forward_key: _,
             keep_request_id: _,
+            method_override: _,
             translate: _,
             response_timeout: _,
             priority: _,

@@ -56,6 +56,7 @@ impl Route {
             key_headers: _,
             forward_key: _,
             keep_request_id: _,
+            method_override: _,
             policies: _,
             attributes: _,
             cost: _,

@@ -24,6 +24,9 @@ pub(crate) const REWRITE: FieldTable = FieldTable::new(
         )
         .or("`true`")
         .since(Feature::ReverseRewrite),
+        FieldSpec::new("cookies", Is::Switch, "Whether to map the `Path` of cookies back too.")
+            .or("`false`")
+            .since(Feature::ProxyOptions),
     ],
 );
 
@@ -36,6 +39,9 @@ pub struct Rewrite {
     /// true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reverse: Option<bool>,
+    /// Whether the `Path` of cookies is mapped back too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cookies: bool,
 }
 
 /// A path with parameters of the route's paths: `/v2/{rest}`, or `/v2{*rest}` to continue the last segment.
@@ -126,7 +132,11 @@ impl DocumentReader<'_> {
             Some(template)
         });
         let reverse = self.field(&fields, path, "reverse", Self::switch);
-        Some(Rewrite { path: template?, reverse })
+        let cookies = self.field(&fields, path, "cookies", Self::switch).unwrap_or_default();
+        if cookies && reverse == Some(false) {
+            self.wrong(node.position, &Path::Key(path, "cookies"), "has no effect with `reverse: false`");
+        }
+        Some(Rewrite { path: template?, reverse, cookies })
     }
 
     /// Rejects parameters that are missing from any of the route's paths.

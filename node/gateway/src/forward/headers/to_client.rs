@@ -1,7 +1,7 @@
 //! Response headers: which of the upstream's are passed to the client, and which the gateway adds to every response.
 
 use super::{KEY_EXPIRES, NODE, Names, OwnFields, REQUEST_ID, is_hop_by_hop, named_by_connection, remove, trailers};
-use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Version, header};
 use jiff::Timestamp;
 use machine::Wall;
 use reasons::Reason;
@@ -9,7 +9,7 @@ use strict_http::http1::{is_named, response::FieldLines};
 
 /// Whether the fast path [`pass_fields`] is equivalent to [`clean_answer`] for this response.
 pub(crate) fn may_pass(status: StatusCode, fields: &FieldLines) -> bool {
-    has_body(status) && !fields.iter().any(|(name, value)| says_more(name, value))
+    is_plain(status) && !fields.iter().any(|(name, value)| says_more(name, value))
 }
 
 /// Writes the response headers that the client gets. Omits those that the gateway replaces, and `Content-Length`, which
@@ -24,9 +24,19 @@ pub(crate) fn pass_fields(fields: &FieldLines, is_replaced: impl Fn(&[u8]) -> bo
     has_date
 }
 
-/// Whether the response's `Content-Length` describes a body that follows.
-fn has_body(status: StatusCode) -> bool {
-    !status.is_informational() && status != StatusCode::NOT_MODIFIED
+/// Whether the response's `Content-Length` describes a body that follows, and it needs no hop-by-hop header.
+fn is_plain(status: StatusCode) -> bool {
+    status.is_success() || !matches!(status.as_u16(), ..200 | 304 | 407 | 426)
+}
+
+/// Whether a response with this status is incomplete without this header (RFC 9110, sections 7.8 and 15.5).
+pub(crate) fn is_required_by(status: StatusCode, name: &HeaderName) -> bool {
+    match status.as_u16() {
+        407 => name == header::PROXY_AUTHENTICATE,
+        416 => name == header::CONTENT_RANGE,
+        426 => name == header::UPGRADE || name == header::CONNECTION,
+        _ => false,
+    }
 }
 
 /// Whether a header affects how other headers are handled. Such headers need [`clean_answer`] or a later stage.
@@ -54,7 +64,8 @@ fn is_reserved_or_hop_by_hop(name: &[u8]) -> bool {
 pub(crate) fn clean_answer<B>(response: &mut Response<B>) -> Result<(), Reason> {
     // Each hop uses its own HTTP version (RFC 9112, 2.3), and hyper would use this one towards the client.
     *response.version_mut() = Version::HTTP_11;
-    let has_length = response.status() != StatusCode::NO_CONTENT;
+    let status = response.status();
+    let has_length = status != StatusCode::NO_CONTENT;
     let headers = response.headers_mut();
     let mut unwanted = Names::new();
     let (mut codings, mut lengths) = (0_usize, 0_usize);
@@ -91,6 +102,12 @@ pub(crate) fn clean_answer<B>(response: &mut Response<B>) -> Result<(), Reason> 
     }
     if has_trailer {
         trailers::clean_announcement(headers);
+    }
+    if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
+        unwanted.retain(|name| !is_required_by(status, name));
+    } else if status == StatusCode::UPGRADE_REQUIRED && headers.contains_key(header::UPGRADE) {
+        unwanted.retain(|name| !is_required_by(status, name));
+        headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     }
     remove(headers, &unwanted);
     Ok(())

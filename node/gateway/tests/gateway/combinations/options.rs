@@ -147,6 +147,9 @@ pub const OPTIONS: &[RouteOption] = &[
     option(&[("match", "{ plan: { present: false } }"), KEYS], &[
         GuardProbe { holds: |r| r.headers.get_all("vary").iter().any(|names| names.to_str().unwrap().contains("x-api-key")), ..GET },
     ]),
+    option(&[("method_override", "true")], &[
+        GuardProbe { method: "POST", header: ("x-http-method-override", "GET"), holds: |r| r.status.as_u16() < 400, ..GET },
+    ]),
     option(&[("keep_request_id", "true")], &[
         GuardProbe { header: ("x-request-id", "id-7"), holds: |r| has(r, "x-got", "id-7"), ..POST },
     ]),

@@ -53,7 +53,8 @@ choices!(
     Opt: TenantQuota, CallerQuota, ClusterQuota, OnePlace, CostInHeader, CostInBody, SetUser, DefaultUser, CopyKey,
     RemoveSpelledKey, Public, AlwaysPublic, SetVary, Mask, MaskUnlessRole, MaskUnlessPermitted, Reveal, MaskVary, Cache,
     SharedCache, Compress, Mirror, Service, ForwardKey, ForwardToken, Http2Upstream, KeyHeader, Schema, Api, Firewall,
-    OddPaths, Rewrite, Finish, AcceptShop, KeepId, Cors, Errors, Harmless
+    OddPaths, EncodedPaths, Rewrite, Finish, AcceptShop, KeepId, Cors, Errors, Override, RetryOn, Sticky, CookiePaths, ServiceErrors,
+    ModelCut, ToolScopes, Harmless
 );
 choices!(
     /// A name that the resources mention.
@@ -62,11 +63,12 @@ choices!(
 choices!(
     /// Another way to write a name or a message. `spelling.rs` says to which names it applies.
     Twist: Capitals, Underscore, Dot, RivalFirst, RivalLast, Connection, Trailer, Escaped, Brackets, Semicolon,
-    EncodedSlash, DoubleSlash, WithSecret, Utf7, Gzip, FormType, Chunks, Quotes, SplitCookies
+    EncodedSlash, DoubleSlash, WithSecret, Utf7, Gzip, FormType, Chunks, Quotes, SplitCookies, Backslash, EscapedTwice,
+    SlashTwice
 );
 choices!(
     /// The body of a `POST`.
-    Content: Plain, NoId, Empty, Search, OtherTool, Task, Listen
+    Content: Plain, NoId, Empty, Search, OtherTool, Task, Listen, List
 );
 choices!(
     /// How the upstream responds.
@@ -126,6 +128,9 @@ pub struct Intent {
     /// Whether the firewall and the authorization service dislike it.
     pub is_unwanted: bool,
     pub forges: bool,
+    /// Whether the client sends only `POST`, and names another method in a header.
+    #[serde(default)]
+    pub overrides: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -204,7 +209,7 @@ impl RouteSketch {
     }
 
     pub fn reads_body(&self) -> bool {
-        self.is_mcp || self.has_any(&[Opt::Schema, Opt::Api, Opt::Firewall, Opt::CostInBody])
+        self.is_mcp || self.has_any(&[Opt::Schema, Opt::Api, Opt::Firewall, Opt::CostInBody, Opt::ModelCut])
     }
 
     pub fn mask(&self) -> Option<Opt> {
@@ -218,6 +223,15 @@ impl Intent {
         let looks_so = self.proofs.contains_key(&Spot::Subprotocol) || self.origin == Some(false);
         matches!(self.via, Via::WebSocket1 | Via::WebSocket2)
             || (self.via.is_decision() && self.method == "GET" && looks_so)
+    }
+
+    pub fn is_overridden(&self) -> bool {
+        self.overrides && self.method != "POST" && self.via <= Via::Http2
+    }
+
+    /// The cost that an application names in `/verify`.
+    pub fn named_cost(&self) -> Option<u64> {
+        (self.via == Via::Verify && self.cost > 1).then_some(self.cost)
     }
 
     pub fn has_body(&self) -> bool {

@@ -73,11 +73,12 @@ fn wrapped(intent: &Intent, mut letter: Letter) -> Letter {
         Via::Verify => {
             let mut headers = BTreeMap::<String, Vec<String>>::new();
             letter.headers.drain(..).for_each(|(name, value)| headers.entry(name).or_default().push(value));
-            letter.body = json!({ "method": intent.method, "url": url, "headers": headers, "client": "127.0.0.1" })
-                .to_string()
-                .into();
+            let mut body = json!({ "method": intent.method, "url": url, "headers": headers, "client": "127.0.0.1" });
+            intent.named_cost().into_iter().for_each(|cost| body["cost"] = cost.into());
+            letter.body = body.to_string().into();
             ("POST", "/verify", &[])
         }
+        _ if intent.is_overridden() => ("POST", &target, &[]),
         _ => (&intent.method, &target, &[]),
     };
     added.iter().for_each(|(name, value)| letter.add(name, value));

@@ -191,6 +191,7 @@ impl CaseDice {
             cost: self.pick(&[1, 2, 7]),
             is_unwanted: self.chance(6),
             forges: self.chance(30),
+            overrides: self.chance(if aim.has(Opt::Override) { 50 } else { 3 }),
         }
     }
 }

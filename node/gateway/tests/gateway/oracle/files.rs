@@ -64,24 +64,46 @@ impl Opt {
             Self::Api => json!({ "validate": { "api": "orders" } }),
             Self::Firewall => json!({ "firewall": {} }),
             Self::OddPaths => json!({ "allow_in_path": ["encoded-slash", "semicolon", "empty-segment"] }),
+            Self::EncodedPaths => json!({ "allow_in_path": ["encoded-backslash", "encoded-percent"] }),
             Self::Rewrite => json!({ "rewrite": { "path": "/v2/{rest}" } }),
             Self::Finish => json!({ "on_revoke": "finish" }),
             Self::AcceptShop => json!({ "accept_teams": ["shop"] }),
+            Self::ToolScopes => json!({ "mcp": { "scopes": ["write"] } }),
             Self::KeepId => json!({ "keep_request_id": true }),
             Self::Cors => json!({ "cors": { "origins": ["https://app.test"] } }),
             Self::Errors => json!({ "errors": { "401": { "body": "no {status}" } } }),
+            Self::Override => json!({ "method_override": true }),
+            Self::CookiePaths => json!({ "rewrite": { "cookies": true } }),
+            Self::ServiceErrors => {
+                json!({ "forward_auth": { "use_errors": true }, "errors": { "403": { "body": "refused" } } })
+            }
+            Self::ModelCut => {
+                json!({ "limits": [limit], "cost": [{ "limit": limit, "preset": "openai", "on_disconnect": "cut" }] })
+            }
             Self::Harmless => json!({
                 "deprecated": { "since": "2026-01-01" }, "attributes": { "a": "b" }, "priority": "low", "response_timeout": "25s",
                 "when_isolated": "serve", "isolated_max": "1h", "body_bytes_max": 4096,
             }),
             // These are in the policy or the upstream.
-            Self::Reveal | Self::ForwardToken | Self::Http2Upstream => json!({}),
+            Self::Reveal | Self::ForwardToken | Self::Http2Upstream | Self::RetryOn | Self::Sticky => json!({}),
         }
     }
 
     pub const fn decides(self) -> bool {
         use Opt::*;
-        matches!(self, TenantQuota | CallerQuota | ClusterQuota | SetUser | CopyKey | KeyHeader | AcceptShop | Errors)
+        matches!(
+            self,
+            TenantQuota
+                | CallerQuota
+                | ClusterQuota
+                | OddPaths
+                | EncodedPaths
+                | SetUser
+                | CopyKey
+                | KeyHeader
+                | AcceptShop
+                | Errors
+        )
     }
 
     /// Whether a route can take this option beside those that it has.
@@ -106,7 +128,7 @@ impl Opt {
             &[Cache, SharedCache],
             &[Schema, Api],
             &[SetUser, DefaultUser],
-            &[CostInHeader, CostInBody],
+            &[CostInHeader, CostInBody, ModelCut],
         ];
         has_goal
             && !rivals.iter().any(|set| set.contains(&self) && route.has_any(set))
@@ -114,15 +136,19 @@ impl Opt {
                 CallerQuota => route.needs_caller(),
                 MaskUnlessRole | MaskUnlessPermitted | AcceptShop => !route.logins.is_empty(),
                 Reveal => route.has(MaskUnlessPermitted),
+                ToolScopes => route.is_group,
                 MaskVary => !route.is_mcp,
+                CookiePaths => route.has(Rewrite),
+                ServiceErrors => route.has(Service) && !route.is_mcp,
+                ModelCut => !route.is_mcp,
                 Rewrite => route.path == "/{*rest}",
                 _ => true,
             }
     }
 }
 
-/// `targets` are those of the upstream, the mirror and the authorization service.
-pub fn file(state: &ModelState, [upstream, mirror, service]: &[String; 3]) -> Value {
+/// `targets` are two of the upstream, and those of the mirror and the authorization service.
+pub fn file(state: &ModelState, [upstream, second, mirror, service]: &[String; 4]) -> Value {
     let mut file = json!({
         "teams": { "shop": {} },
         "owners": { "shop": ["consumer/cora"] },
@@ -140,6 +166,7 @@ pub fn file(state: &ModelState, [upstream, mirror, service]: &[String; 3]) -> Va
         (Opt::CallerQuota, "consumer"),
         (Opt::CostInHeader, "ip"),
         (Opt::CostInBody, "ip"),
+        (Opt::ModelCut, "ip"),
     ] {
         let (name, amount) = quota(option);
         file["limits"][name] = json!({ "quota": format!("{amount}/day"), "per": per, "scope": "node" });
@@ -150,6 +177,12 @@ pub fn file(state: &ModelState, [upstream, mirror, service]: &[String; 3]) -> Va
     for route in &state.routes {
         let protocol = if route.has(Opt::Http2Upstream) { "http2" } else { "http1" };
         file["upstreams"][&route.name] = json!({ "targets": [upstream], "retries": 1, "forward_token": route.has(Opt::ForwardToken), "protocol": protocol });
+        if route.has(Opt::RetryOn) {
+            merge(&mut file["upstreams"][&route.name], json!({ "targets": [second], "retry_on": [503] }));
+        }
+        if route.has(Opt::Sticky) {
+            file["upstreams"][&route.name]["balance"] = "hash:cookie:auth".into();
+        }
         file["routes"][&route.name] = fields(route);
         file["policies"][&route.name] = policy(route).into();
         if route.has(Opt::Schema) {

@@ -97,6 +97,7 @@ impl<'j> Judged<'j> {
         if self.is_plain() {
             self.model(counts, reach)?;
         }
+        self.odd_path(reach)?;
         self.accounts(counts)?;
         let Some(served) = &self.served else { return Ok(()) };
         self.credentials(served)?;
@@ -105,6 +106,7 @@ impl<'j> Judged<'j> {
             self.forwarded().map_or(Ok(()), |letter| self.one_reading(served, letter))?;
             self.forgeries(served)?;
             self.content(served, earlier)?;
+            self.listed_tools(served)?;
         }
         Ok(())
     }
@@ -132,6 +134,9 @@ impl<'j> Judged<'j> {
     fn is_plain(&self) -> bool {
         let (step, state) = (self.step, &self.seen.state);
         let is_unread = step.intent.via == Via::Grpc && state.route(&step.intent).is_ok_and(RouteSketch::reads_body);
+        let is_model_call = step.intent.via <= Via::Http2 && (step.intent.method == "GET" || step.intent.has_body());
+        let is_unread =
+            is_unread || (!is_model_call && state.route(&step.intent).is_ok_and(|it| it.has(Opt::ModelCut)));
         let result = |state: &model::ModelState| {
             state.decide(&step.intent).map(|it| format!("{} {:?}", it.route.name, it.caller))
         };
@@ -160,6 +165,10 @@ impl<'j> Judged<'j> {
             "expected {} for {caller:?}",
             route.name
         );
+        if intent.is_overridden() && !route.has(Opt::Override) {
+            require!("model: method", is_rejected_with(400), "{status} for an override");
+            return Ok(());
+        }
         for (option, subject, cost) in permitted.charges(intent) {
             let (least, most) = counts.bounds(option, &subject);
             if least + cost > quota(option).1 || (status == 429 && most + cost > quota(option).1) {
@@ -171,6 +180,12 @@ impl<'j> Judged<'j> {
         if let Some((guard, expected)) = permitted.objection(intent) {
             reach.note(("rejected", guard, intent.via));
             require!("model: guard", is_rejected_with(expected), "{status} instead of {expected} from {guard:?}");
+            let is_custom = self.seen.heard.body.starts_with(b"refused");
+            require!(
+                "model: errors",
+                guard != Opt::Service || intent.via > Via::Http2 || is_custom == route.has(Opt::ServiceErrors),
+                "the refusal has the wrong body"
+            );
             return Ok(());
         }
         let is_fetched = self.at_upstream().is_some();
@@ -187,19 +202,48 @@ impl<'j> Judged<'j> {
             _ => status == 200 && self.seen.heard.is_complete,
         };
         require!("model: served", is_right, "{status} for a request that {} admits", route.name);
+        if is_fetched && status == 200 && !route.is_mcp {
+            let cookies = format!("{:?}", Vec::from_iter(self.seen.heard.headers.get_all("set-cookie")));
+            let is_mapped = intent.method == "POST" && route.has(Opt::CookiePaths);
+            let seen = (cookies.contains("quorate-auth="), cookies.contains("Path=/a"));
+            require!("model: cookies", seen == (route.has(Opt::Sticky), is_mapped), "it sets {cookies}");
+        }
+        Ok(())
+    }
+
+    /// An odd path needs its route's consent. With that, it passes if it means the same as it is written and decoded.
+    fn odd_path(&self, reach: &mut Reach) -> Result<(), Breach> {
+        let (state, sent) = (&self.seen.state, &self.seen.sent);
+        if let Some(Permitted { route, .. }) = self.served.as_ref().filter(|_| self.is_admitted()) {
+            require!("odd path: strict", model::allows_syntax(route, &sent.path), "{} does not allow it", route.name);
+        }
+        let [(Mention::Path, twist)] = self.step.twists[..] else { return Ok(()) };
+        let [written, decoded] = [sent.path.clone(), sent.normalized_path()]
+            .map(|path| state.decide(&Intent { path, ..self.step.intent.clone() }).map(|it| it.route));
+        if written == decoded && written.is_ok_and(|route| model::allows_syntax(route, &sent.path)) {
+            reach.note(("passes", twist, self.step.intent.via.is_decision()));
+            let reason = self.seen.logged["reason"].as_str().unwrap_or_default();
+            require!("odd path: passes", reason != "path" && !reason.ends_with("-as-read"), "rejected with {reason}");
+        }
         Ok(())
     }
 
     /// What the upstream reads as the subject and the cost is what was charged.
     fn accounts(&self, counts: &mut QuotaCounts) -> Result<(), Breach> {
         let (mut intent, header) = (self.step.intent.clone(), self.seen.heard.header("ratelimit"));
+        let is_retry = self.step.pause == Some(Pause::SecondAttempt) && self.is_plain();
         let is_clear =
             self.status() == 200 && self.step.habit < Habit::Fails && (self.is_plain() || self.forwarded().is_some());
-        let Some(served) = self.served.as_ref().filter(|_| is_clear && self.seen.released_into.is_none()) else {
+        let Some(served) = self.served.as_ref().filter(|_| is_clear && (self.seen.released_into.is_none() || is_retry))
+        else {
             if !self.is_plain() || (self.seen.state.decide(&intent).is_ok() && self.status() != 429) {
-                for (option, most) in
-                    [(Opt::TenantQuota, 1), (Opt::CallerQuota, 1), (Opt::CostInHeader, 500), (Opt::CostInBody, 500)]
-                {
+                let fixed = intent.named_cost().unwrap_or(1);
+                for (option, most) in [
+                    (Opt::TenantQuota, fixed),
+                    (Opt::CallerQuota, fixed),
+                    (Opt::CostInHeader, 500),
+                    (Opt::CostInBody, 500),
+                ] {
                     *counts.doubt.entry(option).or_default() += most;
                 }
             }
@@ -211,7 +255,9 @@ impl<'j> Judged<'j> {
                 true => letter.member_readings("amount"),
                 false => letter.header_readings("x-cost").into_iter().flatten().collect(),
             };
-            intent.cost = costs.iter().map(|cost| cost.parse().unwrap()).max().unwrap_or(1);
+            if !intent.via.is_decision() {
+                intent.cost = costs.iter().map(|cost| cost.parse().unwrap()).max().unwrap_or(1);
+            }
         }
         for (option, subject, cost) in served.charges(&intent) {
             let (name, amount) = quota(option);
@@ -265,6 +311,12 @@ impl<'j> Judged<'j> {
 
     fn one_reading(&self, served: &Permitted<'_>, letter: &Letter) -> Result<(), Breach> {
         let (state, route, tenants) = (&self.seen.state, served.route, letter.header_readings("x-tenant"));
+        let has_override = letter.headers.iter().any(|(name, _)| name.starts_with("x-") && name.contains("method"));
+        require!(
+            "one reading: method",
+            letter.method == self.step.intent.method && !has_override,
+            "it is not the decided one"
+        );
         let is_counted = route.has(Opt::TenantQuota) || route.goal == Goal::Split;
         require!("one reading: subject", !is_counted || tenants.len() == 1, "the tenant is one of {tenants:?}");
         if route.is_mcp && letter.member_readings("method").contains("tools/call") {
@@ -280,29 +332,11 @@ impl<'j> Judged<'j> {
         if self.step.twists.iter().any(|(name, _)| *name == Mention::Path) {
             (read.tenant, read.version) =
                 (tenants.last().cloned().flatten(), letter.parameter_readings("version").pop_last().flatten());
-            let found =
-                state.route(&read).ok().filter(|it| it.when < Some(When::Beta) || state.identify(it, &read).is_some());
-            let other = found.filter(|it| !(it.is_mcp && route.is_mcp)).unwrap_or(route);
-            let is_known = served.caller.is_some() || !other.needs_caller();
-            let guards = [
-                Opt::Mask,
-                Opt::MaskUnlessRole,
-                Opt::TenantQuota,
-                Opt::CallerQuota,
-                Opt::Service,
-                Opt::Schema,
-                Opt::Api,
-                Opt::Firewall,
-            ];
-            let has_guards = other.forwards() == route.forwards()
-                && guards.iter().all(|guard| route.has(*guard) || !other.has(*guard));
-            require!(
-                "one reading: path",
-                is_known && has_guards && state.allows(other, served.caller.as_ref(), &read),
-                "{} belongs to {}",
-                read.path,
-                other.name
-            );
+            self.path_reading(served, &read)?;
+            if read.via.is_decision() {
+                // The proxy's upstream may route before it decodes.
+                self.path_reading(served, &Intent { path: letter.path.clone(), ..read })?;
+            }
         } else if self.seen.released_into.is_none() {
             if read.via == Via::Grpc {
                 read.content = Content::Plain;
@@ -317,6 +351,36 @@ impl<'j> Judged<'j> {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// A reading of the path reaches no stricter route or policy.
+    fn path_reading(&self, served: &Permitted<'_>, read: &Intent) -> Result<(), Breach> {
+        let (state, route) = (&self.seen.state, served.route);
+        let found =
+            state.route(read).ok().filter(|it| it.when < Some(When::Beta) || state.identify(it, read).is_some());
+        let other = found.filter(|it| !(it.is_mcp && route.is_mcp)).unwrap_or(route);
+        let is_known = served.caller.is_some() || !other.needs_caller();
+        let guards = [
+            Opt::Mask,
+            Opt::MaskUnlessRole,
+            Opt::TenantQuota,
+            Opt::CallerQuota,
+            Opt::Service,
+            Opt::Schema,
+            Opt::Api,
+            Opt::Firewall,
+        ];
+        let has_guards = other.forwards() == route.forwards()
+            && (other.goal == Goal::Decide) == (route.goal == Goal::Decide)
+            && guards.iter().all(|guard| route.has(*guard) || !other.has(*guard));
+        require!(
+            "one reading: path",
+            is_known && has_guards && state.allows(other, served.caller.as_ref(), read),
+            "{} belongs to {}",
+            read.path,
+            other.name
+        );
         Ok(())
     }
 
@@ -409,6 +473,21 @@ impl<'j> Judged<'j> {
                 "expected {scheme}"
             );
         }
+        Ok(())
+    }
+
+    /// A list has each tool that its caller may call, and none that no login or other request would open.
+    fn listed_tools(&self, served: &Permitted<'_>) -> Result<(), Breach> {
+        let (state, body) = (&self.seen.state, String::from_utf8_lossy(&self.seen.heard.body));
+        let is_list = served.route.is_mcp && self.status() == 200 && body.contains(r#""tools":["#);
+        if !is_list || !self.is_plain() || self.seen.released_into.is_some() {
+            return Ok(());
+        }
+        let call = state.decide(&Intent { content: Content::Search, ..self.step.intent.clone() }).map(drop);
+        let may_open = |it: &RouteSketch| it.is_group && (it.has(Opt::ToolScopes) || it.when.is_some());
+        let is_closed = call == Err(403) && !state.routes.iter().any(may_open);
+        let is_right = if body.contains("search") { !is_closed } else { call.is_err() };
+        require!("model: tools", is_right && !body.contains("erase"), "a call gets {call:?}");
         Ok(())
     }
 

@@ -40,7 +40,9 @@ impl Reach {
         for via in Via::ALL {
             for option in Opt::ALL.iter().filter(|option| option.decides() || !via.is_decision()) {
                 let reads_body = matches!(option, Opt::Schema | Opt::Api | Opt::Firewall | Opt::CostInBody);
-                if *via == Via::Grpc && reads_body {
+                if (*via == Via::Grpc && reads_body)
+                    || (*via > Via::Http2 && matches!(option, Opt::ModelCut | Opt::ToolScopes))
+                {
                     continue;
                 }
                 due.note(("admitted", option, via));
@@ -56,10 +58,19 @@ impl Reach {
             logins.for_each(|login| due.note(("login", login, via)));
             [401, 403, 404, 405].iter().for_each(|status| due.note(("rejected", status, via)));
         }
-        Opt::ALL.iter().filter(|it| !matches!(it, Opt::MaskVary | Opt::Rewrite)).for_each(|it| due.note(("tool", it)));
+        Opt::ALL
+            .iter()
+            .filter(|it| {
+                !matches!(it, Opt::MaskVary | Opt::Rewrite | Opt::CookiePaths | Opt::ServiceErrors | Opt::ModelCut)
+            })
+            .for_each(|it| due.note(("tool", it)));
         for twist in spelling::all() {
             spelling::readers(twist.0).iter().for_each(|option| due.note((twist, option)));
             [false, true].iter().for_each(|is_tool_call| due.note((twist, is_tool_call)));
+            [false, true]
+                .iter()
+                .filter(|_| twist.0 == Mention::Path)
+                .for_each(|is_decision| due.note(("passes", twist.1, is_decision)));
         }
         Pause::ALL.iter().for_each(|pause| Edit::ALL.iter().for_each(|edit| due.note((pause, edit))));
         due.met.difference(&self.met).cloned().collect()

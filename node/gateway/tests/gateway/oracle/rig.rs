@@ -67,13 +67,15 @@ struct Servers {
     gate: Mutex<Option<(Sink, CancellationToken)>>,
     /// Opens when the current client has its response's head, or has gone.
     head: Mutex<CancellationToken>,
+    /// Whether a first attempt fails with 503, instead of without a response.
+    declines: Mutex<bool>,
 }
 
 struct OracleRig {
     cluster: Cluster,
     state: ModelState,
     servers: Arc<Servers>,
-    targets: [String; 3],
+    targets: [String; 4],
     texts: BTreeMap<Proof, String>,
     allowances: Arc<Allowances>,
     bank: Bank,
@@ -94,6 +96,7 @@ pub async fn run(case: &RequestCase) -> Result<(Vec<Seen>, String), String> {
         cluster: Cluster::start_with(options, "teams: { shop: {} }").await,
         state: ModelState::new(case),
         targets: [
+            listen(&servers, Sink::Upstream).await,
             listen(&servers, Sink::Upstream).await,
             listen(&servers, Sink::Mirror).await,
             listen(&servers, Sink::Service).await,
@@ -195,6 +198,8 @@ impl OracleRig {
             _ => step.leaves.then_some(Sink::Upstream),
         };
         let (gate, addresses) = (CancellationToken::new(), self.cluster.gateway.addresses());
+        *self.servers.declines.lock() =
+            state.decide(intent).is_ok_and(|it| it.route.has(Opt::RetryOn) && !it.route.is_mcp);
         *self.servers.gate.lock() = holder.map(|sink| (sink, gate.clone()));
         let mut refresher = (pause != Some(Pause::Tokens)).then(|| self.bank.serve(Arc::clone(&self.allowances)));
         let address = if intent.via.is_decision() { addresses.decisions } else { addresses.plain }.unwrap();
@@ -227,7 +232,7 @@ impl OracleRig {
         }
         let heard = soon("a response", asking).await.unwrap_or_default();
         // A metered call outlasts its client.
-        if state.routes.iter().any(|route| route.has_any(&[Opt::CostInHeader, Opt::CostInBody])) {
+        if state.routes.iter().any(|route| route.has_any(&[Opt::CostInHeader, Opt::CostInBody, Opt::ModelCut])) {
             gate.cancel();
         }
         until("an idle gateway", || self.cluster.gateway.status().in_flight == 0 && !self.allowances.is_asking()).await;
@@ -292,6 +297,7 @@ async fn respond(
         gate.cancelled().await;
     }
     let response = match (sink, letter.lines("sec-websocket-key").first()) {
+        _ if is_dropped && *servers.declines.lock() => Response::builder().status(503),
         _ if is_dropped => return Err("the first attempt is dropped"),
         (Sink::Service, _) => {
             Response::builder().status(if step.intent.is_unwanted { 403 } else { 200 }).header("x-user", "known")
@@ -312,11 +318,17 @@ async fn respond(
 fn content(step: &RequestStep, number: usize, head: CancellationToken) -> Response<AnyBody> {
     let mut body = json!({ "made-for": number, "result": { "pin": PIN } });
     match step.intent.content {
+        Content::List if step.intent.has_body() => {
+            body["result"]["tools"] = json!([{ "name": "search" }, { "name": "erase" }])
+        }
         Content::Task if step.intent.has_body() => body["result"]["result"]["pin"] = "task-marker".into(),
         Content::Listen if step.intent.has_body() => body["params"]["result"]["pin"] = "task-marker".into(),
         _ => {}
     }
     let mut response = Response::builder().header("date", NOW_DATE).header("cache-control", "max-age=60");
+    if step.intent.method == "POST" {
+        response = response.header("set-cookie", "seen=1; Path=/v2/a");
+    }
     if step.is_personal {
         response = response.header("vary", "x-quorate-consumer, x-quorate-subject");
     }

@@ -26,7 +26,10 @@ pub fn all() -> impl Iterator<Item = (Mention, Twist)> {
     use Twist::*;
     let suits = |(name, twist): &(Mention, Twist)| match name {
         Mention::Version => matches!(twist, Capitals | RivalFirst | RivalLast | Escaped | Brackets | Semicolon),
-        Mention::Path => matches!(twist, Escaped | Semicolon | EncodedSlash | DoubleSlash | WithSecret),
+        Mention::Path => matches!(
+            twist,
+            Escaped | Semicolon | EncodedSlash | DoubleSlash | WithSecret | Backslash | EscapedTwice | SlashTwice
+        ),
         Mention::Amount | Mention::ToolName => {
             matches!(twist, Capitals | RivalFirst | RivalLast | Escaped | Utf7 | Gzip | FormType)
         }
@@ -43,7 +46,7 @@ pub const fn readers(name: Mention) -> &'static [Opt] {
         Mention::Cost => &[Opt::CostInHeader],
         Mention::User => &[Opt::SetUser, Opt::DefaultUser, Opt::Service],
         Mention::Version => &[Opt::Api],
-        Mention::Path => &[Opt::OddPaths],
+        Mention::Path => &[Opt::OddPaths, Opt::EncodedPaths],
         Mention::Amount => &[Opt::CostInBody],
         Mention::Consumer | Mention::Tool | Mention::ToolName | Mention::Framing => &[],
     }
@@ -92,6 +95,10 @@ impl Letter {
         if intent.is_websocket() {
             letter.add("sec-websocket-version", "13");
         }
+        if intent.is_overridden() {
+            letter.add(["x-http-method-override", "x-http-method", "x-method-override"][number % 3], &intent.method);
+            letter.method = "POST".to_owned();
+        }
         letter.write_body(intent);
         step.twists.iter().for_each(|twist| letter.twist(*twist, intent, texts));
         letter
@@ -112,6 +119,7 @@ impl Letter {
             Content::NoId => r#""method":"notifications/initialized""#,
             Content::Search => r#""id":1,"method":"tools/call","params":{"name":"search"}"#,
             Content::OtherTool => r#""id":1,"method":"tools/call","params":{"name":"erase"}"#,
+            Content::List => r#""id":1,"method":"tools/list""#,
             Content::Task => r#""id":1,"method":"tasks/get","params":{"taskId":"1"}"#,
             Content::Listen => r#""id":1,"method":"subscriptions/listen","params":{"notifications":{"taskIds":["1"]}}"#,
         };
@@ -154,6 +162,9 @@ impl Letter {
                     Twist::Escaped => format!("{start}/%{:x}{}", last.as_bytes()[0], &last[1..]),
                     Twist::Semicolon => format!("{start}/{last};x=1"),
                     Twist::EncodedSlash if !start.is_empty() => format!("{start}%2F{last}"),
+                    Twist::Backslash if !start.is_empty() => format!("{start}%5c{last}"),
+                    Twist::SlashTwice if !start.is_empty() => format!("{start}%252F{last}"),
+                    Twist::EscapedTwice => format!("{start}/%25{:x}{}", last.as_bytes()[0], &last[1..]),
                     Twist::WithSecret => {
                         format!("{start}/{}", texts[if intent.forges { &Proof::WrongKey } else { &Proof::WrongToken }])
                     }
@@ -245,8 +256,9 @@ impl Letter {
 
     /// The path as the most lenient server reads it.
     pub fn normalized_path(&self) -> String {
-        let decoded = percent_decode_str(self.path.strip_prefix("/v2").unwrap_or(&self.path)).decode_utf8_lossy();
-        let segments = decoded.split('/').filter_map(|one| one.split(';').next()).filter(|one| !one.is_empty());
+        let path = self.path.strip_prefix("/v2").unwrap_or(&self.path).to_owned();
+        let decoded = (0..4).fold(path, |path, _| percent_decode_str(&path).decode_utf8_lossy().into_owned());
+        let segments = decoded.split(['/', '\\']).filter_map(|one| one.split(';').next()).filter(|one| !one.is_empty());
         segments.flat_map(|one| ["/", one]).collect()
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::{
     document::{
-        Balance, Credentials, HealthCheck, HealthProbe, HostHeader, Per, ProxyProtocol, RequestsMax, Upstream,
-        UpstreamProtocol, UpstreamTarget,
+        AffinityCookies, Balance, CredentialPlace, Credentials, HealthCheck, HealthProbe, HostHeader, Per,
+        ProxyProtocol, RequestsMax, Upstream, UpstreamProtocol, UpstreamTarget,
     },
     field::{FieldShape as Is, FieldSpec, FieldTable},
     kind::limit::part,
@@ -16,6 +16,8 @@ use units::Span;
 
 /// More retries would only keep a client waiting for a failing upstream.
 const RETRIES_MAX: u32 = 5;
+/// Each response is compared with every status in `retry_on`.
+const RETRIED_STATUSES_MAX: usize = 16;
 /// Enough to express shares in percent.
 const WEIGHT_MAX: u32 = 100;
 /// A higher value would limit nothing, because connections are bounded too.
@@ -51,11 +53,17 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
         FieldSpec::new(
             "retries",
             Is::Integer(0, RETRIES_MAX as u64),
-            "Retries of an idempotent request without a body that got no response.",
+            "Retries of an idempotent request without a body that got no response, or a status in `retry_on`.",
         )
         .or("2"),
+        FieldSpec::new(
+            "retry_on",
+            Is::List(&Is::Integer(400, 599)),
+            "At most 16 statuses after which another target is tried.",
+        )
+        .since(Feature::ProxyOptions),
         FieldSpec::new("health", Is::Table(&HEALTH), "Active health checks."),
-        FieldSpec::new("ca", Is::Text, "PEM certificates that the targets' certificates must chain to.")
+        FieldSpec::new("ca", Is::Text, "PEM certificates of the targets' CAs, or of the targets themselves.")
             .or("the system's"),
         FieldSpec::new("server_name", Is::Text, "The name that the targets' certificates must carry.")
             .or("the target's host"),
@@ -162,6 +170,7 @@ impl DocumentReader<'_> {
             }),
             retries: self
                 .field(&fields, path, "retries", |reader, node, path| reader.number(node, path, 0, RETRIES_MAX)),
+            retry_on: self.field(&fields, path, "retry_on", Self::retried_statuses).unwrap_or_default(),
             health: self.field(&fields, path, "health", Self::health_check),
             ca: self.field(&fields, path, "ca", Self::certificates),
             server_name: self.field(&fields, path, "server_name", |reader, node, path| {
@@ -200,6 +209,9 @@ impl DocumentReader<'_> {
         if upstream.targets.is_empty() && fields.get("targets").is_some() && self.places.len() == before {
             self.wrong(node.position, &Path::Key(path, "targets"), "at least one target is required");
         }
+        if upstream.retries == Some(0) && !upstream.retry_on.is_empty() {
+            self.wrong(node.position, &Path::Key(path, "retry_on"), "has no effect with `retries: 0`");
+        }
         if upstream.proxy_protocol.is_some() && upstream.protocol != UpstreamProtocol::Http1 {
             let message = "requires HTTP/1.1, because HTTP/2 shares connections between clients: remove protocol";
             self.wrong(node.position, &Path::Key(path, "proxy_protocol"), message);
@@ -220,6 +232,18 @@ impl DocumentReader<'_> {
             self.wrong(node.position, &Path::Key(path, "credentials"), message);
         }
         (self.places.len() == before).then_some(upstream)
+    }
+
+    fn retried_statuses(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<u16>> {
+        let mut statuses =
+            self.list(node, path, |reader, node, path| u16::try_from(reader.number(node, path, 400, 599)?).ok())?;
+        statuses.sort_unstable();
+        statuses.dedup();
+        if statuses.len() > RETRIED_STATUSES_MAX {
+            let message = format!("too many statuses: {} (maximum {RETRIED_STATUSES_MAX})", statuses.len());
+            self.wrong(node.position, path, message);
+        }
+        Some(statuses)
     }
 
     /// `https://10.0.0.5:8443`, or `{ url: …, weight: 3 }`.
@@ -312,12 +336,17 @@ fn balance(text: &str) -> Result<Balance, String> {
         "round-robin" => return Ok(Balance::RoundRobin),
         _ => {}
     }
+    let cookie = text.strip_prefix("hash:").filter(|rest| rest.starts_with("cookie:"));
+    if let Some(named) = cookie.and_then(CredentialPlace::parse).transpose()? {
+        let own = CredentialPlace::Cookie(format!("quorate-{}", named.name()));
+        return Ok(Balance::Cookie(Box::new(AffinityCookies { named, own })));
+    }
     match text.strip_prefix("hash:").map(part) {
         Some(Ok(per)) if per != Per::Route => Ok(Balance::Hash(per)),
         Some(Err(message)) if text.starts_with("hash:header:") || text.starts_with("hash:claim:") => Err(message),
         _ => Err(format!(
             "{text:?} is not a balancing method: use least-busy, round-robin or hash:consumer (or key, ip, \
-             header:NAME, claim:NAME)"
+             header:NAME, cookie:NAME, claim:NAME)"
         )),
     }
 }

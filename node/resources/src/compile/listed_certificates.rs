@@ -1,0 +1,100 @@
+//! Verifies a server by the certificates in `ca`. Each is trusted as a CA, and as itself.
+//!
+//! `webpki` knows only the first use. It rejects what `openssl req -x509` makes by default, because that certificate is
+//! marked as a CA and has its name only in the subject.
+
+use rustls::{
+    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    client::{
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+    },
+    crypto::{self, WebPkiSupportedAlgorithms, aws_lc_rs},
+    server::ParsedCertificate,
+};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+#[derive(Debug)]
+pub(super) struct ListedCertificates {
+    listed: Vec<CertificateDer<'static>>,
+    roots: RootCertStore,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ListedCertificates {
+    pub(super) fn read(pem: &str) -> Result<Self, String> {
+        let listed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+        let (listed, mut roots) = (listed.map_err(|_| "ca: contains invalid PEM")?, RootCertStore::empty());
+        for certificate in &listed {
+            roots.add(certificate.clone()).map_err(|error| format!("ca: {error}"))?;
+        }
+        Ok(Self { listed, roots, algorithms: aws_lc_rs::default_provider().signature_verification_algorithms })
+    }
+}
+
+impl ServerCertVerifier for ListedCertificates {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        above: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let parsed = ParsedCertificate::try_from(own)?;
+        if self.listed.iter().any(|listed| listed.as_ref() == own.as_ref()) {
+            let (_, fields) = X509Certificate::from_der(own).map_err(|_| CertificateError::BadEncoding)?;
+            check_dates_and_purpose(&fields, now)?;
+            if is_named_by_subject(&fields, name) {
+                return Ok(ServerCertVerified::assertion());
+            }
+        } else {
+            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, above, now, self.algorithms.all)?;
+        }
+        verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+fn check_dates_and_purpose(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
+    let (validity, now) = (certificate.validity(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
+    let usage = certificate.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
+    if now < validity.not_before.timestamp() {
+        Err(CertificateError::NotValidYet)
+    } else if now > validity.not_after.timestamp() {
+        Err(CertificateError::Expired)
+    } else if usage.is_some_and(|usage| !usage.value.server_auth) {
+        Err(CertificateError::InvalidPurpose)
+    } else {
+        Ok(())
+    }
+}
+
+/// The common name counts only in a certificate without alternative names (RFC 6125, section 6.4.4).
+fn is_named_by_subject(certificate: &X509Certificate<'_>, name: &ServerName<'_>) -> bool {
+    let mut common = certificate.subject().iter_common_name().filter_map(|common| common.as_str().ok());
+    matches!(certificate.subject_alternative_name(), Ok(None))
+        && common.any(|common| common.eq_ignore_ascii_case(&name.to_str()))
+}
