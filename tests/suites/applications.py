@@ -223,7 +223,8 @@ def gitea(site):
         site.run("git", *command.split(), inside="mine")
     site.run("git", "clone", "-b", "fix/one", remote, "theirs")
     expect((site.folder / "theirs/blob").read_bytes(), content)
-    wait_for("the branch", lambda: api(f"repos/{USER}/notes/branches/fix%2Fone").get("name") == "fix/one")
+    wait_for("Gitea to process the push", lambda: not api(f"repos/{USER}/notes")["empty"])
+    expect(api(f"repos/{USER}/notes/branches/fix%2Fone")["name"], "fix/one")
 
     def visit(path, *options):
         browser = ["-H", key, "-L", "-b", "jar", "-c", "jar", "-o", "page", "-w", "%{http_code} %{url_effective}"]

@@ -147,7 +147,7 @@ pub const OPTIONS: &[RouteOption] = &[
     option(&[("match", "{ plan: { present: false } }"), KEYS], &[
         GuardProbe { holds: |r| r.headers.get_all("vary").iter().any(|names| names.to_str().unwrap().contains("x-api-key")), ..GET },
     ]),
-    option(&[("method_override", "true")], &[
+    option(&[("method_override", "true"), UPSTREAM], &[
         GuardProbe { method: "POST", header: ("x-http-method-override", "GET"), holds: |r| r.status.as_u16() < 400, ..GET },
     ]),
     option(&[("keep_request_id", "true")], &[
