@@ -15,7 +15,7 @@ http.Server.prototype.listen = function () {
 const login = http.createServer().listen()
 const issuer = await servers.pop()
 const provider = new Provider(issuer, {
-  scopes: ['openid', 'offline_access', 'tools', 'weather'],
+  scopes: ['openid', 'offline_access', 'tools'],
   findAccount: (_context, sub) => ({ accountId: sub, claims: () => ({ sub }) }),
   features: {
     devInteractions: { enabled: false },

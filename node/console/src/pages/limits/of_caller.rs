@@ -33,7 +33,7 @@ pub(in crate::pages) async fn access_warning(visit: &Visit, consumer: &str) -> O
 
 fn without_access(found: &ConsumerLimitsReply) -> Option<Html> {
     let text = html!(
-        "Its keys are rejected, because no {} permits it on a route. It usually lacks a role: add one with <i>Edit…</i> on the consumer's page.",
+        "Its keys are rejected, because no {} permits it on a route. It usually lacks a role, which an operator adds by editing the consumer.",
         link("/policies", &[], "policy")
     );
     found.calls_no_route.then(|| notice("warn", "This consumer can call no route", &text))
