@@ -325,6 +325,15 @@ impl ProxyPair {
         let path = respelled(&probe.target);
         let is_same = |old: &Observed, new: &Observed| old.iter().eq(new.iter().filter(|(key, _)| **key != "problem"));
         let (mut old, mut new, mut last) = (old.clone(), new.clone(), None);
+        if is_reported("joins several values")
+            && new.get("headers").is_some_and(|all| all.contains("x-value=;"))
+            && old.get("headers").is_some_and(|all| ["::", ":;", "-;"].iter().any(|gap| all.contains(gap)))
+        {
+            for one in [&mut old, &mut new] {
+                edit(one, &["headers"], |all| without(all, "x-value"));
+            }
+            last = Some("joins several values");
+        }
         for (remark, change) in changes.into_iter().filter(|(remark, _)| is_reported(remark)) {
             if !is_same(&old, &new) && (remark != SPELLING || path != probe.target) {
                 change(&mut old);

@@ -145,8 +145,18 @@ impl OrderedRoutes {
         let outcome = |rule: &usize| rules.get(*rule).map(|rule| (rule.action, rule.requests.path.template()));
         for (first, second, pattern) in &precedence.conflicts {
             let differs = names == RouteNames::Numbered || outcome(first) != outcome(second);
-            if let Some((first, second)) = route(first).zip(route(second)).filter(|_| differs) {
-                report_conflict(draft, first, second, pattern);
+            let Some((loser, heir)) = route(first).zip(route(second)).filter(|_| differs) else { continue };
+            match names {
+                RouteNames::Numbered => report_conflict(draft, loser, heir, pattern, RemarkKind::Missing),
+                RouteNames::Given if first < second => {
+                    report_conflict(draft, loser, heir, pattern, RemarkKind::Changed)
+                }
+                RouteNames::Given => {
+                    let message = format!(
+                        "some of its requests for {pattern} may now get 405: check them with `quoratectl explain`"
+                    );
+                    draft.remark_once(remark(draft, loser, RemarkKind::Changed, &message));
+                }
             }
         }
         self.report_joined(draft, rules, &precedence.entries);
@@ -296,7 +306,7 @@ fn refuses(route: &RouteDraft) -> bool {
     matches!(route.answer, Some(ResponseDraft::Fixed { status: 400.., .. }))
 }
 
-fn report_conflict(draft: &mut Draft, first: &RouteDraft, second: &RouteDraft, pattern: &str) {
+fn report_conflict(draft: &mut Draft, first: &RouteDraft, second: &RouteDraft, pattern: &str, least: RemarkKind) {
     let is_open = !refuses(second) && !second.guard.is_closed;
     let is_exposed = is_open && (first.answer.is_some() || second.guard.admits_more_than(&first.guard));
     let message = format!(
@@ -304,12 +314,7 @@ fn report_conflict(draft: &mut Draft, first: &RouteDraft, second: &RouteDraft, p
          match: narrow that route's `match`",
         second.name
     );
-    draft.remark_once(remark(
-        draft,
-        first,
-        if is_exposed { RemarkKind::Exposed } else { RemarkKind::Missing },
-        &message,
-    ));
+    draft.remark_once(remark(draft, first, if is_exposed { RemarkKind::Exposed } else { least }, &message));
 }
 
 /// Reports a difference at the first route that has it.

@@ -374,7 +374,7 @@ fn a_document_that_is_too_large_is_copied_without_its_prose() {
 
 #[test]
 fn stars_and_queries_in_paths_lose_no_route() {
-    let routes = "[{ name: a, paths: [/a], methods: [GET] }, { name: b, paths: ['/a/docs/*', '/b?c=d', '~/e/*'] }, { name: c, paths: ['~/*'] }]";
+    let routes = "[{ name: a, paths: [/a], methods: [GET] }, { name: b, paths: ['/a/docs/*', '/b?c=d', '~/e/*'] }, { name: c, paths: ['~/*$'] }]";
     let text = format!("_format_version: '3.0'\nservices: [{{ url: 'http://a.test', routes: {routes} }}]");
     let imported = Imported::new(Kong, "in.yaml", &text).whole();
     assert!(imported.says(Changed, "literal star") && imported.says(Changed, "matched no request"));

@@ -206,3 +206,12 @@ fn routes_whose_conditions_tie_keep_their_names() {
     assert_eq!(names, ["b", "b-2", "a"]);
     assert_eq!(imported.1["routes"]["b-2"]["match"]["headers"].as_object().unwrap().len(), 2);
 }
+
+#[test]
+fn a_stripped_prefix_keeps_its_route_beside_a_parameter() {
+    let routes = "{ name: a, paths: [/a/top] }, { name: b, paths: ['~/a/[^/]+$'], methods: [PUT] }";
+    let text = format!("_format_version: '3.0'\nservices: [{{ url: 'http://a.test', routes: [{routes}] }}]");
+    let imported = Imported::new(import::ImportSource::Kong, "in.yaml", &text).whole();
+    assert!(self::routes(&imported).any(|route| route["paths"] == json!(["/a/top"]) && route["methods"][0] == "GET"));
+    assert!(imported.says(Changed, "may now get 405"));
+}

@@ -22,6 +22,8 @@ const BODIES: &str = "bodies above 64 MiB now get 413: raise `body_bytes_max` on
 const FAILOVER: &str = "among several targets, the least busy is now the default, an unreachable one is always skipped, \
                         and only idempotent requests without a body are sent twice, within a budget and not after a \
                         timeout (docs/upstreams.md)";
+const TEMPLATES: &str = "a header that joins several values is no longer sent if the request lacks one of them, such as \
+                         its query: give each optional value its own header";
 const PAUSES: &str = "routes with different read timeouts share an upstream, so the longest bounds all pauses within a \
                       response: see its `idle_timeout`";
 
@@ -34,10 +36,11 @@ impl Draft {
         // Kong and Traefik merged slashes before they forwarded a path.
         let mut forms = vec!["encoded-slash", "encoded-backslash", "encoded-percent", "semicolon"];
         forms.extend(matches!(self.source, ImportSource::Nginx | ImportSource::Apisix).then_some("empty-segment"));
-        let (mut has_routes, mut has_unbounded) = (false, false);
+        let (mut has_routes, mut has_unbounded, mut has_template) = (false, false, false);
         for (_, route) in self.fields_in(Section::Routes) {
             let forwards = route.contains_key("upstream") || route.contains_key("split");
             has_routes = true;
+            has_template |= route.values().any(joins_optional_values);
             has_unbounded |= forwards && !route.contains_key("body_bytes_max");
             // If two routes of a host allowed `%2F`, `/a%2Fb` could take another route than it did in the old gateway.
             let takes_all = route.get("paths") == Some(&json!(["/{*rest}"]))
@@ -52,6 +55,7 @@ impl Draft {
         self.report_if(has_routes, OVERRIDES);
         self.report_if(has_unbounded && self.source != ImportSource::Nginx, BODIES);
         self.report_if(has_several, FAILOVER);
+        self.report_if(has_template, TEMPLATES);
     }
 
     /// Traefik waits without a limit. The others run on nginx, whose read timeout also bounds each pause in a response.
@@ -108,6 +112,13 @@ impl Draft {
         self.remark_once(self.remark(RemarkKind::Changed, 0, message));
         Some(format!("hash:cookie:{name}"))
     }
+}
+
+/// Whether a field has a header template with a variable that a request may lack. The old gateway took it as empty.
+fn joins_optional_values(field: &Value) -> bool {
+    let template = field.get("template").and_then(Value::as_str).unwrap_or_default();
+    ["{header:", "{query", "{consumer"].iter().any(|variable| template.contains(variable))
+        || field.as_object().is_some_and(|fields| fields.values().any(joins_optional_values))
 }
 
 fn span(fields: &Map<String, Value>, name: &str) -> Option<Span> {

@@ -141,6 +141,17 @@ impl PathMap {
         Self::new(self.parts.iter().map(part).collect(), PathTarget::Same)
     }
 
+    /// This pattern without conditions, in which the parameter that a prefix ends in is that prefix's text: `/a/top/b`
+    /// for `/a/{id}/b` and `/a/top{*rest}`.
+    pub fn with_end_of(&self, prefix: &Self) -> Option<Self> {
+        let (place, last) = prefix.parts.split(|part| *part == SLASH).enumerate().last()?;
+        let [text @ .., PathPart::Rest(_)] = last else { return None };
+        let own = self.untested().parts;
+        let mut segments: Vec<&[PathPart]> = own.split(|part| *part == SLASH).collect();
+        *segments.get_mut(place).filter(|one| !text.is_empty() && matches!(one, [PathPart::Segment(_)]))? = text;
+        Some(Self::new(segments.join(&SLASH), PathTarget::Same))
+    }
+
     /// The same paths with a fixed target, which may be percent-encoded.
     pub fn to_fixed(&self, path: &str) -> Self {
         let pieces = decoded(path).map(|path| path.into_iter().map(TargetPiece::Byte).collect());

@@ -131,11 +131,24 @@ impl RulePrecedence {
         for loser in losers {
             let must_precede = if is_numbered { loser.rule < entry.rule } else { is_due(&loser) };
             let suffices = |one: &RuleEntry| if must_precede { precedes(one) } else { is_beside(one) };
+            let (own, theirs) = (&loser.requests.path, &entry.requests.path);
+            // Where a prefix ends in a parameter, only its own text keeps the rewrite and needs no condition.
+            let literal = (!is_numbered).then(|| own.with_end_of(theirs).or_else(|| theirs.with_end_of(own))).flatten();
+            let fits = |new: &RuleEntry| {
+                new.requests.is_within(&loser.requests, budget)
+                    && (literal.is_none() || new.requests.path.is_unchanged() || new.requests.path.template().is_some())
+            };
+            if let Some(path) = literal.clone()
+                && let Some(new) = loser.narrowed(&entry.requests.untested().with(path), budget).filter(fits)
+            {
+                let place = new.rank.place.clone();
+                self.add(new, |one| one.rank.place <= place, budget);
+            }
             if !is_numbered
                 && !is_beside(&loser)
                 && let Some(new) = loser.narrowed(&entry.requests.untested(), budget)
                 && is_beside(&new)
-                && new.requests.is_within(&loser.requests, budget)
+                && fits(&new)
             {
                 let is_done = suffices(&new);
                 self.add(new, |one| if is_done { suffices(one) } else { is_beside(one) }, budget);
@@ -145,7 +158,7 @@ impl RulePrecedence {
             }
             let Some(new) = loser.narrowed(&entry.requests, budget) else { continue };
             let has_room = is_numbered || self.crowds.get(&new.slot()).is_none_or(|count| *count < COMBINATIONS_MAX);
-            if has_room && suffices(&new) && new.requests.is_within(&loser.requests, budget) {
+            if has_room && suffices(&new) && fits(&new) {
                 self.add(new, suffices, budget);
             } else {
                 self.conflicts.insert((loser.rule, entry.rule, entry.requests.path.pattern()));
