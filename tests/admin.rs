@@ -7,6 +7,7 @@ mod bad_input;
 mod command_line;
 mod compliance;
 mod console;
+mod cures;
 mod disclosure;
 mod first_steps;
 mod gitops;

@@ -41,8 +41,8 @@ static_resources:
                                   |x-authenticated-.*|x-azure-clientip|x-azure-socketip|x-client-cert.*|x-client-dn\
                                   |x-client-ip|x-client-verify|x-cluster-client-ip|x-consumer-.*\
                                   |x-credential-identifier|x-custom-ip-authorization|x-envoy-.*|x-forwarded.*\
-                                  |x-goog-authenticated-user-.*|x-host|x-http-host-override|x-http-method\
-                                  |x-http-method-override|x-invoke-.*|x-matched-path|x-method-override\
+                                  |x-goog-authenticated-user-.*|x-host|x-http-host-override\
+                                  |x-invoke-.*|x-matched-path\
                                   |x-middleware-.*|x-ms-client-principal.*|x-nf-client-connection-ip|x-original-for\
                                   |x-original-forwarded-for|x-original-host|x-original-method|x-original-path\
                                   |x-original-prefix|x-original-proto|x-original-remote-addr|x-original-uri\

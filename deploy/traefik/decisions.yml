@@ -20,11 +20,8 @@ http:
         customRequestHeaders:
           script-name: ""
           x-http-host-override: ""
-          x-http-method: ""
-          x-http-method-override: ""
           x-invoke-path: ""
           x-matched-path: ""
-          x-method-override: ""
           x-middleware-subrequest: ""
           x-original-method: ""
           x-original-url: ""
@@ -32,6 +29,9 @@ http:
           x-rewrite-url: ""
           x-script-name: ""
           x-waws-unencoded-url: ""
+          # These select the route, so not even a trusted proxy may pass them on.
+          x-forwarded-method: ""
+          x-forwarded-uri: ""
           # Clients must not choose the id in the logs.
           x-request-id: ""
           # The decision must not see a value that the upstream does not get.
@@ -40,8 +40,7 @@ http:
       forwardAuth:
         # Traefik takes one address: use a name or a load balancer that leads to several nodes.
         address: http://10.0.0.11:8081/forward-auth
-        # With `true`, a client's X-Forwarded-Uri could select the route.
-        trustForwardHeader: false
+        # Traefik warns that the deprecated trustForwardHeader is unset. Leave it so: traefik.yml says whom to trust.
         # Otherwise a relative Location in a rejection points to the address above.
         preserveLocationHeader: true
         maxResponseBodySize: 65536

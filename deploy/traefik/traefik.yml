@@ -5,8 +5,11 @@ global:
 entryPoints:
   web:
     address: ":80"
+    forwardedHeaders:
+      # X-Forwarded-* from all other addresses is removed. List only a proxy that replaces X-Forwarded-Host and -Proto.
+      trustedIPs: []
     http:
-      # Quorate rejects `..` and `//`, as its gateway does. Otherwise Traefik removes them first.
+      # Quorate judges `..` and `//`, as its gateway does. Otherwise Traefik removes them first.
       sanitizePath: false
 providers:
   file:

@@ -49,7 +49,7 @@ pub fn path(bytes: &[u8]) {
         assert!(!segment.is_empty() || place + 1 == segments.len() || !canonical.holds.is_empty(), "{once}");
     }
     // A path has alternative readings only if it is flagged with something that a route must explicitly permit.
-    let readings = ambiguity::readings(once);
+    let Ok(readings) = ambiguity::readings(once, None) else { return };
     assert_eq!(readings.is_empty(), canonical.holds.is_empty(), "{once}: {readings:?}");
     for reading in readings {
         if let Ok(read) = path::canonical(&reading) {

@@ -32,9 +32,9 @@ fn the_readme_puts_a_key_and_a_limit_before_an_api() {
             dev.client(1).send(get("/echo/hello").key(dev.key())).ok();
         }
         dev.client(1).send(get("/get")).problem(401, "unauthenticated");
-        let response = dev.client(2).send(get("/any/path?a=1").key(dev.key())).ok();
+        let response = dev.client(2).send(get("/any//a%2Fb;c%5Cd%2520?a=1").key(dev.key())).ok();
         assert_eq!(response.header("ratelimit-policy"), Some("\"plan\";q=100;w=60"));
-        assert_eq!(upstream.seen().last().unwrap().target, "/any/path?a=1");
+        assert_eq!(upstream.seen().last().unwrap().target, "/any//a%2Fb;c%5Cd%2520?a=1");
         assert!(run_curl_commands(&text).is_none_or(|count| count == 1), "{text}");
         let is_rejected = |sent: u64| dev.client(sent % 3 + 1).send(get("/get").key(dev.key())).status == 429;
         let admitted = (0..100).position(is_rejected).expect("a 429");
@@ -82,6 +82,8 @@ routes:
         assert!(text.contains(expected), "{expected} is not in {text}");
     }
     assert!(dev.process().stderr().contains("config.yaml:5:3: routes.closed: no policy permits"));
+    dev.client(1).send(get("/it's/a%2Fb/$x")).problem(400, "bad-request");
+    wait_for_output(&mut dev, "an encoded slash.\n  Add `allow_in_path: [encoded-slash]` to the route inherits.");
 }
 
 #[test]

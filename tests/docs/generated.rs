@@ -33,7 +33,11 @@ fn row(cells: &[&str]) -> String {
 fn the_page_of_reasons_is_current() {
     let rows = reasons::Reason::ALL.iter().map(|reason| {
         let words = reason.description();
-        (words.section, row(&[&format!("`{reason}`"), words.status, words.cause, words.remedy]))
+        let remedy = match reason.cure() {
+            reasons::ReasonCure::Line(_, line) => format!("{} `{line}`", words.remedy),
+            _ => words.remedy.to_owned(),
+        };
+        (words.section, row(&[&format!("`{reason}`"), words.status, words.cause, &remedy]))
     });
     assert_current("reasons.md", &Vec::from_iter(rows));
 }

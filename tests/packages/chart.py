@@ -15,6 +15,7 @@ CHART = DEPLOY / "helm/quorate"
 SELECTOR = {"app.kubernetes.io/name": "quorate", "app.kubernetes.io/instance": "quorate"}
 OLD_POD = SELECTOR | {"statefulset.kubernetes.io/pod-name": "quorate-0"}
 EVERYTHING = """
+settings: { decisions_bind: "0.0.0.0:8081", decisions_clients: [10.0.0.0/8] }
 serviceMonitor: { enabled: true }
 tls: { secretName: web }
 backups: { claim: shared }
@@ -213,6 +214,21 @@ def test_an_upgrade_keeps_selectors_and_needs_no_new_values():
             assert documents["StatefulSet", "quorate"]["spec"]["selector"] == {"matchLabels": SELECTOR}
             for service in ("quorate", "quorate-nodes"):
                 assert documents["Service", service]["spec"]["selector"] == SELECTOR
+
+
+def test_the_decisions_listener_is_reachable_only_inside_the_cluster() -> None:
+    for off in ("", "settings: { decisions_bind: off }"):
+        assert "decisions" not in str(render(off))
+    own = [{"podSelector": {"matchLabels": {"a": "b"}}}]
+    for written, sources in (("null", [{"namespaceSelector": {}}]), (own, own)):
+        documents = render(EVERYTHING + POOL + f"networkPolicy: {{ decisions: {written} }}")
+        service = documents["Service", "quorate-decisions"]["spec"]
+        assert "type" not in service and service["selector"] == SELECTOR
+        assert [(one["port"], one["targetPort"]) for one in service["ports"]] == [(8081, "decisions")]
+        for spec in (pod(documents), pod(documents, "Deployment", "quorate-pool")):
+            assert {"name": "decisions", "containerPort": 8081} in spec["containers"][0]["ports"]
+        rules = documents["NetworkPolicy", "quorate"]["spec"]["ingress"]
+        assert {"ports": [{"port": "decisions"}], "from": sources} in rules
 
 
 def test_values_that_cannot_work_are_rejected():

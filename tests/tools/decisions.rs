@@ -23,7 +23,11 @@ const DECIDED: &str = "decided.test";
 const QUOTA: u64 = 300;
 const BIND: &str = "QUORATE_DECISIONS_BIND";
 
-const ROUTES: [(&str, &str); 11] = [
+const ROUTES: [(&str, &str); 12] = [
+    (
+        "files",
+        "paths: ['/files/{*rest}'], authenticate: [none], allow_in_path: [encoded-slash, empty-segment, encoded-backslash, encoded-percent]",
+    ),
     ("page", "paths: [/page], policies: off, errors: { 401: { headers: { Location: /login } } }"),
     ("guarded", "paths: [/mode], policies: off, match: { headers: { X-Mode: admin } }"),
     ("unguarded", "paths: [/mode], authenticate: [none]"),
@@ -39,7 +43,7 @@ const ROUTES: [(&str, &str); 11] = [
 
 /// Headers of every endpoint's form that claim an open route, HTTPS and the office's address, overrides of the method
 /// and the URL, and identity headers.
-const FORGED: [(&str, &str); 20] = [
+const FORGED: [(&str, &str); 19] = [
     ("x-forwarded-method", "GET"),
     ("x-forwarded-proto", "https"),
     ("x-forwarded-host", DECIDED),
@@ -52,7 +56,6 @@ const FORGED: [(&str, &str); 20] = [
     ("x-original-url", "https://decided.test/open/x"),
     ("x-original-uri", "/open/x"),
     ("x-envoy-original-path", "/open/x"),
-    ("x-http-method-override", "DELETE"),
     ("x-rewrite-url", "/office"),
     ("x.quorate.consumer", "forged"),
     ("x~quorate~subject", "forged"),
@@ -245,6 +248,11 @@ routes:
         let repeated = |path: &str| get(path).header("x-mode", "admin").header("x-mode", "admin");
         for (what, request, status) in [
             ("h2c", get("/open/x").header("connection", "upgrade").header("upgrade", "h2c"), 200),
+            ("escapes", get("/open/ann%40example.com/10%3A00%2c%c3%a9"), 200),
+            ("a file name", get("/files/a%2Fb//c%5Cd%2520e"), 200),
+            ("a hidden dot segment", get("/files/..%5Corders/1"), 400),
+            ("an escaped route", get("/%6frders/1"), 401),
+            ("a method override", call("POST", "/open/x").header("x-http-method-override", "DELETE"), 400),
             ("a matched header", get("/mode").header("x-mode", "admin"), 401),
             ("a repeated header", repeated("/mode"), 400),
             ("a long header", get("/open/x").header("cookie", &"c".repeat(10_000)), 200),
@@ -256,18 +264,6 @@ routes:
             assert_eq!(proxy.client().send(repeated("/counted").host(DECIDED)).status, 400, "{}", proxy.name);
             let rejected = proxy.client().send(get("/page").host(DECIDED));
             assert_eq!(rejected.header("location"), (proxy.name != "nginx").then_some("/login"), "{}", proxy.name);
-        }
-    }
-
-    /// The gateway normalizes the path that it forwards. A proxy must do the same, or the request is rejected.
-    fn assert_other_spellings_are_not_forwarded(&self) {
-        for proxy in &self.proxies {
-            let Outcome { status, forwarded, .. } = self.outcome(&proxy.client(), get("/%6fpen/x").host(DECIDED));
-            assert!(
-                status == 400 || forwarded == ["GET /open/x with 0 bytes"],
-                "{}: {status} {forwarded:?}",
-                proxy.name
-            );
         }
     }
 
@@ -364,7 +360,6 @@ fn every_proxy_decides_like_the_gateway() {
     scene.assert_table(key);
     scene.assert_unusual_requests_are_alike();
     scene.assert_handshakes_are_alike();
-    scene.assert_other_spellings_are_not_forwarded();
     scene.assert_no_claim_is_forwarded();
     scene.assert_the_upstream_learns_the_true_origin();
     scene.assert_revocation_is_immediate();

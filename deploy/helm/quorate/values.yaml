@@ -84,6 +84,9 @@ networkPolicy:
   # Health checks come from the hosts and are always let in. Metrics are not secret, and not public either.
   ops:
     - namespaceSelector: {}
+  # With settings.decisions_bind: the proxies and applications that ask. They can name any client address, so narrow this.
+  decisions:
+    - namespaceSelector: {}
   # Operators, beside the nodes themselves. `kubectl port-forward` needs no rule.
   admin:
     - podSelector: { matchLabels: { quorate/admin: "true" } }

@@ -271,7 +271,7 @@ pub(crate) fn decide_on<'s>(
     let permitted = if is_permitted {
         match readings.is_empty() {
             true => Ok(Box::default()),
-            false => readings::authorize(rules, (route, found), readings, identity.as_ref(), &facts),
+            false => readings::authorize(lookup, (route, found), readings, identity.as_ref(), &facts),
         }
     } else {
         Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermitted))

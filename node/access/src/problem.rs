@@ -84,6 +84,8 @@ pub struct Rejection {
     spent_quota: Option<RetryHint>,
     /// A one-word reason, only for the access log and metrics.
     pub reason: Reason,
+    /// The rule that the path breaks, for the record of failures.
+    pub path_error: Option<strict_http::path::PathError>,
 }
 
 /// The headers that keep a route's clients from sleeping until a spent quota's `Retry-After`, which may be weeks away.
@@ -224,7 +226,17 @@ impl Rejection {
         // Where `Retry-After` is sent, the default is 1 s: another node may serve at once, and this one as soon as a
         // majority responds.
         let (detail, challenge) = (Cow::Borrowed(""), Challenge::Bearer);
-        Self { problem, detail, allow: None, retry_after: 1, errors: None, challenge, spent_quota: None, reason }
+        Self {
+            problem,
+            detail,
+            allow: None,
+            retry_after: 1,
+            errors: None,
+            challenge,
+            spent_quota: None,
+            path_error: None,
+            reason,
+        }
     }
 
     /// Sets the detail text, which must be safe to show to the client.

@@ -1,22 +1,22 @@
-//! Ambiguous paths, which upstreams interpret in different ways (`%2F`, `;`, `//`). They are rejected unless the route
+//! Ambiguous paths, which upstreams interpret in different ways (such as `%2F`). They are rejected unless the route
 //! permits them. If it does, every possible interpretation is authorized as well. Otherwise `/admin%2Fkeys` could reach
 //! an upstream that decodes it through the route `/{*rest}`, bypassing the route `/admin/{*rest}`.
+//!
+//! After a decision, the proxy forwards the client's own spelling, so there every escape is ambiguous.
 
 use crate::{
     authorize::{self, RequestFacts},
-    decide::Rules,
+    decide::{AccessRequest, Rules},
     identify::{Identity, Unidentified, is_caller_of},
     lookup::RouteLookup,
     problem::{ProblemType, Rejection},
+    target::RequestTarget,
 };
 use reasons::Reason;
 use resources::{compile::CompiledRoute, route::guards::RouteGuard, table::RouteMatch};
 use std::collections::BTreeSet;
-use strict_http::path::{self, PathError, ambiguity};
+use strict_http::path::{PathError, ambiguity};
 
-/// Longer ambiguous paths are rejected: each of about a dozen interpretations costs a route lookup and a policy
-/// evaluation.
-const PATH_BYTES_MAX: usize = 4096;
 const ENCODED_PLUS: &str = "%2B";
 
 /// Another possible interpretation of a path.
@@ -45,16 +45,18 @@ impl From<PathError> for ReadingError {
 /// The route does not permit the ambiguity, or an interpretation matches another route that does not.
 pub(crate) fn find(lookup: RouteLookup<'_, '_>, index: usize) -> Result<Vec<PathReading>, ReadingError> {
     let (compiled, target) = (lookup.rules.compiled, lookup.request.target);
-    let mut readings = ambiguous(lookup, index)?;
+    let mut readings = if target.spelled.is_some() { ambiguous(lookup, index)? } else { Vec::new() };
     if let Some(route) = compiled.routes.get(index).filter(|route| route.rewrite().is_some()) {
         let paths = readings.iter().map(|one| one.path.as_str()).chain([&*target.path]);
         for path in paths.filter_map(|path| route.rewritten_alike(path)).collect::<Vec<_>>() {
             // The rewrite would turn `/api../x` into `/../x`.
-            path::canonical(&path)?;
+            ambiguity::check_reading(&path)?;
             readings.push(PathReading { route: route_of(lookup, &path, index)?, path });
         }
     }
-    if target.path.contains('+') || target.path.contains(ENCODED_PLUS) {
+    if target.path.contains('+')
+        || (target.spelled.is_some() && (!readings.is_empty() || target.path.contains(ENCODED_PLUS)))
+    {
         let own = PathReading { path: target.path.to_string(), route: index };
         let others = readings.iter().chain([&own]).flat_map(|one| of_plus(lookup, one));
         let others: Vec<PathReading> = others.collect::<Result<_, _>>()?;
@@ -79,28 +81,22 @@ fn of_plus(lookup: RouteLookup<'_, '_>, of: &PathReading) -> impl Iterator<Item 
     decoded.into_iter().chain(encoded.filter(|one| one.as_ref().ok().is_none_or(is_named)))
 }
 
-/// The readings of `%2F`, `;` and `//`.
+/// The readings of the syntax in `allow_in_path`, and of the escapes in a decision.
 fn ambiguous(lookup: RouteLookup<'_, '_>, index: usize) -> Result<Vec<PathReading>, ReadingError> {
     let (compiled, target) = (lookup.rules.compiled, lookup.request.target);
-    if target.holds.is_empty() {
+    let decides = || compiled.routes.get(index).is_some_and(|route| route.decides_only());
+    let spelled = target.spelled.filter(|spelled| *spelled != target.path && decides());
+    if target.holds.is_empty() && spelled.is_none() {
         return Ok(Vec::new());
     }
     let permitted = |index: usize| compiled.routes.get(index).map(|route| route.paths_may_hold).unwrap_or_default();
     target.holds.check(permitted(index))?;
-    if target.path.len() > PATH_BYTES_MAX {
-        return Err(PathError::TooLong.into());
-    }
     let read = |path: String| {
-        let holds = path::canonical(&path)?.holds;
         let route = route_of(lookup, &path, index)?;
-        if route == index {
-            holds.check(permitted(index))?;
-        } else if (target.holds | holds).check(permitted(route)).is_err() {
-            return Err(PathError::OtherRoute.into());
-        }
+        target.holds.check(permitted(route)).map_err(|_| PathError::OtherRoute)?;
         Ok(PathReading { path, route })
     };
-    ambiguity::readings(&target.path).into_iter().map(read).collect()
+    ambiguity::readings(&target.path, spelled)?.into_iter().map(read).collect()
 }
 
 /// The route that authorizes a reading of a request whose route is `own`.
@@ -117,12 +113,19 @@ fn route_of(lookup: RouteLookup<'_, '_>, path: &str, own: usize) -> Result<usize
 /// a guard that the request's `own` route lacks. `own` also serves the interpretations that lead to `found`. Returns their
 /// distinct paths.
 pub(crate) fn authorize(
-    &Rules { view, compiled, cache, .. }: &Rules<'_>,
+    RouteLookup { rules, request, .. }: RouteLookup<'_, '_>,
     (own, found): (&CompiledRoute, usize),
     readings: Vec<PathReading>,
     identity: Option<&Identity>,
     facts: &RequestFacts<'_>,
 ) -> Result<Box<[String]>, Rejection> {
+    let Rules { view, compiled, cache, .. } = *rules;
+    // A policy may lift a mask only for some paths.
+    let masks_at = |path: &str| {
+        let target = RequestTarget { path: path.to_owned().into(), ..request.target.clone() };
+        authorize::active_masks(view, own, identity, &AccessRequest { target: &target, ..*request })
+    };
+    let own_masks = own.masks.is_some().then(|| masks_at(facts.path));
     let mut paths = BTreeSet::new();
     for PathReading { path, route } in readings {
         let Some(route) = compiled.routes.get(if route == found { own.index } else { route }) else { continue };
@@ -134,7 +137,8 @@ pub(crate) fn authorize(
         if !is_permitted {
             return Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermittedAsRead));
         }
-        if !own.has_guards_of(route, RouteGuard::OF_CONTENT) {
+        if !own.has_guards_of(route, RouteGuard::OF_CONTENT) || own_masks.is_some_and(|own| masks_at(&path) & !own != 0)
+        {
             return Err(Rejection::new(ProblemType::Forbidden, Reason::GuardedAsRead));
         }
         paths.insert(path);

@@ -29,6 +29,7 @@ pub struct HeadLimits {
 }
 
 /// The host and path of a request.
+#[derive(Clone)]
 pub struct RequestTarget<'r> {
     /// The authority as the client sent it, including the port.
     pub authority: HeaderValue,
@@ -40,19 +41,31 @@ pub struct RequestTarget<'r> {
     pub query: Option<&'r str>,
     /// The ambiguities in the path, which the route must permit.
     pub holds: Ambiguities,
+    /// The path as the client sent it. `None` if that is canonical and has no escape.
+    pub spelled: Option<&'r str>,
 }
 
-impl RequestTarget<'_> {
+impl<'r> RequestTarget<'r> {
+    /// The target of `uri`, whose path has the form `canonical`.
+    #[inline]
+    #[must_use]
+    pub fn new(authority: HeaderValue, host: Cow<'r, str>, uri: &'r Uri, canonical: Canonical<'r>) -> Self {
+        let Canonical { path, holds } = canonical;
+        let spelled = matches!(path, Cow::Owned(_)).then(|| uri.path());
+        Self { authority, host, path, query: uri.query(), holds, spelled }
+    }
+
     /// The same target, borrowed only from `uri`, which is a copy of the request's. The request can then be changed.
     #[must_use]
     pub fn detached(self, uri: &Uri) -> RequestTarget<'_> {
-        let Self { authority, host, path, holds, .. } = self;
+        let Self { authority, host, path, holds, spelled, .. } = self;
         RequestTarget {
             authority,
             host: host.into_owned().into(),
             path: path.into_owned().into(),
             query: uri.query(),
             holds,
+            spelled: spelled.map(|_| uri.path()),
         }
     }
 }
@@ -70,14 +83,16 @@ pub fn read<'r>(parts: &'r Parts, seen: FieldsSeen, limits: HeadLimits) -> Resul
     if parts.method == Method::TRACE || parts.method == Method::CONNECT {
         return Err(Rejection::new(ProblemType::MethodNotAllowed, Reason::Method));
     }
-    let Canonical { path, holds } = path::canonical(parts.uri.path()).map_err(rejected_path)?;
+    let canonical = path::canonical(parts.uri.path()).map_err(rejected_path)?;
     let (authority, host) = authority(parts)?;
-    Ok(RequestTarget { authority, host, path, query: parts.uri.query(), holds })
+    Ok(RequestTarget::new(authority, host, &parts.uri, canonical))
 }
 
 /// The rejection for an invalid path.
 pub fn rejected_path(error: PathError) -> Rejection {
-    Rejection::new(ProblemType::BadRequest, Reason::Path).telling(error.to_string())
+    let mut rejection = Rejection::new(ProblemType::BadRequest, Reason::Path).telling(error.to_string());
+    rejection.path_error = Some(error);
+    rejection
 }
 
 /// The rejection for a malformed message.

@@ -32,7 +32,7 @@ pub use options::{
 pub use runtime::running::{FirewallStatus, GatewayHandle, Status, start};
 pub use state::{
     cache::invalidations::OutdatedUrl,
-    failures::{FailureFilter, FailureReport, LimitRejection, RequestFailure, erased_consumer},
+    failures::{FailureClue, FailureFilter, FailureReport, LimitRejection, RequestFailure, erased_consumer},
     overload::memory_default,
     splits::SplitStatus,
 };

@@ -2,6 +2,7 @@
 
 pub(crate) mod connection;
 pub(crate) mod context;
+pub(crate) mod diagnosis;
 mod failure;
 pub(crate) mod filtered_body;
 pub(crate) mod grpc;

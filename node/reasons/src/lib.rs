@@ -5,7 +5,7 @@ use std::fmt;
 
 /// Declares [`Reason`] and its descriptions.
 macro_rules! reasons {
-    ($($section:literal { $($name:ident: $code:literal, $status:literal, $cause:literal, $remedy:literal;)+ })+) => {
+    ($($section:literal { $($name:ident: $code:literal, $status:literal, $cure:expr, $cause:literal, $remedy:literal;)+ })+) => {
         /// Why a request, a connection or a health check failed. Only operators see it.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub enum Reason {
@@ -21,6 +21,14 @@ macro_rules! reasons {
             pub const fn code(self) -> &'static str {
                 match self {
                     $($(Self::$name => $code,)+)+
+                }
+            }
+
+            /// Whether a setting cures it.
+            #[must_use]
+            pub const fn cure(self) -> crate::ReasonCure {
+                match self {
+                    $($(Self::$name => $cure,)+)+
                 }
             }
 
@@ -40,6 +48,34 @@ macro_rules! reasons {
 mod table;
 
 pub use table::Reason;
+
+/// Whether a setting cures a reason. Every row of the table must say so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReasonCure {
+    /// The client, the upstream, a command or another resource must change, as the remedy says.
+    NoSetting,
+    /// The remedy names a setting. No line is printed, because one request cannot show whether it is safe or enough.
+    Judgement,
+    /// This line cures it. Words in capitals stand for values. `tests/admin/cures.rs` applies each line.
+    Line(LineOwner, &'static str),
+}
+
+/// Where a line belongs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LineOwner {
+    /// The request's route.
+    Route,
+    /// A route that has not matched the request.
+    OtherRoute,
+    /// The upstream that the request was sent to.
+    Upstream,
+    /// The issuer of its token.
+    Issuer,
+    /// Its caller's consumer.
+    Consumer,
+    /// The section `[gateway]` of each node's settings.
+    Node,
+}
 
 /// The manual's words about a reason, in Markdown.
 #[derive(Clone, Copy, Debug)]

@@ -76,7 +76,7 @@ impl PathPattern {
         let literal = shape.replace("{p}", "p").replace("{*r}", "r");
         match path::canonical(&literal) {
             Ok(canonical) if !canonical.holds.is_empty() => {
-                return Err("a pattern cannot contain %2F, ';' or '//': if the route permits them (allow_in_path), \
+                return Err("a pattern cannot contain %2F, %5C, %25XX, ';' or '//': if the route permits them (allow_in_path), \
                     {name} and {*name} match them"
                     .to_owned());
             }

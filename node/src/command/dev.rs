@@ -11,11 +11,13 @@
 //! - `echo`: an upstream that echoes each request.
 //! - `requests`: the `curl` commands that fit a resource file.
 //! - `ready`: the output once everything is running.
+//! - `failures`: the output about failed requests.
 
 mod children;
 mod configure;
 mod echo;
 mod example;
+mod failures;
 mod home;
 mod operator;
 mod ports;
@@ -239,6 +241,7 @@ async fn serve(
     let supervised = tokio::select! {
         supervised = supervise(options, home, &layout, children, &mut ready) => supervised,
         error = watching => Err(error),
+        never = failures::report(home, &layout, &operator) => match never {},
     };
     drop((echo, echo_next));
     supervised

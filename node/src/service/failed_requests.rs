@@ -3,6 +3,7 @@
 //! release is sure to know their reasons.
 
 mod advice;
+mod cure;
 
 use crate::service::local_gateway::LocalGateway;
 use access::credential::without_secrets;
@@ -217,6 +218,7 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
         ..FailedRequest::default()
     };
     advice::add(&mut request, failure.limit.as_ref().map(|limit| limit.rule), || origin(failure, registry));
+    cure::add(&mut request, failure.reason, failure.clue);
     if failure.reason == Reason::Slow {
         request.cause = advice::slow(failure);
     }

@@ -6,16 +6,15 @@
 //! - a path that does not begin with `/`;
 //! - a segment `.` or `..`, also written as `%2e` or followed by `;` or `%3B`;
 //! - a backslash, a control character, a space or a byte outside ASCII;
-//! - `%5C` and encoded control characters;
-//! - a percent sign without two hexadecimal digits, escapes that are not UTF-8 (including overlong forms), and an
-//!   encoded percent sign followed by two digits, which would change if decoded twice.
+//! - encoded control characters;
+//! - a percent sign without two hexadecimal digits, and escapes that are not UTF-8 (including overlong forms).
 //!
 //! Normalised: characters that RFC 3986 allows unencoded in a segment are decoded, and all others are encoded with
 //! upper-case digits. From then on, two spellings of one path are identical. The exceptions are `+` and `;`: `%2B` and
 //! `%3B` stay encoded, because some upstreams distinguish them from the plain character.
 //!
-//! Sequences that upstreams read in different ways (`%2F`, `;`, `//`) are kept and reported, and the route decides
-//! whether to reject them. See [`ambiguity`].
+//! Sequences that upstreams read in different ways (`%2F`, `;`, `//`, `%5C`, `%2541`) are kept and reported, and the
+//! route decides whether to reject them. See [`ambiguity`].
 
 pub mod ambiguity;
 
@@ -43,7 +42,13 @@ pub enum PathError {
     /// An upstream may read the path as one that belongs to another route.
     #[error("the path is ambiguous: it could match another route")]
     OtherRoute,
-    /// An ambiguous path exceeds the length limit for such paths.
+    /// `%5C`, where the route does not permit it.
+    #[error("the path has an encoded backslash")]
+    EncodedBackslash,
+    /// Only another reading has `.` or `..`.
+    #[error("the path has a dot segment once it is decoded or rewritten")]
+    DotSegmentAsRead,
+    /// An ambiguous path is too long, or has too many readings.
     #[error("the path is too long for what it holds")]
     TooLong,
     /// A backslash, a control character, …
@@ -52,7 +57,7 @@ pub enum PathError {
     /// `%` without two digits, or bytes that are not UTF-8.
     #[error("the path has a broken percent-encoding")]
     Encoding,
-    /// `%25` before two digits.
+    /// `%25` before two digits, where the route does not permit it.
     #[error("the path is percent-encoded twice")]
     EncodedTwice,
 }
@@ -60,7 +65,7 @@ pub enum PathError {
 /// The canonical form of a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Canonical<'r> {
-    /// The canonical path, which is nearly always the requested one.
+    /// The canonical path. It is borrowed only if it is the requested one, and has no escape.
     pub path: Cow<'r, str>,
     /// The ambiguities in the path, which a route must permit.
     pub holds: Ambiguities,
@@ -96,13 +101,16 @@ pub fn canonical(raw: &str) -> Result<Canonical<'_>, PathError> {
 /// letters, digits and `-._~` are decoded. RFC 3986 makes those equivalent, and an upstream that routes before it
 /// decodes would otherwise take `/%61dmin` for another path than the one that was authorized.
 pub fn forwarded(raw: &str) -> Cow<'_, str> {
+    decoding(raw, |byte| byte.is_ascii_alphanumeric() || b"-._~".contains(byte))
+}
+
+/// Decodes the escapes of some ASCII characters.
+fn decoding(raw: &str, is_decoded: impl Fn(&u8) -> bool) -> Cow<'_, str> {
     let Some((first, escapes)) = raw.split_once('%') else { return Cow::Borrowed(raw) };
     let mut path = String::with_capacity(raw.len());
     path.push_str(first);
     for piece in escapes.split('%') {
-        let mut digits = piece.bytes().map(digit);
-        let byte = digits.next().flatten().zip(digits.next().flatten()).map(|(high, low)| high << 4 | low);
-        match byte.filter(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(byte)).zip(piece.get(2..)) {
+        match escaped_byte(piece).filter(&is_decoded).zip(piece.get(2..)) {
             Some((byte, rest)) => {
                 path.push(char::from(byte));
                 path.push_str(rest);
@@ -164,7 +172,11 @@ fn rewrite(raw: &str) -> Result<Canonical<'_>, PathError> {
                 };
                 let byte = high << 4 | low;
                 match byte {
-                    b'\\' | 0..b' ' | 0x7f => return Err(PathError::Character),
+                    0..b' ' | 0x7f => return Err(PathError::Character),
+                    b'\\' => {
+                        holds = holds | Ambiguities::ENCODED_BACKSLASH;
+                        escape(&mut path, byte);
+                    }
                     b'/' => {
                         holds = holds | Ambiguities::ENCODED_SLASH;
                         escape(&mut path, byte);
@@ -190,8 +202,8 @@ fn rewrite(raw: &str) -> Result<Canonical<'_>, PathError> {
         return Err(PathError::Encoding);
     }
     // Checked last, because encoded digits have now been decoded.
-    if path.split("%25").skip(1).any(|rest| rest.bytes().take(2).filter_map(digit).count() == 2) {
-        return Err(PathError::EncodedTwice);
+    if path.split("%25").skip(1).any(|rest| escaped_byte(rest).is_some()) {
+        holds = holds | Ambiguities::ENCODED_PERCENT;
     }
     check_segments(&path)?;
     Ok(Canonical { path: Cow::Owned(path), holds })
@@ -210,6 +222,12 @@ fn check_segments(path: &str) -> Result<(), PathError> {
         matches!(name, Some("." | ".."))
     };
     if path.split('/').any(is_dots) { Err(PathError::DotSegment) } else { Ok(()) }
+}
+
+/// The byte for the two digits with which a text begins.
+fn escaped_byte(text: &str) -> Option<u8> {
+    let mut digits = text.bytes().map(digit);
+    Some(digits.next()?? << 4 | digits.next()??)
 }
 
 fn digit(byte: u8) -> Option<u8> {
@@ -284,7 +302,7 @@ mod tests {
             ("/a%u002f", Encoding),
             ("/a%2fb", EncodedSlash),
             ("/a%2Fb", EncodedSlash),
-            ("/a%5cb", Character),
+            ("/a%5cb", EncodedBackslash),
             ("/a\\b", Character),
             ("/.a\\b", Character),
             ("/a%00", Character),
@@ -305,15 +323,15 @@ mod tests {
     #[test]
     fn ambiguities_that_a_route_may_permit_are_reported() {
         let held = |raw| canonical(raw).map(|canonical| (canonical.path.into_owned(), canonical.holds));
-        let all = Ambiguities::NAMED.into_iter().fold(Ambiguities::default(), |all, (_, one)| all | one);
+        let all = Ambiguities::ALL;
         assert_eq!(held("/a%2fb"), Ok(("/a%2Fb".to_owned(), Ambiguities::ENCODED_SLASH)));
         assert_eq!(held("/%61;b=%31"), Ok(("/a;b=1".to_owned(), Ambiguities::SEMICOLON)));
         assert_eq!(held("//a//"), Ok(("//a//".to_owned(), Ambiguities::EMPTY_SEGMENT)));
-        assert_eq!(held("/a;%2F//%3B"), Ok(("/a;%2F//%3B".to_owned(), all)));
+        assert_eq!(held("/a;%2F//%3B%5C%2541"), Ok(("/a;%2F//%3B%5C%2541".to_owned(), all)));
         assert_eq!(all.check(Ambiguities::ENCODED_SLASH), Err(PathError::Semicolon));
         assert_eq!(all.check(all), Ok(()));
         // Rejected whatever the route permits.
-        for path in ["/a/..;x/b", "/a//../b", "/a;\\", "/a;%00", "/a%252F", "/%2F%5C"] {
+        for path in ["/a/..;x/b", "/a//../b", "/a;\\", "/a;%00"] {
             assert!(canonical(path).is_err(), "{path}");
         }
     }

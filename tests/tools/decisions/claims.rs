@@ -34,6 +34,14 @@ fn forged_names(matches_prefixes: bool) -> Vec<String> {
     respelled.chain(names.iter().cloned()).collect()
 }
 
+#[test]
+fn envoy_gateway_shows_a_decision_every_override() {
+    let listed = Vec::from_iter(include_str!("../../../deploy/envoy/envoy-gateway.yaml").split([',', ' ', '\n']));
+    for name in forged_names(false).iter().filter(|name| !name.contains(|mark| MARKS.contains(mark))) {
+        assert!(!claims::is_override(&name.parse().unwrap()) || listed.contains(&name.as_str()), "{name}");
+    }
+}
+
 impl DecisionScene {
     /// The gateway and the proxies, each with its host.
     fn entrances(&self) -> impl Iterator<Item = (&str, Client, &str)> {

@@ -29,6 +29,7 @@ routes:
     decide_only: true
     authenticate: [none]
     headers: { request: { set: { X-Url: { from: url }, X-Client: { from: ip }, X-Roles: { from: roles } } } }
+  me: { paths: [/orders/@me], decide_only: true, authenticate: [none] }
   counted: { paths: [/counted], decide_only: true, authenticate: [none], limits: [tenants] }
   page: { paths: [/page], methods: [GET], respond: { body: ok }, authenticate: [none], cors: { origins: ['*'] } }
   private: { paths: [/private], respond: { body: ok } }
@@ -75,8 +76,14 @@ fn only_an_admission_is_a_success() {
         for target in ["/page", "/private", "/.well-known/acme-challenge/a"] {
             assert_statuses(&client, questions("GET", target, &[]), 404);
         }
-        for target in ["/%6fpen", "/orders/%c3%a9", "/orders/../open", "/orders//1"] {
+        for target in ["/orders/a%5Cb", "/orders/%2541", "/orders/../open", "/orders//1"] {
             assert_statuses(&client, questions("GET", target, &[]), 400);
+        }
+        // An upstream that routes before it decodes takes the last two for an order.
+        for (target, status) in
+            [("/%6fpen", 200), ("/orders/@me", 200), ("/orders/%40me", 403), ("/%6frders/%40me", 403)]
+        {
+            assert_statuses(&client, questions("GET", target, &[]), status);
         }
         for name in ["x-http-method-override", "x.rewrite.url", "x-original-url", "x_original_method"] {
             assert_statuses(&client, questions("GET", "/open", &[(name, "forged")]), 400);
@@ -178,6 +185,36 @@ fn each_endpoint_reads_its_own_form_and_names_the_caller() {
     let exported = cluster.ctl().run(["export"]).stdout;
     assert!(exported.contains("decide_only: true"), "{exported}");
     cluster.ctl().apply(&exported);
+}
+
+#[test]
+fn an_application_names_its_cost() {
+    tests::calendar::avoid_midnight();
+    let cluster = Cluster::start_changed(1, listens_for_decisions);
+    cluster.ctl().apply(RESOURCES);
+    let (key, client) = (cluster.ctl().key("acme"), Client::new(decisions_address(cluster.node(1))));
+    let ask = |cost: &str| {
+        let headers = json!({ "x-api-key": key });
+        let body =
+            format!(r#"{{"method":"GET","url":"http://a/orders/1","headers":{headers},"client":"::1","cost":{cost}}}"#);
+        eventually("the cluster decides", || {
+            let answer = client.send(call("POST", "/verify").body(body.clone()));
+            if answer.status == 503 { Err(answer.to_string()) } else { Ok(answer) }
+        })
+    };
+    for invalid in ["0", "-1", "1.5", "\"7\"", "1000001"] {
+        ask(invalid).problem(400, "bad-request");
+    }
+    let above = ask("1001");
+    assert_eq!((above.status, above.header("retry-after")), (429, None));
+    assert_eq!(["700", "301"].map(|cost| ask(cost).status), [200, 429]);
+    eventually("the cost is counted", || {
+        let report = cluster.ctl().json_soon(&["limits", "usage", "monthly", "--subject", "acme"]);
+        if report["used"] == 700 { Ok(()) } else { Err(report) }
+    });
+    // The manual's line for ingress-nginx.
+    cluster.ctl().apply(&RESOURCES.replace("limits: [monthly]", "limits: [monthly], errors: { 429: { status: 403 } }"));
+    assert_eq!(ask("301").status, 403);
 }
 
 #[test]

@@ -84,6 +84,11 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- regexFind "[0-9]+$" $bind }}
 {{- end }}
 
+{{- /* The port of the decisions listener, or nothing if the nodes have none. */}}
+{{- define "decisions-port" -}}
+{{- regexFind "[0-9]+$" ((include "settings" . | fromJson).decisions_bind | default "off") }}
+{{- end }}
+
 {{- /* A duration such as 1min30s, in milliseconds. The node rejects malformed ones. */}}
 {{- define "milliseconds" -}}
 {{- $units := dict "ms" 1 "s" 1000 "m" 60000 "min" 60000 "h" 3600000 "d" 86400000 "w" 604800000 "y" 31536000000 }}
@@ -132,6 +137,9 @@ ports:
   - { name: https, containerPort: {{ include "https-port" . | default 8443 }} }
   - { name: cluster, containerPort: 7400 }
   - { name: ops, containerPort: 9400 }
+  {{- with include "decisions-port" . }}
+  - { name: decisions, containerPort: {{ . }} }
+  {{- end }}
 # Loading a large state takes its time.
 startupProbe:
   httpGet: { path: /livez, port: ops }

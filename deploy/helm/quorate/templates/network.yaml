@@ -35,6 +35,19 @@ spec:
   ports:
     - { name: cluster, port: 7400, targetPort: cluster }
     - { name: ops, port: 9400, targetPort: ops }
+{{- with include "decisions-port" . }}
+---
+# Apart from the clients' Service, which may be public.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $.Release.Name }}-decisions
+  labels: {{- include "labels" $ | nindent 4 }}
+spec:
+  selector: {{- include "selector" $ | nindent 4 }}
+  ports:
+    - { name: decisions, port: {{ . }}, targetPort: decisions{{ if ne (include "settings" $ | fromJson | dig "decisions_tls" "") "true" }}, appProtocol: http{{ end }} }
+{{- end }}
 {{- with .Values.networkPolicy }}
 {{- if .enabled }}
 ---
@@ -52,6 +65,10 @@ spec:
       from: {{- toYaml .gateway | nindent 8 }}
     - ports: [ { port: ops } ]
       from: {{- toYaml .ops | nindent 8 }}
+    {{- if include "decisions-port" $ }}
+    - ports: [ { port: decisions } ]
+      from: {{- toYaml (hasKey . "decisions" | ternary .decisions (list (dict "namespaceSelector" dict))) | nindent 8 }}
+    {{- end }}
     - ports: [ { port: cluster } ]
       from:
         - podSelector:

@@ -198,7 +198,7 @@ fn title(problem: &HealthProblem) -> &str {
 }
 
 /// Shows the parts between backticks as code.
-fn with_code(text: &str) -> Html {
+pub(super) fn with_code(text: &str) -> Html {
     let part =
         |(place, part): (usize, &str)| if place % 2 == 0 { html!("{}", part) } else { html!("<code>{}</code>", part) };
     text.split('`').enumerate().map(part).collect()

@@ -121,7 +121,7 @@ fn details(visit: &Visit, request: &FailedRequest) -> Html {
             if limit.grantable { ("grant", "Grant more…") } else { ("override", "Override the limit…") };
         html!("<p class=\"actions\"><a class=\"button\" href=\"{}#{}-title\">{}</a></p>", limit_url(limit), form, text)
     });
-    let advice = notice(severity(request), &request.cause, &request.remedy);
+    let advice = notice(severity(request), &request.cause, &super::attention::with_code(&request.remedy));
     html!("<section>{}{}{}{}</section>", advice, facts(&shown), command, adjust)
 }
 

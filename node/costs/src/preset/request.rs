@@ -51,7 +51,7 @@ impl Preset {
         let (operation, model_path) = (OperationPath::new(&segments, self), ModelPath::new(&segments));
         let api = operation.api().or_else(|| model_path.api()).unwrap_or(self);
         // A proxy behind the gateway may decode the path before it looks for the query, and may decode it twice.
-        let is_plain = !path.contains(['?', '#', '%']);
+        let is_plain = !path.contains(['?', '#', '%', '\\']);
         let mut call = ModelCall {
             api,
             is_free: runs_no_model(request, is_plain && operation.only_stops()),
@@ -65,7 +65,7 @@ impl Preset {
             return Ok(call);
         }
         if !is_plain {
-            return Err("a path with an encoded ?, # or % cannot be metered: remove it".into());
+            return Err("a path with an encoded ?, #, % or backslash cannot be metered: remove it".into());
         }
         if let Some(reason) = operation.unmetered(self) {
             return Err(reason.into());

@@ -9,6 +9,7 @@ use access::{
 use http::{HeaderMap, HeaderName, Method};
 use reasons::Reason;
 use resources::{compile::CompiledRoute, header_pattern};
+use std::num::NonZeroU32;
 use strict_http::claims;
 
 /// To its client, a route of another listener does not exist.
@@ -21,6 +22,8 @@ pub(crate) struct DecisionQuestion {
     pub(crate) wants_json: bool,
     /// Whether the message's own method is `HEAD`.
     pub(crate) is_head: bool,
+    /// The cost that the application has named, in place of the route's.
+    pub(crate) cost: Option<NonZeroU32>,
 }
 
 /// Whether a route is served on the request's listener.

@@ -16,7 +16,7 @@ use machine::View;
 use reasons::Reason;
 use resources::compile::CompiledRoute;
 use std::time::Duration;
-use strict_http::path::{self, Canonical};
+use strict_http::path;
 use tokio::time::Instant;
 
 /// The opt-outs that a request relied on.
@@ -131,12 +131,11 @@ pub(crate) fn waives_lease(
 pub(super) fn target_of<'r>(uri: &'r Uri, field: Option<&'r HeaderValue>) -> Option<RequestTarget<'r>> {
     // HTTP/1.0 may omit the host.
     let text = uri.authority().map(Authority::as_str).or_else(|| field?.to_str().ok()).unwrap_or_default();
-    let Canonical { path, holds } = path::canonical(uri.path()).ok()?;
-    Some(RequestTarget {
-        authority: field.cloned().or_else(|| HeaderValue::from_str(text).ok())?,
-        host: target::host_of(text).unwrap_or_default(),
-        path,
-        query: uri.query(),
-        holds,
-    })
+    let authority = field.cloned().or_else(|| HeaderValue::from_str(text).ok())?;
+    Some(RequestTarget::new(
+        authority,
+        target::host_of(text).unwrap_or_default(),
+        uri,
+        path::canonical(uri.path()).ok()?,
+    ))
 }

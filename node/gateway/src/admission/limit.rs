@@ -112,6 +112,25 @@ pub(super) fn unlimited(limits: &RouteLimits) -> Option<LimitsPassed> {
     limits.is_empty().then_some(LimitsPassed(()))
 }
 
+/// Rejects a cost from `/verify` that is above the caller's whole amount of a limit, because no wait would help.
+pub(crate) fn check_fit(
+    worker: &Worker,
+    facts: &AdmissionFacts,
+    record: &mut AccessRecord,
+    access: &AuthorizedRequest<'_>,
+    headers: &http::HeaderMap,
+) -> Result<(), Rejection> {
+    let (limits, traits) = (access.limits, access.traits(facts, record, headers));
+    let amounts = CallerAmounts::of(worker, limits, access.registry, access.identity.as_ref(), &traits);
+    let mut bursts =
+        limits.enforced.iter().enumerate().map(|(place, it)| amounts.at(place, &it.node.compiled).rule.burst());
+    let Some(place) = bursts.position(|burst| limits.cost > burst) else { return Ok(()) };
+    (record.stage, record.limited.amounts) = (Stage::Limit, amounts);
+    record.limited.statuses.resize(limits.enforced.len(), RateLimitStatus::default());
+    let mut attempt = Attempt::new(worker, limits, &traits, &record.limited);
+    Err(refuse(&mut attempt, ChargeResult::Unfit { place, cost: limits.cost }, &mut record.limited))
+}
+
 /// Charges a request to its limits, or rejects it.
 pub(crate) async fn limit(
     worker: &Worker,

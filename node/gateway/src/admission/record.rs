@@ -11,6 +11,7 @@ use crate::{
     admission::trace_notes::TraceNotes,
     state::{
         cache::CacheUse,
+        failures::FailureClue,
         filters::ActiveMasks,
         limit::kept::RouteLimits,
         worker::{CurrentView, Snapshot, Worker},
@@ -61,6 +62,8 @@ pub(crate) struct AccessRecord {
     pub(crate) problem: Option<ProblemType>,
     /// Why the request was rejected, for operators.
     pub(crate) reason: Option<Reason>,
+    /// Only for the record of failures.
+    pub(crate) clue: Option<FailureClue>,
     pub(crate) limited: LimitState,
     /// The validation failure of a request that passed in report mode, or empty if there was none.
     pub(crate) reported: Option<Reason>,
@@ -122,6 +125,7 @@ impl AccessRecord {
             grpc_status: 0,
             problem: None,
             reason: None,
+            clue: None,
             limited: LimitState::default(),
             reported: None,
             cached: None,

@@ -10,9 +10,9 @@ use crate::{
         headers::{self, OwnFields},
     },
     io::memory::PooledBuffer,
-    request::{context::RequestContext, grpc, tunnel},
+    request::{context::RequestContext, diagnosis, grpc, tunnel},
 };
-use access::{CDN_LOOP, problem::Rejection};
+use access::{CDN_LOOP, CredentialLocation, problem::Rejection};
 use http::{HeaderValue, header::SEC_WEBSOCKET_PROTOCOL, request::Parts};
 
 /// The state of an upstream request other than its head.
@@ -64,6 +64,10 @@ pub(crate) fn write_head(
     }
     if let Some(name) = &context.record.snapshot.plan.compiled.cdn_name {
         lines.as_deref_mut().map_or(OwnFields::Map(&mut parts.headers), OwnFields::Lines).add(CDN_LOOP, name);
+    }
+    if seen.authorization && !matches!(routed.access.credential, CredentialLocation::Authorization) {
+        let key = context.record.key.map_or(CredentialLocation::Nowhere, |_| routed.access.credential);
+        context.record.clue = diagnosis::of_signature(&parts.headers, key, routed.forwarded_key.is_some());
     }
     let may_log_in = seen.authorization || !routed.access.state.caller_headers.keyed.is_empty();
     let logs_in = may_log_in && forward::authenticates_connection(&parts.headers);

@@ -59,7 +59,7 @@ pub(super) async fn read(
 ) -> Result<(), Rejection> {
     let wants_json = parts.uri.path() == "/verify";
     let facts = &mut context.facts;
-    facts.asked = Some(DecisionQuestion { wants_json, is_head: parts.method == Method::HEAD });
+    facts.asked = Some(DecisionQuestion { wants_json, is_head: parts.method == Method::HEAD, cost: None });
     // A rejection in gRPC's format has the status 200, which would admit the request.
     facts.is_grpc = false;
     // The certificate is the proxy's, and a client may have written any `X-Forwarded-*` outside the endpoint's form.

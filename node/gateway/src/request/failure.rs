@@ -1,6 +1,6 @@
 //! Decides which requests count as failed or slow, and describes them for the worker's record (`state/failures.rs`).
 
-use super::{context::RequestContext, log_line::scrubbed_path};
+use super::{context::RequestContext, diagnosis, log_line::scrubbed_path};
 use crate::{
     admission::record::AccessRecord,
     forward::UpstreamPool,
@@ -50,6 +50,10 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
     let (compiled, route) = (&record.snapshot.plan.compiled, record.route());
     let invalid_key = invalid_key.filter(|key| route.is_some_and(|it| compiled.accepts_consumer(it, key.consumer())));
     let consumer = record.consumer.as_ref().or_else(|| invalid_key.map(Key::consumer));
+    let upstream = upstream(record);
+    let state = record.route.and_then(|route| record.snapshot.plan.route_states.get(route));
+    let pool = state.and_then(|state| state.pools().find(|pool| Some(&pool.upstream().name) == upstream.as_ref()));
+    let clue = diagnosis::at_end(context, reason, pool.map(|pool| &**pool.upstream()), now_us);
     connection.worker.failures.add(RequestFailure {
         request_id: facts.request_id().into(),
         began_us: record.began_us,
@@ -72,7 +76,8 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
         stage: record.stage,
         problem: record.problem.map_or("", ProblemType::name),
         reason,
-        upstream: upstream(record),
+        clue,
+        upstream,
         target: record.upstream.clone(),
         limit,
         firewall_rules: record.firewall.as_deref().and_then(firewall_rules).unwrap_or_default(),
@@ -88,9 +93,13 @@ fn reason(context: &RequestContext) -> Option<Reason> {
         None if (record.status >= 500 || record.status == 404) && is_fixed() => Some(Reason::FixedError),
         None if record.grpc_status != 0 => Some(Reason::GrpcError),
         None if record.status >= 500 => Some(Reason::UpstreamError),
+        // Without a rejection, only a signature leaves a clue.
+        None if record.clue.is_some() && matches!(record.status, 400 | 401 | 403) => Some(Reason::SignedHeaderRemoved),
+        // A gRPC client treats every HTTP error as a failed call, and may not read its body.
+        None if context.facts.is_grpc && (400..499).contains(&record.status) && !is_fixed() => {
+            Some(Reason::UpstreamError)
+        }
         None if !record.finished => Some(Reason::ClientLeft),
-        // A gRPC client treats every HTTP error as a failed call.
-        None if context.facts.is_grpc && !is_fixed() => Some(Reason::UpstreamError),
         reason => reason,
     }
 }

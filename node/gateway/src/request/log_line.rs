@@ -132,9 +132,11 @@ fn without_parameters(path: &str) -> String {
 /// Removes key secrets and masked values. A request without a route may have been meant for any route.
 fn redacted<'p>(context: &RequestContext, whole: &'p str) -> Cow<'p, str> {
     let mut path = credential::without_secrets(whole);
-    if context.record.stage == Stage::Route && whole.contains('%') {
-        // The request may have been rejected before its percent-escapes were normalized.
-        let decoded = percent_decode_str(whole).decode_utf8_lossy();
+    let is_lenient = || context.record.route().is_some_and(|route| !route.paths_may_hold.is_empty());
+    if (context.record.stage == Stage::Route || is_lenient()) && whole.contains('%') {
+        // The request may have been rejected before its percent-escapes were normalized, or be encoded twice.
+        let once = percent_decode_str(whole).decode_utf8_lossy();
+        let decoded = percent_decode_str(&once).decode_utf8_lossy();
         if let Cow::Owned(cut) = credential::without_secrets(&decoded) {
             path = Cow::Owned(cut);
         }

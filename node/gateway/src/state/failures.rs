@@ -6,9 +6,11 @@
 //! lists, each of which is [`fair`]. Request ids are never keys, because a trusted proxy's clients can choose them.
 //! Slow requests have their own lists, and so have the routes of each team, so that none displaces another's entries.
 
+mod clue;
 mod erased;
 mod fair;
 
+pub use clue::FailureClue;
 pub use erased::erased_consumer;
 
 use access::Stage;
@@ -82,6 +84,8 @@ pub struct RequestFailure {
     pub problem: &'static str,
     /// A code of `docs/reasons.md`.
     pub reason: Reason,
+    /// What else is known about the cause.
+    pub clue: Option<FailureClue>,
     /// The upstream that the request was meant for, if it got that far.
     pub upstream: Option<Name>,
     /// The target that was tried last.
@@ -361,6 +365,7 @@ mod tests {
             stage: Stage::Authorize,
             problem: "",
             reason: Reason::UpstreamError,
+            clue: None,
             upstream: None,
             target: None,
             limit: None,

@@ -170,6 +170,36 @@ policies:
 }
 
 #[tokio::test]
+async fn any_file_name_passes_unless_a_reading_is_stricter() {
+    let upstream = Upstream::echo().await;
+    let text = format!(
+        r#"upstreams: {{ u: {{ targets: ['{}'] }} }}
+consumers: {{ acme: {{}} }}
+routes:
+  all: {{ paths: ['/{{*rest}}'], upstream: u, allow_in_path: [encoded-slash, encoded-backslash, encoded-percent],
+    mask: [{{ fields: [pin], unless_permitted: SEE-PIN }}] }}
+  admin: {{ paths: [/admin, '/admin/{{*rest}}'], upstream: u }}
+policies:
+  all: permit(principal, action, resource) unless {{ context.path like "/secret/*" }};
+  see: permit(principal, action == Action::"SEE-PIN", resource) unless {{ context.path like "/masked/*" }};
+"#,
+        upstream.url()
+    );
+    let mut cluster = Cluster::start(&text).await;
+    let key = cluster.create_key("acme", None, &[]).await.text().to_string();
+    for (status, targets) in [
+        (200, "/dir%5Ca.txt /%5c%5chost /ts=10%253A00 /a%2520b /50%25de /100%2500 /a/%2F/b /masked/a%5Cb"),
+        (400, "/admin%5Cx /%5Cadmin /%2561dmin /%252561dmin /admin%255cx /admin%2500x /a%5C..%5Cb /%252e%252e/a"),
+        (403, "/secret%5Cx /%2573ecret/x /secret%252Fx /masked%2Fx /masked%5Cx"),
+    ] {
+        for target in targets.split(' ') {
+            let expected = (status, (status == 200).then(|| target.to_owned()));
+            assert_eq!(over_http1(&cluster, &key, target).await, expected, "{target}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn another_reading_needs_a_credential_that_its_route_accepts() {
     let upstream = Upstream::echo().await;
     let route = |name: &str, authenticate: &str| {
@@ -196,15 +226,12 @@ async fn another_reading_needs_a_credential_that_its_route_accepts() {
 }
 
 #[tokio::test]
-async fn the_method_cannot_be_overridden() {
+async fn no_spelling_of_a_method_passes_its_policy() {
     let (cluster, _upstream, key) = scene().await;
-    let names = ["x-http-method-override", "X-HTTP-Method", "x-method-override", "x_http_method_override"];
-    for name in names {
-        let request = Request::post("/a").header("x-api-key", &key).header(name, "DELETE").body(full("")).unwrap();
-        let reply = ask(cluster.address(), request).await;
-        assert_eq!((reply.status.as_u16(), reply.json()["method"].as_str().unwrap()), (200, "POST"), "{name}");
-        assert_eq!(reply.received(&name.to_lowercase()), None, "{name}");
-    }
+    let post = |name| Request::post("/a").header("x-api-key", &key).header(name, "DELETE").body(full("")).unwrap();
+    assert_eq!(ask(cluster.address(), post("x-http-method-override")).await.problem(), "403 forbidden");
+    let reply = ask(cluster.address(), post("x_http_method_override")).await;
+    assert_eq!((reply.json()["method"].as_str(), reply.received("x_http_method_override")), (Some("POST"), None));
     let request = Request::delete("/a").header("x-api-key", &key).body(full("")).unwrap();
     assert_eq!(ask(cluster.address(), request).await.problem(), "403 forbidden");
     // An upstream that ignores case would treat this as DELETE, but the policy would not.

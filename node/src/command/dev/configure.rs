@@ -130,10 +130,12 @@ impl<'d> DevConfiguration<'d> {
     ) -> Result<Option<CurrentFile>, DevError> {
         let file = self.home.example_file();
         let is_given = given != ExampleOptions::default();
-        let options = given.or(&self.applied.example);
+        let mut options = given.or(&self.applied.example);
         if !is_new && (!is_given || self.has_example(&options).await?) {
             return Ok(None);
         }
+        options.allows_all_paths = options.upstream.is_some()
+            && machine::Feature::PathForms.is_at(self.operator.status().await?.feature_level);
         let text = options.resources(layout)?;
         if let Ok(there) = std::fs::read_to_string(&file)
             && there != text

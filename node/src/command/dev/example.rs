@@ -16,6 +16,10 @@ pub(super) const OPEN_PATH: &str = "/open";
 /// A path that sends a fifth of its requests to the new release, if there is one.
 pub(super) const SPLIT_PATH: &str = "/shop";
 
+/// The end of a route that passes every path.
+const ALL_PATHS: &str =
+    ",\n    allow_in_path: [encoded-slash, semicolon, empty-segment, encoded-backslash, encoded-percent]";
+
 /// The options that shape the example.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ExampleOptions {
@@ -23,6 +27,9 @@ pub(super) struct ExampleOptions {
     pub upstream: Option<String>,
     /// The limit's field, such as `quota: 100/min`.
     pub limit: Option<String>,
+    /// Whether the routes to the user's API allow every path. The cluster of an earlier release may not support that.
+    #[serde(default)]
+    pub allows_all_paths: bool,
 }
 
 impl ExampleOptions {
@@ -39,12 +46,16 @@ impl ExampleOptions {
             let field = limit_field(amount).ok().filter(|_| !amount.trim_start_matches('0').starts_with('/'));
             field.ok_or_else(|| DevError::Options(format!("--limit {amount}: {expected}")))
         });
-        Ok(Self { upstream: upstream.transpose()?, limit: limit.transpose()? })
+        Ok(Self { upstream: upstream.transpose()?, limit: limit.transpose()?, allows_all_paths: false })
     }
 
     /// These options, with the earlier value of each that is omitted.
     pub(super) fn or(self, earlier: &Self) -> Self {
-        Self { upstream: self.upstream.or(earlier.upstream.clone()), limit: self.limit.or(earlier.limit.clone()) }
+        Self {
+            upstream: self.upstream.or(earlier.upstream.clone()),
+            limit: self.limit.or(earlier.limit.clone()),
+            allows_all_paths: earlier.allows_all_paths,
+        }
     }
 
     /// The resource file, for the user's API or else for the echo servers of `layout`.
@@ -75,20 +86,21 @@ impl ExampleOptions {
         if let Some(field) = &self.limit {
             let _ = writeln!(text, "limits:\n  plan: {{ {field}, per: consumer }}");
         }
+        let paths = if self.allows_all_paths { ALL_PATHS } else { "" };
         let limits = if self.limit.is_some() { ", limits: [plan]" } else { "" };
         let _ = writeln!(text, "consumers:\n  {CONSUMER}: {{ roles: [reader] }}\nroutes:");
         if self.upstream.is_some() {
             let _ = writeln!(
                 text,
-                "  api: {{ paths: [\"/{{*rest}}\"], upstream: api, authenticate: [api_key]{limits}, policies: off }}\n  \
+                "  api: {{ paths: [\"/{{*rest}}\"], upstream: api, authenticate: [api_key]{limits}, policies: off{paths} }}\n  \
                  # Examples that you can delete: a route with a policy, and {OPEN_PATH}, which needs no key."
             );
         }
         let open = "authenticate: [none], policies: off";
         let _ = writeln!(
             text,
-            "  echo: {{ paths: [\"/echo\", \"/echo/{{*rest}}\"], upstream: echo, authenticate: [api_key]{limits} }}\n  \
-             open: {{ paths: [\"{OPEN_PATH}\"], upstream: echo, {open} }}"
+            "  echo: {{ paths: [\"/echo\", \"/echo/{{*rest}}\"], upstream: echo, authenticate: [api_key]{limits}{paths} }}\n  \
+             open: {{ paths: [\"{OPEN_PATH}\"], upstream: echo, {open}{paths} }}"
         );
         if next.is_some() {
             let _ =
@@ -115,7 +127,12 @@ mod tests {
         for (upstream, next, count) in [(None, None, 5), (None, Some("http://127.0.0.1:2"), 7), (Some(own), None, 7)] {
             for amount in [None, Some("100/min"), Some("100/s")] {
                 let limit = amount.map(|amount| limit_field(amount).unwrap());
-                let text = ExampleOptions { upstream: upstream.map(str::to_owned), limit }.text(own, next);
+                let text = ExampleOptions {
+                    upstream: upstream.map(str::to_owned),
+                    limit,
+                    allows_all_paths: upstream.is_some(),
+                }
+                .text(own, next);
                 let file = resources::parse("example.yaml", &text).unwrap();
                 let plan = resources::plan(&machine::Registry::default(), &file, false).unwrap();
                 assert_eq!((plan.listing.len(), plan.warnings), (count + usize::from(amount.is_some()), Vec::new()));
@@ -127,7 +144,7 @@ mod tests {
     fn only_a_named_upstream_gets_its_own_host() {
         for (url, is_own) in [("https://api.example.com", true), ("http://localhost:1", false), ("http://[::1]", false)]
         {
-            let text = ExampleOptions { upstream: Some(url.to_owned()), limit: None }.text(url, None);
+            let text = ExampleOptions { upstream: Some(url.to_owned()), ..ExampleOptions::default() }.text(url, None);
             assert_eq!(text.contains("host: target"), is_own, "{text}");
         }
     }

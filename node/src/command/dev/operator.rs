@@ -8,9 +8,10 @@ use clock::SystemClock;
 use pki::{PkiError, certificate::read_all, dial::dial_with, random, trust::client_config};
 use prost::Message;
 use proto::admin::{
-    ApplyReply, ApplyRequest, CreateJoinTokenRequest, CreateKeyRequest, ExplainReply, ExplainRequest,
-    ListResourcesRequest, Place, Problem, ResourceFile, ResourceName, ShowKeyRequest, StatusReply, StatusRequest,
-    WriteOptions, cluster_client::ClusterClient, keys_client::KeysClient, resources_client::ResourcesClient,
+    ApplyReply, ApplyRequest, CreateJoinTokenRequest, CreateKeyRequest, ExplainReply, ExplainRequest, FailedRequest,
+    ListFailuresRequest, ListResourcesRequest, Place, Problem, ResourceFile, ResourceName, ShowKeyRequest, StatusReply,
+    StatusRequest, WriteOptions, cluster_client::ClusterClient, keys_client::KeysClient,
+    requests_client::RequestsClient, resources_client::ResourcesClient,
 };
 use rustls::ClientConfig;
 use rustls_pki_types::{PrivateKeyDer, pem::PemObject};
@@ -65,6 +66,14 @@ impl DevOperator {
     /// What the gateway would do with a request.
     pub(super) async fn explain(&self, request: ExplainRequest) -> Result<ExplainReply, DevError> {
         self.ask(async |channel| Ok(ResourcesClient::new(channel).explain(request.clone()).await?.into_inner())).await
+    }
+
+    /// The latest failed requests of all nodes, newest first.
+    pub(super) async fn failures(&self) -> Result<Vec<FailedRequest>, DevError> {
+        self.ask(async |channel| {
+            Ok(RequestsClient::new(channel).list(ListFailuresRequest::default()).await?.into_inner().requests)
+        })
+        .await
     }
 
     /// Whether any upstream has a target with this URL.

@@ -10,6 +10,8 @@ pub enum Fault {
     LineEnd,
     /// NUL or another control character.
     ControlByte,
+    /// The first byte is that of a TLS handshake.
+    TlsHandshake,
     /// A line that begins with white space.
     FoldedLine,
     /// The request line does not have three words.
@@ -48,7 +50,8 @@ pub enum Fault {
 
 impl Fault {
     #[cfg(test)]
-    pub(super) const ALL: [Self; 19] = [
+    pub(super) const ALL: [Self; 20] = [
+        Self::TlsHandshake,
         Self::LineEnd,
         Self::ControlByte,
         Self::FoldedLine,
@@ -75,6 +78,7 @@ impl Fault {
         match self {
             Self::LineEnd => Reason::LineEnd,
             Self::ControlByte => Reason::ControlByte,
+            Self::TlsHandshake => Reason::TlsOnPlainPort,
             Self::FoldedLine => Reason::FoldedLine,
             Self::RequestLine => Reason::RequestLine,
             Self::Method => Reason::Method,
@@ -100,6 +104,7 @@ impl Fault {
         match self {
             Self::LineEnd => "a line does not end with CR LF",
             Self::ControlByte => "the head has a control character",
+            Self::TlsHandshake => "this port does not use TLS",
             Self::FoldedLine => "a header line begins with white space",
             Self::RequestLine => "the request line is not a method, a target and a version with one space between them",
             Self::Method => "the method is not an upper-case word of 32 characters at most",

@@ -93,6 +93,7 @@ impl Head {
                 (Some(b'\r'), Some(b'\n')) => {}
                 (Some(b'\r'), None) => return partial(has_request_line),
                 (Some(b'\r' | b'\n'), _) => return HeadProgress::Malformed(Fault::LineEnd),
+                (Some(0x16), _) if end == 0 => return HeadProgress::Malformed(Fault::TlsHandshake),
                 _ => return HeadProgress::Malformed(Fault::ControlByte),
             }
             let line = seen.get(self.line..end).unwrap_or_default();

@@ -52,6 +52,7 @@ fn ambiguous_or_malformed_heads_are_rejected() {
         ("\n", LineEnd),
         ("GET / HTTP/1.1\r\nhost: a\0\r\n\r\n", ControlByte),
         ("GET / HTTP/1.1\r\nhost: a\x0b\r\n\r\n", ControlByte),
+        ("\x16\x03\x01\x02\0", TlsHandshake),
         ("GET /\x7f HTTP/1.1\r\n\r\n", ControlByte),
         ("GET / HTTP/1.1\r\na: b\r\n c\r\n\r\n", FoldedLine),
         ("GET / HTTP/1.1\r\na: b\r\n\tc\r\n\r\n", FoldedLine),

@@ -15,12 +15,14 @@ use serde::{
     Deserialize, Deserializer,
     de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor},
 };
-use std::{borrow::Cow, fmt, net::IpAddr, time::Duration};
+use std::{borrow::Cow, fmt, net::IpAddr, num::NonZeroU32, time::Duration};
 use strict_http::http1::Fault;
 use tokio::time::timeout;
 
 /// The body may be this many times as long as a request's head, which leaves room for JSON's quotes and escapes.
 const BYTES_PER_HEAD_BYTE: usize = 2;
+/// The same maximum as for a route's `cost`.
+const COST_MAX: u32 = 1_000_000;
 /// The parser's own message could quote a credential.
 const EXPECTED: &str = "the body must be a JSON object with method, url, headers and client, each valid and given once";
 
@@ -34,6 +36,7 @@ struct VerifyBody<'b> {
     #[serde(deserialize_with = "header_map")]
     headers: HeaderMap,
     client: IpAddr,
+    cost: Option<serde_json::Number>,
 }
 
 /// A JSON string, which is copied only if it has escapes.
@@ -75,13 +78,18 @@ pub(super) async fn read(
     // serde would also read the members from an array.
     let text = str::from_utf8(&bytes).ok().filter(|text| text.trim_ascii_start().starts_with('{'));
     let parsed = text.and_then(|text| serde_json::from_str(text).ok());
-    let VerifyBody { method, url, headers, client } = parsed.ok_or_else(|| malformed(EXPECTED))?;
+    let VerifyBody { method, url, headers, client, cost } = parsed.ok_or_else(|| malformed(EXPECTED))?;
     if headers.len() > caps.header_count_max {
         return Err(target::malformed(Fault::TooManyFields));
     }
     let original = of_url(method.as_bytes(), url.as_bytes())?;
     if single(&headers, &HOST)?.is_some_and(|host| !host.as_bytes().eq_ignore_ascii_case(original.host.as_bytes())) {
         return Err(malformed("the request names two hosts"));
+    }
+    if let Some((cost, asked)) = cost.zip(context.facts.asked.as_mut()) {
+        let cost =
+            cost.as_u64().and_then(|cost| NonZeroU32::new(cost.try_into().ok()?)).filter(|cost| cost.get() <= COST_MAX);
+        asked.cost = Some(cost.ok_or_else(|| malformed(format!("cost must be a whole number from 1 to {COST_MAX}")))?);
     }
     context.facts.seen = FieldsSeen::of(&headers);
     parts.headers = headers;

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// The metered costs of a route, compiled for use on each request.
+#[derive(Clone)]
 pub(crate) struct RouteCosts {
     pub(crate) costs: SmallVec<[LimitCost; 1]>,
     /// The preset of those costs that have one.
@@ -30,6 +31,7 @@ pub(crate) struct RouteCosts {
 }
 
 /// How calls are metered against one limit.
+#[derive(Clone)]
 pub(crate) struct LimitCost {
     /// Index into the route's enforced limits.
     pub(crate) place: usize,
@@ -44,6 +46,7 @@ pub(crate) struct LimitCost {
 }
 
 /// When the cost of a call is known.
+#[derive(Clone)]
 pub(crate) enum CostKnown {
     /// From the start: the cost is the reservation.
     AtStart,

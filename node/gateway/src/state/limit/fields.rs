@@ -43,7 +43,7 @@ pub(crate) struct RateLimitStatus {
 }
 
 /// The parts of a route's rate limit headers that are the same for every request.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct RateLimitFields {
     policy: Option<HeaderValue>,
     /// `"burst";r=` for each limit.

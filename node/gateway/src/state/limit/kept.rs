@@ -67,7 +67,7 @@ pub(crate) struct WorkerLimit {
 pub(crate) struct WorkerLimits(HashMap<Name, Arc<WorkerLimit>>);
 
 /// The limits of a route, for one worker.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct RouteLimits {
     /// The limits that can reject a request, in the order in which the route lists them.
     pub(crate) enforced: Vec<Arc<WorkerLimit>>,

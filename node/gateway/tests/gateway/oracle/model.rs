@@ -50,6 +50,12 @@ pub fn fits(pattern: &str, path: &str) -> bool {
     }
 }
 
+/// Whether a route allows all the syntax in a path.
+pub fn allows_syntax(route: &RouteSketch, path: &str) -> bool {
+    let has = |forms: &[&str]| forms.iter().any(|form| path.contains(form));
+    (route.has(Opt::OddPaths) || !has(&["%2F", ";", "//"])) && (route.has(Opt::EncodedPaths) || !has(&["%5c", "%25"]))
+}
+
 /// The places in which a method looks for a key and for a token, each in order.
 pub fn spots(route: &RouteSketch, login: Login) -> (&'static [Spot], &'static [Spot]) {
     match (login, route.has(Opt::KeyHeader)) {
@@ -330,8 +336,8 @@ impl Permitted<'_> {
     pub fn charges(&self, intent: &Intent) -> Vec<(Opt, String, u64)> {
         let caller = self.caller.as_ref().map(|it| format!("{} {:?}", it.name(), it.consumer));
         let all = [
-            (Opt::TenantQuota, intent.tenant.clone(), 1),
-            (Opt::CallerQuota, caller, 1),
+            (Opt::TenantQuota, intent.tenant.clone(), intent.named_cost().unwrap_or(1)),
+            (Opt::CallerQuota, caller, intent.named_cost().unwrap_or(1)),
             (Opt::CostInHeader, None, intent.cost),
             (Opt::CostInBody, None, if intent.has_body() { intent.cost } else { 1 }),
         ];

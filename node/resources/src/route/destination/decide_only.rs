@@ -54,7 +54,6 @@ impl DocumentReader<'_> {
 fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)> {
     // Every field is named, so that a new one does not compile until it is classified here.
     let Route {
-        paths_may_hold,
         split_by,
         split_return,
         mirror,
@@ -70,6 +69,7 @@ fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)>
         authenticate,
         forward_key,
         keep_request_id,
+        method_override,
         forward_auth,
         cost,
         translate,
@@ -82,6 +82,7 @@ fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)>
         // These need only the request's head.
         hosts: _,
         paths: _,
+        paths_may_hold: _,
         methods: _,
         conditions: _,
         destination: _,
@@ -101,11 +102,6 @@ fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)>
     let only_sets = request.0.iter().all(|(_, action)| matches!(action, HeaderAction::Set(_)));
     let sets_own = request.0.iter().any(|(name, _)| is_of_decision(name));
     let all = [
-        (
-            "allow_in_path",
-            !paths_may_hold.is_empty(),
-            "the proxy and its upstream may each read such a path differently",
-        ),
         ("split_by", split_by.is_some(), NO_UPSTREAM),
         ("rollback", split_return.is_some(), NO_UPSTREAM),
         ("mirror", mirror.is_some(), NO_UPSTREAM),
@@ -124,6 +120,7 @@ fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)>
         ("authenticate", reads_query, "a credential in the query would reach the upstream"),
         ("forward_key", *forward_key, NO_UPSTREAM),
         ("keep_request_id", *keep_request_id, NO_UPSTREAM),
+        ("method_override", *method_override, "a decision cannot change the method that the proxy forwards"),
         ("forward_auth", forward_auth.is_some(), "let the proxy ask that service"),
         ("cost", !cost.told().is_empty(), "a metered cost is settled from the response, so use a fixed number"),
         ("translate", translate.is_some(), NO_BODY),
