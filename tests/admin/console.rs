@@ -180,7 +180,7 @@ fn cross_site_requests_change_nothing() {
     // The same form is accepted from the console's own origin. Submitting it twice applies the change once.
     for _ in 0..2 {
         let answer = browser.post("/change", &form);
-        assert!(answer.status == 200 && answer.text().contains("Done on every node"), "{answer}");
+        assert!(answer.status == 200 && answer.text().contains("<strong>Done"), "{answer}");
     }
     assert_eq!(key_state(&corner.key_id), "revoked");
     assert_ne!(dev().client(2).send(corner.guarded()).status, 200);

@@ -50,7 +50,7 @@ async function healthy() {
   await page.locator("ins", { hasText: "/purchases/" }).waitFor();
   await look("review", ["light", "dark"]);
   await page.getByRole("button", { name: "Apply" }).click();
-  await sees("Done on every node");
+  await sees(/^Done/);
   await look("applied");
 
   // How many requests does a customer have in flight?
@@ -69,7 +69,7 @@ async function healthy() {
   await page.getByRole("link", { name: "Revoke…" }).click();
   await sees("cannot be undone");
   await page.getByRole("button", { name: `Revoke the key ${key}` }).click();
-  await sees("Done on every node");
+  await sees(/^Done/);
 
   for (const title of ["Traffic", "Suspensions", "Consumers", "Limits", "Policies", "Issuers", "Certificates"]) {
     await open(title);

@@ -173,7 +173,7 @@ fn outcome(result: &WriteResult, name: impl Fn(u64) -> String) -> Html {
     let (kind, title) = if names.is_empty() {
         ("good", "Done on every node".to_owned())
     } else if others().all(|node| node.state == "expired") {
-        ("good", "Done: it applies to every request".to_owned())
+        ("good", "Done: it applies to every new request".to_owned())
     } else {
         ("warn", format!("Committed, but not yet confirmed by {names}"))
     };
@@ -213,7 +213,7 @@ mod tests {
     fn a_write_is_done_on_every_node_only_if_each_has_confirmed_it() {
         for (state, title) in [
             ("applied", "Done on every node"),
-            ("expired", "Done: it applies to every request"),
+            ("expired", "Done: it applies to every new request"),
             ("serving_isolated", "not yet confirmed by n2<"),
             ("pending", "not yet confirmed by n2<"),
         ] {
