@@ -13,12 +13,14 @@ mod buckets;
 mod places;
 mod quotas;
 mod tenancy;
+mod unconfirmed;
 
 pub(crate) use buckets::insert_shared;
 pub use buckets::{AcquireSession, Buckets, Served, Sharing};
 pub use places::{PlaceBucket, PlaceGrant, PlaceHolder, PlaceUpkeep, Places};
 pub(crate) use quotas::forgive_unconfirmed;
 pub use tenancy::{Tenancies, Tenancy};
+pub(crate) use unconfirmed::forgive_subjects;
 
 use crate::{
     bucket::{AllowanceId, Incarnation, Spent},

@@ -121,6 +121,9 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
         Command::ForgiveUnconfirmed { bucket, subject } => {
             allowance::forgive_unconfirmed(&mut registry, &mut state.buckets, state.at, bucket, subject)
         }
+        Command::ForgiveSubjects { limit, subjects } => {
+            allowance::forgive_subjects(&mut registry, &mut state.buckets, state.at, limit, subjects)
+        }
         Command::AdjustLimit(wanted) => adjustment::adjust(&mut registry, &mut state.buckets, state.at, wanted),
         Command::CorrectUsage(wanted) => {
             usage_ledger::correct(&mut registry, &mut state.buckets, state.at.wall, wanted)
@@ -281,6 +284,7 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         | Command::BookLocalUse(_)
         | Command::EndTenancy { .. }
         | Command::ForgiveUnconfirmed { .. }
+        | Command::ForgiveSubjects { .. }
         | Command::AdjustLimit(_)
         | Command::ForgetUsageNotices { .. }
         | Command::ForgetNotices(_)

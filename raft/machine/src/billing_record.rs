@@ -2,6 +2,7 @@
 //! [`crate::Feature::Plans`] on, so an earlier state has the same records as in the release that wrote it.
 
 use crate::{
+    Feature,
     adjustment::{ADJUSTMENTS_MAX, Adjustment, GrantOrders},
     allowance::BucketId,
     bucket::{Bucket, BucketBilling, QuotaTally, Shares},
@@ -65,6 +66,11 @@ pub enum BillingRecord {
     LedgerCounters(Box<LedgerCounters>),
     /// An adjustment with its credit and orders, under [`BillingKey::Adjustment`].
     Credit(Arc<Adjustment>, u64, GrantOrders),
+    /// A subject's usage records, under [`BillingKey::Records`]. Written with [`Feature::PackedRecords`].
+    PackedRecords(
+        #[serde(serialize_with = "SubjectRecords::write_packed", deserialize_with = "SubjectRecords::read_packed")]
+        Arc<SubjectRecords>,
+    ),
 }
 
 impl BillingRecord {
@@ -84,7 +90,7 @@ impl State {
             .chain(usage.histories.iter().map(history))
             .chain(usage.notices.iter().map(notice))
             .chain(counters(&usage.counters).map(|record| (RecordKey::Billing(BillingKey::Counters), record)))
-            .chain(self.buckets.ledger.stored())
+            .chain(self.buckets.ledger.stored(self.registry.has(Feature::PackedRecords)))
     }
 
     /// Adds the changes of those records since `earlier`, in the order of their keys.
@@ -101,7 +107,8 @@ impl State {
         if now.counters != then.counters {
             each(RecordKey::Billing(BillingKey::Counters), counters(&now.counters));
         }
-        self.buckets.ledger.changes_since(&earlier.buckets.ledger, each);
+        let packs = [earlier, self].map(|state| state.registry.has(Feature::PackedRecords));
+        self.buckets.ledger.changes_since(&earlier.buckets.ledger, packs, each);
     }
 
     /// Adds a record that was read. Returns whether its key was new, or `None` if the key does not fit it.

@@ -161,3 +161,6 @@ pub const CROWDED_SWEEP_PER_ENTRY_MAX: usize = 1_024;
 pub const EVICTED_PER_INSERT_MAX: usize = 2;
 /// Expired items of each kind (request ids, join tokens) that one entry sweeps, so that no entry is slow.
 pub const SWEEP_PER_ENTRY_MAX: usize = 64;
+
+/// Subjects whose unconfirmed tokens one command returns. Other entries wait a few milliseconds for these.
+pub const FORGIVEN_SUBJECTS_MAX: usize = 256;

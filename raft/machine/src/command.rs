@@ -519,6 +519,13 @@ pub enum Command {
     Suspend(crate::manual_suspension::NewSuspension),
     /// Records the days on which the proposing node saw keys used. Only with [`crate::Feature::LastUse`].
     RecordKeyUses(Vec<(KeyId, u32)>),
+    /// Like [`Command::ForgiveUnconfirmed`], for many subjects. Only with [`crate::Feature::ResetOfAll`].
+    ForgiveSubjects {
+        /// The quota.
+        limit: Name,
+        /// Only the first [`crate::cap::FORGIVEN_SUBJECTS_MAX`] are read.
+        subjects: Vec<std::sync::Arc<[u8]>>,
+    },
 }
 
 /// The initial state of a cluster.

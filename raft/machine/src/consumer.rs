@@ -2,6 +2,7 @@
 
 pub(crate) mod erase;
 mod labels;
+pub(crate) mod names;
 
 pub use labels::{ConsumerAttributes, ConsumerRoles};
 

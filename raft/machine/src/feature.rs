@@ -172,6 +172,8 @@ features! {
         "The team returns without them.";
     WholeTeamAudit: 21, "A [team's audit log](teams.md#operators) has what others did to its usage records, tokens, issuer keys and operators",
         "Only operators without a team read these entries.";
+    PackedRecords: 21, "[Usage records](capacity.md#with-usage-records) are packed on disk", "Snapshots are larger, and nodes start more slowly.";
+    ResetOfAll: 21, "[`limits reset --unconfirmed --all-subjects`](guarantees.md#quota-accounts)";
     PathForms: 21, "Backslashes, percent signs and repeated slashes in [paths](routes.md)";
     ProxyOptions: 21, "Affinity by cookie, retries after a status, method overrides, and closing an abandoned stream";
     McpOptions: 21, "Scopes of [MCP groups](mcp.md)";

@@ -12,6 +12,7 @@ use crate::{
         PURGED_PATHS_MAX, REQUEST_AHEAD_MAX_MS, REQUESTS_MAX, REVOCATIONS_MAX, REVOKED_TEXT_BYTES_MAX,
         SEALED_BYTES_MAX, SECRETS_MAX, SHARES_MAX, STAGED_PARTS_MAX, SUBJECT_BYTES_MAX, SUSPENSIONS_MAX,
     },
+    consumer::names::ConsumerNames,
     key::KeyOrigin,
     member::MemberStanding,
     operator::Role,
@@ -20,7 +21,7 @@ use crate::{
     state::State,
     team::TeamItem,
 };
-use std::{collections::BTreeSet, fmt::Debug, sync::Arc};
+use std::{collections::BTreeSet, fmt::Debug};
 
 /// Checks the state for internal consistency.
 ///
@@ -121,18 +122,16 @@ fn consumers(registry: &Registry) -> Result<(), BrokenInvariant> {
     })
 }
 
-/// An owner (consumer and scopes) that several keys share is checked only once.
 fn keys(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many keys", registry.keys.len(), KEYS_MAX)?;
-    let mut seen = BTreeSet::new();
+    let names = ConsumerNames::of(registry);
     registry.keys.iter().try_for_each(|key| {
         revision(registry, key.revision, &key.id)?;
-        if seen.insert(Arc::as_ptr(key.owner())) {
-            rule("a key has a consumer", registry.consumers.contains_key(key.consumer()), &key.id)?;
-            let scopes = key.scopes().map_or(1, |scopes| scopes.len());
-            rule("no scopes are stored as none", scopes > 0, &key.id)?;
-            rule("a key has no more than its bounds", scopes <= LABELS_MAX, &key.id)?;
-        }
+
+        rule("a key has a consumer", names.get(key.consumer()).is_some(), &key.id)?;
+        let scopes = key.scopes().map_or(1, |scopes| scopes.len());
+        rule("no scopes are stored as none", scopes > 0, &key.id)?;
+        rule("a key has no more than its bounds", scopes <= LABELS_MAX, &key.id)?;
         let label = key.label().map_or(0, str::len);
         rule("a key has no more than its bounds", label <= LABEL_BYTES_MAX, &key.id)?;
         let is_found = key.origin != KeyOrigin::Password || key.label().is_some();

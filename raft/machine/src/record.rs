@@ -2,6 +2,9 @@
 //! million keys is written record by record, and a checkpoint writes only the records that changed.
 
 mod keys;
+mod load;
+
+pub use load::{FiledRecords, IndexedRecords};
 
 use crate::{
     allowance::{AcquireSession, BucketId, PlaceBucket, PlaceUpkeep, Tenancy, insert_shared},
@@ -11,7 +14,6 @@ use crate::{
     bucket::{AllowanceId, Bucket, Limit, QuotaTally, Shares},
     consumer::Consumer,
     history::ReplacedResources,
-    invariant,
     key::{Key, KeyId},
     key_set::StoredKeySet,
     member::{Member, NodeId},
@@ -375,11 +377,13 @@ impl State {
         now.lifetimes.changes_since(&then.lifetimes, each);
     }
 
-    /// Builds a state from records in any order.
+    /// The first phase of [`State::from_records`].
     ///
     /// # Errors
-    /// [`InvalidRecords`] if they do not form a valid state. Hostile input causes this error, never a panic.
-    pub fn from_records(records: impl IntoIterator<Item = (RecordKey, Record)>) -> Result<Self, InvalidRecords> {
+    /// [`InvalidRecords`] if a record is missing, comes twice or does not fit its key.
+    pub fn file_records(
+        records: impl IntoIterator<Item = (RecordKey, Record)>,
+    ) -> Result<FiledRecords, InvalidRecords> {
         let mut state = Self::default();
         let (mut has_cluster, mut has_ledger) = (false, false);
         let mut keys = Keys::default();
@@ -510,15 +514,7 @@ impl State {
         if !has_ledger {
             return Err(InvalidRecords { what: "the record of the ledger is missing" });
         }
-        keys.file_into(&mut state.registry)?;
-        state.registry.derive_all_terms();
-        if !state.buckets.ledger.index() {
-            return Err(InvalidRecords { what: "two usage records have one number" });
-        }
-        match invariant::find_broken_record(&state) {
-            Ok(()) => Ok(state),
-            Err(broken) => Err(InvalidRecords { what: broken.rule }),
-        }
+        Ok(FiledRecords { state, keys })
     }
 
     /// Adds an operator. Returns whether its name was new.

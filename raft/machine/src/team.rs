@@ -230,6 +230,7 @@ fn check_command(state: &State, team: &Name, command: &Command) -> Result<(), Pr
         Command::ForgiveUnconfirmed { bucket, .. } => {
             registry.team_of_document(Kind::Limit, &bucket.limit) == Some(team)
         }
+        Command::ForgiveSubjects { limit, .. } => registry.team_of_document(Kind::Limit, limit) == Some(team),
         Command::AdjustLimit(wanted) => registry.team_of_document(Kind::Limit, &wanted.bucket.limit) == Some(team),
         Command::CorrectUsage(wanted) => {
             let limit = state.buckets.ledger.limit_of_record(wanted.record);

@@ -7,6 +7,7 @@
 
 mod billing;
 mod owners;
+mod packed;
 mod places;
 mod quota;
 mod teams;
@@ -81,6 +82,7 @@ fn encodings_match_the_frozen_files() {
             upkeep::commands(),
             usage_ledger::commands(),
             teams::commands(),
+            packed::commands(),
         ]
         .concat(),
     );
@@ -134,7 +136,7 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("adjustment_action", &[billing::actions(), usage_ledger::actions()].concat());
     frozen.check_variants("adjustment_rejection", &[billing::rejections(), usage_ledger::rejections()].concat());
     frozen.check_variants("billing_key", &[billing::keys(), usage_ledger::keys()].concat());
-    frozen.check_variants("billing_record", &[billing::records(), usage_ledger::records()].concat());
+    frozen.check_variants("billing_record", &[billing::records(), usage_ledger::records(), packed::records()].concat());
     frozen.check("token_plan_report", &billing::token_plan().report());
     frozen.check("use_reports", &usage_ledger::reports());
     frozen.check_variants("consumer_part", &usage_ledger::consumer_parts());

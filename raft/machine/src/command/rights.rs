@@ -23,6 +23,7 @@ impl Command {
             | Self::PurgeCache { .. }
             | Self::LiftSuspension { .. }
             | Self::ForgiveUnconfirmed { .. }
+            | Self::ForgiveSubjects { .. }
             | Self::AdjustLimit(_)
             | Self::CorrectUsage(_)
             | Self::EraseConsumer { .. }
@@ -205,7 +206,7 @@ impl Command {
             Self::DeleteSecret { .. } => "secret.delete",
             Self::PurgeCache { .. } => "cache.purge",
             Self::LiftSuspension { .. } => "suspension.lift",
-            Self::ForgiveUnconfirmed { .. } => "limit.reset",
+            Self::ForgiveUnconfirmed { .. } | Self::ForgiveSubjects { .. } => "limit.reset",
             Self::AdjustLimit(adjustment) => adjustment.action.name(),
             Self::ForgetUsageNotices { .. } | Self::ForgetNotices(_) => "limit.notified",
             Self::CorrectUsage(_) => "usage.correct",

@@ -2,6 +2,7 @@
 
 use super::InvalidRecords;
 use crate::{
+    consumer::names::{self, ConsumerNames},
     key::{Key, KeyId, KeyOrigin, KeyOwner},
     name::Name,
     registry::{KeyIndexEntry, Registry},
@@ -13,8 +14,10 @@ use std::{collections::BTreeSet, sync::Arc};
 #[derive(Default)]
 pub(super) struct Keys {
     keys: TreeBuilder<Key>,
-    /// The distinct owners, for sharing among keys. On disk each key has its own copy.
-    owners: BTreeSet<Arc<KeyOwner>>,
+    /// The consumers that came before the first key. In a file, these are all.
+    names: Option<ConsumerNames>,
+    /// The distinct owners by the hash of their consumer, for sharing among keys. On disk each key has its own copy.
+    owners: BTreeSet<(u64, Arc<KeyOwner>)>,
     /// The distinct sets of scopes, for sharing among owners.
     scopes: BTreeSet<Arc<BTreeSet<Name>>>,
 }
@@ -22,8 +25,8 @@ pub(super) struct Keys {
 impl Keys {
     /// Adds a key. Returns whether its id was new.
     pub(super) fn add(&mut self, mut key: Key, registry: &Registry) -> bool {
-        match self.owners.get(key.owner()) {
-            Some(owner) => key.share(owner),
+        match self.owners.get(&(names::hash(key.consumer()), Arc::clone(key.owner()))) {
+            Some((_, owner)) => key.share(owner),
             None => {
                 let owner = self.add_owner(&key, registry);
                 key.share(&owner);
@@ -36,8 +39,9 @@ impl Keys {
     fn add_owner(&mut self, key: &Key, registry: &Registry) -> Arc<KeyOwner> {
         self.scopes.extend(key.scopes().cloned());
         let scopes = key.scopes().and_then(|scopes| self.scopes.get(scopes)).cloned();
-        let owner = Arc::new(KeyOwner { consumer: registry.shared_consumer_name(key.consumer()), scopes });
-        self.owners.insert(Arc::clone(&owner));
+        let shared = self.names.get_or_insert_with(|| ConsumerNames::of(registry)).get(key.consumer());
+        let owner = Arc::new(KeyOwner { consumer: shared.unwrap_or(key.consumer()).clone(), scopes });
+        self.owners.insert((names::hash(key.consumer()), Arc::clone(&owner)));
         owner
     }
 

@@ -92,6 +92,7 @@ pub(crate) fn concerned(before: &Registry, state: &State, proposal: &Proposal, c
             after.team_of_document(Kind::Route, route)
         }
         Command::ForgiveUnconfirmed { bucket, .. } => after.team_of_document(Kind::Limit, &bucket.limit),
+        Command::ForgiveSubjects { limit, .. } => after.team_of_document(Kind::Limit, limit),
         Command::AdjustLimit(wanted) => after.team_of_document(Kind::Limit, &wanted.bucket.limit),
         Command::EditConsumer { .. }
         | Command::EraseConsumer { .. }

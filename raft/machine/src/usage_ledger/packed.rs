@@ -1,30 +1,33 @@
-//! One subject's records in memory. A node holds many millions, so the usual record, of a whole window, takes about ten
-//! bytes.
+//! One subject's records, in memory and on disk. A node holds many millions, so the usual record, of a whole window,
+//! takes about ten bytes.
 
 use super::record::{PeriodLabels, UsageFigures, UsageRecord};
 use crate::time::Wall;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use std::sync::Arc;
 
 /// Records of one subject: a day of minutes, and room for the months beside them.
 const SUBJECT_RECORDS_MAX: usize = 2_048;
-/// Windows in one run. Finding or adding a record reads a whole run.
+/// Windows in one run. Finding or adding a record reads a whole run. This number is part of the packed layout.
 const RUN_WINDOWS_MAX: usize = 16;
 const MINUTE_MS: u64 = 60_000;
 
-/// The records of one subject, in the order of their numbers. The stored layout is frozen.
+/// The records of one subject, in the order of their numbers. Both stored layouts are frozen: the derived
+/// one, a list of records, and the packed one, a list of runs.
 ///
-/// Equal records are always divided into the same runs, so that the derived equality compares records.
+/// Equal records are always divided into the same runs, so that the derived equality and the digests of
+/// replicas compare records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<UsageRecord>", into = "Vec<UsageRecord>")]
 pub struct SubjectRecords(Box<[RecordRun]>);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum RecordRun {
     /// Whole windows with the same terms, in order of time, each written as its difference from the one before.
     Usual {
         labels: Arc<PeriodLabels>,
         amount: Option<u64>,
+        #[serde(with = "crate::octets")]
         windows: Box<[u8]>,
     },
     Other(Arc<UsageRecord>),
@@ -41,6 +44,23 @@ struct WholeWindow {
 }
 
 impl SubjectRecords {
+    /// Writes the packed layout.
+    pub(crate) fn write_packed<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(serializer)
+    }
+
+    /// Reads the packed layout. Accepts only the runs that their own records are packed into.
+    pub(crate) fn read_packed<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Self>, D::Error> {
+        let stored = Self(Deserialize::deserialize(deserializer)?);
+        // The result also shares equal labels among its runs.
+        let packed = Self::continued(Vec::with_capacity(stored.0.len()), stored.iter().take(SUBJECT_RECORDS_MAX));
+        if packed == stored {
+            Ok(Arc::new(packed))
+        } else {
+            Err(D::Error::custom("packed usage records are malformed"))
+        }
+    }
+
     /// The records, oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = UsageRecord> + '_ {
         self.0.iter().flat_map(RecordRun::records)
@@ -209,17 +229,23 @@ impl WholeWindow {
     }
 }
 
-/// The windows that [`WholeWindow::write`] wrote.
+/// The windows that [`WholeWindow::write`] wrote. Damaged bytes end them early.
 fn read(mut bytes: &[u8]) -> impl Iterator<Item = WholeWindow> + '_ {
     let mut value = move || {
-        let (own, rest) = bytes.split_at_checked(bytes.iter().position(|byte| *byte < 0x80)? + 1)?;
-        bytes = rest;
-        Some(own.iter().rev().fold(0, |value, byte| value << 7 | u64::from(byte & 0x7f)))
+        let mut value = 0;
+        for place in 0..u64::BITS.div_ceil(7) {
+            let byte = *bytes.split_off_first()?;
+            value |= u64::from(byte & 0x7f) << (7 * place);
+            if byte < 0x80 {
+                return Some(value);
+            }
+        }
+        None
     };
     let mut last = WholeWindow::default();
     std::iter::from_fn(move || {
-        let (number, start) = (last.number + value()?, last.end + value()?);
-        let (end, present, mut figures) = (start + value()?, value()?, UsageFigures::default());
+        let (number, start) = (last.number.checked_add(value()?)?, last.end.checked_add(value()?)?);
+        let (end, present, mut figures) = (start.checked_add(value()?)?, value()?, UsageFigures::default());
         for (_, figure) in each(&mut figures).into_iter().enumerate().filter(|(bit, _)| present >> bit & 1 == 1) {
             *figure = value()?.cast_signed();
         }
@@ -240,7 +266,8 @@ const fn wall(minutes: u64) -> Wall {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limit::Window;
+    use crate::{billing_record::BillingRecord, limit::Window};
+    use bincode::config::standard;
     use proptest::prelude::*;
 
     const MONTH: u64 = 30 * 24 * 60;
@@ -276,7 +303,40 @@ mod tests {
         })
     }
 
+    fn encoded(records: SubjectRecords) -> Vec<u8> {
+        bincode::serde::encode_to_vec(BillingRecord::PackedRecords(Arc::new(records)), standard()).unwrap()
+    }
+
+    fn decoded(bytes: &[u8]) -> Option<SubjectRecords> {
+        match bincode::serde::decode_from_slice(bytes, standard().with_limit::<{ 1 << 20 }>()) {
+            Ok((BillingRecord::PackedRecords(records), _)) => Some(Arc::unwrap_or_clone(records)),
+            _ => None,
+        }
+    }
+
     proptest! {
+        #[test]
+        fn stored_records_are_read_whole_or_not_at_all(records in records(), end in any::<prop::sample::Index>()) {
+            let bytes = encoded(records.clone().into());
+            prop_assert_eq!(decoded(&bytes).map(Vec::from), Some(records));
+            prop_assert_eq!(decoded(&bytes[..end.index(bytes.len())]), None);
+        }
+
+        #[test]
+        fn damaged_bytes_are_rejected_or_are_other_records(
+            records in records(),
+            damage in proptest::collection::vec(any::<(prop::sample::Index, u8)>(), 1..4),
+        ) {
+            let mut bytes = encoded(records.into());
+            for (place, byte) in damage {
+                *place.get_mut(&mut bytes) = byte;
+            }
+            if let Some(read) = decoded(&bytes).filter(|read| read.check(u64::MAX)) {
+                prop_assert!(read.iter().all(|record| read.get(record.number) == Some(record)));
+                prop_assert_eq!(&read.iter().fold(SubjectRecords::default(), |all, record| all.with(record)), &read);
+            }
+        }
+
         #[test]
         fn packed_records_behave_like_a_list(records in records()) {
             let packed = SubjectRecords::from(records.clone());
@@ -297,6 +357,31 @@ mod tests {
     }
 
     #[test]
+    fn malformed_runs_are_rejected() {
+        let run =
+            |bytes: &[u8]| RecordRun::Usual { labels: month(0, 0, "free").labels, amount: None, windows: bytes.into() };
+        let is_read = |runs: Vec<RecordRun>| decoded(&encoded(SubjectRecords(runs.into()))).is_some();
+        let (one, largest): (&[u8], &[u8]) = (&[1, 0, 1, 0], &[255, 255, 255, 255, 255, 255, 255, 255, 255, 1]);
+        assert!(is_read(vec![run(&one.repeat(RUN_WINDOWS_MAX))]));
+        for (what, bytes) in [
+            ("no window", vec![]),
+            ("a missing figure", vec![1, 0, 1, 1]),
+            ("an unknown figure", vec![1, 0, 1, 0x80, 1]),
+            ("a padded number", vec![0x81, 0, 0, 1, 0]),
+            ("a byte after the end", [one, &[0x80]].concat()),
+            ("a repeated number", [one, &[0, 0, 1, 0]].concat()),
+            ("a number that overflows", [one, largest, &[0, 1, 0]].concat()),
+            ("a start that overflows", [one, &[1], largest, &[1, 0]].concat()),
+            ("an end that overflows", [one, &[1, 0], largest, &[0]].concat()),
+            ("too many windows", one.repeat(RUN_WINDOWS_MAX + 1)),
+        ] {
+            assert!(!is_read(vec![run(&bytes)]), "{what}");
+        }
+        assert!(!is_read(vec![run(one), run(&[2, 1, 1, 0])]));
+        assert!(!is_read(vec![RecordRun::Other(Arc::new(month(0, 0, "free")))]));
+    }
+
+    #[test]
     fn a_year_of_a_million_subjects_takes_eleven_bytes_a_record() {
         let year = (1..=12).map(|place| month(place * 1_000_000, 30_000_000 + place * MONTH, "free"));
         let packed = SubjectRecords::from(year.collect::<Vec<_>>());
@@ -313,6 +398,8 @@ mod tests {
         assert_eq!(full.0.len(), SUBJECT_RECORDS_MAX / RUN_WINDOWS_MAX);
         assert!(earlier.iter().all(|record| full.get(record.number).as_ref() == Some(record)));
         assert!(!full.is_too_long() && full.with(last.clone()).is_too_long());
+        assert_eq!(decoded(&encoded(full.with(last.clone()))), None);
+        assert_eq!(decoded(&encoded(full.clone())), Some(full));
     }
 
     #[test]

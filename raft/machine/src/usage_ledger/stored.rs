@@ -16,21 +16,30 @@ use crate::{
     record::{ChangeSink, Record, RecordKey, add_differences},
     registry::Registry,
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 impl UsageLedger {
     /// Its records of the state, in the order of their keys.
-    pub(crate) fn stored(&self) -> impl Iterator<Item = (RecordKey, Record)> + '_ {
+    pub(crate) fn stored(&self, packs: bool) -> impl Iterator<Item = (RecordKey, Record)> + '_ {
         (self.accounts.iter().map(account))
-            .chain(self.records.subjects.iter().map(records))
+            .chain(self.records.subjects.iter().map(move |it| records(it, packs)))
             .chain(self.marks.iter().map(marks))
             .chain(self.counters().map(|record| (RecordKey::Billing(BillingKey::LedgerCounters), record)))
     }
 
-    /// Adds the changes of those records since `earlier`, in the order of their keys.
-    pub(crate) fn changes_since(&self, earlier: &Self, each: ChangeSink<'_>) {
+    /// Adds the changes of those records since `earlier`, in the order of their keys. When the layout of usage
+    /// records has changed, all of them have.
+    pub(crate) fn changes_since(&self, earlier: &Self, [packed, packs]: [bool; 2], each: ChangeSink<'_>) {
         add_differences(each, &earlier.accounts, &self.accounts, account);
-        add_differences(each, &earlier.records.subjects, &self.records.subjects, records);
+        let (then, now) = (&earlier.records.subjects, &self.records.subjects);
+        if packed == packs {
+            add_differences(each, then, now, |it| records(it, packs));
+        } else {
+            for id in then.keys().chain(now.keys()).collect::<BTreeSet<_>>() {
+                let record = now.get(id).map(|it| records((id, it), packs).1);
+                each(RecordKey::Billing(BillingKey::Records(BucketId::clone(id))), record);
+            }
+        }
         add_differences(each, &earlier.marks, &self.marks, marks);
         if self.counters != earlier.counters {
             each(RecordKey::Billing(BillingKey::LedgerCounters), self.counters());
@@ -48,7 +57,7 @@ impl UsageLedger {
                 self.put(&self.stored_id(&id, registry), None, Some(it));
                 is_new
             }
-            (BillingKey::Records(id), BillingRecord::Records(mut it)) => {
+            (BillingKey::Records(id), BillingRecord::Records(mut it) | BillingRecord::PackedRecords(mut it)) => {
                 Arc::make_mut(&mut it).share_labels(|labels| self.shared_labels(&id, labels, registry));
                 self.records.subjects.insert(self.stored_id(&id, registry), it).is_none()
             }
@@ -115,11 +124,9 @@ fn account((id, it): (&Arc<BucketId>, &Arc<UsageAccount>)) -> (RecordKey, Record
     )
 }
 
-fn records((id, it): (&Arc<BucketId>, &Arc<SubjectRecords>)) -> (RecordKey, Record) {
-    (
-        RecordKey::Billing(BillingKey::Records(BucketId::clone(id))),
-        Record::Billing(BillingRecord::Records(Arc::clone(it))),
-    )
+fn records((id, it): (&Arc<BucketId>, &Arc<SubjectRecords>), packs: bool) -> (RecordKey, Record) {
+    let layout = if packs { BillingRecord::PackedRecords } else { BillingRecord::Records };
+    (RecordKey::Billing(BillingKey::Records(BucketId::clone(id))), Record::Billing(layout(Arc::clone(it))))
 }
 
 fn marks((limit, it): (&Name, &LimitMarks)) -> (RecordKey, Record) {

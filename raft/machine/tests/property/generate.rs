@@ -275,6 +275,7 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
         4 => (names(), option::of(select(vec!["/a", "/a/b", "/"])))
             .prop_map(|(route, path)| Command::PurgeCache { route, path: path.map(Into::into) }),
         2 => bucket_ids().prop_map(|bucket| Command::ForgiveUnconfirmed { bucket, subject: "anna".to_owned() }),
+        1 => bucket_ids().prop_map(|id| Command::ForgiveSubjects { limit: id.limit, subjects: vec![id.subject; 2] }),
         12 => (bucket_ids(), option::weighted(0.2, names()), adjustments()).prop_map(|(bucket, consumer, action)| {
             Command::AdjustLimit(Box::new(LimitAdjustment { bucket, subject: "anna".to_owned(), consumer, action }))
         }),
