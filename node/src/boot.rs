@@ -522,7 +522,10 @@ async fn begin_serving(
     let publishing = publishing.clone();
     // Blocking: it binds sockets, starts threads and compiles every route.
     let started = tokio::task::spawn_blocking(move || {
-        publishing.start(view, |first| gateway::start(settings, node, clock, first))
+        let began = std::time::Instant::now();
+        let started = publishing.start(view, |first| gateway::start(settings, node, clock, first));
+        let compiling_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        started.inspect(|_| tracing::info!(compiling_ms, "the routes are compiled"))
     });
     match started.await {
         Ok(started) => Ok(started?),

@@ -26,12 +26,15 @@ struct UnsavedChanges {
     checkpoint_bytes: u64,
     checkpoint_at: Instant,
     snapshot_bytes: u64,
+    /// The applied index at the last checkpoint.
+    checkpoint_index: u64,
 }
 
 /// Runs maintenance until the node stops.
 pub(crate) async fn keep(node: Arc<Node>) {
     let mut stopping = node.watch_stopping();
-    let mut gathered = UnsavedChanges { checkpoint_bytes: 0, checkpoint_at: Instant::now(), snapshot_bytes: 0 };
+    let mut gathered =
+        UnsavedChanges { checkpoint_bytes: 0, checkpoint_at: Instant::now(), snapshot_bytes: 0, checkpoint_index: 0 };
     let (mut disk_at, mut clock_at) = (Instant::now(), Instant::now());
     let mut limit_gauges_at = Instant::now();
     let mut quotas = QuotaGauges::default();
@@ -66,7 +69,10 @@ pub(crate) async fn keep(node: Arc<Node>) {
 async fn checkpoint_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {
     let appended = node.appended_bytes();
     let much = appended.saturating_sub(gathered.checkpoint_bytes) >= node.maintenance.checkpoint_bytes;
-    if much || gathered.checkpoint_at.elapsed() >= node.maintenance.checkpoint_every {
+    // Without a checkpoint, an installed snapshot is the only copy of the state on this disk.
+    let is_deleted = gathered.checkpoint_index < node.state_store.installed();
+    if much || is_deleted || gathered.checkpoint_at.elapsed() >= node.maintenance.checkpoint_every {
+        gathered.checkpoint_index = node.applied().index();
         gathered.checkpoint_bytes = appended;
         gathered.checkpoint_at = Instant::now();
         if let Err(error) = checkpoint(node).await {

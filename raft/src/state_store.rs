@@ -4,7 +4,7 @@
 //! INVARIANT: the log is purged only up to the newest snapshot file that was verified in full after it was written. So
 //! a node whose checkpoint folder is missing or damaged recovers from the file and the log. A checkpoint is written
 //! with each file, so a node whose snapshot file is damaged recovers from the checkpoint. `tests/cluster/restart.rs`
-//! checks both.
+//! checks both. After a snapshot is installed, its checkpoint follows in the background.
 //!
 //! A checkpoint that cannot be written is only logged, and an older one may then stay on disk. At the next start,
 //! openraft installs the newer snapshot over it. If that file is unreadable too, the node does not start.
@@ -12,6 +12,8 @@
 //!
 //! A snapshot of a large state is expensive, so it is written only when the log has grown by at least the size of the
 //! last snapshot (see `maintenance`). Checkpoints are written often, and only their changes are written.
+
+mod loading;
 
 use crate::{
     applied::AppliedState,
@@ -23,24 +25,21 @@ use crate::{
     start::Folders,
     types::lock,
 };
+use loading::{RecordDecoder, build_state};
 use machine::{FEATURE_LEVEL_MAX, Record, RecordKey, State};
-use std::sync::{
-    Arc, Mutex,
-    atomic::{AtomicBool, Ordering},
-    mpsc::sync_channel,
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Instant,
 };
 use storage::{
-    Checkpoint, KeyValue,
+    Checkpoint,
     checkpoint::RecordChanges,
     fs::File,
     snapshot::{Incoming, Reader, Snapshots, Stored},
 };
-
-/// Records per batch sent to the decoding thread.
-const BATCH_RECORDS: usize = 1024;
-
-/// Maximum batches queued for decoding.
-const BATCHES_WAITING: usize = 8;
 
 /// Maximum encoded changes in memory. At the end of a month, those of a million customers take more than a gigabyte.
 const CHANGES_BYTES_MAX: usize = if cfg!(test) { 256 } else { 32 << 20 };
@@ -110,6 +109,8 @@ pub(crate) struct StateStore {
     writing: Mutex<()>,
     /// Whether the newest snapshot was just written for openraft, which is about to ask for it.
     ordered: AtomicBool,
+    /// The index of the last snapshot that was installed; 0 before the first.
+    installed: AtomicU64,
     /// `None` once the checkpoint is closed, and in a simulation.
     checkpoint: Mutex<Option<CheckpointSlot>>,
     blocking: Blocking,
@@ -133,13 +134,18 @@ impl StateStore {
             }
         };
         let newest = newest(&snapshots)?;
-        let (writing, ordered) = (Mutex::new(()), AtomicBool::new(false));
+        let (writing, ordered, installed) = (Mutex::new(()), AtomicBool::new(false), AtomicU64::new(0));
         let (newest, blocking) = (Mutex::new(newest), environment.blocking());
         if let Environment::Simulated(_) = environment {
             let checkpoint = Mutex::new(None);
-            return Ok((Self { snapshots, newest, writing, ordered, checkpoint, blocking }, AppliedState::default()));
+            return Ok((
+                Self { snapshots, newest, writing, ordered, installed, checkpoint, blocking },
+                AppliedState::default(),
+            ));
         }
+        let began = Instant::now();
         let mut store = Checkpoint::open(&folders.checkpoint)?;
+        tracing::info!(opening_ms = loading::ms(began.elapsed()), "the checkpoint is open");
         let (applied, last) = match load(&mut store, &codec::decode) {
             Ok(Some(applied)) => {
                 let last = (applied.state.clone(), applied.last);
@@ -158,7 +164,7 @@ impl StateStore {
             }
         };
         let checkpoint = Mutex::new(Some(CheckpointSlot { store, last }));
-        Ok((Self { snapshots, newest, writing, ordered, checkpoint, blocking }, applied))
+        Ok((Self { snapshots, newest, writing, ordered, installed, checkpoint, blocking }, applied))
     }
 
     /// Where blocking work runs.
@@ -176,12 +182,19 @@ impl StateStore {
         lock(&self.newest).clone()
     }
 
+    /// The index of the last snapshot that was installed; 0 before the first.
+    pub(crate) fn installed(&self) -> u64 {
+        self.installed.load(Ordering::Acquire)
+    }
+
     /// Writes the changes since the last checkpoint. Returns the number of records written.
     pub(crate) fn checkpoint(&self, applied: &AppliedState) -> Result<usize, StateStoreError> {
         let mut slot = lock(&self.checkpoint);
         let Some(slot) = slot.as_mut() else { return Ok(0) };
         let index = |last: Option<LogIdForm>| last.map(|last| last.index);
-        if slot.last.as_ref().is_some_and(|(_, last)| index(*last) >= index(applied.last)) {
+        // The caller may have taken its state before a snapshot replaced it.
+        let is_replaced = applied.index() < self.installed();
+        if is_replaced || slot.last.as_ref().is_some_and(|(_, last)| index(*last) >= index(applied.last)) {
             return Ok(0);
         }
         let marker = codec::encode(&applied.place())?;
@@ -241,7 +254,8 @@ impl StateStore {
         Ok(self.snapshots.receive()?)
     }
 
-    /// Installs a snapshot: verifies it, makes it this node's newest, and writes it to the checkpoint.
+    /// Installs a snapshot: verifies it, makes it this node's newest, and deletes the checkpoint. Writing the new
+    /// one takes longer than all of that, so it is left to `maintenance`. A start before then reads the snapshot.
     pub(crate) fn install(
         &self,
         offered: IncomingSnapshot,
@@ -257,7 +271,8 @@ impl StateStore {
             return Err(StateStoreError::Mismatch);
         }
         self.keep(&CurrentSnapshot { stored, place });
-        warn_if_failed(self.replace_checkpoint(&applied));
+        self.installed.store(applied.index(), Ordering::Release);
+        warn_if_failed(self.delete_checkpoint());
         Ok(applied)
     }
 
@@ -274,15 +289,12 @@ impl StateStore {
         Ok(false)
     }
 
-    /// Writes the checkpoint in full instead of diffing: the existing one may reflect entries that were never
-    /// committed. Returns the number of records written.
-    fn replace_checkpoint(&self, applied: &AppliedState) -> Result<usize, StateStoreError> {
+    /// The next checkpoint is then written in full.
+    fn delete_checkpoint(&self) -> Result<(), StateStoreError> {
         let mut slot = lock(&self.checkpoint);
-        let Some(slot) = slot.as_mut() else { return Ok(0) };
+        let Some(slot) = slot.as_mut() else { return Ok(()) };
         slot.last = None;
-        let written = replace(&mut slot.store, applied, codec::encode(&applied.place())?)?;
-        slot.last = Some((applied.state.clone(), applied.last));
-        Ok(written)
+        Ok(slot.store.clear()?)
     }
 
     fn keep(&self, held: &CurrentSnapshot) {
@@ -343,14 +355,11 @@ fn commit(
 }
 
 /// Logs a failed checkpoint. The snapshot file holds the same state, and the next checkpoint is written in full.
-fn warn_if_failed(written: Result<usize, StateStoreError>) {
+fn warn_if_failed<T>(written: Result<T, StateStoreError>) {
     if let Err(error) = written {
         tracing::warn!(%error, "no checkpoint could be written");
     }
 }
-
-/// Decodes the value of a record in one layout.
-type RecordDecoder<'a> = &'a (dyn Fn(&[u8]) -> Result<Record, codec::CodecError> + Sync);
 
 /// The state in the checkpoint or in the newest snapshot file, whichever is later. Writes no state.
 pub(crate) fn newest_stored(folders: &Folders, layout: RecordDecoder<'_>) -> Result<AppliedState, StateStoreError> {
@@ -367,13 +376,8 @@ pub(crate) fn state_of_backup(reader: Reader) -> Result<State, StateStoreError> 
 }
 
 /// The state in a snapshot file, read to the end.
-fn state_of(mut reader: Reader, layout: RecordDecoder<'_>) -> Result<State, StateStoreError> {
-    decode_in_background(layout, |batch| {
-        for record in reader.by_ref().take(BATCH_RECORDS) {
-            batch.push(record?);
-        }
-        Ok(())
-    })
+fn state_of(reader: Reader, layout: RecordDecoder<'_>) -> Result<State, StateStoreError> {
+    build_state("snapshot", reader, layout)
 }
 
 /// The newest snapshot file with a readable header. Its records are verified when they are needed.
@@ -393,47 +397,10 @@ fn newest(snapshots: &Snapshots) -> Result<Option<CurrentSnapshot>, StateStoreEr
 fn load(store: &mut Checkpoint, layout: RecordDecoder<'_>) -> Result<Option<AppliedState>, StateStoreError> {
     let loaded = store.load(|loading| {
         let place: LogPositionForm = codec::decode(&loading.marker)?;
-        let state = decode_in_background(layout, |batch| {
-            batch.extend(loading.records.by_ref().take(BATCH_RECORDS));
-            Ok(())
-        })?;
+        let state = build_state("checkpoint", loading.records.by_ref().map(Ok), layout)?;
         Ok(AppliedState::new(state, place.last, place.membership))
     })?;
     loaded.transpose()
-}
-
-/// Builds a state from records, decoding them on a separate thread while the next ones are read. This nearly halves the
-/// startup time of a node with a million keys. `read` adds one batch of records; an empty batch marks the end.
-fn decode_in_background(
-    layout: RecordDecoder<'_>,
-    mut read: impl FnMut(&mut Vec<KeyValue>) -> Result<(), StateStoreError>,
-) -> Result<State, StateStoreError> {
-    let (hand_over, batches) = sync_channel::<Vec<KeyValue>>(BATCHES_WAITING);
-    std::thread::scope(|scope| {
-        let decoding = scope.spawn(move || {
-            let mut failed = None;
-            let records = batches
-                .into_iter()
-                .flatten()
-                .map_while(|(key, value)| decode(&key, &value, layout).map_err(|error| failed = Some(error)).ok());
-            let state = State::from_records(records);
-            match failed {
-                Some(error) => Err(error),
-                None => Ok(state?),
-            }
-        });
-        let failed = loop {
-            let mut batch = Vec::with_capacity(BATCH_RECORDS);
-            let failed = read(&mut batch).err();
-            // Sending fails if the receiver has stopped at a record that cannot be decoded.
-            if failed.is_some() || batch.is_empty() || hand_over.send(batch).is_err() {
-                break failed;
-            }
-        };
-        drop(hand_over);
-        let state = decoding.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        failed.map_or(state, Err)
-    })
 }
 
 fn replace(store: &mut Checkpoint, applied: &AppliedState, marker: bytes::Bytes) -> Result<usize, StateStoreError> {
@@ -455,17 +422,6 @@ fn replace(store: &mut Checkpoint, applied: &AppliedState, marker: bytes::Bytes)
 
 fn value(record: &Record) -> Result<Vec<u8>, StateStoreError> {
     Ok(codec::encode(record)?.into())
-}
-
-/// Decodes a record. The cluster record comes first, so its feature level is checked before any record that a newer
-/// release may have made unreadable.
-fn decode(key: &[u8], value: &[u8], layout: RecordDecoder<'_>) -> Result<(RecordKey, Record), StateStoreError> {
-    match (codec::decode_plain(key)?, layout(value)?) {
-        (_, Record::Cluster(cluster)) if cluster.feature_level > FEATURE_LEVEL_MAX => {
-            Err(StateStoreError::NewerRelease { level: cluster.feature_level })
-        }
-        record => Ok(record),
-    }
 }
 
 #[cfg(test)]
@@ -533,6 +489,31 @@ mod tests {
         store.checkpoint(&applied).unwrap();
         store.close();
         assert_eq!(StateStore::open(&folders, &Environment::System).unwrap().1.last, applied.last);
+    }
+
+    #[test]
+    fn a_node_killed_between_an_install_and_its_checkpoint_starts_from_the_snapshot() {
+        let [leader, follower] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let open = |folder: &Path| StateStore::open(&folders_in(folder), &Environment::System).unwrap();
+        let mut sent = applied_at(9);
+        sent.state.at.wall.0 = 77;
+        let file = open(leader.path()).0.snapshot(&sent).unwrap().stored.path;
+        let (store, _) = open(follower.path());
+        store.snapshot(&applied_at(5)).unwrap();
+        let mut incoming = store.receive().unwrap();
+        incoming.append(&fs::read(file).unwrap()).unwrap();
+        store.install(IncomingSnapshot::Incoming(incoming), sent.last).unwrap();
+        assert_eq!(store.checkpoint(&applied_at(6)).unwrap(), 0, "that state was replaced");
+        // As after a kill, no destructor runs.
+        let _killed = std::mem::ManuallyDrop::new(store);
+
+        let (store, found) = open(follower.path());
+        assert_eq!(found.last, None);
+        let installed = store.install(IncomingSnapshot::Held(store.newest().unwrap()), sent.last).unwrap();
+        store.checkpoint(&installed).unwrap();
+        store.close();
+        let (_, found) = open(follower.path());
+        assert_eq!((found.last, found.state), (sent.last, sent.state));
     }
 
     #[test]

@@ -206,8 +206,8 @@ impl Checkpoint {
         self.clear()
     }
 
-    /// Closes sled and deletes its files.
-    fn clear(&mut self) -> Result<(), Error> {
+    /// Closes sled and deletes its files. There is no checkpoint until the next [`Checkpoint::replace`].
+    pub fn clear(&mut self) -> Result<(), Error> {
         self.total = None;
         if let Some(tree) = self.tree.take() {
             tree.close();

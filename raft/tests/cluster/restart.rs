@@ -108,8 +108,9 @@ async fn a_newcomer_far_behind_gets_a_snapshot() {
     assert!(has_all(&cluster, newcomer, &hashes));
     assert_eq!(cluster.node(newcomer).view().registry, cluster.node(1).view().registry);
     assert!(cluster.node(newcomer).local().snapshot > 20);
-    // The new node can restart from the snapshot that it received.
+    // The new node can restart from the snapshot that it received, as if it was killed before its first checkpoint.
     cluster.stop_all().await;
+    fs::remove_dir_all(folders(&cluster.seats[&newcomer].dir).checkpoint).unwrap();
     cluster.start(newcomer).await;
     cluster.start(1).await;
     cluster.leader().await;
