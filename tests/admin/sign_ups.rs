@@ -156,6 +156,7 @@ fn a_provisioner_manages_only_the_consumers_of_the_api() {
         "consumers create boss --role staff",
         "consumers update acme --add-role staff",
         "consumers list --owner shop",
+        "limits reset plan --unconfirmed --all-subjects",
         "keys list",
         "limits list",
         "limits report plan",

@@ -132,6 +132,46 @@ fn a_crash_leaves_few_tokens_unconfirmed_and_an_operator_can_forgive_them() {
 }
 
 #[test]
+fn one_command_returns_the_unconfirmed_tokens_of_all_subjects() {
+    let mut cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply(
+        "defaults: { allowance_wait: 10s }
+consumers: { acme: {} }
+limits: { monthly: { quota: 100000/month, per: 'header:x-user' }, burst: { rate: 10/s, per: consumer } }
+routes: { api: { paths: [/], respond: {}, policies: off, limits: [monthly] } }",
+    );
+    let key = ctl.json(["keys", "create", "--consumer", "acme"]);
+    // More subjects than one log entry holds. Each leaves the node with a share.
+    for user in 0..machine::cap::FORGIVEN_SUBJECTS_MAX + 10 {
+        let request = || get("/").key(text(&key, "key")).header("x-user", &user.to_string());
+        eventually("the request is admitted", || {
+            let answer = cluster.node(1).client().try_send(request())?;
+            if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
+        });
+    }
+    cluster.node_mut(1).kill();
+    cluster.node_mut(1).run();
+    cluster.node_mut(1).wait_ready();
+    let sums = || {
+        let report = ctl.json_soon(&["limits", "report", "monthly"]);
+        ["held", "unconfirmed", "forgiven"]
+            .map(|field| list(&report, "").iter().map(|row| number(row, field)).sum::<u64>())
+    };
+    let lost = eventually("the shares have ended", || match sums() {
+        [0, lost @ 1.., 0] => Ok(lost),
+        other => Err(format!("{other:?}")),
+    });
+    let reset = |limit| ["limits", "reset", limit, "--unconfirmed", "--all-subjects"];
+    for _ in 0..2 {
+        ctl.json_soon(&reset("monthly"));
+        assert_eq!(sums(), [0, 0, lost]);
+    }
+    assert!(text(&ctl.run_json(reset("burst")).refused(1), "message").contains("is a rate"));
+    ctl.run_json(["limits", "reset", "monthly", "--all-subjects"]).refused(2);
+}
+
+#[test]
 fn calls_in_turn_overrun_a_quota_once_and_are_charged_in_full() {
     let billed = Billed::start();
     let statuses: Vec<u16> = (0..9).map(|call| billed.send(call % 3 + 1, "/chat").status).collect();

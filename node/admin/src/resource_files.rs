@@ -224,6 +224,9 @@ impl Resources for Admin {
         let caller = caller(&request)?;
         let mut request = request.into_inner();
         let write = Write::new(request.write.take())?;
+        if request.all_subjects {
+            return Ok(Response::new(self.reset_all(&caller, &write, &request).await?.result()));
+        }
         self.check_limit_subject(&caller, &request.name, &request.subject, request.overflow).await?;
         let command = self.reset_command(request).await?;
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))

@@ -1,6 +1,8 @@
 //! Reports how much of a limit is left for one subject. Buckets are stored outside the registry, so this queries
 //! consensus and not a `View`.
 
+mod reset_all;
+
 use super::{
     Admin,
     cluster::now,
@@ -166,8 +168,7 @@ impl Admin {
         }
         let subject = bucket_of(&name, &limit, &asked, registry)?;
         if registry.limits.get(&name).is_some_and(|limit| matches!(limit.rule, Rule::Rate(_))) {
-            let message = format!("the limit {name:?} is a rate: only a quota has unconfirmed tokens");
-            return Err(Problem::refused("not_a_quota", message).hint("a rate refills without a reset"));
+            return Err(not_a_quota(&name));
         }
         Ok(Command::ForgiveUnconfirmed {
             bucket: BucketId { limit: name, subject: subject.bytes.into() },
@@ -189,6 +190,11 @@ impl Admin {
         let CallsReport { reserved, owed, unreported } = pki::question::ask(channel, request).await?;
         Ok(CallTokens { reserved, owed, unreported })
     }
+}
+
+fn not_a_quota(name: &Name) -> Problem {
+    let message = format!("the limit {name:?} is a rate: only a quota has unconfirmed tokens");
+    Problem::refused("not_a_quota", message).hint("a rate refills without a reset")
 }
 
 pub(super) fn missing(name: &Name) -> Problem {
