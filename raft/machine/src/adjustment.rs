@@ -18,7 +18,7 @@ use crate::{
     registry::Registry,
     resource::Kind,
     time::{At, Wall},
-    usage_ledger::Bookkeeper,
+    usage_ledger::{Bookkeeper, before_accounts},
 };
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
@@ -159,7 +159,8 @@ pub struct Adjustment {
     kept_until: Wall,
     /// The cluster revision of the last change by an operator.
     pub revision: u64,
-    /// The balance of credit. Serialized separately, so that an adjustment without any keeps its original encoding.
+    /// The balance of credit, before what the current window has taken. Serialized separately,
+    /// so that an adjustment without any keeps its original encoding.
     #[serde(skip)]
     pub credit: u64,
     /// More about the `receipts` of grants that can be taken back. Serialized with the credit.
@@ -347,6 +348,11 @@ impl Adjustments {
         }
     }
 
+    /// The subjects of whose adjustment a part has expired.
+    pub(crate) fn ended(&self, now: Wall) -> impl Iterator<Item = &BucketId> {
+        self.by_end.iter().take_while(move |(end, _)| *end <= now).map(|(_, id)| id)
+    }
+
     /// Removes the expired parts of up to `most` adjustments.
     pub(crate) fn forget_ended(&mut self, now: Wall, most: usize) {
         for _ in 0..most {
@@ -354,6 +360,24 @@ impl Adjustments {
             if let Some(ended) = self.remove(&id).filter(|ended| !ended.is_empty()) {
                 self.put(&id, Arc::new(ended.renewed(now)));
             }
+        }
+    }
+}
+
+impl Registry {
+    /// The consumer with which an adjustment is deleted.
+    #[must_use]
+    pub fn payer_of<'a>(&'a self, limit: &Name, subject: &[u8], adjustment: &'a Adjustment) -> Option<&'a Name> {
+        let stored = adjustment.consumer.as_ref();
+        if self.has(Feature::Accounts) { self.payer_or(limit, subject, stored) } else { stored }
+    }
+
+    /// The consumer that has a subject to itself under the limit's present `per`. If that does not tell, it is `last`.
+    pub(crate) fn payer_or<'a>(&'a self, limit: &Name, subject: &[u8], last: Option<&'a Name>) -> Option<&'a Name> {
+        match &self.terms_of(limit).consumer_part {
+            Some(part) if part.is_shared(subject) => None,
+            Some(part) if last.is_none() => self.consumer_of(limit, part, subject).map(|consumer| &consumer.name),
+            _ => last,
         }
     }
 }
@@ -370,7 +394,10 @@ pub(crate) fn forget_deleted_consumers(registry: &mut Registry, before: &Registr
         return;
     }
     let is_deleted = |name: &Name| !registry.consumers.contains_key(name);
-    let orphans = registry.adjustments.iter().filter(|(_, it)| it.consumer.as_ref().is_some_and(is_deleted));
+    let orphans = registry
+        .adjustments
+        .iter()
+        .filter(|(id, it)| before.payer_of(&id.limit, &id.subject, it).is_some_and(is_deleted));
     for id in orphans.map(|(id, _)| id).collect::<Vec<BucketId>>() {
         registry.adjustments.remove(&id);
     }
@@ -386,44 +413,40 @@ pub(crate) fn adjust(
     let id = &wanted.bucket;
     check(registry, buckets, id, wanted.consumer.as_ref(), &wanted.action)?;
     let mut changed = buckets.clone();
-    if let Some(mut keeper) = Bookkeeper::of(registry, &mut changed, at) {
-        keeper.prepare(id);
-        if wanted.action == AdjustmentAction::Reset {
-            keeper.reset(id);
-        }
-    }
-    let forgiven = |registry: &Registry, buckets: &Buckets| {
-        buckets.peek_quota(registry, at, id).map_or(0, |it| it.quota_use().forgiven)
+    let effect = match Bookkeeper::with_accounts(registry, &mut changed, at) {
+        Some(mut keeper) => keeper.adjust(wanted)?,
+        None => before_accounts::adjust(registry, &mut changed, at, wanted)?,
     };
-    let before = forgiven(registry, &changed);
-    let credit = |registry: &Registry| registry.adjustments.get(&id.limit, &id.subject).map_or(0, |it| it.credit);
-    let had_credit = credit(registry);
-    let effect = change(registry, &mut changed, at, wanted)?;
-    let taken_back = had_credit.saturating_sub(credit(registry));
-    let forgiven = forgiven(registry, &changed).saturating_sub(before);
     if matches!(effect, Effect::Changed { .. }) {
-        Bookkeeper::of(registry, &mut changed, at)
-            .into_iter()
-            .for_each(|mut keeper| keeper.adjusted(id, forgiven, taken_back));
         *buckets = changed;
     }
     Ok(effect)
 }
 
-fn change(
+/// What a subject has left of its quota with its grants and of its credit, as far as nodes have reported.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct QuotaRemainders {
+    pub(crate) window_end: Wall,
+    pub(crate) quota: u64,
+    pub(crate) credit: u64,
+    pub(crate) used: u64,
+}
+
+/// The registry's part of [`adjust`].
+pub(crate) fn change(
     registry: &mut Registry,
-    buckets: &mut Buckets,
-    at: At,
+    now: Wall,
     LimitAdjustment { bucket: id, subject, consumer, action }: &LimitAdjustment,
+    left: QuotaRemainders,
 ) -> Result<Effect, ProposalRejection> {
     let has_ledger = registry.has(Feature::UsageLedger);
     let before = registry.adjustments.get(&id.limit, &id.subject).cloned();
-    let mut after = before.as_deref().unwrap_or(&Adjustment::default()).renewed(at.wall);
+    let mut after = before.as_deref().unwrap_or(&Adjustment::default()).renewed(now);
     let what = match action {
         AdjustmentAction::Override { rule, text, lasts_ms } => {
             rule.check_new(has_ledger)?;
             plan::check_like(&id.limit, rule, registry.limits.get(&id.limit).map_or(rule, |own| &own.rule))?;
-            let wanted = (Some(*rule), lasts_ms.map(|ms| at.wall.plus_ms(ms)));
+            let wanted = (Some(*rule), lasts_ms.map(|ms| now.plus_ms(ms)));
             if (after.rule, after.rule_until) == wanted {
                 return Ok(Effect::Unchanged);
             }
@@ -440,7 +463,7 @@ fn change(
             if order.as_ref().is_some_and(|order| after.is_of_other_kind(order, is_credit)) {
                 return Err(AdjustmentRejection::IdOfOtherKind.into());
             }
-            if !order.as_ref().map_or(Ok(true), |order| after.remember(order, *amount, at.wall))? {
+            if !order.as_ref().map_or(Ok(true), |order| after.remember(order, *amount, now))? {
                 return Ok(Effect::Unchanged);
             }
             let sum = if is_credit { &mut after.credit } else { &mut after.granted };
@@ -448,37 +471,23 @@ fn change(
             if *amount == 0 || *sum > LIMIT_TOKENS_MAX {
                 return Err(ProposalRejection::OutOfBounds { what: Field::LimitAmount, max: LIMIT_TOKENS_MAX });
             }
-            after.granted_until = buckets.open_window_end(registry, at, id).unwrap_or(at.wall);
+            after.granted_until = left.window_end;
             if has_ledger {
-                after.note_order(order.clone(), *amount, (!is_credit).then_some(after.granted_until), at.wall);
+                after.note_order(order.clone(), *amount, (!is_credit).then_some(after.granted_until), now);
             }
-            // Before the grant, so that a quota that a restore has used up gains the granted tokens.
-            buckets.update_quota(registry, at, id, |_| ());
             let what = format!("{amount} {}", if is_credit { "of credit" } else { "more" });
             order.as_ref().map_or_else(|| what.clone(), |order| format!("{what} with id {order:?}"))
         }
         AdjustmentAction::TakeBack { id: order } => {
-            let left = (buckets.ledger.quota_left(id), after.credit.saturating_sub(buckets.ledger.credit_taken(id)));
-            match after.take_back(order, left, at.wall)? {
+            match after.take_back(order, (left.quota, left.credit), registry.has(Feature::Accounts), now)? {
                 Some(amount) => format!("{amount} taken back of id {order:?}"),
                 None => return Ok(Effect::Unchanged),
             }
         }
-        AdjustmentAction::Reset => {
-            let next = buckets.next_allowance;
-            let used = buckets.update_quota(registry, at, id, |bucket| {
-                let used = bucket.quota_use().used;
-                bucket.reset(next);
-                used
-            });
-            format!("{} used", used.unwrap_or(0))
-        }
+        AdjustmentAction::Reset => format!("{} used", left.used),
     };
     (after.consumer, after.revision) = (consumer.clone(), registry.revision);
     registry.adjustments.put(id, Arc::new(after));
-    if matches!(action, AdjustmentAction::Grant { .. } | AdjustmentAction::Credit { .. }) {
-        buckets.update_quota(registry, at, id, |_| ());
-    }
     Ok(Effect::changed(format_args!("limit/{} for {subject}: {what}", id.limit), before.map(|it| it.revision)))
 }
 

@@ -15,6 +15,7 @@ mod quotas;
 mod tenancy;
 mod unconfirmed;
 
+pub use crate::usage_ledger::QuotaOutlook;
 pub(crate) use buckets::insert_shared;
 pub use buckets::{AcquireSession, Buckets, Served, Sharing};
 pub use places::{PlaceBucket, PlaceGrant, PlaceHolder, PlaceUpkeep, Places};

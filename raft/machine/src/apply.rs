@@ -125,9 +125,7 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             allowance::forgive_subjects(&mut registry, &mut state.buckets, state.at, limit, subjects)
         }
         Command::AdjustLimit(wanted) => adjustment::adjust(&mut registry, &mut state.buckets, state.at, wanted),
-        Command::CorrectUsage(wanted) => {
-            usage_ledger::correct(&mut registry, &mut state.buckets, state.at.wall, wanted)
-        }
+        Command::CorrectUsage(wanted) => usage_ledger::correct(&mut registry, &mut state.buckets, state.at, wanted),
         Command::Restore(_) => change(&mut registry, state.at, &proposal.command).inspect(|_| {
             // The import reads the buckets, which a restore forgets.
             state.keep_ledger(|keeper| keeper.continue_import(usize::MAX));
@@ -143,13 +141,14 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             state.keep_replaced(&before);
             adjustment::forget_deleted_consumers(&mut state.registry, &before);
             state.forget_rejections(&before);
+            state.refill_rates(&before);
             team::upgrade::follow(state, &before);
             match &proposal.command {
                 Command::ForgetMember { id } => state.buckets.forget(*id, state.at.tick),
                 // Absent buckets count as full, or as used up if the limit's `spent_until` says so.
-                Command::Restore(_) => {
+                Command::Restore(restore) => {
                     state.buckets.forget_all(&state.registry, state.at.wall);
-                    state.keep_ledger(|keeper| keeper.restored(before.cluster));
+                    state.keep_ledger(|keeper| keeper.restored(before.cluster, restore.quotas_are_spent));
                 }
                 _ => state.keep_ledger(|keeper| keeper.follow(&before)),
             }
@@ -183,6 +182,7 @@ fn change_unaudited(state: &mut State, command: &Command) -> Option<Result<(), P
         Command::IssueCanary { id, hash } => canary::issue(&mut state.registry, state.at.wall, *id, *hash),
         Command::RevokeCanary { id } => canary::revoke(&mut state.registry, state.at.wall, *id),
         Command::BookLocalUse(uses) => isolation::book(state, uses),
+        Command::BookLocalUseSince(uses) => isolation::book_since(state, uses),
         Command::ForgetUsageNotices { below } => {
             state.buckets.usage.forget_notices(crate::usage::NOTICES_MAX, |number, _| number < *below);
             Ok(())
@@ -282,6 +282,7 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         | Command::StageChanges { .. }
         | Command::ApplyStaged { .. }
         | Command::BookLocalUse(_)
+        | Command::BookLocalUseSince(_)
         | Command::EndTenancy { .. }
         | Command::ForgiveUnconfirmed { .. }
         | Command::ForgiveSubjects { .. }

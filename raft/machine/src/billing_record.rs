@@ -12,8 +12,9 @@ use crate::{
     record::{ChangeSink, Record, RecordKey, add_differences},
     resource::Kind,
     state::State,
+    time::Wall,
     usage::{HISTORIES_MAX, NOTICES_MAX, UsageCounters, UsageHistory, UsageNotice},
-    usage_ledger::{LedgerCounters, LimitMarks, SubjectRecords, UsageAccount},
+    usage_ledger::{AccountSpans, LedgerCounters, LimitMarks, SubjectRecords, UsageAccount},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -39,6 +40,8 @@ pub enum BillingKey {
     Marks(Name),
     /// The one [`BillingRecord::LedgerCounters`].
     LedgerCounters,
+    /// The [`BillingRecord::Restored`], if there is one.
+    Restored,
 }
 
 /// The content of [`Record::Billing`]. Add new variants at the end.
@@ -71,6 +74,10 @@ pub enum BillingRecord {
         #[serde(serialize_with = "SubjectRecords::write_packed", deserialize_with = "SubjectRecords::read_packed")]
         Arc<SubjectRecords>,
     ),
+    /// An account with its book, under [`BillingKey::Account`]. Written with [`Feature::Accounts`].
+    BookedAccount(Arc<UsageAccount>, Box<AccountSpans>),
+    /// The time of the last restore.
+    Restored(Wall),
 }
 
 impl BillingRecord {

@@ -15,6 +15,7 @@ mod meter;
 mod recent_grants;
 mod report;
 mod shares;
+mod shown;
 mod sticky;
 mod tally;
 
@@ -148,7 +149,7 @@ const RECALL_US: u64 = 100_000;
 const SERVED_HALF_LIFE_US: u64 = 1_000_000;
 
 /// The retry delay for tokens that other nodes hold: about as long as nodes keep unused tokens.
-const ASK_AGAIN_US: u64 = 500_000;
+pub(crate) const ASK_AGAIN_US: u64 = 500_000;
 
 /// The retry delay for a quota whose tokens may still come back, as from a node that was only paused. A longer delay is
 /// always the end of the window.

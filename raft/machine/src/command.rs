@@ -526,6 +526,9 @@ pub enum Command {
         /// Only the first [`crate::cap::FORGIVEN_SUBJECTS_MAX`] are read.
         subjects: Vec<std::sync::Arc<[u8]>>,
     },
+    /// Like [`Command::BookLocalUse`], with the revision under which each use was admitted. It tells a deleted consumer or
+    /// limit from its namesake. Only with [`crate::Feature::Accounts`].
+    BookLocalUseSince(Vec<(crate::isolation::LocalUse, u64)>),
 }
 
 /// The initial state of a cluster.

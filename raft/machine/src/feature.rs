@@ -172,6 +172,7 @@ features! {
         "The team returns without them.";
     WholeTeamAudit: 21, "A [team's audit log](teams.md#operators) has what others did to its usage records, tokens, issuer keys and operators",
         "Only operators without a team read these entries.";
+    Accounts: 21, "[One book](billing.md#the-book) for what a subject may use and what it pays", "A downgrade can turn paid use into debt, and a bill can depend on whether a node reported before an operator's command.";
     PackedRecords: 21, "[Usage records](capacity.md#with-usage-records) are packed on disk", "Snapshots are larger, and nodes start more slowly.";
     ResetOfAll: 21, "[`limits reset --unconfirmed --all-subjects`](guarantees.md#quota-accounts)";
     PathForms: 21, "Backslashes, percent signs and repeated slashes in [paths](routes.md)";

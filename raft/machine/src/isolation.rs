@@ -2,7 +2,7 @@
 //! in which an operator made it serve all routes. Request ids make each report count once.
 
 use crate::{
-    Feature, allowance::BucketId, apply::Effect, cap::SUBJECT_BYTES_MAX, outcome::ProposalRejection,
+    Feature, allowance::BucketId, apply::Effect, cap::SUBJECT_BYTES_MAX, name::Name, outcome::ProposalRejection,
     registry::Registry, state::State, time::Wall,
 };
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,31 @@ pub(crate) fn book(state: &mut State, uses: &[LocalUse]) -> Result<(), ProposalR
     for one in uses.iter().take(LOCAL_USES_MAX).filter(|one| one.bucket.subject.len() <= SUBJECT_BYTES_MAX) {
         let LocalUse { bucket, window_end, used, unconfirmed } = one;
         state.keep_ledger(|keeper| keeper.book_local(bucket, *window_end, *used, *unconfirmed));
-        state.buckets.book_local(&state.registry, state.at, bucket, *window_end, *used, *unconfirmed);
+        if !state.registry.has(Feature::Accounts) {
+            state.buckets.book_local(&state.registry, state.at, bucket, *window_end, *used, *unconfirmed);
+        }
+    }
+    Ok(())
+}
+
+/// Like [`book`], for the consumer and the limit that each subject had at its revision.
+pub(crate) fn book_since(state: &mut State, uses: &[(LocalUse, u64)]) -> Result<(), ProposalRejection> {
+    state.registry.require(Feature::Accounts)?;
+    let uses = uses.get(..LOCAL_USES_MAX).unwrap_or(uses);
+    let deletions =
+        state.registry.lifetimes.deletions_after(uses.iter().map(|(_, since)| *since).min().unwrap_or(u64::MAX));
+    for (one, since) in uses {
+        let (registry, id) = (&state.registry, &one.bucket);
+        let part = registry.terms_of(&id.limit).consumer_part.as_ref();
+        let consumer = part.and_then(|part| Name::new(part.named(&id.subject)?).ok());
+        let of_consumer = consumer.as_ref().and_then(|name| deletions.get(name)).into_iter().flatten().copied();
+        match of_consumer.chain(registry.lifetimes.of_limit(&id.limit)).filter(|revision| revision > since).min() {
+            Some(revision) => {
+                let deleted = state.history.changes.get(&revision).map_or(state.at.wall, |change| change.at);
+                state.keep_ledger(|keeper| keeper.book_former(one, consumer, deleted));
+            }
+            None => book(state, std::slice::from_ref(one))?,
+        }
     }
     Ok(())
 }

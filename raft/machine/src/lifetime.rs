@@ -6,13 +6,20 @@
 
 use crate::{
     Feature,
+    allowance::BucketId,
+    limit::Rule,
     name::Name,
+    plan::{ConsumerPart, OWN_PART_PREFIX},
     record::{ChangeSink, Record, RecordKey, add_differences},
     registry::Registry,
     resource::Kind,
+    state::State,
 };
 use imbl::{OrdMap, ordmap::DiffItem};
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Deletions that one sweep forgets. It runs once a minute.
 const FORGOTTEN_PER_SWEEP_MAX: usize = 10_000;
@@ -52,7 +59,60 @@ impl Registry {
     }
 }
 
+impl State {
+    /// Fills the buckets of rates that the deleted namesakes of new consumers have left. At the deletion, that would give
+    /// a second burst to a node that does not enforce it yet.
+    pub(crate) fn refill_rates(&mut self, before: &Registry) {
+        let (registry, buckets) = (&self.registry, &mut self.buckets);
+        if !registry.has(Feature::Lifetimes) || registry.lifetimes.deleted.is_empty() {
+            return;
+        }
+        let changed = registry.consumers_changed_since(before);
+        let is_new = |name: &&Name| changed.contains(*name) && !before.consumers.contains_key(*name);
+        let deleted = changed.iter().any(|name| is_new(&name)).then(|| registry.lifetimes.deleted.keys());
+        let names: BTreeSet<&str> =
+            deleted.into_iter().flatten().map(|(_, name)| name).filter(is_new).map(Name::as_str).collect();
+        let Some((first, last)) = names.first().zip(names.last()) else { return };
+        for (limit, _) in registry.limits.iter().filter(|(_, it)| matches!(it.rule, Rule::Rate(_))) {
+            let Some(part) = &registry.terms_of(limit).consumer_part else { continue };
+            let [from, to] = match part {
+                ConsumerPart::Key(_) => continue,
+                ConsumerPart::Name(0) => [first, last].map(|name| (*name).to_owned()),
+                ConsumerPart::Attribute(0, _) => [first, last].map(|name| format!("{OWN_PART_PREFIX}{name}")),
+                _ => Default::default(),
+            };
+            // Subjects are UTF-8, so none has the byte 0xff.
+            let [from, to] = [from.into_bytes(), [to.as_bytes(), &[0xff]].concat()]
+                .map(|subject| BucketId { limit: limit.clone(), subject: subject.into() });
+            let ids = buckets.buckets.range(from..to).map(|(id, _)| id);
+            let ids: Vec<BucketId> =
+                ids.filter(|id| part.named(&id.subject).is_some_and(|it| names.contains(it))).cloned().collect();
+            for id in ids {
+                if let Some((subject, bucket)) =
+                    buckets.subject_limit(registry, self.at.wall, &id).zip(buckets.buckets.get_mut(&id))
+                {
+                    Arc::make_mut(bucket).start_for_namesake(&subject.limit, self.at);
+                }
+            }
+        }
+    }
+}
+
 impl ResourceLifetimes {
+    /// The revision that created a limit, if it is known.
+    pub(crate) fn of_limit(&self, name: &Name) -> Option<u64> {
+        self.created.get(&(Kind::Limit, name.clone())).copied()
+    }
+
+    /// The revisions after this one that deleted each consumer.
+    pub(crate) fn deletions_after(&self, revision: u64) -> BTreeMap<Name, Vec<u64>> {
+        let mut deletions: BTreeMap<Name, Vec<u64>> = BTreeMap::new();
+        for ((at, name), ()) in self.deleted.range((revision.saturating_add(1), Name::least())..) {
+            deletions.entry(name.clone()).or_default().push(*at);
+        }
+        deletions
+    }
+
     pub(crate) fn begin(&mut self, kind: Kind, name: &Name, revision: u64) {
         if matches!(kind, Kind::Limit | Kind::Suspension | Kind::Certificate) {
             self.created.insert((kind, name.clone()), revision);

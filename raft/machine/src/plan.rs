@@ -7,7 +7,7 @@
 use crate::{
     Feature,
     allowance::BucketId,
-    bucket::{BucketReport, Limit, Spent, TAGGED_VALUE_MAX},
+    bucket::{Bucket, BucketReport, Limit, Spent, TAGGED_VALUE_MAX},
     cap::LIMIT_TOKENS_MAX,
     consumer::Consumer,
     key::KeyId,
@@ -19,6 +19,7 @@ use crate::{
     text::Hex,
     time::{Tick, Wall},
     usage::Retention,
+    usage_ledger::QuotaStanding,
 };
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
@@ -123,6 +124,10 @@ pub struct SubjectLimit {
     pub(crate) windows_kept: u8,
     /// Whether the stored bucket is that of a deleted limit of the same name.
     pub(crate) has_leftover: bool,
+    /// Whether it is a quota, and the cluster has reached [`crate::Feature::Accounts`].
+    pub(crate) is_booked: bool,
+    /// What the subject's book says, if it has one.
+    pub(crate) standing: Option<Box<QuotaStanding>>,
 }
 
 /// The limits under which buckets are served: a [`Registry`], or bare rules that are the same for all subjects.
@@ -143,6 +148,11 @@ pub trait LimitSource {
     /// Whether the ledger keeps the use, and the usage history no longer does.
     fn has_ledger(&self) -> bool {
         false
+    }
+
+    /// The registry, if accounts have books.
+    fn with_accounts(&self) -> Option<&Registry> {
+        None
     }
 
     /// Whether a bucket of this generation was left by a deleted limit whose name is in use again.
@@ -197,6 +207,10 @@ impl LimitSource for Registry {
         self.has(Feature::UsageLedger)
     }
 
+    fn with_accounts(&self) -> Option<&Registry> {
+        self.has(Feature::Accounts).then_some(self)
+    }
+
     fn is_leftover(&self, limit: &Name, generation: u64) -> bool {
         [Kind::Limit, Kind::Suspension].into_iter().any(|kind| self.was_created_after(kind, limit, generation))
     }
@@ -247,6 +261,7 @@ impl LimitSource for Registry {
         if subject.has_ledger && rule.window().is_some() {
             let terms = self.terms_of(&id.limit);
             let of_plan = subject.plan.as_ref().and_then(|plan| terms.plan_overages.get(plan));
+            subject.is_booked = self.has(Feature::Accounts);
             subject.overage = of_plan.copied().unwrap_or(terms.overage);
             subject.set_amount(subject.included);
         }
@@ -278,7 +293,26 @@ impl SubjectLimit {
             thresholds: 0,
             windows_kept: WINDOWS_KEPT,
             has_leftover: false,
+            is_booked: false,
+            standing: None,
         }
+    }
+
+    /// `limit` as the registry has it for the subject of a stored or absent bucket. `token` is the plan that requests name.
+    #[inline]
+    pub(crate) fn of_bucket(
+        (limits, limit): (&impl LimitSource, Limit),
+        now: Wall,
+        (id, bucket): (&BucketId, Option<&Bucket>),
+        token: Option<TokenPlan>,
+    ) -> Self {
+        let has_leftover = bucket
+            .map(Bucket::generation)
+            .is_some_and(|of| of != limit.generation && limits.is_leftover(&id.limit, of));
+        let bucket = bucket.filter(|_| !has_leftover);
+        let mut subject = limits.tailor(limit, id, now, TokenPlan::newest(bucket.and_then(Bucket::token_plan), token));
+        subject.has_leftover = has_leftover;
+        subject
     }
 
     pub(crate) const fn retention(&self) -> Retention {

@@ -1,9 +1,9 @@
 //! The usage ledger: what each subject of a quota has used, as records that an invoice can be made from. Kept with
 //! [`crate::Feature::UsageLedger`].
 //!
-//! The ledger is a book beside the meter ([`crate::bucket`]). In doubt, the meter must assume that a token is spent, and
-//! a bill must assume the opposite. So only two things write use into the ledger: the nodes' reports, and operators'
-//! corrections. No edit of a limit, a plan, a consumer or a clock does.
+//! Each subject has an *account*, whose `book` decides both what it may use and what it pays. Only the nodes' reports
+//! and operators' corrections write use. In doubt, a token is withheld but not billed. `spans` makes the time of a
+//! report irrelevant, and `standing` gives the bucket its figures. Older levels count as in `before_accounts`.
 //!
 //! A *period* is the part of a window in which a subject has one plan and unit. Each allowance belongs to the period
 //! in which it was granted, so a report counts there however late it arrives. When a period has ended, its *record* is
@@ -12,20 +12,30 @@
 //! INVARIANT: for each subject and unit, over all records and open periods,
 //! `used <= served <= used + estimated + unconfirmed + held` (`chaos/sim/tests/ledger.rs`).
 
+pub(crate) mod before_accounts;
+mod book;
 mod booking;
 mod correction;
 mod cursor;
 mod import;
 mod keeper;
 mod number_index;
+mod opening;
 mod packed;
 mod period;
 mod record;
 mod report;
+mod restore;
+mod spans;
+mod sparse;
+mod standing;
+mod steps;
 mod store;
 mod stored;
+mod uncovered;
 mod upkeep;
 
+pub use book::BookStep;
 pub(crate) use correction::correct;
 pub use correction::{REASON_BYTES_MAX, UsageCorrection};
 pub use cursor::{CursorError, InvalidCursor, RecordsPage, UsageCursor};
@@ -33,8 +43,11 @@ pub(crate) use keeper::Bookkeeper;
 pub use packed::SubjectRecords;
 pub use period::UsageAccount;
 pub use record::{CorrectionNote, PeriodLabels, UsageFigures, UsageRecord};
+pub use spans::AccountSpans;
+pub use standing::QuotaOutlook;
+pub(crate) use standing::QuotaStanding;
 
-use crate::{allowance::BucketId, bucket::Bucket, limit::Window, name::Name, plan::SubjectLimit, time::Wall};
+use crate::{allowance::BucketId, name::Name, time::Wall};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -47,6 +60,8 @@ pub struct UsageLedger {
     records: RecordStore,
     marks: OrdMap<Name, LimitMarks>,
     counters: LedgerCounters,
+    /// The last restore since [`crate::Feature::Accounts`]. A period that begins before it may lack use.
+    restored_at: Option<Wall>,
     /// Every account, by when it next needs attention.
     by_due: OrdSet<(Wall, Arc<BucketId>)>,
     /// The accounts of each consumer, apart from those whose subject is its name.
@@ -123,30 +138,6 @@ impl UsageLedger {
     /// Whether a subject's use is still in the usage history of an earlier feature level.
     pub(crate) fn awaits_import(&self, id: &BucketId) -> bool {
         self.counters.importing.as_ref().is_some_and(|next| next <= id) && !self.accounts.contains_key(id)
-    }
-
-    /// Adjusts a subject's amount by what only the ledger knows. `bucket` is its stored bucket.
-    pub(crate) fn adapt(&self, id: &BucketId, bucket: Option<&Bucket>, subject: &mut SubjectLimit, now: Wall) {
-        let sells_more = subject.credit > 0 || subject.overage > 0;
-        let Some(own) = subject.limit.rule.window() else { return };
-        let Some(account) = self.accounts.get(id).filter(|_| !subject.is_unlimited()) else { return };
-        // A window that has use keeps its end when the billing day changes.
-        let running = bucket.filter(|it| now < it.window_end() && it.rule().is_like(&subject.limit.rule));
-        let window = running.and_then(|it| it.rule().window()).unwrap_or(own);
-        let (start, end) = (window.start(now), window.end(now));
-        let follows = account.month_ended(now);
-        if subject.has_billing_days && window.calendar() == Window::Month && start < follows {
-            // Otherwise moving the billing day daily would give a month's quota daily.
-            let whole = u128::from(subject.included.saturating_sub(subject.granted));
-            let (part, of) = (end.0.saturating_sub(follows.0), end.0.saturating_sub(start.0).max(1));
-            let amount = u64::try_from((whole * u128::from(part)).div_ceil(of.into())).unwrap_or(0);
-            subject.included = amount.saturating_add(subject.granted);
-        }
-        // Credit and overage must not go to use that an earlier plan or balance has paid for.
-        let counts = account.counts(end).unwrap_or_default();
-        let paid = counts.settled.saturating_add(counts.overage.saturating_sub(subject.overage));
-        let covered = if sells_more { counts.quota } else { 0 };
-        subject.set_amount(subject.included.max(covered).saturating_add(paid));
     }
 
     /// The ledger's copy of an id, if the subject has an account or records.

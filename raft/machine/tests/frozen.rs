@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::expect_used, reason = "a test fails by panicking")]
 
+mod accounts;
 mod billing;
 mod owners;
 mod packed;
@@ -83,6 +84,7 @@ fn encodings_match_the_frozen_files() {
             usage_ledger::commands(),
             teams::commands(),
             packed::commands(),
+            accounts::commands(),
         ]
         .concat(),
     );
@@ -135,8 +137,12 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("window", &[values::windows(), billing::windows()].concat());
     frozen.check_variants("adjustment_action", &[billing::actions(), usage_ledger::actions()].concat());
     frozen.check_variants("adjustment_rejection", &[billing::rejections(), usage_ledger::rejections()].concat());
-    frozen.check_variants("billing_key", &[billing::keys(), usage_ledger::keys()].concat());
-    frozen.check_variants("billing_record", &[billing::records(), usage_ledger::records(), packed::records()].concat());
+    frozen.check_variants("billing_key", &[billing::keys(), usage_ledger::keys(), accounts::keys()].concat());
+    frozen.check_variants("book_step", &accounts::steps());
+    frozen.check_variants(
+        "billing_record",
+        &[billing::records(), usage_ledger::records(), packed::records(), accounts::records()].concat(),
+    );
     frozen.check("token_plan_report", &billing::token_plan().report());
     frozen.check("use_reports", &usage_ledger::reports());
     frozen.check_variants("consumer_part", &usage_ledger::consumer_parts());

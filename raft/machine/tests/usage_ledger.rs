@@ -1,7 +1,12 @@
 //! Records, cursors, corrections and credit, one step at a time. `chaos/sim/tests/ledger.rs` has the races.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
+mod book;
+mod moves;
 mod namesakes;
+mod old_logs;
+mod packed;
+mod unconfirmed;
 
 use crate::{
     property::first::first,
@@ -32,6 +37,7 @@ pub(crate) struct Shop {
     pub(crate) state: State,
     at: At,
     requests: u64,
+    log: Vec<Entry>,
 }
 
 pub(crate) fn acme() -> BucketId {
@@ -40,10 +46,10 @@ pub(crate) fn acme() -> BucketId {
 
 impl Shop {
     pub(crate) fn with_limit(amount: u64, window: Window, more: &str) -> Self {
-        Self::at_level(Feature::UsageLedger.level(), amount, window, more)
+        Self::at_level(machine::FEATURE_LEVEL_MAX, amount, window, more)
     }
 
-    fn at_level(level: u32, amount: u64, window: Window, more: &str) -> Self {
+    pub(crate) fn at_level(level: u32, amount: u64, window: Window, more: &str) -> Self {
         let mut state = at_level(level);
         for (id, member) in state.registry.members.clone() {
             let member = machine::member::Member { feature_level_max: u32::MAX, ..(*member).clone() };
@@ -53,7 +59,7 @@ impl Shop {
         let root = machine::operator::Operator { not_after: machine::Wall(u64::MAX), ..root };
         state.registry.operators.insert(name("root"), root.into());
         let at = At { tick: Tick(1), wall: Window::Month.end(state.at.wall) };
-        let mut shop = Self { state, at, requests: 0 };
+        let mut shop = Self { state, at, requests: 0, log: Vec::new() };
         shop.put_limit(amount, window, more);
         shop.put_consumer("acme", &[]);
         shop
@@ -66,7 +72,7 @@ impl Shop {
             plan_attribute: Some(name("plan")),
             day_attribute: (window == Window::Month).then(|| name("day")),
             consumer_part: Some(ConsumerPart::Name(0)),
-            thresholds: 0,
+            thresholds: u128::from(more.contains("notify_at")) << 100,
             windows_kept: 2,
         };
         let bytes = format!(r#"{{"per":"consumer",{more}}}"#).replace(",}", "}").as_bytes().into();
@@ -114,7 +120,9 @@ impl Shop {
 
     fn enter(&mut self, proposals: Vec<Proposal>, acquires: Vec<Acquire>) -> Effects {
         let terms = Terms { ttl_us: 2_000_000, margin_us: 1 };
-        let effects = self.state.apply_entry(2, &Entry { at: self.at, terms, proposals, acquires });
+        let entry = Entry { at: self.at, terms, proposals, acquires };
+        let effects = self.state.apply_entry(2, &entry);
+        self.log.push(entry);
         assert_eq!(State::from_records(self.state.records()).map(|it| it.buckets), Ok(self.state.buckets.clone()));
         effects
     }
@@ -437,8 +445,9 @@ fn moving_the_billing_day_daily_gives_a_day_of_the_quota_and_drops_no_month() {
 fn unlimited_never_runs_out() {
     let mut shop = Shop::with_limit(5, Window::Day, "");
     shop.put_consumer("acme", &[("plan", "top")]);
-    for number in 1..5 {
-        shop.report(QuotaReport::Charge { number, tokens: LIMIT_TOKENS_MAX }.into());
+    for _ in 1..5 {
+        let close = shop.hold(1).unwrap();
+        shop.settle(close, LIMIT_TOKENS_MAX);
         assert_eq!(shop.spend(9), 9);
     }
 }

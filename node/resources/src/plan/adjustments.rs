@@ -36,8 +36,8 @@ pub(super) fn warnings(registry: &Registry, file: &ResourceFile, changes: &[Chan
         warnings.extend(edit.warnings(counts).into_iter().map(place));
     }
     let mut by_consumer: BTreeMap<&Name, Vec<&Adjustment>> = BTreeMap::new();
-    for (.., adjustment) in of_deleted_consumers(registry, changes) {
-        if let Some(consumer) = &adjustment.consumer {
+    for (limit, subject, adjustment) in of_deleted_consumers(registry, changes) {
+        if let Some(consumer) = registry.payer_of(limit, subject, adjustment) {
             by_consumer.entry(consumer).or_default().push(adjustment);
         }
     }
@@ -151,5 +151,7 @@ fn of_deleted_consumers<'r>(registry: &'r Registry, changes: &'r [Change]) -> im
     let deleted: BTreeSet<&Name> = deleted.collect();
     let limits = (!deleted.is_empty()).then(|| registry.limits.keys()).into_iter().flatten();
     let all = limits.flat_map(move |limit| adjustments_of(registry, limit));
-    all.filter(move |(.., adjustment)| adjustment.consumer.as_ref().is_some_and(|name| deleted.contains(name)))
+    all.filter(move |(limit, subject, it)| {
+        registry.payer_of(limit, subject, it).is_some_and(|name| deleted.contains(name))
+    })
 }

@@ -173,6 +173,7 @@ pub(super) fn install(quotas: &[RestoredQuota], state: &mut State) {
             let bucket = Bucket::resumed(&subject.limit, state.at, count.used, count.unconfirmed, level);
             let bucket = if Feature::Plans.is_at(level) { bucket.continuing(&count.earlier, &subject) } else { bucket };
             state.buckets.buckets.insert(count.bucket.clone(), Arc::new(bucket));
+            state.resume_account(&count.bucket, count.used, count.unconfirmed);
         }
     }
 }

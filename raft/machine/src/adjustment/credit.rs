@@ -1,10 +1,10 @@
 //! Prepaid credit, and the orders that can be taken back. Only with [`crate::Feature::UsageLedger`].
 //!
-//! A balance is what the subject had when its window began, plus later orders. The meter admits that much beyond the
-//! quota. The ledger deducts what a window has taken once the meter no longer counts it.
+//! The registry's figure is what the subject had when its window began, plus later orders. The ledger knows what the
+//! window has taken, and deducts that when it ends.
 
 use super::{Adjustment, AdjustmentRejection, Adjustments, bucket_id};
-use crate::{allowance::BucketId, cap::LIMIT_TOKENS_MAX, name::Name, time::Wall};
+use crate::{allowance::BucketId, cap::LIMIT_TOKENS_MAX, name::Name, time::Wall, usage_ledger::BookStep};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -56,6 +56,7 @@ impl Adjustment {
         &mut self,
         id: &str,
         (quota_left, credit_left): (u64, u64),
+        has_book: bool,
         now: Wall,
     ) -> Result<Option<u64>, AdjustmentRejection> {
         let ordered = self.receipts.iter().find(|(known, ..)| known == id).map(|(_, amount, _)| *amount);
@@ -72,9 +73,38 @@ impl Adjustment {
         let amount = ordered.min(left.min(*from).saturating_sub(order.later));
         *from -= amount;
         for earlier in orders.filter(|earlier| earlier.until == order.until) {
-            earlier.later = earlier.later.saturating_sub(amount);
+            // `amount` depends on which reports have arrived, and a later step must not.
+            earlier.later = earlier.later.saturating_sub(if has_book { ordered } else { amount });
         }
         Ok(Some(amount))
+    }
+
+    /// The step that takes back an order; `None` if nothing of it can be left.
+    pub(crate) fn take_back_step(&self, id: &str, now: Wall) -> Option<BookStep> {
+        let order = self.orders.list.iter().rfind(|order| order.id == id).filter(|order| !order.is_void)?;
+        let size = self.size_of(order)?;
+        match order.until {
+            None => Some(BookStep::TakeOrder(size, order.later)),
+            Some(until) => (now < until).then_some(BookStep::TakeGrant(size, order.later)),
+        }
+    }
+
+    /// What is gone of each order of credit, if `balance` is left of all.
+    pub(crate) fn spent_orders(&self, balance: u64) -> Vec<(String, u64)> {
+        let spent = self.orders.list.iter().filter(|order| order.until.is_none()).filter_map(|order| {
+            let left = if order.is_void { 0 } else { balance.saturating_sub(order.later) };
+            Some((order.id.clone(), self.size_of(order)?.saturating_sub(left)))
+        });
+        spent.collect()
+    }
+
+    fn size_of(&self, order: &GrantOrder) -> Option<u64> {
+        self.receipts.iter().find(|(id, ..)| *id == order.id).map(|(_, amount, _)| *amount)
+    }
+
+    /// Whether credit that was taken by this time came from the present balance.
+    pub(crate) fn had_balance_by(&self, taken_at: Wall) -> bool {
+        self.orders.credit_since.is_some_and(|since| since < taken_at)
     }
 
     /// Whether the adjustment has anything that its first layout lacks.
@@ -93,6 +123,20 @@ impl Adjustment {
 }
 
 impl Adjustments {
+    /// Writes the credit of a subject's book, and its grants with their end, if either differs.
+    pub(crate) fn restate(&mut self, id: &BucketId, credit: u64, (granted, granted_until): (u64, Wall), now: Wall) {
+        let credit = credit.min(LIMIT_TOKENS_MAX);
+        if let Some(before) =
+            self.get(&id.limit, &id.subject).filter(|it| (it.credit, it.granted_at(now)) != (credit, granted))
+        {
+            let mut after = Adjustment { credit, granted, granted_until, ..before.renewed(now) };
+            if credit != before.credit {
+                after.kept_until = now.plus_ms(BALANCE_KEPT_MS);
+            }
+            self.put(id, Arc::new(after));
+        }
+    }
+
     /// Deducts from a subject's balance.
     pub(crate) fn spend_credit(&mut self, id: &BucketId, tokens: u64, now: Wall) {
         if let Some(before) = self.get(&id.limit, &id.subject).filter(|it| tokens > 0 && it.credit > 0) {
@@ -103,7 +147,7 @@ impl Adjustments {
 
     /// Returns credit that was taken by `taken_at`. If that balance was deleted since, nothing is returned.
     pub(crate) fn refund_credit(&mut self, id: &BucketId, tokens: u64, taken_at: Wall, now: Wall) {
-        let is_same = |it: &&Arc<Adjustment>| it.orders.credit_since.is_some_and(|since| since < taken_at);
+        let is_same = |it: &&Arc<Adjustment>| it.had_balance_by(taken_at);
         if let Some(before) = self.get(&id.limit, &id.subject).filter(is_same).filter(|_| tokens > 0) {
             let credit = before.credit.saturating_add(tokens).min(LIMIT_TOKENS_MAX);
             self.put(id, Arc::new(Adjustment { credit, ..before.renewed(now) }));

@@ -5,7 +5,7 @@
 
 use super::{Acquire, BucketId, Buckets, Grant, Recall, Tenancies, insert_shared, tenancy::Tenant};
 use crate::{
-    bucket::{AllowanceId, Bucket, BucketReport, Limit, QuotaReport, Spent, Terms},
+    bucket::{ASK_AGAIN_US, AllowanceId, Bucket, BucketReport, Limit, QuotaReport, Spent, Terms},
     cap::{
         ACQUIRES_PER_ENTRY_MAX, LIMIT_TOKENS_MAX, NO_ROOM_DUE_US, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX,
         WAITING_MAX, WANTS_PER_ACQUIRE_MAX,
@@ -16,9 +16,13 @@ use crate::{
     plan::{LimitSource, SubjectLimit, TokenPlan},
     time::{At, Wall},
     usage::{UsageBook, WindowUsage},
+    usage_ledger::QuotaStanding,
 };
 use imbl::OrdMap;
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
+
+/// The retry delay for a deleted consumer. Its denial must not outlast the sign-up of a namesake.
+const NO_PAYER_DUE_US: u64 = 10_000;
 
 /// The working set of one log entry. Its parts refer to each other by index.
 pub(super) struct Allocator<'a> {
@@ -264,6 +268,7 @@ impl<'a> Allocator<'a> {
             let stored = (entry.id, entry.bucket.as_deref());
             entry.limit = limit.as_ref().map(|(_, limit)| all.tailor((limits, *limit), now, stored, entry.token_plan));
             entry.was_there = entry.bucket.is_some();
+            entry.is_wanted |= entry.standing().is_some();
             if entry.is_wanted && !entry.was_there && entry.limit.is_some() {
                 entry.is_over_bucket_cap = room == 0;
                 room = room.saturating_sub(1);
@@ -275,6 +280,16 @@ impl<'a> Allocator<'a> {
     /// whose limit was deleted is left to the sweep.
     pub(super) fn refill_and_expire(&mut self, at: At, tenancies: &Tenancies) {
         for entry in &mut self.entries {
+            // An absent bucket is not full if its book says otherwise, and a denial of credit may have to be announced.
+            let is_needed =
+                |it: &SubjectLimit| it.standing.is_some() || (it.is_booked && it.credit > 0 && it.thresholds != 0);
+            if !entry.was_there
+                && entry.is_wanted
+                && !entry.is_over_bucket_cap
+                && entry.limit.as_ref().is_some_and(is_needed)
+            {
+                entry.open(at);
+            }
             let (Some(limit), Some(bucket)) = (&entry.limit, &mut entry.bucket) else { continue };
             let mut now = Bucket::clone(bucket);
             entry.closed = now.advance(limit, at, tenancies, entry.tallies).zip(bucket.rule().window());
@@ -283,7 +298,8 @@ impl<'a> Allocator<'a> {
                 && now.generation() == bucket.generation()
                 && now.rule() == bucket.rule()
                 && now.billing() == bucket.billing()
-                && entry.closed.is_none();
+                && entry.closed.is_none()
+                && (limit.standing.is_none() || now.quota_use() == bucket.quota_use());
             entry.is_changed = !is_same || now.is_absent();
             *bucket = Arc::new(now);
         }
@@ -323,12 +339,15 @@ impl<'a> Allocator<'a> {
                     entry.is_changed |= bucket.hold((asked.node, asked.incarnation), allowance, kept, at, terms);
                 }
                 BucketReport::NoShare if tenant.may_disown => {
-                    if let Some(allotment) = allotment {
+                    // A book would never learn the use of a rate's kind of share.
+                    if let Some(allotment) = allotment.filter(|_| !limit.is_some_and(|it| it.is_booked)) {
                         (allotment.is_light, allotment.quota_share) = (true, None);
                     }
                     let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
                     entry.is_changed |= bucket.end_share(limit, |it| it.disown_share(asked.node));
                 }
+                // The book has the overrun from the report on its allowance.
+                BucketReport::Quota(QuotaReport::Charge { .. }) if limit.is_some_and(|it| it.is_booked) => {}
                 BucketReport::Quota(of_quota) if entry.tallies => {
                     if let QuotaReport::WantsShare { target, call } = of_quota
                         && let Some(allotment) = allotment.filter(|_| tenant.may_disown)
@@ -347,7 +366,11 @@ impl<'a> Allocator<'a> {
             }
         }
         for entry in self.entries.iter_mut().filter(|entry| entry.limit.as_ref().is_some_and(|it| it.has_ledger)) {
-            if let Some(bucket) = entry.bucket.as_mut().filter(|bucket| bucket.nears_false_ceiling()) {
+            if let Some((bucket, limit)) =
+                entry.bucket.as_mut().zip(entry.limit.as_ref().filter(|it| it.standing.is_some()))
+            {
+                entry.is_changed |= Arc::make_mut(bucket).show(limit, at.wall);
+            } else if let Some(bucket) = entry.bucket.as_mut().filter(|bucket| bucket.nears_false_ceiling()) {
                 entry.is_changed |= entry.limit.as_ref().is_some_and(|it| Arc::make_mut(bucket).lift_ceiling(it));
             }
         }
@@ -444,6 +467,14 @@ impl<'a> Allocator<'a> {
 }
 
 impl BucketEntry<'_> {
+    fn standing(&self) -> Option<&QuotaStanding> {
+        self.limit.as_ref()?.standing.as_deref()
+    }
+
+    fn lacks_payer(&self) -> bool {
+        self.standing().is_some_and(|standing| standing.lacks_payer)
+    }
+
     fn book_quota(&mut self, asker: &Acquire, report: QuotaReport, at: At) {
         match report {
             QuotaReport::Void { first, last } => {
@@ -472,6 +503,7 @@ impl BucketEntry<'_> {
     /// Tokens that can be granted.
     pub(super) fn grantable(&self, at: At, terms: Terms) -> u64 {
         match (&self.limit, &self.bucket) {
+            _ if self.lacks_payer() => 0,
             (Some(_), Some(bucket)) => bucket.grantable(at, terms),
             (Some(limit), None) if !self.is_over_bucket_cap => Bucket::full(&limit.limit, at).grantable(at, terms),
             (Some(_) | None, None) | (None, Some(_)) => 0,
@@ -484,9 +516,13 @@ impl BucketEntry<'_> {
         let is_too_small =
             |it: &SubjectLimit| it.has_ledger && it.limit.rule.window().is_some() && it.limit.rule.burst() < tokens;
         match (&self.limit, &self.bucket) {
+            _ if self.lacks_payer() => NO_PAYER_DUE_US,
             // Only the next window or an adjustment can help, as for a quota of 0 without credit.
             (Some(limit), Some(bucket)) if is_too_small(limit) => bucket.until_window_end_us(at).max(1_000),
             (Some(limit), None) if is_too_small(limit) => Bucket::full(&limit.limit, at).until_window_end_us(at),
+            (Some(_), Some(bucket)) if self.standing().is_some_and(|it| it.claimed(bucket) > 0) => {
+                bucket.due_us(tokens, at).min(ASK_AGAIN_US)
+            }
             (Some(_), Some(bucket)) => bucket.due_us(tokens, at),
             (Some(limit), None) if !self.is_over_bucket_cap => Bucket::full(&limit.limit, at).due_us(tokens, at),
             (Some(_) | None, None) | (None, Some(_)) => NO_ROOM_DUE_US,

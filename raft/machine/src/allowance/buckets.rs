@@ -286,7 +286,9 @@ impl Buckets {
         let stored = self.buckets.get(id);
         let subject = self.token_limit(limits, at.wall, id, stored.map(|bucket| &**bucket))?;
         let Some(mut bucket) = stored.map(|bucket| Bucket::clone(bucket)) else {
-            return Some(Bucket::full(&subject.limit, at));
+            let mut absent = Bucket::full(&subject.limit, at);
+            absent.show(&subject, at.wall);
+            return Some(absent);
         };
         bucket.advance(&subject, at, &self.tenancies, false);
         Some(bucket)

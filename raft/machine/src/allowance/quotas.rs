@@ -13,7 +13,7 @@ use crate::{
     resource::Kind,
     time::{At, Wall},
     usage::WindowUsage,
-    usage_ledger::Bookkeeper,
+    usage_ledger::{Bookkeeper, before_accounts},
 };
 use std::sync::Arc;
 
@@ -26,15 +26,10 @@ pub(crate) fn forgive_unconfirmed(
     subject: &str,
 ) -> Result<Effect, ProposalRejection> {
     registry.require(Feature::Tallies)?;
-    let is_unconfirmed = |bucket: Bucket| bucket.quota_use().unconfirmed > 0;
-    let has_work = buckets.peek_quota(&*registry, at, id).is_some_and(is_unconfirmed);
-    if let Some(mut keeper) = Bookkeeper::of(registry, buckets, at).filter(|_| has_work) {
-        keeper.prepare(id);
-    }
-    let tokens = buckets.forgive(&*registry, at, id);
-    if let Some(mut keeper) = Bookkeeper::of(registry, buckets, at).filter(|_| tokens > 0) {
-        keeper.adjusted(id, tokens, 0);
-    }
+    let tokens = match Bookkeeper::with_accounts(registry, buckets, at) {
+        Some(mut keeper) => keeper.forgive(id),
+        None => before_accounts::forgive(registry, buckets, at, id),
+    };
     let missing = || ProposalRejection::not_found(ObjectKind::Document(Kind::Limit), &id.limit);
     let limit = registry.limits.get_mut(&id.limit).ok_or_else(missing)?;
     if tokens == 0 {
@@ -98,29 +93,9 @@ impl Buckets {
         (id, bucket): (&BucketId, Option<&Bucket>),
         token: Option<TokenPlan>,
     ) -> SubjectLimit {
-        let has_leftover = bucket
-            .map(Bucket::generation)
-            .is_some_and(|of| of != limit.generation && limits.is_leftover(&id.limit, of));
-        let bucket = bucket.filter(|_| !has_leftover);
-        let mut subject = limits.tailor(limit, id, now, TokenPlan::newest(bucket.and_then(Bucket::token_plan), token));
-        subject.has_leftover = has_leftover;
-        self.ledger.adapt(id, bucket, &mut subject, now);
+        let mut subject = SubjectLimit::of_bucket((limits, limit), now, (id, bucket), token);
+        self.consult_ledger(limits, (id, bucket.filter(|_| !subject.has_leftover)), &mut subject, now);
         subject
-    }
-
-    /// Clears the counts of a subject whose consumer was deleted, or has been replaced by a namesake.
-    pub(crate) fn restart(&mut self, limits: &impl LimitSource, at: At, id: &BucketId) {
-        let Some(bucket) = self.buckets.get(id).filter(|bucket| bucket.is_quota()) else { return };
-        if bucket.allowances().is_empty() && bucket.shares().is_empty() {
-            self.buckets.remove(id);
-        } else {
-            let window = limits.subject_limit(id, at.wall, None).and_then(|subject| subject.limit.rule.window());
-            let next = self.next_allowance;
-            self.update_quota(limits, at, id, |bucket| {
-                bucket.reset(next);
-                window.into_iter().for_each(|window| bucket.move_to(window, at.wall));
-            });
-        }
     }
 
     pub(crate) fn current_quota(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<CurrentQuota> {
@@ -130,13 +105,6 @@ impl Buckets {
         let closed_kind = bucket.rule().window();
         let closed = bucket.advance(&subject, at, &self.tenancies, true);
         bucket.is_quota().then_some(CurrentQuota { bucket, closed, closed_kind, subject })
-    }
-
-    /// The end of the window from which a quota's next tokens come.
-    pub(crate) fn open_window_end(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<Wall> {
-        let CurrentQuota { bucket, subject, .. } = self.current_quota(limits, at, id)?;
-        let is_open = at.wall < bucket.window_end();
-        if is_open { Some(bucket.window_end()) } else { Some(subject.limit.rule.window()?.end(at.wall)) }
     }
 
     /// Books what a node admitted without the cluster in the window that ends at `window_end`, even beyond the quota.
@@ -181,6 +149,7 @@ impl Buckets {
     ) -> Option<T> {
         let mut current = self.current_quota(limits, at, id)?;
         let result = change(&mut current.bucket);
+        current.bucket.show(&current.subject, at.wall);
         self.put(id, current, at.wall).then_some(result)
     }
 

@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// Stands for 100 % in [`BucketBilling::notified`] if the use is lower, but a request no longer fits.
 const DOES_NOT_FIT: u8 = 101;
+/// The same for a request that exceeds all the credit that is left. The window may have no use at all.
+const EXCEEDS_CREDIT: u8 = 102;
 
 /// What a bucket keeps for plans and reports. All but `token_plan` belong to a quota's current window.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +47,7 @@ pub struct BucketBilling {
 impl BucketBilling {
     /// Whether the bucket must stay stored although it is full.
     pub(super) const fn has_counts(&self) -> bool {
-        self.granted > 0 || self.cleared > 0
+        self.granted > 0 || self.cleared > 0 || self.notified == EXCEEDS_CREDIT
     }
 }
 
@@ -107,6 +109,10 @@ impl Bucket {
         if subject.has_leftover {
             self.start_afresh(&subject.limit, at);
         }
+        if subject.standing.is_some() && self.window_end() <= at.wall {
+            // The book says what the next window carries.
+            self.forget_debts();
+        }
         let (old, new) = (self.rule(), subject.limit.rule);
         let mut closed = None;
         if let (true, Rule::Quota(quota)) = (subject.keeps_usage, old) {
@@ -119,7 +125,7 @@ impl Bucket {
                 self.generation = subject.limit.generation;
                 if at.wall < self.window_end() {
                     if subject.has_ledger && new.burst() > self.rule().burst() {
-                        self.edit_billing(|own| own.notified = own.notified.min(100));
+                        self.arm_notices();
                     }
                     self.meter.edit_quota(|quota| quota.amount = new.burst());
                 }
@@ -144,8 +150,14 @@ impl Bucket {
         if was_rate {
             self.leave_unbilled(self.quota_use().used);
         }
+        self.show(subject, at.wall);
         self.note_subject(subject, at.wall);
         closed
+    }
+
+    /// Lets the thresholds follow the use again, after a request that did not fit has reached them.
+    pub(super) fn arm_notices(&mut self) {
+        self.edit_billing(|own| own.notified = own.notified.min(100));
     }
 
     /// Step 3, for a share that `end` closes or disowns. The share may be of a rate that has become a quota since.
@@ -297,7 +309,7 @@ impl Bucket {
         late.map(|(id, allowance)| LateAllowance::of(id, allowance)).collect()
     }
 
-    pub(super) fn is_from_before_reset(&self, id: AllowanceId) -> bool {
+    pub(crate) fn is_from_before_reset(&self, id: AllowanceId) -> bool {
         self.is_quota() && self.billing().is_some_and(|own| id < own.reset_below)
     }
 
@@ -319,23 +331,24 @@ impl Bucket {
         }
         let counts = self.quota_use();
         let spent = counts.used.saturating_add(counts.carried);
-        let gone = spent.saturating_add(counts.unconfirmed);
+        // Credit that is withheld for the last window's calls usually returns within seconds.
+        let claimed = subject.standing.as_ref().map_or(0, |standing| standing.claimed(self));
+        let gone = spent.saturating_add(counts.unconfirmed).saturating_sub(claimed);
         let share = || u8::try_from(spent.saturating_mul(100) / amount.max(1)).unwrap_or(100);
         let percent = if gone >= amount.max(1) { 100 } else { share() };
         let mut notified = self.billing().map_or(0, |own| own.notified);
-        if subject.has_ledger && notified != DOES_NOT_FIT {
+        if subject.has_ledger && notified < DOES_NOT_FIT {
             // A larger amount or a reset arms the thresholds again.
             notified = notified.min(percent);
         }
         let is_set = |percent: &u8| (subject.thresholds >> percent) & 1 == 1;
         let mut reached: Vec<u8> = (notified.saturating_add(1)..=percent).filter(is_set).collect();
         notified = reached.last().copied().unwrap_or(notified);
-        if notified < 100
-            && is_set(&100)
-            && denied.is_some_and(|cost| cost <= whole && gone.saturating_add(cost) > whole)
-        {
+        let could_fit = |cost: u64| cost <= whole || (subject.is_booked && subject.credit > 0);
+        let unmet = denied.filter(|cost| could_fit(*cost) && gone.saturating_add(*cost) > whole);
+        if let Some(cost) = unmet.filter(|_| notified < 100 && is_set(&100)) {
             reached.extend((percent.max(notified).saturating_add(1)..=100).filter(is_set));
-            notified = DOES_NOT_FIT;
+            notified = if cost <= whole { DOES_NOT_FIT } else { EXCEEDS_CREDIT };
         }
         self.edit_billing(|own| own.notified = notified);
         (reached, amount)

@@ -39,15 +39,15 @@ pub struct QuotaTally {
     /// The live allowances that are standing shares.
     standing: Vec<StandingAllowance>,
     /// Unconfirmed tokens that no close can return, because their allowances are no longer recorded.
-    written_off: u64,
+    pub(super) written_off: u64,
     /// Unconfirmed tokens that operators made available again in this window.
     forgiven: u64,
-    /// Use in this window that no granted token covered.
-    charged: u64,
+    /// Use in this window that no granted token covered. With a book: the part of `carried` that is the book's.
+    pub(super) charged: u64,
     /// See [`QuotaUse::carried`].
-    carried: u64,
+    pub(super) carried: u64,
     /// Allowances with a lower id were granted in an earlier window.
-    first_id: AllowanceId,
+    pub(super) first_id: AllowanceId,
     /// The last charge of each process, oldest first.
     receipts: Vec<ChargeReceipt>,
 }
@@ -244,6 +244,13 @@ impl Bucket {
         });
     }
 
+    /// The same for a rate whose consumer has been replaced. A node closes its allowances before it serves the new one.
+    pub(crate) fn start_for_namesake(&mut self, limit: &Limit, at: At) {
+        self.allowances.retain(|_| false);
+        self.unmark_closed();
+        self.start_afresh(limit, at);
+    }
+
     /// Keeps the spending of an earlier window's share out of `used`. It may have happened in either window, so it is
     /// deducted from this one, but must not be billed in it.
     pub(super) fn note_spending(&mut self, id: AllowanceId, tokens: u64) {
@@ -285,8 +292,12 @@ impl Bucket {
         surplus > 0
     }
 
+    pub(crate) fn has_debts(&self) -> bool {
+        self.tally().is_some_and(|tally| tally.charged > 0 || tally.carried > 0)
+    }
+
     /// Forgets what earlier windows and charges have deducted from this one. The caller corrects the meter.
-    pub(super) fn forget_debts(&mut self) {
+    pub(crate) fn forget_debts(&mut self) {
         edit_tally(&mut self.tally, |tally| (tally.charged, tally.carried) = (0, 0));
     }
 
@@ -415,7 +426,7 @@ impl Bucket {
 }
 
 /// Changes a tally, if there is one. A tally that has become empty is replaced by the shared one.
-fn edit_tally(tally: &mut Option<Arc<QuotaTally>>, change: impl FnOnce(&mut QuotaTally)) {
+pub(super) fn edit_tally(tally: &mut Option<Arc<QuotaTally>>, change: impl FnOnce(&mut QuotaTally)) {
     if let Some(tally) = tally {
         change(Arc::make_mut(tally));
         if *tally == *EMPTY_TALLY {

@@ -55,6 +55,7 @@ impl Command {
             | Self::ReturnSplit { .. }
             | Self::IssueCanary { .. }
             | Self::BookLocalUse(_)
+            | Self::BookLocalUseSince(_)
             | Self::RecordServeIsolated { .. }
             | Self::ForgetUsageNotices { .. }
             | Self::ForgetNotices(_)
@@ -93,6 +94,7 @@ impl Command {
                 | Self::ReturnSplit { .. }
                 | Self::IssueCanary { .. }
                 | Self::BookLocalUse(_)
+                | Self::BookLocalUseSince(_)
                 | Self::RecordServeIsolated { .. }
                 | Self::ForgetUsageNotices { .. }
                 | Self::ForgetNotices(_)
@@ -117,6 +119,7 @@ impl Command {
                 | Self::ReturnSplit { .. }
                 | Self::IssueCanary { .. }
                 | Self::BookLocalUse(_)
+                | Self::BookLocalUseSince(_)
                 | Self::RecordServeIsolated { .. }
                 | Self::ForgetUsageNotices { .. }
                 | Self::ForgetNotices(_)
@@ -130,7 +133,13 @@ impl Command {
     /// Whether the command reports what its proposer has served. Learners serve too, so they may propose it.
     #[must_use]
     pub const fn is_own_report(&self) -> bool {
-        matches!(self, Self::BookLocalUse(_) | Self::RecordServeIsolated { .. } | Self::RecordKeyUses(_))
+        matches!(
+            self,
+            Self::BookLocalUse(_)
+                | Self::BookLocalUseSince(_)
+                | Self::RecordServeIsolated { .. }
+                | Self::RecordKeyUses(_)
+        )
     }
 
     /// Whether the command permanently revokes something, which makes it idempotent.
@@ -219,7 +228,7 @@ impl Command {
             Self::ReturnSplit { .. } => "split.return",
             Self::IssueCanary { .. } => "canary.issue",
             Self::RevokeCanary { .. } => "canary.revoke",
-            Self::BookLocalUse(_) => "limit.book_local",
+            Self::BookLocalUse(_) | Self::BookLocalUseSince(_) => "limit.book_local",
             Self::RecordServeIsolated { .. } => "member.serve_isolated",
         }
     }

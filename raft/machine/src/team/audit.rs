@@ -148,6 +148,7 @@ pub(crate) fn concerned(before: &Registry, state: &State, proposal: &Proposal, c
         | Command::IssueCanary { .. }
         | Command::RevokeCanary { .. }
         | Command::BookLocalUse(_)
+        | Command::BookLocalUseSince(_)
         | Command::ForgetUsageNotices { .. }
         | Command::ForgetNotices(_)
         | Command::ClosePeriods

@@ -1,6 +1,9 @@
 //! An operator's correction of a record. It is a further record; the corrected one stays as it is.
 
-use super::record::{CorrectionNote, UsageFigures, UsageRecord, tokens};
+use super::{
+    BookStep, Bookkeeper,
+    record::{CorrectionNote, UsageFigures, UsageRecord, tokens},
+};
 use crate::{
     Feature,
     adjustment::{AdjustmentRejection, GRANT_ID_BYTES_MAX},
@@ -8,7 +11,7 @@ use crate::{
     apply::Effect,
     outcome::{Field, ProposalRejection},
     registry::Registry,
-    time::Wall,
+    time::At,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -33,7 +36,7 @@ pub struct UsageCorrection {
 pub(crate) fn correct(
     registry: &mut Registry,
     buckets: &mut Buckets,
-    now: Wall,
+    at: At,
     UsageCorrection { record, by, id: order, reason }: &UsageCorrection,
 ) -> Result<Effect, ProposalRejection> {
     registry.require(Feature::UsageLedger)?;
@@ -66,11 +69,18 @@ pub(crate) fn correct(
         note: Some(Arc::new(CorrectionNote { id: order.clone(), reason: reason.clone() })),
         ..named
     };
+    let correction = if registry.has(Feature::Accounts) { correction.lasting(at.wall) } else { correction };
     // On a copy, because a rejected command must change nothing.
     let mut ledger = buckets.ledger.clone();
     ledger.append(&id, correction).ok_or(AdjustmentRejection::NoRoom)?;
     buckets.ledger = ledger;
-    registry.adjustments.refund_credit(&id, credit_used.unsigned_abs(), taken_at, now);
+    let refund = credit_used.unsigned_abs();
+    if refund > 0 && registry.adjustments.get(&id.limit, &id.subject).is_some_and(|it| it.had_balance_by(taken_at)) {
+        match Bookkeeper::with_accounts(registry, buckets, at) {
+            Some(mut keeper) => keeper.edit(&id, |keeper, account| keeper.step(account, BookStep::Refund(refund))),
+            None => registry.adjustments.refund_credit(&id, refund, taken_at, at.wall),
+        }
+    }
     let record = buckets.ledger.record_id(registry.cluster, number);
     Ok(Effect::changed(
         format_args!("record {record} of limit/{} by {by} with id {order:?}: {reason:?}", id.limit),

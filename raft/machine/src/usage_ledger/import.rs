@@ -2,9 +2,11 @@
 //! is used before its turn is imported then.
 
 use super::{
-    Bookkeeper, first_of,
+    Bookkeeper,
+    before_accounts::WindowCounts,
+    first_of,
     keeper::kept_ms,
-    period::{BookedAllowance, Period, PeriodTerms, UsageAccount, WindowCounts},
+    period::{BookedAllowance, Period, PeriodTerms, UsageAccount},
     record::{PeriodLabels, UsageFigures, UsageRecord, figure},
 };
 use crate::{allowance::BucketId, limit::Window, name::Name, plan::WINDOWS_KEPT, time::Wall, usage::WindowUsage};
@@ -67,7 +69,7 @@ impl Bookkeeper<'_> {
         let figures = figures_of(row);
         let unconfirmed = figures.unconfirmed.saturating_sub(figure(period.doubt())).max(0);
         period.unwritten = UsageFigures { unconfirmed, ..figures };
-        period.counts = WindowCounts { quota: counted, total: counted, ..WindowCounts::default() };
+        *period.counts = WindowCounts { quota: counted, total: counted, ..WindowCounts::default() };
         period
     }
 }

@@ -2,15 +2,16 @@
 //! that are ready, and store the account.
 
 use super::{
-    period::{LATE_MS, PERIODS_MAX, Period, PeriodEnd, PeriodTerms, UsageAccount, WindowCounts},
-    record::{PeriodLabels, figure},
+    period::{LATE_MS, PERIODS_MAX, Period, PeriodEnd, PeriodTerms, UsageAccount},
+    record::PeriodLabels,
 };
 use crate::{
     Feature,
     allowance::{BucketId, Buckets},
+    bucket::{AllowanceId, Bucket},
     limit::Window,
     name::Name,
-    plan::{LimitSource, WINDOWS_KEPT},
+    plan::{LimitSource, SubjectLimit, WINDOWS_KEPT},
     registry::Registry,
     time::{At, Wall},
     usage::LATE_REPORTS_MS,
@@ -25,50 +26,23 @@ pub(crate) struct Bookkeeper<'a> {
     pub(super) registry: &'a mut Registry,
     pub(super) buckets: &'a mut Buckets,
     pub(super) at: At,
+    /// The first allowance that no account has yet.
+    pub(super) next: AllowanceId,
 }
 
 impl<'a> Bookkeeper<'a> {
     /// `None` below [`Feature::UsageLedger`].
     pub(crate) fn of(registry: &'a mut Registry, buckets: &'a mut Buckets, at: At) -> Option<Self> {
-        registry.has(Feature::UsageLedger).then_some(Self { registry, buckets, at })
+        registry.has(Feature::UsageLedger).then_some(Self { next: buckets.next_allowance, registry, buckets, at })
     }
 
-    /// Brings an account up to date, which must precede every change of its bucket.
-    pub(crate) fn prepare(&mut self, id: &BucketId) {
-        let ledger = &self.buckets.ledger;
-        let is_current = |open: &Period| self.at.wall < open.terms.window_end && open.edits == self.edits(&id.limit);
-        let is_stale = |account: &Arc<UsageAccount>| !account.open().is_some_and(is_current);
-        if ledger.accounts.get(id).map_or_else(|| ledger.awaits_import(id), is_stale) {
-            self.edit(id, |keeper, account| keeper.open(id, account));
-        }
+    /// `None` below [`Feature::Accounts`].
+    pub(crate) fn with_accounts(registry: &'a mut Registry, buckets: &'a mut Buckets, at: At) -> Option<Self> {
+        Self::of(registry, buckets, at).filter(Self::keeps_books)
     }
 
-    /// Follows an operator's change of a subject's amount. `forgiven` tokens were unconfirmed, and are available again,
-    /// and so much credit was `taken_back`.
-    pub(crate) fn adjusted(&mut self, id: &BucketId, forgiven: u64, taken_back: u64) {
-        self.edit(id, |keeper, account| {
-            if taken_back > 0 {
-                let overtaken = account.overtaken.get_or_insert_default();
-                overtaken.taken_back_below = keeper.buckets.next_allowance;
-                overtaken.taken_back = overtaken.taken_back.saturating_add(taken_back);
-            }
-            if let Some(period) = keeper.open(id, account).and_then(|place| account.periods.get_mut(place)) {
-                period.unwritten.forgiven = period.unwritten.forgiven.saturating_add(figure(forgiven));
-            }
-            account.pay_overruns(keeper.balance(id, account, account.periods.len().saturating_sub(1)));
-        });
-    }
-
-    /// Follows a reset of the meter. The credit that the window has taken stays spent.
-    pub(crate) fn reset(&mut self, id: &BucketId) {
-        self.edit(id, |keeper, account| {
-            keeper.registry.adjustments.spend_credit(id, account.credit_taken(), keeper.at.wall);
-            let counts = account.periods.last().map(|last| last.counts).unwrap_or_default();
-            let overtaken = account.overtaken.get_or_insert_default();
-            (overtaken.reset_below, overtaken.counts) =
-                (keeper.buckets.next_allowance, WindowCounts { credit: 0, ..counts });
-            account.periods.iter_mut().for_each(|period| period.counts = WindowCounts::default());
-        });
+    pub(super) const fn keeps_books(&self) -> bool {
+        self.registry.has(Feature::Accounts)
     }
 
     pub(super) fn edit<T>(&mut self, id: &BucketId, change: impl FnOnce(&mut Self, &mut UsageAccount) -> T) -> T {
@@ -77,18 +51,51 @@ impl<'a> Bookkeeper<'a> {
         let (id, before) = stored.map_or_else(|| (new_id(), None), |(id, it)| (id, Some(it)));
         let mut account = before.as_deref().cloned().unwrap_or_else(|| self.import(&id));
         self.end_periods(&id, &mut account);
+        if self.keeps_books() && account.spans.is_none() {
+            self.open_book(&id, &mut account);
+        } else {
+            self.catch_up(&id, &mut account);
+        }
         let result = change(self, &mut account);
+        self.align_span(&mut account);
+        account.fold(self.at.wall);
+        self.publish(&id, &account);
         self.write_records(&id, &mut account);
         if self.buckets.ledger.counters.importing.as_ref().is_some_and(|next| *next <= *id) {
             // The account is the only sign that its subject is imported.
             account.kept_until = account.kept_until.max(self.at.wall.plus_ms(KEPT_MIN_MS));
         }
-        let stays = !account.periods.is_empty() || self.at.wall < account.kept_until;
-        if !stays || before.as_deref() != Some(&account) {
-            account.periods.shrink_to_fit();
-            self.buckets.ledger.put(&id, before.as_deref(), stays.then(|| Arc::new(account)));
-        }
+        self.store(&id, before.as_deref(), account);
         result
+    }
+
+    fn store(&mut self, id: &Arc<BucketId>, before: Option<&UsageAccount>, mut account: UsageAccount) {
+        let now = self.at.wall;
+        // A new book without a period has only what the bucket keeps by itself.
+        let stays = !account.periods.is_empty()
+            || now < account.kept_until
+            || (before.is_some() && account.book_due(now).is_some());
+        if !stays && (before.is_none() || account.spans.is_none()) {
+            return self.buckets.ledger.put(id, before, None);
+        }
+        account.schedule(now);
+        if stays && before == Some(&account) {
+            return;
+        }
+        account.periods.shrink_to_fit();
+        let account = Arc::new(account);
+        self.buckets.ledger.put(id, before, Some(Arc::clone(&account)));
+        let is_opened = account.spans.is_some() && before.is_none_or(|before| before.spans.is_none());
+        let stored =
+            (is_opened || !stays).then(|| self.buckets.buckets.get(&**id)).flatten().filter(|it| it.is_quota());
+        // A new book has taken over the bucket's debts. A bucket that loses its book must not keep outdated counts.
+        if stored.is_some_and(|it| it.has_debts() || (!stays && now < it.window_end())) {
+            let change = if is_opened { Bucket::forget_debts } else { |_: &mut Bucket| () };
+            self.buckets.update_quota(&*self.registry, self.at, id, change);
+        }
+        if !stays {
+            self.buckets.ledger.put(id, Some(&account), None);
+        }
     }
 
     /// Ends the periods whose window is over or whose limit was edited, and deducts the credit that they have taken.
@@ -116,32 +123,6 @@ impl<'a> Bookkeeper<'a> {
         self.deduct_credit(id, account);
     }
 
-    fn deduct_credit(&mut self, id: &BucketId, account: &mut UsageAccount) {
-        let unit = self.registry.terms_of(&id.limit).unit.clone();
-        let deleted = self.buckets.ledger.marks.get(&id.limit).map_or(0, |marks| marks.deleted);
-        // The meter does not count use from before a reset.
-        let before_reset = account.overtaken.as_mut().map_or(0, |it| std::mem::take(&mut it.counts.credit));
-        self.registry.adjustments.spend_credit(id, before_reset, self.at.wall);
-        for period in account.periods.iter_mut().filter(|period| period.counts.credit > 0) {
-            if matches!(period.ended, Some((_, PeriodEnd::Edit | PeriodEnd::Deletion)))
-                || period.terms.window_end <= self.at.wall
-            {
-                let taken = std::mem::take(&mut period.counts.credit);
-                period.counts.settled = period.counts.settled.saturating_add(taken);
-                // Otherwise the balance that it was taken from no longer exists.
-                if period.terms.labels.unit == unit && period.edits >= deleted && !period.is_deleted() {
-                    self.registry.adjustments.spend_credit(id, taken, self.at.wall);
-                }
-            }
-        }
-    }
-
-    /// The credit that the period at `place` can draw on.
-    pub(super) fn balance(&self, id: &BucketId, account: &UsageAccount, place: usize) -> u64 {
-        let adjustment = self.registry.adjustments.get(&id.limit, &id.subject);
-        adjustment.filter(|_| !self.has_lost_balance(id, account, place)).map_or(0, |it| it.credit)
-    }
-
     /// Whether the balance that the period at `place` drew on was deleted.
     pub(super) fn has_lost_balance(&self, id: &BucketId, account: &UsageAccount, place: usize) -> bool {
         let unit = &self.registry.terms_of(&id.limit).unit;
@@ -150,19 +131,34 @@ impl<'a> Bookkeeper<'a> {
 
     /// The index of the period to which new use belongs, which this opens if needed. `None` unless the limit is a quota.
     pub(super) fn open(&mut self, id: &BucketId, account: &mut UsageAccount) -> Option<usize> {
+        let place = self.continue_or_begin(id, account);
+        self.align_span(account);
+        place
+    }
+
+    fn continue_or_begin(&mut self, id: &BucketId, account: &mut UsageAccount) -> Option<usize> {
         let mut terms = self.terms(id, account)?;
+        let (has_book, lacks_payer) = (account.spans.is_some(), account.lacks_payer(self.registry, id));
         let last = account.periods.len().checked_sub(1);
         if let Some(period) = account.periods.last_mut() {
             let (old, new) = (&period.terms.labels, &terms.labels);
             let is_same_window = period.shares_counts(&terms);
             // A node may still ask for a consumer that has just been deleted.
-            let is_gone = period.is_deleted() && old.consumer.is_some() && new.consumer.is_none();
+            let is_gone = if has_book {
+                lacks_payer
+            } else {
+                period.is_deleted() && old.consumer.is_some() && new.consumer.is_none()
+            };
             if is_gone && period.edits == self.edits(&id.limit) && self.at.wall < period.terms.window_end {
                 return last;
             }
             if period.ended.is_none() && is_same_window && (&old.plan, &old.consumer) == (&new.plan, &new.consumer) {
                 if old == new {
                     terms.labels = Arc::clone(old);
+                }
+                if has_book {
+                    // These follow its use: see `UsageAccount::post`.
+                    (terms.amount, terms.granted) = (period.terms.amount, period.terms.granted);
                 }
                 period.terms = PeriodTerms { window_start: period.terms.window_start, ..terms };
                 return last;
@@ -178,40 +174,13 @@ impl<'a> Bookkeeper<'a> {
         let recorded = self.buckets.ledger.records.of(id).map(|record| record.until);
         let from = recorded.chain(account.periods.iter().map(Period::until)).fold(terms.window_start, Wall::max);
         let mut period = Period::new(terms, from.min(self.at.wall), self.edits(&id.limit));
-        let has_other_unit = account.periods.last().is_some_and(|it| it.terms.labels.unit != period.terms.labels.unit);
-        let mut resumed = 0;
-        if let Some(earlier) = account.periods.iter_mut().rfind(|earlier| earlier.shares_counts(&period.terms)) {
-            if matches!(earlier.ended, Some((_, PeriodEnd::Regular))) {
-                period.row = earlier.row;
-            } else {
-                period.row = period.row.max(earlier.row.plus_ms(1));
-            }
-            if !earlier.is_deleted() {
-                period.counts = std::mem::take(&mut earlier.counts);
-                resumed = if period.row == earlier.row { 0 } else { period.counts.total };
-            }
+        if let Some(earlier) = account.periods.iter().rfind(|earlier| earlier.shares_counts(&period.terms)) {
+            let goes_on = matches!(earlier.ended, Some((_, PeriodEnd::Regular)));
+            period.row = if goes_on { earlier.row } else { period.row.max(earlier.row.plus_ms(1)) };
         }
-        if has_other_unit || resumed > 0 {
-            // Counts in another unit mean nothing, and an edit that is undone must not give the quota twice.
-            let next = self.buckets.next_allowance;
-            self.buckets.update_quota(&*self.registry, self.at, id, |bucket| {
-                if has_other_unit {
-                    bucket.reset(next);
-                }
-                bucket.overdraw(resumed.saturating_sub(bucket.quota_use().used), 0);
-            });
-        }
-        if account.periods.last().is_some_and(|last| last.edits != period.edits) {
-            // The meter has kept its count through the edit. That use is paid for, and must not block the credit.
-            let metered = self.buckets.peek_quota(&*self.registry, self.at, id).map_or(0, |it| it.quota_use().used);
-            let (counts, amount) = (&mut period.counts, period.terms.amount.unwrap_or(u64::MAX));
-            let inherited = metered.saturating_sub(counts.total);
-            if self.registry.adjustments.get(&id.limit, &id.subject).is_some_and(|it| it.credit > 0) {
-                let quota = inherited.min(amount.saturating_sub(counts.quota));
-                (counts.quota, counts.settled) =
-                    (counts.quota + quota, counts.settled.saturating_add(inherited - quota));
-                counts.total = counts.total.saturating_add(inherited);
-            }
+        period.restored_at = self.buckets.ledger.restored_at.filter(|at| period.from < *at);
+        if account.spans.is_none() {
+            self.continue_counts(id, account, &mut period);
         }
         account.periods.push(period);
         account.periods.len().checked_sub(1)
@@ -220,10 +189,7 @@ impl<'a> Bookkeeper<'a> {
     /// What applies to a subject now; `None` unless its limit is a quota.
     pub(super) fn terms(&self, id: &BucketId, account: &UsageAccount) -> Option<PeriodTerms> {
         let now = self.at.wall;
-        let current = self.buckets.current_quota(&*self.registry, self.at, id)?;
-        let (bucket, subject) = (&current.bucket, &current.subject);
-        // The meter stays in a window that has ended until its last allowances have.
-        let window = if now < bucket.window_end() { bucket.rule() } else { subject.limit.rule }.window()?;
+        let (window, subject) = self.window_and_amount(id, account)?;
         let of_limit = self.registry.terms_of(&id.limit);
         let part = of_limit.consumer_part.as_ref().filter(|part| !part.is_shared(&id.subject));
         let consumer =
@@ -249,6 +215,19 @@ impl<'a> Bookkeeper<'a> {
         })
     }
 
+    fn window_and_amount(&self, id: &BucketId, account: &UsageAccount) -> Option<(Window, SubjectLimit)> {
+        if let Some(terms) = account.spans.as_ref().map(|spans| &spans.open.terms) {
+            let mut subject = self.subject(id)?;
+            subject.included = terms.amount.saturating_add(subject.granted);
+            return Some((terms.window?, subject));
+        }
+        let current = self.buckets.current_quota(&*self.registry, self.at, id)?;
+        // The meter stays in a window that has ended until its last allowances have.
+        let rule =
+            if self.at.wall < current.bucket.window_end() { current.bucket.rule() } else { current.subject.limit.rule };
+        Some((rule.window()?, current.subject))
+    }
+
     fn kept_ms(&self, limit: &Name) -> u64 {
         let own = kept_ms_of(self.registry, limit);
         let earlier = self.buckets.ledger.marks.get(limit).map(|marks| marks.earlier_kept);
@@ -266,12 +245,15 @@ impl<'a> Bookkeeper<'a> {
         let surplus = account.periods.len().saturating_sub(PERIODS_MAX);
         for (place, period) in account.periods.iter_mut().enumerate().filter(|(_, it)| it.ended.is_some()) {
             if place < surplus || period.until().max(period.heard).plus_ms(LATE_MS) <= now {
-                period.write_off(usize::MAX);
+                period.write_off(usize::MAX, &mut account.spans);
             }
-            let Some(record) = period.next_record().filter(|_| period.is_ripe(now)) else { continue };
+            let is_folded =
+                place < surplus || account.spans.as_ref().is_none_or(|it| !it.spans().any(|span| span.is_of(place)));
+            let Some(record) = period.next_record().filter(|_| period.is_ripe(is_folded, now)) else { continue };
             let mut number = u64::MAX;
             if record.labels.kept_ms > 0 {
                 let (window, end) = (record.labels.window, record.window_end);
+                let record = if self.keeps_books() { record.lasting(now) } else { record };
                 match self.buckets.ledger.append(id, record) {
                     Some(appended) => number = appended,
                     None => self.buckets.usage.note_dropped(window, end),
@@ -280,22 +262,27 @@ impl<'a> Bookkeeper<'a> {
             period.record.get_or_insert(number);
             (period.unwritten, period.written_doubt) = (Default::default(), period.doubt());
         }
-        account.periods.drain(..surplus);
-        let oldest = account.periods.iter().flat_map(|period| &period.allowances).map(|it| it.id).min();
+        account.keep_periods(|_, place| place >= surplus);
+        let oldest = account.allowances().map(|it| it.id).min();
         account.overtaken.take_if(|it| oldest.is_none_or(|id| id >= it.reset_below.max(it.taken_back_below)));
         account.month_end = account.month_ended(now);
         if account.month_end > Wall(0) {
             account.kept_until = account.kept_until.max(account.month_end.plus_ms(Window::Month.longest_ms()));
         }
-        // A period without allowances stays for its counts, until a later one takes them or its window ends.
-        let periods = &account.periods;
-        let is_needed = |(place, period): (usize, &Period)| {
-            let is_followed = periods.iter().skip(place + 1).any(|later| period.shares_counts(&later.terms));
-            let is_unsettled = !period.allowances.is_empty() || period.next_record().is_some();
-            is_unsettled || (now < period.terms.window_end && !is_followed)
-        };
-        let mut needed = periods.iter().enumerate().map(is_needed).collect::<Vec<bool>>().into_iter();
-        account.periods.retain(|_| needed.next().unwrap_or(true));
+        account.keep_periods(|account, place| account.needs(place, now));
+    }
+}
+
+impl UsageAccount {
+    /// A period stays while it can change, and until a later one continues its window. The last one also names the
+    /// consumer of a book that outlasts it.
+    fn needs(&self, place: usize, now: Wall) -> bool {
+        let Some([period, later @ ..]) = self.periods.get(place..) else { return false };
+        (now < period.terms.window_end && !later.iter().any(|later| period.shares_counts(&later.terms)))
+            || !period.allowances.is_empty()
+            || period.next_record().is_some()
+            || self.spans.as_ref().is_some_and(|it| it.spans().any(|span| span.is_of(place)))
+            || (later.is_empty() && self.book_due(now).is_some())
     }
 }
 

@@ -1,7 +1,12 @@
-//! One subject's periods that can still change, and how use is divided among quota, credit and overage. Nothing here
-//! knows the registry: [`super::Bookkeeper`] opens and ends periods.
+//! One subject's periods that can still change. Nothing here knows the registry: [`super::Bookkeeper`] opens and ends
+//! periods.
 
-use super::record::{PeriodLabels, UsageFigures, UsageRecord, figure, tokens};
+use super::{
+    before_accounts::{OvertakenUse, WindowCounts},
+    record::{PeriodLabels, UsageFigures, UsageRecord, figure},
+    spans::AccountSpans,
+    sparse::Sparse,
+};
 use crate::{
     bucket::{AllowanceId, Incarnation},
     limit::Window,
@@ -13,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// How long the record of a period waits for the nodes' last reports. They usually take milliseconds.
-const GRACE_MS: u64 = 10_000;
+pub(super) const GRACE_MS: u64 = 10_000;
 /// How long a period that has ended waits for its next report: 35 days.
 pub(super) const LATE_MS: u64 = 35 * 24 * 3_600_000;
 /// Periods of one subject that wait for reports. A crash loop must not grow the list.
@@ -28,21 +33,13 @@ pub struct UsageAccount {
     pub(super) month_end: Wall,
     /// The number of each process's last report of use without tokens.
     pub(super) receipts: Vec<((NodeId, Incarnation), u64)>,
-    /// What operators have changed while nodes held tokens. Most accounts have nothing.
+    /// Only without a book.
     pub(super) overtaken: Option<Box<OvertakenUse>>,
     /// The account stays until then, even without periods.
     pub(super) kept_until: Wall,
-}
-
-/// What is needed to divide use that an operator's command has overtaken, as it would have been divided before.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct OvertakenUse {
-    /// Allowances with a lower id were granted before the last reset, and continue the counts from before it.
-    pub(super) reset_below: AllowanceId,
-    pub(super) counts: WindowCounts,
-    /// Allowances with a lower id can still take so much of the credit that was taken back as unspent.
-    pub(super) taken_back_below: AllowanceId,
-    pub(super) taken_back: u64,
+    /// The book, from [`crate::Feature::Accounts`] on. Serialized separately.
+    #[serde(skip)]
+    pub(super) spans: Option<Box<AccountSpans>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,8 +56,8 @@ pub(super) struct Period {
     /// The allowances' remainders, as far as records have them as unconfirmed.
     pub(super) written_doubt: u64,
     pub(super) record: Option<u64>,
-    /// Kept in the last period of the window: see [`UsageAccount::counting`].
-    pub(super) counts: WindowCounts,
+    /// Only without a book. Kept in the last period of the window: see [`UsageAccount::counting`].
+    pub(super) counts: Sparse<WindowCounts>,
     pub(super) allowances: Vec<BookedAllowance>,
     /// When the ledger found that the window had ended, if that was late.
     pub(super) noticed: Wall,
@@ -93,20 +90,6 @@ pub(super) enum PeriodEnd {
     Deletion,
 }
 
-/// A window's use since its last reset, by what has paid for it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct WindowCounts {
-    pub(super) quota: u64,
-    /// Not yet deducted from the balance, because the meter still counts it.
-    pub(super) credit: u64,
-    /// Counted by the meter, but neither quota nor a claim on the balance: credit that an edit has had deducted early.
-    pub(super) settled: u64,
-    pub(super) overage: u64,
-    /// An overrun that nothing has paid for yet.
-    pub(super) owed: u64,
-    pub(super) total: u64,
-}
-
 /// An allowance that its holder has not closed, with the holder's cumulative reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BookedAllowance {
@@ -120,7 +103,7 @@ pub(super) struct BookedAllowance {
     pub(super) estimated: u64,
     /// Whether the holder reports its use apart from the tokens that it has spent.
     pub(super) is_itemized: bool,
-    /// The included amount at the grant, and whether there was credit. Its use may be reported after both have changed.
+    /// The included amount at the grant, and whether there was credit. Read only without a book.
     pub(super) amount: u64,
     pub(super) had_credit: bool,
 }
@@ -141,98 +124,62 @@ impl UsageAccount {
 
     /// The end of the last monthly window with use that is over at `now`.
     pub(super) fn month_ended(&self, now: Wall) -> Wall {
-        let months = self.periods.iter().filter(|it| it.is_billed_month() && it.terms.window_end <= now);
+        let has_use = |it: &&Period| match self.spans {
+            Some(_) => it.has_use(),
+            None => it.record.is_some() || it.counts.total > 0 || !it.allowances.is_empty(),
+        };
+        let is_month =
+            |it: &Period| it.terms.has_billing_days && it.terms.labels.window == Window::Month && !it.is_deleted();
+        let months = self.periods.iter().filter(|it| it.terms.window_end <= now && is_month(it)).filter(has_use);
         months.map(|it| it.terms.window_end).fold(self.month_end, Wall::max)
     }
 
-    /// The counts of the window that ends at `end`, if it is the newest.
-    pub(super) fn counts(&self, end: Wall) -> Option<WindowCounts> {
-        self.periods.last().filter(|it| it.terms.window_end == end && !it.is_deleted()).map(|it| it.counts)
-    }
-
-    /// The credit that is taken, but not yet deducted from the balance.
+    /// The credit that is taken, but not yet deducted in the registry.
     pub(super) fn credit_taken(&self) -> u64 {
-        self.periods.iter().map(|period| period.counts.credit).fold(0, u64::saturating_add)
-    }
-
-    /// The index of the period that keeps the counts for the one at `place`: the last of its window and unit.
-    fn counting(&self, place: usize) -> usize {
-        let Some(own) = self.periods.get(place).filter(|own| !own.is_deleted()) else { return place };
-        self.periods.iter().rposition(|other| own.shares_counts(&other.terms)).unwrap_or(place)
-    }
-
-    /// Adds use to the period at `place`. It takes the quota first, then the credit's `balance`, then overage. An
-    /// overrun beyond all three is owed. Returns the credit that it takes beyond the balance, of what was taken back.
-    ///
-    /// Reports arrive late and out of order, so of the amounts then and now, the larger applies.
-    pub(super) fn add_use(
-        &mut self,
-        place: usize,
-        (used, estimated): (u64, u64),
-        balance: u64,
-        from: Option<BookedAllowance>,
-    ) -> u64 {
-        let counting = self.counting(place);
-        let terms =
-            [place, counting].into_iter().filter_map(|place| self.periods.get(place)).map(|period| &period.terms);
-        let amount =
-            terms.clone().map(|it| it.amount.unwrap_or(u64::MAX)).chain(from.map(|it| it.amount)).max().unwrap_or(0);
-        let overage_max = terms.map(|it| it.overage_max).max().unwrap_or(0);
-        let left = if from.is_none_or(|it| it.had_credit) { balance.saturating_sub(self.credit_taken()) } else { 0 };
-        let is_below = |below: AllowanceId| from.is_some_and(|it| it.id < below);
-        let overtaken = self.overtaken.as_deref_mut();
-        let taken_back = overtaken.as_ref().filter(|it| is_below(it.taken_back_below)).map_or(0, |it| it.taken_back);
-        let before_reset = overtaken.filter(|it| is_below(it.reset_below)).map(|it| &mut it.counts);
-        let Some(counts) = before_reset.or(self.periods.get_mut(counting).map(|period| &mut period.counts)) else {
-            return 0;
-        };
-        let mut credit_left = left.saturating_add(taken_back);
-        let mut divide = |tokens: u64| {
-            let quota = tokens.min(amount.saturating_sub(counts.quota));
-            let credit = (tokens - quota).min(credit_left);
-            let overage = (tokens - quota - credit).min(overage_max.saturating_sub(counts.overage));
-            credit_left -= credit;
-            *counts = WindowCounts {
-                quota: counts.quota.saturating_add(quota),
-                credit: counts.credit.saturating_add(credit),
-                settled: counts.settled,
-                // The excess of a shadow quota is not on the meter, and uses up no allowed overage.
-                overage: if overage_max == u64::MAX { counts.overage } else { counts.overage.saturating_add(overage) },
-                owed: counts.owed.saturating_add(tokens - quota - credit - overage),
-                total: counts.total.saturating_add(tokens),
-            };
-            (figure(credit), figure(overage))
-        };
-        let ((credit_used, overage), (credit_estimated, _)) = (divide(used), divide(estimated));
-        let (used, estimated) = (figure(used), figure(estimated));
-        let new = UsageFigures { used, overage, credit_used, estimated, credit_estimated, ..UsageFigures::default() };
-        if let Some(period) = self.periods.get_mut(place) {
-            period.unwritten = period.unwritten.plus(new);
-        }
-        let reclaimed = taken_back.saturating_sub(credit_left);
-        self.overtaken.iter_mut().for_each(|it| it.taken_back -= reclaimed);
-        reclaimed
-    }
-
-    /// Lets new credit pay for the open period's overruns. The meter counts them against it already.
-    pub(super) fn pay_overruns(&mut self, balance: u64) {
-        let left = balance.saturating_sub(self.credit_taken());
-        let Some(Period { counts, unwritten, .. }) = self.open_mut() else { return };
-        let paid = figure(counts.owed.min(left));
-        let used =
-            paid.min(unwritten.used.saturating_sub(unwritten.credit_used).saturating_sub(unwritten.overage)).max(0);
-        let estimated = (paid - used).min(unwritten.estimated.saturating_sub(unwritten.credit_estimated)).max(0);
-        *unwritten =
-            unwritten.plus(UsageFigures { credit_used: used, credit_estimated: estimated, ..UsageFigures::default() });
-        // An overrun that a record already has is given away. It must not block the credit.
-        counts.settled = counts.settled.saturating_add(tokens(paid - used - estimated));
-        counts.credit = counts.credit.saturating_add(tokens(used + estimated));
-        counts.owed = counts.owed.saturating_sub(tokens(paid));
+        let of_book = self.spans.as_ref().map_or(0, |spans| spans.book().credit);
+        self.periods.iter().map(|period| period.counts.credit).fold(of_book, u64::saturating_add)
     }
 
     /// When the account next changes by itself.
     pub(super) fn due(&self) -> Wall {
-        self.periods.iter().map(Period::due).min().unwrap_or(self.kept_until)
+        let of_periods = || self.periods.iter().map(Period::due).min().unwrap_or(self.kept_until);
+        self.spans.as_ref().map_or_else(of_periods, |spans| spans.due)
+    }
+
+    /// Sets that time for an account with a book.
+    pub(super) fn schedule(&mut self, now: Wall) {
+        let times = self.periods.iter().map(Period::due).filter(|due| now < *due).chain(self.book_due(now));
+        let due = times.min().unwrap_or_else(|| self.kept_until.max(now.plus_ms(GRACE_MS)));
+        self.spans.iter_mut().for_each(|spans| spans.due = due);
+    }
+
+    /// The allowances that are not closed.
+    pub(super) fn allowances(&self) -> impl Iterator<Item = &BookedAllowance> {
+        self.periods.iter().flat_map(|period| &period.allowances)
+    }
+
+    pub(super) fn add_figures(&mut self, place: usize, figures: UsageFigures) {
+        if let Some(period) = self.periods.get_mut(place) {
+            period.unwritten = period.unwritten.plus(figures);
+        }
+    }
+
+    /// Adds a period that has ended, and returns its index.
+    pub(super) fn add_past(&mut self, period: Period) -> usize {
+        self.periods.insert(0, period);
+        self.spans.iter_mut().for_each(|spans| spans.renumber(|old| Some(old + 1)));
+        0
+    }
+
+    /// Keeps the periods whose index passes the test.
+    pub(super) fn keep_periods(&mut self, keeps: impl Fn(&Self, usize) -> bool) {
+        if (0..self.periods.len()).all(|place| keeps(self, place)) {
+            return;
+        }
+        let kept: Vec<usize> = (0..self.periods.len()).filter(|place| keeps(self, *place)).collect();
+        let mut places = 0..;
+        self.periods.retain(|_| places.next().is_some_and(|place| kept.contains(&place)));
+        self.spans.iter_mut().for_each(|spans| spans.renumber(|old| kept.binary_search(&old).ok()));
     }
 }
 
@@ -247,7 +194,7 @@ impl Period {
             unwritten: UsageFigures::default(),
             written_doubt: 0,
             record: None,
-            counts: WindowCounts::default(),
+            counts: Sparse::default(),
             allowances: Vec::new(),
             noticed: Wall(0),
             heard: Wall(0),
@@ -271,9 +218,12 @@ impl Period {
         self.ended.is_some_and(|(until, why)| why != PeriodEnd::Regular && until < self.terms.window_end)
     }
 
-    pub(super) fn is_billed_month(&self) -> bool {
-        let has_use = self.record.is_some() || self.counts.total > 0 || !self.allowances.is_empty();
-        self.terms.has_billing_days && self.terms.labels.window == Window::Month && has_use && !self.is_deleted()
+    /// Whether it has or may have use, or continues a period of its window.
+    pub(super) fn has_use(&self) -> bool {
+        self.record.is_some()
+            || self.unwritten != UsageFigures::default()
+            || !self.allowances.is_empty()
+            || self.row < self.from
     }
 
     /// Whether a later period with these terms draws on the same quota.
@@ -288,16 +238,18 @@ impl Period {
     }
 
     /// Gives up on allowances. Their remainders stay unconfirmed.
-    pub(super) fn write_off(&mut self, count: usize) {
+    pub(super) fn write_off(&mut self, count: usize, spans: &mut Option<Box<AccountSpans>>) {
         let before = self.doubt();
-        self.allowances.drain(..count.min(self.allowances.len()));
+        for lost in self.allowances.drain(..count.min(self.allowances.len())) {
+            spans.iter_mut().for_each(|spans| spans.lose(lost.id, lost.left()));
+        }
         let lost = figure(before.saturating_sub(self.doubt()));
         self.unwritten.unconfirmed = self.unwritten.unconfirmed.saturating_add(lost);
     }
 
     /// Whether the period has ended, and its first record need not wait for reports any longer.
-    pub(super) fn is_ripe(&self, now: Wall) -> bool {
-        let waits_ms = if self.allowances.is_empty() { 0 } else { GRACE_MS };
+    pub(super) fn is_ripe(&self, is_folded: bool, now: Wall) -> bool {
+        let waits_ms = if self.allowances.is_empty() && is_folded { 0 } else { GRACE_MS };
         self.ended.is_some() && self.written_from().plus_ms(waits_ms) <= now
     }
 

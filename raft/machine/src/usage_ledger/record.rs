@@ -83,6 +83,16 @@ pub struct CorrectionNote {
 }
 
 impl UsageRecord {
+    /// The record to write at `now`. If half of its time has passed by then, all of it counts from `now`, so that a
+    /// billing job can still read it.
+    pub(super) fn lasting(mut self, now: Wall) -> Self {
+        let late_ms = now.0.saturating_sub(self.window_end.0);
+        if late_ms > self.labels.kept_ms / 2 {
+            Arc::make_mut(&mut self.labels).kept_ms = self.labels.kept_ms.saturating_add(late_ms);
+        }
+        self
+    }
+
     /// When it is no longer kept.
     pub(super) fn expires(&self) -> Wall {
         self.window_end.plus_ms(self.labels.kept_ms)
@@ -90,6 +100,18 @@ impl UsageRecord {
 }
 
 impl UsageFigures {
+    pub(super) const fn minus(self, other: Self) -> Self {
+        Self {
+            used: self.used.saturating_sub(other.used),
+            overage: self.overage.saturating_sub(other.overage),
+            credit_used: self.credit_used.saturating_sub(other.credit_used),
+            estimated: self.estimated.saturating_sub(other.estimated),
+            credit_estimated: self.credit_estimated.saturating_sub(other.credit_estimated),
+            unconfirmed: self.unconfirmed.saturating_sub(other.unconfirmed),
+            forgiven: self.forgiven.saturating_sub(other.forgiven),
+        }
+    }
+
     /// The sum of two sets of figures.
     #[must_use]
     pub const fn plus(self, other: Self) -> Self {

@@ -68,6 +68,9 @@ impl UsageLedger {
     /// A subject's measured and estimated use of the window that ends at `end`, since its last reset.
     #[must_use]
     pub fn counted(&self, id: &BucketId, end: Wall) -> Option<u64> {
+        if let Some(spans) = self.accounts.get(id).and_then(|account| account.spans.as_ref()) {
+            return Some(if spans.open.terms.end == end { spans.book().count.used } else { 0 });
+        }
         let counts = self.accounts.get(id).and_then(|account| account.counts(end));
         (!self.awaits_import(id)).then(|| counts.map_or(0, |counts| counts.total))
     }
@@ -83,12 +86,6 @@ impl State {
 }
 
 impl UsageLedger {
-    /// What is left of the quota of a subject's open period, with its grants.
-    pub(crate) fn quota_left(&self, id: &BucketId) -> u64 {
-        let open = self.accounts.get(id).and_then(|account| account.open());
-        open.and_then(|open| Some(open.terms.amount?.saturating_sub(open.counts.quota))).unwrap_or(u64::MAX)
-    }
-
     pub(crate) fn credit_taken(&self, id: &BucketId) -> u64 {
         self.accounts.get(id).map_or(0, |account| account.credit_taken())
     }

@@ -25,6 +25,7 @@ impl UsageLedger {
             .chain(self.records.subjects.iter().map(move |it| records(it, packs)))
             .chain(self.marks.iter().map(marks))
             .chain(self.counters().map(|record| (RecordKey::Billing(BillingKey::LedgerCounters), record)))
+            .chain(self.restore_record().map(|record| (RecordKey::Billing(BillingKey::Restored), record)))
     }
 
     /// Adds the changes of those records since `earlier`, in the order of their keys. When the layout of usage
@@ -44,6 +45,9 @@ impl UsageLedger {
         if self.counters != earlier.counters {
             each(RecordKey::Billing(BillingKey::LedgerCounters), self.counters());
         }
+        if self.restored_at != earlier.restored_at {
+            each(RecordKey::Billing(BillingKey::Restored), self.restore_record());
+        }
     }
 
     /// Adds a record that was read. Returns whether its key was new, or `None` if the key does not fit it.
@@ -61,6 +65,11 @@ impl UsageLedger {
                 Arc::make_mut(&mut it).share_labels(|labels| self.shared_labels(&id, labels, registry));
                 self.records.subjects.insert(self.stored_id(&id, registry), it).is_none()
             }
+            (key, BillingRecord::BookedAccount(mut it, spans)) => {
+                Arc::make_mut(&mut it).spans = Some(spans);
+                self.add_stored(key, BillingRecord::Account(it), registry)?
+            }
+            (BillingKey::Restored, BillingRecord::Restored(at)) => self.restored_at.replace(at).is_none(),
             (BillingKey::Marks(limit), BillingRecord::Marks(it)) => self.marks.insert(limit, it).is_none(),
             (BillingKey::LedgerCounters, BillingRecord::LedgerCounters(it)) => {
                 std::mem::replace(&mut self.counters, *it) == LedgerCounters::default()
@@ -102,6 +111,10 @@ impl UsageLedger {
             && self.records.subjects.iter().all(|(id, records)| is_sound(id) && records.check(next))
     }
 
+    fn restore_record(&self) -> Option<Record> {
+        self.restored_at.map(|at| Record::Billing(BillingRecord::Restored(at)))
+    }
+
     fn counters(&self) -> Option<Record> {
         let is_set = self.counters != LedgerCounters::default();
         is_set.then(|| Record::Billing(BillingRecord::LedgerCounters(Box::new(self.counters.clone()))))
@@ -111,6 +124,7 @@ impl UsageLedger {
 impl UsageAccount {
     fn check(&self) -> bool {
         self.periods.len() <= PERIODS_MAX
+            && self.spans.as_ref().is_none_or(|spans| spans.is_bounded())
             && self.receipts.len() <= USE_RECEIPTS_MAX
             && self.periods.iter().all(|period| period.allowances.len() <= BOOKED_MAX)
             && self.periods.iter().rev().skip(1).all(|period| period.ended.is_some())
@@ -118,10 +132,11 @@ impl UsageAccount {
 }
 
 fn account((id, it): (&Arc<BucketId>, &Arc<UsageAccount>)) -> (RecordKey, Record) {
-    (
-        RecordKey::Billing(BillingKey::Account(BucketId::clone(id))),
-        Record::Billing(BillingRecord::Account(Arc::clone(it))),
-    )
+    let record = match &it.spans {
+        Some(spans) => BillingRecord::BookedAccount(Arc::clone(it), spans.clone()),
+        None => BillingRecord::Account(Arc::clone(it)),
+    };
+    (RecordKey::Billing(BillingKey::Account(BucketId::clone(id))), Record::Billing(record))
 }
 
 fn records((id, it): (&Arc<BucketId>, &Arc<SubjectRecords>), packs: bool) -> (RecordKey, Record) {

@@ -58,7 +58,8 @@ pub(super) fn reports() -> Vec<Spent> {
 
 /// One record of each kind, in the order of the variants.
 pub(super) fn records() -> Vec<BillingRecord> {
-    let mut shop = Shop::with_limit(5, Window::Hour, r#""unit":"calls","overage":9"#);
+    let mut shop =
+        Shop::at_level(machine::Feature::UsageLedger.level(), 5, Window::Hour, r#""unit":"calls","overage":9"#);
     shop.adjust(actions().remove(0));
     shop.spend(8);
     shop.pass(HOUR_MS);

@@ -44,6 +44,8 @@ fn a_recreated_limit_counts_only_the_tokens_that_nodes_still_hold() {
             if returns {
                 shop.report(Spent { spent: 0, ..held });
             }
+            // An expired allowance stays in the deleted quota's book.
+            let left = if (old, new) == (QUOTA, QUOTA) && pause_ms > 0 { 10 } else { left };
             assert_eq!((shop.spend(99), shop.spend(99)), (left, 0), "{old:?} {new:?} {level} {pause_ms} {returns}");
             shop.change(limit(old));
             assert_eq!(shop.spend(99), 0, "an edit keeps the count");
@@ -126,4 +128,57 @@ fn the_records_of_a_deleted_team_return_only_with_a_rollback() {
         assert_eq!(file(&mut shop, vec![team(), limit(QUOTA), of_team()]), Some(taken));
         assert_eq!(file(&mut shop, vec![mark, team(), limit(QUOTA), of_team()]), None);
     }
+}
+
+#[test]
+fn a_namesake_has_a_full_bucket_and_a_deleted_consumer_gets_none() {
+    for rule in [RATE, QUOTA] {
+        let mut shop = Shop::at_level(LEVEL, 10, Window::Day, "");
+        shop.change(limit(rule));
+        shop.spend(10);
+        shop.change(Change::DeleteConsumer { name: name("acme") });
+        assert_eq!(shop.spend(99), 0);
+        shop.put_consumer("acme", &[]);
+        assert_eq!(shop.spend(99), 10);
+        shop.put_consumer("acme", &[("note", "edited")]);
+        assert_eq!(shop.spend(99), 0);
+    }
+}
+
+#[test]
+fn local_use_is_billed_to_the_consumer_that_made_it() {
+    for earlier in [0, 1] {
+        let mut shop = Shop::at_level(LEVEL, 10, Window::Day, "");
+        shop.spend(earlier);
+        let since = shop.state.registry.revision;
+        shop.pass(HOUR_MS);
+        shop.change(Change::DeleteConsumer { name: name("acme") });
+        shop.put_consumer("acme", &[]);
+        shop.spend(1);
+        let local = |used| machine::isolation::LocalUse {
+            bucket: acme(),
+            window_end: Window::Day.end(shop.at.wall),
+            used,
+            unconfirmed: 0,
+        };
+        let uses = vec![(local(4), since), (local(2), shop.state.registry.revision)];
+        assert_eq!(shop.propose(Actor::Node(1), Command::BookLocalUseSince(uses)), None);
+        assert_eq!(shop.spend(99), 7);
+        shop.pass(DAY_MS);
+        assert_eq!(shop.rows(ReportedWindow::All), [(earlier + 4, true), (10, true)]);
+    }
+}
+
+#[test]
+fn an_organisation_keeps_its_account_when_a_consumer_of_its_name_is_deleted() {
+    let mut shop = Shop::at_level(LEVEL, 10, Window::Day, "");
+    shop.credit(5, "a");
+    shop.spend(4);
+    shop.change(Change::PutLimit {
+        name: name("bill"),
+        bytes: br#"{"per":"attribute:org"}"#.as_slice().into(),
+        rule: QUOTA,
+    });
+    shop.change(Change::DeleteConsumer { name: name("acme") });
+    assert_eq!(shop.spend(99), 11);
 }

@@ -1,0 +1,244 @@
+//! Reads an account under the present registry and time, without changing it.
+//!
+//! A limit can have a million accounts, so they follow edits and the ends of windows later. A reader takes the missing
+//! steps on a copy, with the same code, and so never sees the difference.
+
+use super::{
+    UsageLedger,
+    book::{AccountBook, BookStep, BookTerms, IDLE_WINDOWS_MAX},
+    period::{Period, UsageAccount},
+    spans::AccountSpans,
+};
+use crate::{
+    allowance::{BucketId, Buckets},
+    bucket::{AllowanceId, Bucket},
+    cap::LIMIT_TOKENS_MAX,
+    limit::{Quota, Rule, Window},
+    plan::{LimitSource, SubjectLimit},
+    registry::Registry,
+    time::{At, Wall},
+};
+use std::{borrow::Cow, ops::Range, sync::Arc};
+
+/// What a bucket shows of its account: see [`Bucket::show`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QuotaStanding {
+    /// Its amount is `used` and what is left, or less if nothing is.
+    pub(crate) rule: Quota,
+    pub(crate) end: Wall,
+    pub(crate) used: u64,
+    pub(crate) carried: u64,
+    /// The first allowance of the count.
+    pub(crate) first: AllowanceId,
+    /// Whether the subject's consumer is deleted. It then gets no tokens, which a namesake could spend.
+    pub(crate) lacks_payer: bool,
+    lost: u64,
+    balance: u64,
+    debt: u64,
+    /// See [`AccountSpans::claims`].
+    claims: (Range<AllowanceId>, u64),
+    account: Arc<UsageAccount>,
+}
+
+/// What a quota that has denied a cost can still admit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuotaOutlook {
+    /// Credit that is withheld for the calls of an earlier window, which the bucket does not list.
+    pub pending: u64,
+    /// The start and the room of the next two windows, if nothing more is used.
+    pub windows: [(Wall, u64); 2],
+}
+
+/// All that an account follows.
+pub(super) struct AccountSight<'a> {
+    pub(super) registry: &'a Registry,
+    pub(super) ledger: &'a UsageLedger,
+    pub(super) id: &'a BucketId,
+    /// As the registry has it; `None` if the limit is deleted.
+    pub(super) subject: Option<&'a SubjectLimit>,
+    /// The stored bucket.
+    pub(super) bucket: Option<&'a Bucket>,
+    /// The first allowance that the account does not have yet.
+    pub(super) next: AllowanceId,
+    pub(super) now: Wall,
+}
+
+impl Buckets {
+    /// `None` unless the limit is a quota. Below [`crate::Feature::Accounts`], the rooms are upper bounds.
+    #[must_use]
+    pub fn outlook(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<QuotaOutlook> {
+        let current = self.current_quota(limits, at, id)?;
+        let (bucket, standing) = (&current.bucket, current.subject.standing.as_deref());
+        let balance = || current.subject.credit.saturating_sub(self.ledger.credit_taken(id));
+        let (mut start, balance, mut debt) =
+            standing.map_or_else(|| (bucket.window_end(), balance(), 0), |it| (it.end, it.balance, it.debt));
+        let mut next = || {
+            let mut subject = limits.subject_limit(id, start, bucket.token_plan())?;
+            let window = subject.limit.rule.window()?;
+            subject.included = subject.prorated(window, start, start);
+            let left = subject.included.saturating_add(balance).saturating_add(subject.overage);
+            let room = (start, left.saturating_sub(debt));
+            (start, debt) = (window.end(start), debt.saturating_sub(left));
+            Some(room)
+        };
+        Some(QuotaOutlook { pending: standing.map_or(0, |it| it.claimed(bucket)), windows: [next()?, next()?] })
+    }
+
+    /// Adjusts a subject's amount by what only the ledger knows. `bucket` is its stored bucket.
+    pub(crate) fn consult_ledger(
+        &self,
+        limits: &impl LimitSource,
+        (id, bucket): (&BucketId, Option<&Bucket>),
+        subject: &mut SubjectLimit,
+        now: Wall,
+    ) {
+        let Some(account) = subject.limit.rule.window().and_then(|_| self.ledger.accounts.get(id)) else { return };
+        let Some((registry, spans)) = limits.with_accounts().zip(account.spans.as_deref()) else {
+            return account.adapt(bucket, subject, now);
+        };
+        let (ledger, next) = (&self.ledger, self.next_allowance);
+        let spans = AccountSight { registry, ledger, id, subject: Some(subject), bucket, next, now }.followed(account, spans);
+        let (book, terms) = (spans.book(), &spans.open.terms);
+        let Some(window) = terms.window else { return };
+        subject.included = terms.amount.saturating_add(book.granted).min(LIMIT_TOKENS_MAX);
+        subject.set_amount(subject.included);
+        // A meter cannot count beyond its maximum, which must not become the ceiling of a subject that has none.
+        let has_ceiling = terms.amount.max(terms.overage) < u64::MAX;
+        let used = if has_ceiling { book.count.used } else { book.count.used.min(LIMIT_TOKENS_MAX / 2) };
+        let most = if book.room(terms) > 0 { LIMIT_TOKENS_MAX } else { subject.limit.rule.burst() };
+        let rule = Quota { amount: used.saturating_add(book.left(terms)).min(most), window };
+        subject.limit.rule = Rule::Quota(rule);
+        subject.standing = Some(Box::new(QuotaStanding {
+            rule,
+            end: terms.end,
+            used,
+            carried: book.carried,
+            first: book.count.first,
+            lacks_payer: account.lacks_payer(registry, id),
+            lost: book.count.lost,
+            balance: book.balance,
+            debt: book.debt(terms),
+            claims: spans.claims(&book, now),
+            account: Arc::clone(account),
+        }));
+    }
+}
+
+impl QuotaStanding {
+    /// The unconfirmed tokens beyond those of the bucket's own allowances.
+    pub(crate) fn unlisted(&self, bucket: &Bucket) -> u64 {
+        self.doubt(&(self.first..AllowanceId::MAX), bucket).saturating_add(self.lost).saturating_add(self.claimed(bucket))
+    }
+
+    /// See [`QuotaOutlook::pending`].
+    pub(crate) fn claimed(&self, bucket: &Bucket) -> u64 {
+        let (ids, balance) = &self.claims;
+        self.doubt(ids, bucket).min(*balance)
+    }
+
+    fn doubt(&self, ids: &Range<AllowanceId>, bucket: &Bucket) -> u64 {
+        let is_forgiven = |id| self.account.spans.as_ref().is_some_and(|spans| spans.is_forgiven(id));
+        let counts = |id| ids.contains(&id) && !bucket.allowances().contains_key(&id) && !is_forgiven(id);
+        self.account.allowances().filter(|it| counts(it.id)).map(|it| it.left()).fold(0, u64::saturating_add)
+    }
+}
+
+impl AccountSight<'_> {
+    /// The spans of an account after the steps that it has missed.
+    pub(super) fn followed<'s>(&self, account: &UsageAccount, spans: &'s AccountSpans) -> Cow<'s, AccountSpans> {
+        let (next, now, mut spans) = (self.next, self.now, Cow::Borrowed(spans));
+        if let Some(marks) = self.ledger.marks.get(&self.id.limit).filter(|marks| spans.edits < marks.deleted) {
+            spans.to_mut().step_to(BookTerms::default(), BookStep::Deletion, next, now);
+            spans.to_mut().edits = marks.edits;
+        }
+        // The registry has a copy of both figures. If that differs, something other than a step has replaced it.
+        let (credit, granted) = self.subject.map_or((0, 0), |it| (it.credit, it.granted));
+        let book = spans.book();
+        if book.balance.saturating_add(book.credit) != credit {
+            spans.to_mut().step(BookStep::Credit(credit), next, now);
+        }
+        let terms = self.terms(account, self.running_window(account, &book, &spans.open.terms));
+        if terms != spans.open.terms {
+            self.follow_terms(spans.to_mut(), terms);
+        }
+        if granted != if matches!(spans, Cow::Owned(_)) { spans.book().granted } else { book.granted } {
+            spans.to_mut().step(BookStep::Granted(granted), next, now);
+        }
+        spans
+    }
+
+    fn follow_terms(&self, spans: &mut AccountSpans, terms: BookTerms) {
+        let (next, now, old) = (self.next, self.now, spans.open.terms.clone());
+        if let Some(window) = old.window.filter(|_| old.end <= now) {
+            let later = if old.is_like(&terms) { terms.clone() } else { BookTerms { end: window.end(now), ..old.clone() } };
+            let ends = std::iter::successors(Some(old.end), |end| Some(later.window?.end(*end))).skip(1);
+            let idle = (1..=IDLE_WINDOWS_MAX).zip(ends).take_while(|(_, end)| *end <= now).last().map_or(0, |it| it.0);
+            spans.step_to(later, BookStep::WindowEnd(idle), next, now);
+        }
+        if terms != spans.open.terms {
+            let step = if terms.is_same_window(&spans.open.terms) { BookStep::Terms } else { BookStep::Edit };
+            spans.step_to(terms, step, next, now);
+        }
+        // A rate that becomes a quota must not admit its burst a second time.
+        let rate = self.bucket.filter(|bucket| old.window.is_none() && !bucket.is_quota());
+        if let Some((mut rate, subject)) = rate.cloned().zip(self.subject.filter(|it| !it.has_leftover)) {
+            rate.refill(&subject.limit, At { tick: subject.limit.changed, wall: now });
+            spans.step(BookStep::Inherit(rate.quota_use().used, 0), next, now);
+        }
+    }
+
+    /// The window of `terms`, if it has use. It then keeps its end when the billing day changes.
+    fn running_window(&self, account: &UsageAccount, book: &AccountBook, terms: &BookTerms) -> Option<Window> {
+        let has_use = |it: &Period| it.terms.window_end == terms.end && !it.is_deleted() && it.has_use();
+        terms.window.filter(|_| self.now < terms.end && (book.has_counts() || account.periods.iter().any(has_use)))
+    }
+
+    /// The subject's terms, in the `running` window if that is of the limit's kind.
+    pub(super) fn terms(&self, account: &UsageAccount, running: Option<Window>) -> BookTerms {
+        let Some((subject, own)) = self.subject.and_then(|it| Some((it, it.limit.rule.window()?))) else {
+            return BookTerms::default();
+        };
+        let window = running.filter(|it| it.calendar() == own.calendar()).unwrap_or(own);
+        let included = subject.prorated(window, account.month_ended(self.now), self.now);
+        let of_limit = self.registry.terms_of(&self.id.limit);
+        BookTerms {
+            window: Some(window),
+            end: window.end(self.now),
+            unit: of_limit.unit.clone(),
+            amount: if subject.is_unlimited() { u64::MAX } else { included.saturating_sub(subject.granted) },
+            overage: if subject.overage == LIMIT_TOKENS_MAX { u64::MAX } else { subject.overage },
+            is_shadow: of_limit.is_shadow,
+        }
+    }
+}
+
+impl AccountBook {
+    /// Whether the end of the window would clear anything but a debt.
+    pub(super) const fn has_counts(&self) -> bool {
+        self.count.used > 0 || self.count.lost > 0 || self.granted > 0 || self.credit > 0
+    }
+}
+
+impl UsageAccount {
+    /// Whether the account has ended with a consumer that has no namesake yet.
+    pub(super) fn lacks_payer(&self, registry: &Registry, id: &BucketId) -> bool {
+        self.periods.last().is_some_and(|last| last.is_deleted() && last.terms.labels.consumer.is_some())
+            && registry.terms_of(&id.limit).consumer_part.as_ref().is_some_and(|part| {
+                !part.is_shared(&id.subject) && registry.consumer_of(&id.limit, part, &id.subject).is_none()
+            })
+    }
+}
+
+impl SubjectLimit {
+    /// `included` for the window at `now`, which is short if the last month `ended` within it. Otherwise moving the
+    /// billing day daily would give a month's quota daily.
+    pub(super) fn prorated(&self, window: Window, ended: Wall, now: Wall) -> u64 {
+        if !self.has_billing_days || window.calendar() != Window::Month || ended <= window.start(now) {
+            return self.included;
+        }
+        let (start, end) = (window.start(now), window.end(now));
+        let whole = u128::from(self.included.saturating_sub(self.granted));
+        let (part, of) = (end.0.saturating_sub(ended.0), end.0.saturating_sub(start.0).max(1));
+        u64::try_from((whole * u128::from(part)).div_ceil(of.into())).unwrap_or(0).saturating_add(self.granted)
+    }
+}

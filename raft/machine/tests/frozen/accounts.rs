@@ -1,0 +1,68 @@
+//! The values of accounts that have a book.
+
+use crate::usage_ledger::{HOUR_MS, Shop, acme};
+use bincode::{
+    config::standard,
+    serde::{decode_from_slice, encode_to_vec},
+};
+use machine::{
+    Command, Feature, Record, Wall,
+    adjustment::AdjustmentAction,
+    billing_record::{BillingKey, BillingRecord},
+    isolation::LocalUse,
+    limit::Window,
+    usage_ledger::BookStep,
+};
+
+pub(super) fn commands() -> Vec<Command> {
+    vec![Command::BookLocalUseSince(vec![(
+        LocalUse { bucket: acme(), window_end: Wall(701), used: 702, unconfirmed: 703 },
+        704,
+    )])]
+}
+
+pub(super) fn keys() -> Vec<BillingKey> {
+    vec![BillingKey::Restored]
+}
+
+pub(super) fn steps() -> Vec<BookStep> {
+    use BookStep::*;
+    vec![
+        Terms,
+        PeriodEnd,
+        WindowEnd(1),
+        Edit,
+        Grant(2),
+        Order(3),
+        Refund(4),
+        TakeGrant(5, 6),
+        TakeOrder(7, 8),
+        Reset,
+        Deletion,
+        Granted(9),
+        Credit(10),
+        Inherit(11, 12),
+    ]
+}
+
+/// The account has a folded span, a parked count, a forgiven allowance and a span that waits.
+pub(super) fn records() -> Vec<BillingRecord> {
+    let mut shop = Shop::at_level(Feature::Accounts.level(), 5, Window::Hour, r#""unit":"calls","overage":9"#);
+    shop.adjust(AdjustmentAction::Credit { amount: 40, id: None });
+    shop.hold(3);
+    shop.pass(HOUR_MS + 11_000);
+    shop.spend(7);
+    shop.put_limit(6, Window::Day, r#""unit":"calls""#);
+    shop.hold(4);
+    shop.pass(3_000);
+    shop.write(Command::ForgiveUnconfirmed { bucket: acme(), subject: String::new() });
+    shop.adjust(AdjustmentAction::Grant { amount: 11, id: None });
+    shop.spend(8);
+    let account = shop.state.records().find_map(|(_, record)| match record {
+        Record::Billing(record @ BillingRecord::BookedAccount(..)) => Some(record),
+        _ => None,
+    });
+    // An account is read without the book that follows it in its record.
+    let bytes = encode_to_vec(account.unwrap(), standard()).unwrap();
+    vec![decode_from_slice(&bytes, standard()).unwrap().0, BillingRecord::Restored(Wall(705))]
+}

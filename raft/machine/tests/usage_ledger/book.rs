@@ -1,0 +1,182 @@
+//! One book decides what a subject may use and what it pays, from the moment at which an upgrade is finalized.
+
+use super::{moves::Dice, *};
+use machine::{bucket::QuotaUse, usage_ledger::UsageFigures};
+
+const LEVEL: u32 = Feature::Accounts.level();
+
+/// Set `PROPTEST_CASES` for more.
+fn seeds() -> std::ops::Range<u64> {
+    0..std::env::var("PROPTEST_CASES").map_or(40, |cases| cases.parse().unwrap())
+}
+
+impl Shop {
+    fn counts(&self) -> (QuotaUse, u64) {
+        let bucket = self.state.buckets.peek_quota(&self.state.registry, self.at, &acme()).unwrap();
+        (bucket.quota_use(), bucket.available())
+    }
+
+    /// A call that reserves one token.
+    fn call(&mut self, cost: u64) {
+        let close = self.hold(1).unwrap();
+        self.settle(close, cost);
+    }
+
+    fn bill(&self) -> Vec<(UsageFigures, Option<u64>, u64)> {
+        self.records().iter().filter(|it| it.figures.used > 0).map(|it| (it.figures, it.amount, it.granted)).collect()
+    }
+}
+
+#[test]
+fn the_time_of_a_report_changes_no_bill() {
+    for seed in seeds() {
+        let (mut prompt, mut dice) = (Shop::with_limit(9, Window::Hour, r#""overage":4"#), Dice::new(seed));
+        let (mut late, mut mail) = (prompt.clone(), Vec::new());
+        for _ in 0..30 {
+            late.operate(&mut dice.clone());
+            prompt.operate(&mut dice);
+            let wanted = dice.below(5).min(prompt.counts().1);
+            if let Some(close) = late.hold(wanted) {
+                let (same, cost) = (prompt.hold(close.spent).unwrap(), dice.below(close.spent + 4));
+                prompt.settle(same, cost);
+                mail.push((close, cost));
+            }
+            mail.extract_if(.., |_| dice.below(3) == 0).for_each(|(close, cost)| late.settle(close, cost));
+        }
+        mail.into_iter().for_each(|(close, cost)| late.settle(close, cost));
+        let [prompt, late] = [prompt, late].map(|mut shop| {
+            let counts = shop.counts();
+            shop.pass(HOUR_MS);
+            (counts, shop.counts(), shop.bill(), shop.state.credit_left(&acme()))
+        });
+        assert_eq!(late, prompt, "seed {seed}");
+    }
+}
+
+#[test]
+fn finalizing_changes_no_balance_count_or_record() {
+    for seed in seeds() {
+        let (mut shop, mut dice, mut held) =
+            (Shop::at_level(LEVEL - 1, 5, Window::Hour, ""), Dice::new(seed), Vec::new());
+        (0..dice.below(60)).for_each(|_| shop.play(&mut dice, &mut held));
+        // The older level brings its meter up to date only when it is asked for tokens.
+        shop.hold(0);
+        let seen = |shop: &Shop| {
+            let rows = shop.state.usage_report(&name("bill"), ReportedWindow::All, None, 99, shop.at).rows;
+            (shop.state.credit_left(&acme()), shop.records(), rows, shop.counts().0.unconfirmed)
+        };
+        let end = shop.state.buckets.peek_quota(&shop.state.registry, shop.at, &acme()).unwrap().window_end();
+        let (before, (counts, free), booked) =
+            (seen(&shop), shop.counts(), shop.state.buckets.ledger.counted(&acme(), end).unwrap());
+        shop.write(Command::RaiseFeatureLevel { level: LEVEL });
+        assert_eq!(seen(&shop), before, "seed {seed}");
+        // Where the meter had missed use that the ledger has, the book has it.
+        let (after, left) = shop.counts();
+        assert_eq!(after.used, counts.used.max(booked), "seed {seed}");
+        assert!(left <= free && free - left <= after.used - counts.used, "seed {seed}: {left} of {free} are left");
+
+        (0..40).for_each(|_| shop.play(&mut dice, &mut held));
+        for _ in 0..3 {
+            shop.pass(2_000 * DAY_MS);
+        }
+        assert!(
+            !shop.state.buckets.ledger.is_due(machine::Wall(u64::MAX)),
+            "seed {seed}: the account is kept for good"
+        );
+    }
+}
+
+#[test]
+fn a_downgrade_makes_no_debt_and_an_overrun_does() {
+    let mut shop = Shop::with_limit(5, Window::Day, "");
+    shop.put_consumer("acme", &[("plan", "pro")]);
+    shop.call(50);
+    shop.put_consumer("acme", &[]);
+    assert_eq!(shop.spend(1), 0);
+    shop.pass(DAY_MS);
+    assert_eq!(shop.counts().1, 5);
+    shop.call(12);
+    let outlook = shop.state.buckets.outlook(&shop.state.registry, shop.at, &acme()).unwrap();
+    assert_eq!(outlook.windows.map(|(_, room)| room), [0, 3]);
+    shop.pass(2 * DAY_MS);
+    assert_eq!((shop.counts().0.carried, shop.spend(9)), (2, 3));
+}
+
+#[test]
+fn a_grant_absorbs_an_overrun_and_a_reset_renews_none_that_was_taken_back() {
+    let mut shop = Shop::with_limit(10, Window::Day, "");
+    shop.call(15);
+    shop.adjust(AdjustmentAction::Grant { amount: 20, id: Some("a".to_owned()) });
+    shop.credit(7, "b");
+    shop.adjust(AdjustmentAction::TakeBack { id: "a".to_owned() });
+    assert_eq!((shop.counts().1, shop.state.credit_left(&acme())), (7, 7));
+    shop.adjust(AdjustmentAction::Reset);
+    assert_eq!(shop.spend(99), 17);
+}
+
+#[test]
+fn a_report_that_more_steps_overtake_than_an_account_keeps_still_counts() {
+    let mut shop = Shop::with_limit(10, Window::Day, "");
+    let close = shop.hold(6).unwrap();
+    (0..70).for_each(|_| shop.adjust(AdjustmentAction::Grant { amount: 1, id: None }));
+    shop.settle(close, 4);
+    assert_eq!(shop.spend(99), 76);
+}
+
+#[test]
+fn a_late_correction_is_kept_although_its_record_has_expired() {
+    let mut shop = Shop::with_limit(9, Window::Minute, "");
+    let close = shop.hold(6).unwrap();
+    shop.pass(71_000);
+    shop.pass(2 * HOUR_MS);
+    shop.report(close);
+    shop.pass(HOUR_MS - 1);
+    assert_eq!(shop.figures(), [(6, 0, 0)]);
+    shop.pass(1);
+    assert_eq!(shop.figures(), []);
+}
+
+#[test]
+fn a_cost_above_the_last_credit_is_announced_once() {
+    let mut shop = Shop::with_limit(0, Window::Day, r#""notify_at":[]"#);
+    shop.credit(7, "a");
+    shop.pass(DAY_MS);
+    for _ in 0..3 {
+        shop.ask(Vec::new(), vec![Want { parts: vec![Part { bucket: acme(), cost: 10 }], waiting: 1, ahead: 0 }]);
+    }
+    assert_eq!(shop.state.buckets.usage.notices.len(), 1);
+}
+
+#[test]
+fn a_sign_up_and_an_order_that_are_repeated_after_a_restore_give_only_what_was_left() {
+    for (order, pause_ms, left) in [("a", 1, 3), ("other", 1, 5), ("a", DAY_MS + 1, 13)] {
+        let mut shop = Shop::with_limit(10, Window::Day, "");
+        shop.change(Change::DeleteConsumer { name: name("acme") });
+        let mut backup = shop.clone();
+        shop.put_consumer("acme", &[]);
+        shop.credit(5, "a");
+        shop.spend(12);
+        shop.pass(pause_ms);
+        backup.at = shop.at;
+        assert!(backup.state.take_ledger(&shop.state, &[].into()));
+        backup.restore(9);
+        backup.put_consumer("acme", &[]);
+        backup.credit(5, order);
+        assert_eq!(backup.spend(99), left, "{order} {pause_ms}");
+        backup.pass(DAY_MS);
+        assert_eq!(backup.records().last().unwrap().restored_at, Some(shop.at.wall));
+    }
+}
+
+#[test]
+fn a_backup_from_before_the_upgrade_takes_the_ledger_from_after_it() {
+    let mut shop = Shop::at_level(LEVEL - 1, 10, Window::Day, "");
+    shop.credit(5, "a");
+    let mut backup = shop.clone();
+    shop.write(Command::RaiseFeatureLevel { level: LEVEL });
+    shop.spend(12);
+    assert!(backup.state.take_ledger(&shop.state, &[].into()));
+    backup.restore(9);
+    backup.pass(DAY_MS);
+    assert_eq!((backup.figures(), backup.spend(99)), (vec![(12, 2, 0)], 13));
+}
