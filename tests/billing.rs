@@ -2,6 +2,7 @@
 
 mod credit;
 mod edits;
+mod exact;
 mod records;
 mod restore;
 mod stripe;

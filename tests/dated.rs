@@ -35,7 +35,11 @@ pub fn obey_faults(node: &mut Node) {
 
 impl DatedCluster {
     pub fn start(count: usize) -> Self {
-        let cluster = Cluster::start_changed(count, obey_faults);
+        Self::of(Cluster::start_changed(count, obey_faults))
+    }
+
+    /// Takes over a cluster whose nodes [`obey_faults`].
+    pub fn of(cluster: Cluster) -> Self {
         cluster.nodes.iter().for_each(Node::wait_for_authority_key);
         let mut dated = Self { cluster, offset_ms: 0, moves_clients: false };
         dated.go_to(dated.midnight_ms() + HOUR_MS);

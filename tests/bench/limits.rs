@@ -33,7 +33,7 @@ use tests::{
 };
 use tokio::net::TcpStream;
 
-const PARTS: [(&str, fn()); 9] = [
+const PARTS: [(&str, fn()); 11] = [
     ("warm", warm),
     ("settle", settle),
     ("fence", fence),
@@ -43,7 +43,13 @@ const PARTS: [(&str, fn()); 9] = [
     ("tail", tail),
     ("quota", quota),
     ("burst", burst),
+    ("spent", spent),
+    ("flood", flood),
 ];
+
+/// All load comes from one address.
+const ONE_ADDRESS: [(&str, &str); 2] =
+    [("QUORATE_GATEWAY_CONNECTIONS_PER_ADDRESS_MAX", "10000"), ("QUORATE_GATEWAY_REQUESTS_PER_ADDRESS_MAX", "10000")];
 
 fn main() {
     let asked: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
@@ -65,7 +71,7 @@ struct Bench {
 impl Bench {
     fn start(limits: &str, routes: &str) -> Self {
         let upstream = Upstream::with(|_| Reply::default());
-        let cluster = Cluster::start(3);
+        let cluster = Cluster::start_with(3, &ONE_ADDRESS);
         cluster.ctl().apply(&format!(
             "upstreams: {{ u: {{ targets: ['{}'], connections_max: 512 }} }}\nconsumers: {{ acme: {{ roles: [caller] }} }}\n\
              policies:\n  callers: |\n    permit(principal in Role::\"caller\", action, resource);\n\
@@ -106,6 +112,13 @@ struct Run {
 }
 
 impl Run {
+    fn add(&mut self, other: Self) {
+        self.latencies.extend(other.latencies);
+        for (status, count) in other.statuses {
+            *self.statuses.entry(status).or_default() += count;
+        }
+    }
+
     fn count(&self) -> u64 {
         self.statuses.values().sum()
     }
@@ -199,11 +212,7 @@ fn ask(addresses: &[String], connections: usize, path: &str, key: &str, users: i
             .collect();
         let mut all = Run::default();
         for task in tasks {
-            let run = task.await.unwrap();
-            all.latencies.extend(run.latencies);
-            for (status, count) in run.statuses {
-                *all.statuses.entry(status).or_default() += count;
-            }
+            all.add(task.await.unwrap());
         }
         all.elapsed = began.elapsed();
         all
@@ -444,6 +453,50 @@ fn burst() {
         let admitted = run.statuses.get(&200).copied().unwrap_or_default();
         let allowed = burst as f64 + rate as f64 * run.elapsed.as_secs_f64();
         println!("| {caller} | {admitted} | {allowed:.0} | {:.1} % |", admitted as f64 * 100.0 / allowed);
+    }
+}
+
+/// Log entries while a flood spends a quota, and while it goes on.
+fn spent() {
+    let bench = Bench::start(
+        "  plan: { quota: 1000/month, per: key }\n",
+        "  limited: { paths: ['/limited'], upstream: u, limits: [plan] }\n",
+    );
+    println!("| 5 s of a flood | entries | responses |\n| --- | ---: | --- |");
+    for what in ["that spends the quota", "on the spent quota"] {
+        let (before, _) = bench.log();
+        let run = ask(&bench.addresses(), 48, "/limited", &bench.key, 1, Pace::Closed(Duration::from_secs(5)));
+        println!("| {what} | {} | {:?} |", bench.log().0 - before, run.statuses);
+    }
+}
+
+/// The first requests of 100 callers of a quota, beside 9,000 connections that flood another limit. It needs
+/// `ulimit -n 20000`.
+fn flood() {
+    println!("| subjects of the flood | its responses | first requests | p50 ms | longest ms |");
+    println!("| ---: | --- | --- | ---: | ---: |");
+    for subjects in [1_000_000, 20_000] {
+        let bench = &Bench::start(
+            "  flooded: { rate: 1/s, per: 'header:x-user', max_subjects: 1000000 }
+  plan: { quota: 1000/month, per: 'header:x-user', max_subjects: 1000 }\n",
+            "  flooded: { paths: ['/flooded'], respond: {}, limits: [flooded] }
+  limited: { paths: ['/limited'], respond: {}, limits: [plan] }\n",
+        );
+        let (addresses, mut first) = (&bench.addresses(), Run::default());
+        let flood = std::thread::scope(|scope| {
+            let flood = scope.spawn(|| {
+                ask(addresses, 9_000, "/flooded", &bench.key, subjects, Pace::Closed(Duration::from_secs(20)))
+            });
+            std::thread::sleep(Duration::from_secs(6));
+            let callers = (0..100).zip(addresses.chunks(1).cycle()).map(|(user, address)| {
+                std::thread::sleep(Duration::from_millis(100));
+                scope.spawn(move || ask_as(user, address, 1, Pace::Count(1), bench))
+            });
+            Vec::from_iter(callers).into_iter().for_each(|caller| first.add(caller.join().unwrap()));
+            flood.join().unwrap()
+        });
+        let (p50, longest) = (first.percentile(50), first.percentile(100));
+        println!("| {subjects} | {:?} | {:?} | {p50:.0} | {longest:.0} |", flood.statuses, first.statuses);
     }
 }
 

@@ -68,3 +68,31 @@ fn a_restore_keeps_a_survivors_records_and_admits_what_it_lost() {
     let resume = text(&error, "hint").rsplit(' ').next().unwrap();
     assert_eq!(list(&shop.run(&format!("usage records --after {resume}")).done(), "records"), partial);
 }
+
+#[test]
+fn a_customer_that_the_backup_lacks_keeps_its_count_or_gets_an_incomplete_record() {
+    let Some(_) = programs::installed("faketime") else { return };
+    let mut shop = Shop::start(1);
+    shop.dated.moves_clients = true;
+    let revision = shop.limit("calls", "quota: 4/day, per: consumer")["revision"].clone();
+    let folder = tempfile::tempdir().unwrap();
+    let [backup, survivor, lost] =
+        ["backup.quorate", "survivor", "lost"].map(|name| folder.path().join(name).display().to_string());
+    shop.run(&format!("snapshot save {backup}")).done();
+    let sign_up = |shop: &mut Shop| {
+        shop.customer("late", "free");
+        shop.run("limits grant calls --subject late --amount 3 --id order --credit").done();
+    };
+    sign_up(&mut shop);
+    shop.spend("late", "calls", 5);
+    for (aside, options, left) in [(&survivor, &["--surviving", &survivor][..], 2), (&lost, &[], 7)] {
+        let node = shop.dated.cluster.node_mut(1);
+        assert_eq!(node.stop(), Some(0));
+        fs::rename(node.data_dir(), aside).unwrap();
+        restore(&mut shop, &backup, &revision, options);
+        sign_up(&mut shop);
+        assert_eq!(shop.served("late", "calls", 8), left, "{options:?}");
+    }
+    shop.next_day();
+    shop.expect_records("calls", "used incomplete", &json!([[7, true]]));
+}

@@ -5,6 +5,7 @@
 //! This file holds the cold paths, behind one lock: looking up a slot that a worker has not cached, waiting for tokens,
 //! and the calls made by the refresher task. Nothing here sends a message.
 
+mod capacity;
 mod clock;
 pub mod mutation;
 pub mod outage;
@@ -15,12 +16,13 @@ pub use places::NoPlace;
 pub use session::{
     lease::Lease,
     ledger::{
-        PlaceCover, PlaceTicket, RefreshSettings, Reservation, Reservations, Slot, TakenPlace, TokenResult, admit,
-        reserve,
+        NO_RETRY_US, PlaceCover, PlaceTicket, RefreshSettings, Reservation, Reservations, Slot, TakenPlace,
+        TokenResult, admit, reserve,
     },
     with_drift,
 };
 
+use capacity::{WaitingCounts, has_room, limits_of};
 use imbl::OrdMap;
 use machine::{
     At, Feature, Name, State, Wall,
@@ -38,11 +40,11 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::{Notify, Semaphore, oneshot},
+    sync::{Notify, oneshot},
     time::Instant,
 };
 
-/// Capacity limits of a node's ledger.
+/// What one limit can take of a node's ledger. All limits together take at most twice as much.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AllowanceCaps {
     /// Maximum buckets in use at a time. Each costs a few hundred bytes, plus periodic checks by the refresher.
@@ -74,14 +76,14 @@ pub struct Allowances {
     wanted: Arc<Notify>,
     outage: Arc<OutageState>,
     cover: Arc<PlaceCover>,
-    /// Bounds the requests that wait for a place.
-    place_waits: Semaphore,
+    /// The requests that wait for a place.
+    place_waits: Mutex<WaitingCounts>,
 }
 
 struct AllowancesState {
     ledger: Ledger,
     queues: BTreeMap<Combination, WaitQueue>,
-    waiting: usize,
+    waiting: WaitingCounts,
     next_waiter: u64,
     /// The node is stopping: it returns its tokens and requests no more.
     closed: bool,
@@ -159,15 +161,14 @@ impl Allowances {
         let inner = AllowancesState {
             ledger: Ledger::new(node, incarnation, pace).with_wake(move || wake.notify_one()),
             queues: BTreeMap::new(),
-            waiting: 0,
+            waiting: WaitingCounts::default(),
             next_waiter: 0,
             closed: false,
         };
         // The ledger's patience is the duration of a lease.
         let outage = Arc::new(OutageState::new(Arc::clone(&clock), pace.patience_us, caps.waiting));
         let cover = Arc::clone(inner.ledger.place_cover());
-        let place_waits = Semaphore::new(caps.waiting.min(Semaphore::MAX_PERMITS));
-        Self { clock, caps, inner: Mutex::new(inner), wanted, outage, cover, place_waits }
+        Self { clock, caps, inner: Mutex::new(inner), wanted, outage, cover, place_waits: Mutex::default() }
     }
 
     /// The node's state for serving without the cluster.
@@ -193,7 +194,7 @@ impl Allowances {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
         let before = inner.ledger.len();
-        if before >= self.caps.slots && inner.ledger.find(id).is_none() {
+        if !has_room(self.caps.slots, before, inner.ledger.len_of(&id.limit)) && inner.ledger.find(id).is_none() {
             drop(inner);
             metrics::counter!(metric_names::LIMIT_SLOTS_REFUSED_TOTAL).increment(1);
             return None;
@@ -260,13 +261,12 @@ impl Allowances {
         }
         let share = self.caps.waiting.div_ceil(WAIT_QUEUE_DIVISOR);
         let has_its_share = inner.queues.get(&combination).is_some_and(|queue| queue.waiters.len() >= share);
-        if inner.closed || inner.waiting >= self.caps.waiting || has_its_share {
+        if inner.closed || has_its_share || !inner.waiting.enter(&limits_of(parts), self.caps.waiting) {
             return Err(Err(TokenResult::Dry));
         }
         let number = inner.next_waiter;
         let (verdict, answer) = oneshot::channel();
         inner.next_waiter = inner.next_waiter.wrapping_add(1);
-        inner.waiting = inner.waiting.saturating_add(1);
         inner.ledger.wait(parts);
         let new = || WaitQueue { parts: parts.to_vec(), reserves, waiters: VecDeque::new() };
         let queue = inner.queues.entry(combination.clone()).or_insert_with(new);
@@ -436,8 +436,7 @@ impl Allowances {
         let shares = inner.ledger.slots().filter(|slot| slot.held_share(now_us).is_some()).count();
         let places =
             inner.ledger.slots().filter_map(|slot| slot.places()).map(|places| places.held).reduce(u64::saturating_add);
-        let for_places = self.caps.waiting.saturating_sub(self.place_waits.available_permits());
-        let waiting = inner.waiting.saturating_add(for_places);
+        let waiting = inner.waiting.total().saturating_add(lock(&self.place_waits).total());
         AllowanceStats { slots: inner.ledger.len(), waiting, tokens, shares, places }
     }
 }
@@ -456,7 +455,7 @@ impl AllowancesState {
             }
             let Some(waiter) = queue.waiters.pop_front() else { continue };
             ledger.done_waiting(&queue.parts);
-            *waiting = waiting.saturating_sub(1);
+            waiting.leave(&limits_of(&queue.parts));
             // If the waiter has just gone, its spent tokens are lost, as for any cancelled request. Tokens that it
             // only reserved are returned.
             if let Err(Ok(reservations)) = waiter.verdict.send(taken) {
@@ -471,7 +470,7 @@ impl AllowancesState {
 
     fn left(&mut self, parts: &[(Arc<Slot>, u64)]) {
         self.ledger.done_waiting(parts);
-        self.waiting = self.waiting.saturating_sub(1);
+        self.waiting.leave(&limits_of(parts));
     }
 
     /// Removes a waiting request from its queue. Returns `false` if it already has a result.
@@ -532,7 +531,7 @@ fn give_back(reservations: Reservations, now_us: u64) {
 }
 
 /// Takes the lock even if it is poisoned: the ledger and the queues are consistent after every step.
-fn lock(inner: &Mutex<AllowancesState>) -> MutexGuard<'_, AllowancesState> {
+fn lock<T>(inner: &Mutex<T>) -> MutexGuard<'_, T> {
     inner.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -50,9 +50,10 @@ impl Allowances {
     /// [`NoPlace`].
     pub async fn wait_for_place(&self, slot: &Slot, limit: u64, until: Instant) -> Result<TakenPlace, NoPlace> {
         let (ticket, began) = (self.ask_for_place(slot, limit).ok_or(NoPlace::Full)?, Instant::now());
-        let permit = self.place_waits.try_acquire();
-        let waited =
-            timeout_at(if permit.is_ok() { until } else { began }, poll_fn(|cx| ticket.poll(cx.waker()))).await;
+        let limits = std::slice::from_ref(&slot.id().limit);
+        let has_entered = lock(&self.place_waits).enter(limits, self.caps.waiting);
+        let _counted = has_entered.then(|| CountedPlaceWait(self, limits));
+        let waited = timeout_at(if has_entered { until } else { began }, poll_fn(|cx| ticket.poll(cx.waker()))).await;
         let result = match waited {
             Ok(Some(_)) => "admitted",
             Ok(None) => "refused",
@@ -61,5 +62,14 @@ impl Allowances {
         metrics::counter!(metric_names::LIMIT_WAITS_TOTAL, "result" => result).increment(1);
         metrics::histogram!(metric_names::LIMIT_WAIT_SECONDS).record(began.elapsed().as_secs_f64());
         waited.map_err(|_| NoPlace::Unavailable)?.ok_or(NoPlace::Full)
+    }
+}
+
+/// Counts a request among those that wait for a place, until it is dropped.
+struct CountedPlaceWait<'a>(&'a Allowances, &'a [Name]);
+
+impl Drop for CountedPlaceWait<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.place_waits).leave(self.1);
     }
 }

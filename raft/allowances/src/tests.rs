@@ -120,17 +120,23 @@ async fn a_timed_out_or_cancelled_wait_is_no_longer_counted() {
 }
 
 #[tokio::test]
-async fn waiters_and_slots_are_capped() {
-    let (allowances, _) = with(AllowanceCaps { slots: 2, waiting: 1 });
-    let parts = one(&allowances, "a");
-    one(&allowances, "b");
-    assert!(allowances.slot(&id("c"), 100).is_none());
-    assert!(allowances.slot(&id("b"), 100).is_some(), "it has one");
-    let mut first = allowances.wait(&parts, LONG).boxed();
-    assert!((&mut first).now_or_never().is_none());
-    assert_eq!(allowances.wait(&parts, LONG).now_or_never(), Some(TokenResult::Dry));
-    drop(first);
-    assert!(allowances.wait(&parts, LONG).now_or_never().is_none(), "there is room again");
+async fn floods_are_capped_and_leave_slots_and_waiting_room_to_other_limits() {
+    let (allowances, _) = with(AllowanceCaps { slots: 16, waiting: 8 });
+    let flood = |limit| -> Vec<_> {
+        let ids = (0..40_u8).map(|subject| BucketId { subject: [subject].as_slice().into(), ..id(limit) });
+        ids.filter_map(|id| Some([(allowances.slot(&id, 100)?, 1)])).collect()
+    };
+    let floods = ["a", "b", "c", "a"].map(flood);
+    assert_eq!(floods.each_ref().map(Vec::len), [16, 8, 4, 16], "slots in use are found again");
+    let waits = floods.each_ref().map(|flood| {
+        let mut waits: Vec<_> = flood.iter().map(|parts| allowances.wait(parts, LONG).boxed()).collect();
+        waits.retain_mut(|wait| wait.now_or_never().is_none());
+        waits
+    });
+    assert_eq!(waits.each_ref().map(Vec::len), [8, 4, 2, 0]);
+    drop(waits);
+    assert_eq!(allowances.holds().waiting, 0);
+    assert!(allowances.wait(&floods[0][0], LONG).now_or_never().is_none(), "there is room again");
 }
 
 #[tokio::test]

@@ -1,30 +1,45 @@
 //! The leader's review of the denials of quotas, before it sends them.
 //!
-//! The state machine denies a cost that exceeds a bucket's available tokens, although other nodes may hold tokens that
-//! they do not need. The leader withholds such a denial, so that the node asks again, and recalls those allowances. A
-//! *round* ends when every holder has replied, or has been silent for half a lease.
+//! The state machine denies a cost that exceeds a bucket's available tokens, although nodes may hold tokens that they do
+//! not need. The leader withholds such a denial, so that the node asks again, and recalls those allowances. A *round* ends
+//! when every holder has replied, or has been silent for half a lease. The denial then names the highest cost that may
+//! still fit, and when higher costs will.
 //!
 //! The review grants nothing and changes no replicated state, so it cannot make a limit exceeded. A new leader begins
 //! its rounds again.
+//!
+//! INVARIANT: without a fault, a cost is denied only if use and the reservations of running calls leave too little
+//! (`a_call_is_rejected_only_if_it_does_not_fit`).
 
 use machine::{
-    Wall,
-    allowance::{Acquire, AcquireReply, BucketId, Buckets, Grant, Recall},
+    At, Wall,
+    allowance::{Acquire, AcquireReply, BucketId, Buckets, DeniedBucket, Grant, QuotaOutlook, Recall},
     bucket::{Allowance, AllowanceId, Bucket, BucketReport, Incarnation},
     cap::RECALLS_PER_ENTRY_MAX,
     member::NodeId,
+    plan::LimitSource,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
-/// Marks the empty grant whose `left` is the highest cost that a denial in the same reply does not apply to. Nodes that
-/// do not know the mark ignore it.
+/// Marks an empty grant that completes a denial in the same reply. Its `left` is the highest cost that the denial does
+/// not apply to, and its `ttl_us` the rest of the window. Nodes that do not know a mark ignore it.
 pub(crate) const MAY_FIT: AllowanceId = AllowanceId::MAX - 1;
+/// Marks an empty grant which says that costs up to its `left` can fit after its `ttl_us`. The earliest comes first.
+pub(crate) const FITS_LATER: AllowanceId = AllowanceId::MAX - 2;
 
 /// How often a holder must say that it keeps only reserved tokens. Its first report may have left before the round.
 const HOLDS_NEEDED: u8 = 2;
-
-/// For how many rounds' time an allowance is not waited for again after its holder was silent.
-const SILENT_ROUNDS: u64 = 4;
+/// Tokens that are granted during a round need another. If that happens this often, they count as reserved.
+const ROUNDS_MAX: u8 = 8;
+/// A node that pauses for this part of the patience may ask for another request than before.
+const PAUSE_DIVISOR: u64 = 8;
+/// For how many times the patience an unanswered recall is remembered. By then its allowance has expired.
+const RECALL_MEMORY: u64 = 5;
+/// How long a denial lasts while calls of the last window can return credit.
+const PENDING_DUE_US: u64 = 500_000;
 
 /// The rounds of one leadership. Their number is bounded by the wants that nodes send in half a lease.
 #[derive(Debug)]
@@ -32,13 +47,14 @@ pub struct DenialReview {
     patience_us: u64,
     /// By bucket and the node that waits.
     rounds: BTreeMap<BucketId, BTreeMap<NodeId, DenialRound>>,
-    /// Until when each of these allowances is not waited for.
-    silent: BTreeMap<AllowanceId, u64>,
+    /// Since when each of these allowances has been recalled without a reply.
+    unanswered: BTreeMap<AllowanceId, u64>,
 }
 
 #[derive(Debug)]
 struct DenialRound {
-    began_us: u64,
+    /// How many rounds the same node has waited for before this one.
+    earlier: u8,
     asked_us: u64,
     /// The newest allowance when the round began.
     newest: AllowanceId,
@@ -46,26 +62,43 @@ struct DenialRound {
 }
 
 /// A log entry that the leader has just applied.
-pub struct ReviewedEntry<'a> {
+pub struct ReviewedEntry<'a, L> {
     /// The entry's requests.
     pub acquires: &'a [Acquire],
     /// The entry's time.
-    pub wall: Wall,
+    pub at: At,
+    /// The limits after it.
+    pub limits: &'a L,
     /// The buckets after it.
     pub buckets: &'a Buckets,
     /// Whether a process can never report again.
     pub is_gone: &'a dyn Fn(NodeId, Incarnation) -> bool,
 }
 
+/// A waiting cost that a quota's available tokens do not cover.
+struct Shortfall<'a> {
+    id: &'a BucketId,
+    asker: NodeId,
+    cost: u64,
+    available: u64,
+    /// The allowances that can still return tokens.
+    held: Vec<(AllowanceId, &'a Allowance)>,
+}
+
 impl DenialReview {
     /// Begins a leadership whose leases last `lease_us`.
     #[must_use]
     pub const fn new(lease_us: u64) -> Self {
-        Self { patience_us: lease_us / 2, rounds: BTreeMap::new(), silent: BTreeMap::new() }
+        Self { patience_us: lease_us / 2, rounds: BTreeMap::new(), unanswered: BTreeMap::new() }
     }
 
     /// Withholds or completes the denials in the entry's `answers`, and returns the allowances to recall.
-    pub fn review(&mut self, entry: &ReviewedEntry<'_>, answers: &mut [AcquireReply], now_us: u64) -> Vec<Recall> {
+    pub fn review(
+        &mut self,
+        entry: &ReviewedEntry<'_, impl LimitSource>,
+        answers: &mut [AcquireReply],
+        now_us: u64,
+    ) -> Vec<Recall> {
         self.forget_old(now_us);
         self.count_holds(entry.acquires);
         let mut recalls = Vec::new();
@@ -77,12 +110,15 @@ impl DenialReview {
         recalls.sort_unstable_by_key(|recall| recall.share);
         recalls.dedup();
         recalls.truncate(RECALLS_PER_ENTRY_MAX);
+        for recall in &recalls {
+            self.unanswered.entry(recall.share).or_insert(now_us);
+        }
         recalls
     }
 
     fn review_answer(
         &mut self,
-        entry: &ReviewedEntry<'_>,
+        entry: &ReviewedEntry<'_, impl LimitSource>,
         acquire: &Acquire,
         answer: &mut AcquireReply,
         recalls: &mut Vec<Recall>,
@@ -92,30 +128,37 @@ impl DenialReview {
         for part in acquire.wants.iter().filter(|want| want.waiting > 0).flat_map(|want| &want.parts) {
             costs.entry(&part.bucket).or_default().push(part.cost);
         }
-        let ahead = acquire.wants.iter().filter(|want| want.ahead > 0).flat_map(|want| &want.parts);
-        let ahead: BTreeSet<&BucketId> = ahead.map(|part| &part.bucket).collect();
+        // These were reported after the requests began to wait, so they need no recall.
+        let own_holds: BTreeSet<AllowanceId> = holds(acquire).map(|(_, allowance)| allowance).collect();
         answer.denied.retain_mut(|denied| {
             let id = &denied.bucket;
-            let Some(bucket) = entry.buckets.buckets.get(id).filter(|bucket| is_reviewed(bucket)) else { return true };
-            let unmet = costs.get(id).into_iter().flatten().filter(|cost| **cost > bucket.available());
-            let Some(&cost) = unmet.min() else { return true };
-            let mut may_fit = tokens(bucket, |it| !(it.expired && (entry.is_gone)(it.node, it.incarnation)));
-            // A node that does not know the mark applies the denial to its lowest cost.
-            if costs.get(id).into_iter().flatten().all(|cost| may_fit < *cost) {
-                denied.due_us = bucket.window_end().0.saturating_sub(entry.wall.0).max(1).saturating_mul(1_000);
-            } else if cost <= may_fit.min(bucket.rule().burst()) {
-                // The node may itself have got tokens in advance that are too few for its waiting request.
-                let has_idle = cost > 1 && ahead.contains(id);
-                let awaited = self.awaited(id, bucket, (acquire.node, has_idle), now_us);
-                may_fit = awaited.iter().map(|(_, it)| it.left()).fold(bucket.available(), u64::saturating_add);
-                if may_fit >= cost {
-                    let recall = |(share, it): (_, &Allowance)| Recall { node: it.node, bucket: id.clone(), share };
-                    recalls.extend(awaited.into_iter().map(recall));
+            let Some((bucket, waiting)) = entry.quota(id).zip(costs.get(id)) else { return true };
+            let available = bucket.available();
+            let Some(&cost) = waiting.iter().filter(|cost| **cost > available).min() else { return true };
+            let can_return =
+                |it: &Allowance| it.left() > 0 && !(it.expired && (entry.is_gone)(it.node, it.incarnation));
+            let held = bucket.allowances().iter().filter(|(_, it)| can_return(it)).collect();
+            let mut short = Shortfall { id, asker: acquire.node, cost, available, held };
+            let Some(outlook) = entry.buckets.outlook(entry.limits, entry.at, id) else { return true };
+            let most = short.tokens().saturating_add(outlook.pending).min(bucket.rule().burst());
+            if cost <= most {
+                if outlook.pending > 0 {
+                    denied.due_us = denied.due_us.min(PENDING_DUE_US);
+                }
+                // The close of an allowance that has only just expired is probably on its way.
+                let is_recent = |it: &Allowance| entry.at.tick.0.saturating_sub(it.expires.0) < self.patience_us;
+                short.held.retain(|(id, it)| is_recent(it) && !own_holds.contains(id));
+                if self.is_undecided(&mut short, now_us) {
+                    recalls.extend(short.recalls());
                     costs.remove(id);
                     return false;
                 }
+            } else if waiting.iter().all(|cost| most < *cost) {
+                // Only then, because a node that does not know the marks applies the denial to its lowest cost.
+                denied.due_us = entry.until_us(bucket.window_end());
             }
-            answer.grants.push(Grant { bucket: id.clone(), allowance: MAY_FIT, amount: 0, ttl_us: 0, left: may_fit });
+            let may_fit = short.tokens().min(most).min(cost.saturating_sub(1));
+            answer.grants.extend(entry.marks(denied, &bucket, &outlook, may_fit, most));
             true
         });
         // These were served or denied.
@@ -126,40 +169,33 @@ impl DenialReview {
         }
     }
 
-    /// Begins or continues a round, and returns the allowances that may still give tokens back.
-    fn awaited<'b>(
-        &mut self,
-        id: &BucketId,
-        bucket: &'b Bucket,
-        (asker, has_idle): (NodeId, bool),
-        now_us: u64,
-    ) -> Vec<(AllowanceId, &'b Allowance)> {
-        let newest = bucket.allowances().iter().last().map_or(0, |(id, _)| id);
-        let begun = DenialRound { began_us: now_us, asked_us: now_us, newest, holds: BTreeMap::new() };
-        let round = self.rounds.entry(id.clone()).or_default().entry(asker).or_insert(begun);
-        round.asked_us = now_us;
-        let is_awaited = |(id, it): &(AllowanceId, &Allowance)| {
-            let has_replied = round.holds.get(id).is_some_and(|holds| *holds >= HOLDS_NEEDED);
-            (it.node != asker || has_idle)
-                && !it.expired
-                && it.left() > 0
-                && !has_replied
-                && !self.silent.contains_key(id)
-        };
-        let mut awaited: Vec<_> = bucket.allowances().iter().filter(is_awaited).collect();
-        if now_us.saturating_sub(round.began_us) >= self.patience_us {
-            let until_us = now_us.saturating_add(self.patience_us.saturating_mul(SILENT_ROUNDS));
-            self.silent.extend(awaited.drain(..).filter(|(id, _)| *id <= round.newest).map(|(id, _)| (id, until_us)));
+    /// Begins or continues a round, and keeps only the allowances whose reply is due. Returns whether to wait for them.
+    fn is_undecided(&mut self, short: &mut Shortfall<'_>, now_us: u64) -> bool {
+        let newest = short.held.last().map_or(0, |(id, _)| *id);
+        let begun = |earlier| DenialRound { earlier, asked_us: now_us, newest, holds: BTreeMap::new() };
+        let round = self.rounds.entry(short.id.clone()).or_default().entry(short.asker).or_insert_with(|| begun(0));
+        // Replies to a request that has left prove nothing for the next. A slow network pauses every time, so this
+        // happens only once.
+        if round.earlier == 0 && now_us.saturating_sub(round.asked_us) > self.patience_us / PAUSE_DIVISOR {
+            *round = begun(1);
         }
-        awaited
+        round.asked_us = now_us;
+        short.held.retain(|(id, _)| {
+            let is_silent = self.unanswered.get(id).is_some_and(|us| now_us.saturating_sub(*us) >= self.patience_us);
+            !is_silent && round.holds.get(id).is_none_or(|holds| *holds < HOLDS_NEEDED)
+        });
+        if short.held.iter().all(|(id, _)| *id > round.newest) {
+            (round.earlier, round.newest) = (round.earlier.saturating_add(1), newest);
+        }
+        short.cost <= short.tokens() && round.earlier < ROUNDS_MAX
     }
 
     fn count_holds(&mut self, acquires: &[Acquire]) {
-        if self.rounds.is_empty() {
+        if self.rounds.is_empty() && self.unanswered.is_empty() {
             return;
         }
-        for (id, report) in acquires.iter().flat_map(|acquire| &acquire.reports) {
-            let BucketReport::Held { allowance, .. } = report.meaning() else { continue };
+        for (id, allowance) in acquires.iter().flat_map(holds) {
+            self.unanswered.remove(&allowance);
             for round in self.rounds.get_mut(id).into_iter().flat_map(BTreeMap::values_mut) {
                 let holds = round.holds.entry(allowance).or_default();
                 *holds = holds.saturating_add(1);
@@ -169,7 +205,8 @@ impl DenialReview {
 
     /// Ends the rounds of nodes that no longer ask.
     fn forget_old(&mut self, now_us: u64) {
-        self.silent.retain(|_, until_us| now_us < *until_us);
+        let memory_us = self.patience_us.saturating_mul(RECALL_MEMORY);
+        self.unanswered.retain(|_, since_us| now_us.saturating_sub(*since_us) < memory_us);
         self.rounds.retain(|_, rounds| {
             rounds.retain(|_, round| now_us.saturating_sub(round.asked_us) < self.patience_us);
             !rounds.is_empty()
@@ -177,13 +214,63 @@ impl DenialReview {
     }
 }
 
-/// Whether the bucket is a quota's, and its allowances are all that nodes hold of it.
-fn is_reviewed(bucket: &Bucket) -> bool {
-    bucket.rule().window().is_some() && bucket.tally().is_some() && bucket.shares().is_empty()
+impl<'a, L: LimitSource> ReviewedEntry<'a, L> {
+    /// The bucket, if it is a quota's and its allowances are all that nodes hold of it.
+    fn quota(&self, id: &BucketId) -> Option<Cow<'a, Bucket>> {
+        let bucket = match self.buckets.buckets.get(id) {
+            Some(stored) => stored.tally().map(|_| Cow::Borrowed(&**stored)),
+            None => self.buckets.peek(self.limits, self.at, id).map(Cow::Owned),
+        };
+        bucket.filter(|bucket| bucket.rule().window().is_some() && bucket.shares().is_empty())
+    }
+
+    /// The grants that complete a denial. At `most` so many tokens can become available in this window.
+    fn marks(
+        &self,
+        denied: &DeniedBucket,
+        bucket: &Bucket,
+        outlook: &QuotaOutlook,
+        may_fit: u64,
+        most: u64,
+    ) -> Vec<Grant> {
+        let mark =
+            |allowance, ttl_us, left| Grant { bucket: denied.bucket.clone(), allowance, amount: 0, ttl_us, left };
+        let next = outlook.windows.map(|(start, room)| (self.until_us(start), room));
+        let (mut marks, mut named) = (Vec::new(), may_fit);
+        for (after_us, room) in [(denied.due_us, most)].into_iter().chain(next) {
+            if room > named {
+                marks.push(mark(FITS_LATER, after_us, room));
+                named = room;
+            }
+        }
+        // The last, because a node that does not know the marks takes `left` for the remainder.
+        marks.push(mark(MAY_FIT, self.until_us(bucket.window_end()), may_fit));
+        marks
+    }
+
+    fn until_us(&self, time: Wall) -> u64 {
+        time.0.saturating_sub(self.at.wall.0).max(1).saturating_mul(1_000)
+    }
 }
 
-/// The available tokens, and those of the selected allowances that are not known to be spent.
-fn tokens(bucket: &Bucket, which: impl Fn(&Allowance) -> bool) -> u64 {
-    let left = bucket.allowances().values().filter(|it| which(it)).map(Allowance::left);
-    left.fold(bucket.available(), u64::saturating_add)
+impl Shortfall<'_> {
+    /// The available tokens, and those in `held` that are not known to be spent.
+    fn tokens(&self) -> u64 {
+        self.held.iter().map(|(_, it)| it.left()).fold(self.available, u64::saturating_add)
+    }
+
+    fn recalls(&self) -> impl Iterator<Item = Recall> {
+        self.held.iter().map(|(share, it)| Recall { node: it.node, bucket: self.id.clone(), share: *share })
+    }
 }
+
+/// The allowances of which a request keeps only reserved tokens.
+fn holds(acquire: &Acquire) -> impl Iterator<Item = (&BucketId, AllowanceId)> {
+    acquire.reports.iter().filter_map(|(id, report)| match report.meaning() {
+        BucketReport::Held { allowance, .. } => Some((id, allowance)),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests;

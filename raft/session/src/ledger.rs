@@ -35,13 +35,16 @@ mod reservation;
 mod served;
 mod share;
 mod slot;
+mod turns;
 
+pub use denials::NO_RETRY_US;
 pub use places::{PlaceCounts, PlaceCover, PlaceTicket, TakenPlace};
 pub use reservation::{Reservation, Reservations, reserve};
 pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, admit_arrived};
 
 use crate::{lease::Lease, pacing::RequestBudget};
 use account::Account;
+use enforced::EnforcedLevel;
 use machine::{
     Name, Registry, Wall,
     allowance::{Acquire, BucketId, Part, Want},
@@ -51,10 +54,10 @@ use machine::{
 };
 use quotas::CheckRequests;
 use std::{
-    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
 };
+use turns::CheckSchedule;
 
 /// Maximum wants for waiting client requests in one `Acquire`. The rest is reserved for slots about to run dry, or a
 /// flood of new buckets would starve all others.
@@ -100,8 +103,7 @@ pub struct Ledger {
     /// Boxed, because numbers only grow, which leaves the map's nodes half empty.
     accounts: BTreeMap<u64, Box<Account>>,
     next_number: u64,
-    /// The schedule of checks, as (due time, account number). Each account appears once.
-    due: BTreeSet<(u64, u64)>,
+    due: CheckSchedule,
     /// Waiting client requests, by combination of (account number, cost per request).
     waiting: BTreeMap<Vec<(u64, u64)>, WaitingDemand>,
     /// The number of client requests that have waited.
@@ -119,12 +121,7 @@ pub struct Ledger {
     generations: BTreeMap<Name, u64>,
     /// Recalled shares that the node does not hold, or not yet.
     early_recalls: Vec<(BucketId, AllowanceId)>,
-    /// Whether the cluster can keep tokens for calls in flight past an allowance's expiry.
-    may_hold: bool,
-    /// Whether the cluster takes back fractions of a token.
-    returns_fractions: bool,
-    /// Whether the cluster keeps a usage ledger.
-    keeps_book: bool,
+    level: EnforcedLevel,
     /// The limits that are quotas; `None` until the cluster keeps tallies.
     quotas: Option<BTreeSet<Name>>,
     check_requests: Arc<CheckRequests>,
@@ -141,6 +138,8 @@ pub struct Ledger {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct WaitingDemand {
+    /// See [`turns::group_of`].
+    group: u64,
     requests: u64,
     /// The number of the newest client request; 0 once it was asked for. The newest goes first, because under overload
     /// the oldest would give up before its tokens arrive.
@@ -199,7 +198,7 @@ impl Ledger {
             numbers: BTreeMap::new(),
             accounts: BTreeMap::new(),
             next_number: 0,
-            due: BTreeSet::new(),
+            due: CheckSchedule::default(),
             waiting: BTreeMap::new(),
             arrivals: 0,
             budget: RequestBudget::new(pace.patience_us),
@@ -211,9 +210,7 @@ impl Ledger {
             tenancy: None,
             generations: BTreeMap::new(),
             early_recalls: Vec::new(),
-            may_hold: false,
-            returns_fractions: false,
-            keeps_book: false,
+            level: EnforcedLevel::default(),
             quotas: None,
             check_requests: Arc::default(),
             accepted: 0,
@@ -254,9 +251,7 @@ impl Ledger {
         self.next_number = self.next_number.saturating_add(1);
         let slot = Arc::new(Slot::new(number, id.clone(), burst, Arc::clone(&self.lease)));
         self.numbers.insert(id.clone(), number);
-        let mut account = Account::new(Arc::clone(&slot), now_us);
-        (account.may_hold, account.returns_fractions) = (self.may_hold, self.returns_fractions);
-        account.keeps_book = self.keeps_book;
+        let mut account = Account::new(Arc::clone(&slot), self.level, now_us);
         let is_quota = self.quotas.as_ref().is_some_and(|quotas| quotas.contains(&id.limit));
         self.check_requests.attach(&mut account, is_quota, now_us);
         self.accounts.insert(number, Box::new(account));
@@ -281,6 +276,12 @@ impl Ledger {
         self.accounts.len()
     }
 
+    /// How many buckets of one limit are in use.
+    #[must_use]
+    pub fn len_of(&self, limit: &Name) -> usize {
+        self.due.len_of(limit)
+    }
+
     /// Whether no bucket is in use.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -294,7 +295,8 @@ impl Ledger {
                 account.one_request = account.one_request.max(*cost);
             }
         }
-        let waiting = self.waiting.entry(combination(parts)).or_default();
+        let new = || WaitingDemand { group: turns::group_of(parts), ..WaitingDemand::default() };
+        let waiting = self.waiting.entry(combination(parts)).or_insert_with(new);
         self.arrivals = self.arrivals.saturating_add(1);
         (waiting.requests, waiting.arrival) = (waiting.requests.saturating_add(1), self.arrivals);
     }
@@ -322,8 +324,7 @@ impl Ledger {
         if let Some(under_way) = &self.under_way {
             return Some(under_way.sent_us.saturating_add(self.pace.patience_us));
         }
-        let checks_us =
-            if self.check_requests.is_empty() { self.due.first().map(|(due_us, _)| *due_us) } else { Some(0) };
+        let checks_us = if self.check_requests.is_empty() { self.due.first_us() } else { Some(0) };
         if self.waiting.is_empty() {
             return checks_us.map(|due_us| due_us.max(self.next_cycle_us()));
         }
@@ -385,19 +386,9 @@ impl Ledger {
         }
         let request = self.requests.saturating_add(1);
         let wants_max = self.budget.waiting_wants().min(WAITING_WANTS_MAX);
-        let mut turns: Vec<_> = self
-            .waiting
-            .iter()
-            .map(|(parts, waiting)| ((Reverse(waiting.arrival), waiting.asked), waiting.requests, parts))
-            .collect();
-        self.budget.leaves_waiting = turns.len() > wants_max;
-        if self.budget.leaves_waiting {
-            // Half of the wants go to the longest queues, which get the most out of one want.
-            turns.select_nth_unstable_by_key(wants_max / 2, |(turn, requests, _)| (Reverse(*requests), *turn));
-            turns.get_mut(wants_max / 2..).unwrap_or_default().sort_unstable();
-        }
+        self.budget.leaves_waiting = self.waiting.len() > wants_max;
         let (mut asked, mut not_asked) = (Vec::new(), Vec::new());
-        for (_, _, combination) in turns {
+        for combination in turns::of_waiting(&self.waiting, wants_max) {
             if draft.wants.len() >= wants_max || draft.bytes >= WAITING_BYTES_MAX {
                 break;
             }
@@ -470,8 +461,7 @@ impl Ledger {
     }
 
     fn check_due_accounts(&mut self, now_us: u64, draft: &mut AcquireBuilder) {
-        let due: Vec<u64> =
-            self.due.range(..=(now_us, u64::MAX)).map(|(_, number)| *number).take(REPORTS_PER_ACQUIRE_MAX).collect();
+        let due = self.due.in_turns(now_us, REPORTS_PER_ACQUIRE_MAX);
         let full_at = self.budget.full_at(draft.items());
         self.budget.leaves_due = false;
         for number in due {
@@ -496,7 +486,7 @@ impl Ledger {
         account.check(now_us, self.pace);
         if account.is_over(now_us, self.pace) {
             let (id, due_us) = (account.slot.id().clone(), account.due_us);
-            self.due.remove(&(due_us, number));
+            self.due.remove(&id.limit, number, due_us);
             self.numbers.remove(&id);
             self.accounts.remove(&number);
             return;
@@ -535,9 +525,8 @@ impl Ledger {
 
     fn schedule_check(&mut self, number: u64, due_us: u64) {
         if let Some(account) = self.accounts.get_mut(&number) {
-            self.due.remove(&(account.due_us, number));
+            self.due.set(&account.slot.id().limit, number, account.due_us, due_us);
             account.due_us = due_us;
-            self.due.insert((due_us, number));
         }
     }
 
@@ -590,10 +579,9 @@ impl Ledger {
         for account in self.accounts.values_mut() {
             account.charge_debt(self.requests.saturating_add(1), now_us);
             account.report_uncovered(self.requests.saturating_add(1), u64::MAX);
-            account.may_hold = false;
             account.close(|_| true);
-            account.end_in_flight(true);
             account.close_share(now_us);
+            account.end_in_flight(true);
             let room = REPORTS_PER_ACQUIRE_MAX.saturating_sub(draft.reports.len());
             let reports = account.reports(now_us).into_iter().take(room);
             let id = account.slot.id().clone();

@@ -328,7 +328,7 @@ impl LocalLedger {
     ) -> Result<LocalTokens, LocalDenial> {
         let known = self.quotas.get(&key);
         let room = most.saturating_sub(known.map_or(0, QuotaPart::gone));
-        if room < cost.max(1) {
+        if room < cost {
             // The cluster may return long before the window ends.
             return Err(LocalDenial::UsedUp { part, retry_us: machine::bucket::ASK_LATE_US });
         }
@@ -379,5 +379,9 @@ fn remainder(state: &State, id: &BucketId, quota: Quota, wall: Wall) -> (Wall, u
     let window_end = quota.window.end(at.wall);
     // Ticks stand still without a leader, so allowances can keep the bucket in a window that has ended.
     let bucket = state.buckets.peek(&state.registry, at, id).filter(|bucket| bucket.window_end() > at.wall);
-    bucket.map_or((window_end, quota.amount), |bucket| (bucket.window_end(), bucket.available()))
+    let room = || {
+        let next = state.buckets.outlook(&state.registry, at, id).and_then(|it| it.windows.into_iter().next());
+        next.map_or(quota.amount, |(_, room)| room.min(quota.amount))
+    };
+    bucket.map_or_else(|| (window_end, room()), |bucket| (bucket.window_end(), bucket.available()))
 }

@@ -300,7 +300,13 @@ impl LeaderState {
         let is_gone = &|node, process| {
             !state.registry.members.contains_key(&node) || lock(&self.inner).leases.is_replaced(node, process)
         };
-        let entry = ReviewedEntry { acquires: &entry.acquires, wall: state.at.wall, buckets: &state.buckets, is_gone };
+        let entry = ReviewedEntry {
+            acquires: &entry.acquires,
+            at: state.at,
+            limits: &state.registry,
+            buckets: &state.buckets,
+            is_gone,
+        };
         lock(&self.denials).review(&entry, answers, self.clock.boot_us())
     }
 

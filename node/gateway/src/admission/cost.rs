@@ -51,7 +51,7 @@ pub(crate) struct Metering<'c> {
 
 /// What a call costs against one limit.
 pub(crate) struct CallCost {
-    /// Index into the route's enforced limits.
+    /// See [`LimitCost::place`].
     pub(crate) place: usize,
     /// The tokens to reserve; 0 only if the call is free.
     pub(crate) tokens: u64,
@@ -130,13 +130,18 @@ pub(crate) fn note(
     for cost in &costs.costs {
         let (tokens, prices) = match (cost.reserves, &call.model) {
             (Some(tokens), _) => (tokens, None),
+            (None, model) if !cost.is_enforced => cost.shadow_reservation(headers, scanner, model.as_deref(), length),
             (None, Some(model)) if cost.told.preset.is_some() => model.reservation(cost)?,
             (None, _) => cost.reservation(headers, scanner, length)?,
         };
         let is_free = call.model.as_ref().is_some_and(|model| cost.told.preset.is_some() && model.call.is_free());
         call.costs.push(CallCost {
             place: cost.place,
-            tokens: if is_free { 0 } else { tokens.max(1) },
+            tokens: if is_free || (!cost.is_enforced && cost.is_unpriced(call.model.is_some(), prices.is_some())) {
+                0
+            } else {
+                tokens.max(1)
+            },
             held: None,
             is_fixed: false,
             used: None,
@@ -168,6 +173,26 @@ impl LimitCost {
             Rejection::new(ProblemType::InvalidBody, Reason::NoCost).telling(detail)
         })?;
         Ok((tokens, prices))
+    }
+
+    /// The reservation under a shadow limit, which admits a call that states no maximum too.
+    #[inline(never)]
+    fn shadow_reservation(
+        &self,
+        headers: &HeaderMap,
+        scanner: Option<&ValueScanner>,
+        model: Option<&ModelMetering>,
+        length: u64,
+    ) -> (u64, TermPrices) {
+        if self.has_preset() {
+            return model.and_then(|model| model.reservation(self).ok()).unwrap_or_default();
+        }
+        self.reservation(headers, scanner, length).unwrap_or_else(|_| (0, self.prices(scanner).ok().flatten()))
+    }
+
+    /// Whether no response can say what a call costs, because its API or its prices are unknown.
+    fn is_unpriced(&self, has_model: bool, has_prices: bool) -> bool {
+        (self.has_preset() && !has_model) || (self.told.prices.is_some() && !has_prices)
     }
 
     /// The prices of the model that the request names, or `None` if the limit has no price table.
@@ -344,7 +369,7 @@ impl<'c> Metering<'c> {
                 (Some(_), Some(model), Some(scanner)) => model.call.cost_so_far(scanner, limit.told.prices.as_ref()),
                 _ => limit.told.settle.so_far(prices, |quantity| answer.known(self.costs, quantity)),
             };
-            limit.told.on_overrun == OnOverrun::Cut && so_far() > cost.tokens
+            limit.is_enforced && limit.told.on_overrun == OnOverrun::Cut && so_far() > cost.tokens
         })
     }
 

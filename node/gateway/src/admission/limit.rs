@@ -16,6 +16,7 @@ mod metered;
 mod places;
 mod quotas;
 mod rejected;
+mod shadow;
 mod waiting;
 
 pub(crate) use amounts::{CallerAmounts, amount_of};
@@ -24,7 +25,7 @@ pub(crate) use metered::HeldCost;
 pub(crate) use quotas::QuotaCharges;
 
 use crate::{
-    admission::{authorize::AuthorizedRequest, facts::AdmissionFacts, record::AccessRecord},
+    admission::{authorize::AuthorizedRequest, cost::MeteredCall, facts::AdmissionFacts, record::AccessRecord},
     state::{
         failures::LimitRejection,
         limit::{
@@ -39,7 +40,7 @@ use access::{
     Stage,
     problem::{ProblemType, Rejection},
 };
-use allowances::{NoPlace, TokenResult};
+use allowances::{NO_RETRY_US, NoPlace, TokenResult};
 use machine::Name;
 use metered::ReserveAttempt;
 use places::{HeldPlaces, PlaceClaim};
@@ -48,6 +49,7 @@ use resources::{
     compile::CallerAmount,
     subject::{self, SubjectInputs},
 };
+use shadow::ShadowCharge;
 use smallvec::SmallVec;
 use std::{cell::Cell, slice};
 
@@ -149,7 +151,9 @@ pub(crate) async fn limit(
     if matches!(spent, ChargeResult::Admitted) {
         attempt.settle(true);
         limited.admitted_us = attempt.admitted_us.get().max(limited.admitted_us);
-        attempt.count_shadows(limited);
+        if !limits.shadow.is_empty() {
+            attempt.count_shadows(limited, None);
+        }
         if limits.of_messages {
             record.messages = Some(MessageLimits::new(limits, traits));
         }
@@ -312,7 +316,7 @@ impl<'a> Attempt<'a> {
                 let limit = self.limits.enforced.get(place);
                 let retry_us = limit.map_or(retry_us, |limit| fields::wait_us(&limit.node.compiled.rule, retry_us));
                 if let Some(status) = statuses.get_mut(place) {
-                    status.seconds = fields::seconds(retry_us).max(1);
+                    status.seconds = if retry_us == NO_RETRY_US { 1 } else { fields::seconds(retry_us).max(1) };
                 }
                 ChargeResult::UsedUp { place, retry_us }
             }
@@ -402,21 +406,25 @@ impl<'a> Attempt<'a> {
     }
 
     /// Counts an admitted request against the shadow limits. Sets a bit for each that would have rejected it.
-    fn count_shadows(&self, limited: &mut LimitState) {
-        if self.limits.shadow.is_empty() {
-            return;
-        }
+    fn count_shadows(&self, limited: &mut LimitState, mut call: Option<&mut MeteredCall>) {
         let mut subject = self.worker.scratch.lock();
         for (place, limit) in self.limits.shadow.iter().enumerate() {
             subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
-            let amount = self.amounts.at(self.limits.enforced.len() + place, &limit.node.compiled);
-            let bit = 1 << place.min(63);
-            let would_refuse = match limit.is_cluster_quota() {
-                true => limited.quotas.count_shadow(self, limit, &subject),
-                false if amount.rule.is_in_flight() => {
+            let (bit, place) = (1 << place.min(63), self.limits.enforced.len() + place);
+            let amount = self.amounts.at(place, &limit.node.compiled);
+            let metered = call.as_deref_mut().and_then(|call| Some((call.reserved(place)?, call)));
+            let tokens = metered.as_ref().map_or(self.limits.cost, |(tokens, _)| *tokens);
+            let charge = ShadowCharge { limit, subject: &subject, amount, tokens, wait: self.limits.wait };
+            let would_refuse = match metered {
+                _ if amount.rule.is_in_flight() => {
                     limit.count_shadow_place(self.worker, &subject, (amount.rule.burst(), bit), &mut limited.places)
                 }
-                false => limit.would_refuse(self.worker, self.limits, &subject, amount),
+                Some((0, _)) => false,
+                Some((_, call)) => charge.reserve(self.worker, |held| call.hold(place, tokens, held)),
+                None if limit.is_cluster_quota() => {
+                    charge.reserve(self.worker, |held| limited.quotas.keep(held, tokens))
+                }
+                None => charge.spend(self.worker),
             };
             if would_refuse {
                 limit.node.meter.refused.increment(1);

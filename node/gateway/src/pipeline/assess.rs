@@ -10,12 +10,13 @@ use crate::{
         context::RequestContext,
         upload::{read_whole, upload},
     },
-    state::limit::costs::RouteCosts,
+    state::limit::costs::{LimitCost, RouteCosts},
 };
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
 use costs::RequestFormat;
 use http::HeaderMap;
+use http_body::Body as _;
 use reasons::Reason;
 use resources::{
     compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX},
@@ -51,24 +52,32 @@ async fn assess_body(
     headers: &HeaderMap,
     incoming: &mut Option<ClientBody>,
 ) -> Result<UploadBody, Rejection> {
-    if (costs.preset.is_some() || !costs.of_request.is_empty()) && media::is_coded(headers) {
+    let (needs_model, needs_fields) = (costs.enforces(LimitCost::has_preset), costs.enforces(LimitCost::reads_fields));
+    if (needs_model || needs_fields) && media::is_coded(headers) {
         let detail = "the body determines the cost of the request, so it must not be compressed";
         return Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::Compressed).telling(detail));
     }
     let keeps_ascii = |label: &[u8]| ASCII_CHARSETS.iter().any(|known| label.eq_ignore_ascii_case(known.as_bytes()));
-    if (costs.preset.is_some() || !costs.of_request.is_empty()) && !media::charsets(headers).all(keeps_ascii) {
+    if (needs_model || needs_fields) && !media::charsets(headers).all(keeps_ascii) {
         let detail = "the body determines the cost of the request, so its charset must be UTF-8";
         return Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::Charset).telling(detail));
     }
-    if !costs.of_request.is_empty() && media::has_ambiguous_type(headers) {
+    if needs_fields && media::has_ambiguous_type(headers) {
         let detail = "the body determines the cost of the request, so it must have one Content-Type, in ASCII";
         return Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::MediaType).telling(detail));
     }
     // A prompt with a photo is larger than the usual default.
     let default = if costs.preset.is_some() { CHECKED_BYTES_MAX } else { CHECKED_BYTES_DEFAULT };
     let most = routed.access.route.body_bytes_max.unwrap_or(default).min(CHECKED_BYTES_MAX);
+    let stated = incoming.as_ref().and_then(|body| body.size_hint().exact());
+    let needs_body = needs_model || needs_fields || (stated.is_none() && costs.enforces(LimitCost::counts_request));
     let (body, bytes) = read(context, incoming, (routed.bytes_max, most), routed.access.guard.as_ref()).await?;
+    let bytes = if_needed(needs_body, bytes)?;
     context.confirm(routed.waiting(headers)).await?;
+    let Some(bytes) = bytes else {
+        note(&mut context.record, costs, headers, None, None, stated.unwrap_or(most))?;
+        return Ok(body);
+    };
     let format = match media_type(headers) {
         (media, is_utf_8) if media == "application/x-www-form-urlencoded" => {
             let is_translated = is_utf_8 && routed.access.route.translation() == Some(BodyForm::Json);
@@ -78,26 +87,33 @@ async fn assess_body(
         _ => RequestFormat::Other,
     };
     let scanner = costs::scan_request(&costs.of_request, format, &bytes)
-        .map_err(|detail| Rejection::new(ProblemType::InvalidBody, Reason::NoCost).telling(detail))?;
+        .map_err(|detail| Rejection::new(ProblemType::InvalidBody, Reason::NoCost).telling(detail));
+    let scanner = if_needed(needs_fields, scanner)?;
     let model =
         costs.preset.map(|preset| ModelMetering::of(preset, &context.facts.method, (&routed.uri, headers), &bytes));
-    note(&mut context.record, costs, headers, Some(&scanner), model.transpose()?, bytes.len() as u64)?;
+    let model = if_needed(needs_model, model.transpose())?.flatten();
+    note(&mut context.record, costs, headers, scanner.as_ref(), model, bytes.len() as u64)?;
     Ok(body)
 }
 
-/// Buffers a whole body, within the node's capacity.
+/// Keeps a rejection only if an enforced limit needs the result.
+fn if_needed<T>(is_needed: bool, result: Result<T, Rejection>) -> Result<Option<T>, Rejection> {
+    if is_needed { result.map(Some) } else { Ok(result.ok()) }
+}
+
+/// Buffers a whole body, within the node's capacity. A body that does not fit can still be forwarded.
 async fn read(
     context: &mut RequestContext,
     incoming: &mut Option<ClientBody>,
     (bytes_max, most): (u64, u64),
     guard: Option<&RevocationGuard>,
-) -> Result<(UploadBody, Bytes), Rejection> {
+) -> Result<(UploadBody, Result<Bytes, Rejection>), Rejection> {
     let mut body = upload(context, incoming.take(), bytes_max, guard);
-    match read_whole(context, &mut body, most, guard).await? {
-        Ok(bytes) => Ok((body, bytes)),
-        Err(fault) if fault.problem == ProblemType::RequestTooLarge => {
-            Err(fault.telling(format!("the body determines the cost of the request, so it is limited to {most} bytes")))
+    let bytes = read_whole(context, &mut body, most, guard).await?.map_err(|fault| match fault.problem {
+        ProblemType::RequestTooLarge => {
+            fault.telling(format!("the body determines the cost of the request, so it is limited to {most} bytes"))
         }
-        Err(fault) => Err(fault),
-    }
+        _ => fault,
+    });
+    Ok((body, bytes))
 }

@@ -18,6 +18,7 @@ use h2::ext::Protocol;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header, request::Parts};
 use reasons::Reason;
 use std::{
+    collections::VecDeque,
     io,
     pin::Pin,
     task::{Context, Poll, ready},
@@ -80,8 +81,8 @@ pub(crate) struct Tunnel {
 struct TunnelDirection {
     /// Bytes that the receiver has not yet taken.
     left: Bytes,
-    /// Messages that begin in `left` and that the limits have not yet admitted.
-    undecided: u64,
+    /// The messages that the limits have not admitted, each as the bytes from its start to the end of `left`.
+    undecided: VecDeque<usize>,
     /// Whether a limit has rejected a message.
     is_refused: bool,
     frames: WebSocketFrames,
@@ -121,7 +122,7 @@ impl Tunnel {
         let worker = &self.context.connection.worker;
         let limits = self.context.record.messages.as_deref_mut().map(|limits| (limits, &**worker));
         let came = poll_pass(&mut self.to_upstream, Pin::new(&mut client), Pin::new(&mut self.upstream), limits, cx);
-        if self.to_upstream.is_refused {
+        if self.to_upstream.is_refused && came.is_ready() {
             self.context.record.reason = Some(Reason::MessagesLimited);
             self.close_gracefully(client, POLICY_VIOLATION, cx);
             return Poll::Ready(());
@@ -181,18 +182,25 @@ fn poll_pass<R: AsyncRead, W: AsyncWrite>(
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<()>> {
     loop {
-        if let Some((limits, worker)) = limits.as_mut().filter(|_| direction.undecided > 0) {
-            direction.is_refused = !ready!(limits.poll_admit(direction.undecided, worker, cx));
-            if direction.is_refused {
-                return Poll::Ready(Ok(()));
+        while let Some((limits, worker)) =
+            limits.as_mut().filter(|_| !direction.undecided.is_empty() && !direction.is_refused)
+        {
+            if ready!(limits.poll_admit(worker, cx)) {
+                direction.undecided.pop_front();
+            } else {
+                direction.is_refused = true;
             }
-            direction.undecided = 0;
         }
-        while !direction.left.is_empty() {
-            match ready!(to.as_mut().poll_write(cx, &direction.left))? {
+        // The messages before a rejected one are paid for.
+        let rejected = direction.undecided.front().copied().unwrap_or(0);
+        while let Some(admitted @ [_, ..]) = direction.left.get(..direction.left.len().saturating_sub(rejected)) {
+            match ready!(to.as_mut().poll_write(cx, admitted))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 written => direction.left.advance(written),
             }
+        }
+        if direction.is_refused {
+            return to.as_mut().poll_flush(cx);
         }
         let mut room = [0; PIECE_BYTES];
         let mut room = ReadBuf::new(&mut room);
@@ -204,10 +212,9 @@ fn poll_pass<R: AsyncRead, W: AsyncWrite>(
         if come.is_empty() {
             return to.as_mut().poll_flush(cx);
         }
-        let messages = direction.frames.pass(come);
+        direction.frames.pass(come, |rest| direction.undecided.extend(limits.is_some().then_some(rest)));
         direction.bytes = direction.bytes.saturating_add(come.len() as u64);
-        if limits.is_some() && messages > 0 {
-            direction.undecided = messages;
+        if !direction.undecided.is_empty() {
             direction.left = Bytes::copy_from_slice(come);
             continue;
         }
@@ -234,9 +241,9 @@ impl WebSocketFrames {
         self.head_bytes == 0 && self.left == 0
     }
 
-    /// Advances over these bytes, and returns how many messages begin in them. Control frames do not count.
-    fn pass(&mut self, mut bytes: &[u8]) -> u64 {
-        let mut messages = 0;
+    /// Advances over these bytes. Calls `begins` for each message, with the number of bytes from its start to their end.
+    /// Control frames are no messages.
+    fn pass(&mut self, mut bytes: &[u8], mut begins: impl FnMut(usize)) {
         while !bytes.is_empty() {
             if self.left > 0 {
                 let count = bytes.len().min(usize::try_from(self.left).unwrap_or(usize::MAX));
@@ -244,20 +251,20 @@ impl WebSocketFrames {
                 bytes = bytes.get(count..).unwrap_or_default();
                 continue;
             }
-            let Some((first, behind)) = bytes.split_first() else { return messages };
+            let Some((first, behind)) = bytes.split_first() else { return };
             if let Some(place) = self.head.get_mut(self.head_bytes) {
                 *place = *first;
             }
             self.head_bytes += 1;
             bytes = behind;
             if let Some(left) = self.length() {
-                self.left = left;
-                self.head_bytes = 0;
                 let [first, ..] = self.head;
-                messages += u64::from(matches!(first & 0x0f, 1..8));
+                if matches!(first & 0x0f, 1..8) {
+                    begins(bytes.len() + self.head_bytes);
+                }
+                (self.left, self.head_bytes) = (left, 0);
             }
         }
-        messages
     }
 
     /// The length of the mask and payload, or `None` if the frame header is incomplete.
@@ -309,13 +316,13 @@ mod tests {
                 Some(*end)
             }).collect();
             let (mut frames, mut passed) = (WebSocketFrames::default(), 0);
-            let mut messages = 0;
+            let mut starts = Vec::new();
             for bytes in all.chunks(piece) {
-                messages += frames.pass(bytes);
                 passed += bytes.len();
+                frames.pass(bytes, |rest| starts.push(passed - rest));
                 prop_assert_eq!(frames.is_between(), ends.contains(&passed));
             }
-            prop_assert_eq!(messages, lengths.len() as u64);
+            prop_assert_eq!([starts, vec![all.len()]].concat(), [vec![0], ends].concat());
         }
     }
 }

@@ -353,13 +353,47 @@ async fn a_rejected_message_spends_no_tokens_of_a_node_limit() {
 }
 
 #[tokio::test]
-async fn a_limit_switched_to_shadow_mode_does_not_close_open_websockets() {
+async fn a_limit_switched_to_shadow_mode_counts_messages_and_closes_no_websocket() {
     let routes = "  a: { paths: [/a], upstream: u, authenticate: [none], limits: [one], limit_messages: true }";
     let (mut cluster, _refresher, mut stream) =
-        open_limited("  one: { quota: 1/day, per: route, scope: node }", routes).await;
-    cluster.apply("limits: { one: { quota: 1/day, per: route, scope: node, mode: shadow } }").await;
-    stream.write_all(MASKED).await.unwrap();
-    assert_eq!(receive(&mut stream).await, *PLAIN);
+        open_limited("  one: { quota: 2/day, per: route, scope: node }", routes).await;
+    cluster.apply("limits: { one: { quota: 2/day, per: route, scope: node, mode: shadow } }").await;
+    for _ in 0..2 {
+        stream.write_all(MASKED).await.unwrap();
+        assert_eq!(receive(&mut stream).await, *PLAIN);
+    }
+    cluster.apply("limits: { one: { quota: 2/day, per: route, scope: node } }").await;
+    let (_, head) = open(&cluster, "/a", "").await;
+    assert!(head.starts_with("http/1.1 429 "), "{head}");
+}
+
+#[tokio::test]
+async fn messages_that_arrive_together_are_delivered_as_far_as_they_fit() {
+    let upstream = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let cluster = Cluster::start(&format!(
+        "upstreams: {{ u: {{ targets: ['http://{}'] }} }}
+limits: {{ three: {{ rate: 1/hour, burst: 3, per: route, scope: node }} }}
+routes: {{ a: {{ paths: [/a], upstream: u, authenticate: [none], limits: [three], limit_messages: true }} }}",
+        upstream.local_addr().unwrap()
+    ))
+    .await;
+    let agree = async {
+        let (mut stream, _) = upstream.accept().await.unwrap();
+        let head = read_head(&mut stream).await;
+        let mut fields = head.lines().filter_map(|line| line.split_once(": "));
+        let accept = accept(fields.find(|(name, _)| name.eq_ignore_ascii_case("sec-websocket-key")).unwrap().1);
+        let agreed = format!(
+            "HTTP/1.1 101 OK\r\nconnection: upgrade\r\nupgrade: websocket\r\nsec-websocket-accept: {accept}\r\n\r\n"
+        );
+        stream.write_all(agreed.as_bytes()).await.unwrap();
+        stream
+    };
+    let ((mut client, _), mut upstream) = tokio::join!(open(&cluster, "/a", ""), agree);
+    client.write_all(&MASKED.repeat(5)).await.unwrap();
+    assert_eq!(receive(&mut client).await, *b"\x88\x02\x03\xf0");
+    let mut delivered = Vec::new();
+    soon("the end", upstream.read_to_end(&mut delivered)).await.unwrap();
+    assert_eq!(delivered, MASKED.repeat(2));
 }
 
 #[tokio::test]

@@ -5,11 +5,15 @@ mod quota;
 
 use super::{
     RefreshSettings,
+    enforced::EnforcedLevel,
     share::LocalShare,
     slot::{Holding, Slot},
 };
 use book::BookReports;
-use machine::bucket::{AllowanceId, BucketReport, Spent};
+use machine::{
+    Feature,
+    bucket::{AllowanceId, BucketReport, Spent},
+};
 use quota::QuotaAccount;
 use std::sync::{Arc, atomic::Ordering};
 
@@ -52,13 +56,7 @@ pub(super) struct Account {
     pub(super) closes: Vec<(AllowanceId, u64)>,
     /// Locally closed allowances from which calls in flight still have tokens reserved.
     in_flight: Vec<InFlight>,
-    /// Whether the cluster supports [`Spent::hold`]. If not, reserved tokens count as spent when an allowance is
-    /// closed.
-    pub(super) may_hold: bool,
-    /// Whether the cluster supports [`Spent::less_fraction`].
-    pub(super) returns_fractions: bool,
-    /// Whether the cluster keeps a usage ledger.
-    pub(super) keeps_book: bool,
+    pub(super) level: EnforcedLevel,
     book: Option<Box<BookReports>>,
     /// When the account was last checked, or its share closed.
     seen_us: u64,
@@ -95,6 +93,8 @@ struct InFlight {
     gone: u64,
     /// Whether the cluster has acknowledged the hold.
     is_known: bool,
+    /// The tokens that the last acknowledged hold has kept, or else `gone`.
+    known_kept: u64,
     /// Whether the close also waits for workers that have taken tokens and may still put them back.
     is_exact: bool,
     /// Whether the close also waits until its spending is acknowledged: see [`Account::is_ending`].
@@ -117,7 +117,7 @@ impl InFlight {
 }
 
 impl Account {
-    pub(super) const fn new(slot: Arc<Slot>, now_us: u64) -> Self {
+    pub(super) const fn new(slot: Arc<Slot>, level: EnforcedLevel, now_us: u64) -> Self {
         Self {
             slot,
             due_us: 0,
@@ -130,9 +130,7 @@ impl Account {
             one_request: 0,
             closes: Vec::new(),
             in_flight: Vec::new(),
-            may_hold: false,
-            returns_fractions: false,
-            keeps_book: false,
+            level,
             book: None,
             seen_us: now_us,
             spent_before: 0,
@@ -220,7 +218,7 @@ impl Account {
         self.close_quota_share();
         if let Some(share) = self.slot.share.swap(None) {
             let (left, fraction) = share.close(now_us);
-            let fraction = if self.returns_fractions { fraction } else { 0 };
+            let fraction = if self.level.has(Feature::StickyShares) { fraction } else { 0 };
             self.closes.push((share.id, Spent::less_fraction(share.burst.saturating_sub(left), fraction)));
         }
     }
@@ -247,7 +245,7 @@ impl Account {
         let is_used_up = |share: &LocalShare| share.level(now_us) < cost && !share.is_reserved();
         let is_light = |share: &LocalShare| {
             let lasted_us = (share.burst / cost.max(1)).saturating_mul(EXCHANGE_US_PER_REQUEST);
-            self.returns_fractions
+            self.level.has(Feature::StickyShares)
                 && self.demand == 0
                 && self.is_stocked
                 && now_us.saturating_sub(share.received_us) >= lasted_us
@@ -281,7 +279,8 @@ impl Account {
         let lasts = kept >= self.demanded(pace.return_us);
         let ends_us = if self.is_late(now_us, pace) && lasts { before_next_us } else { last_us };
         let ends = |holding: &Holding| holding.deadline_us <= ends_us && holding.deadline_us > now_us;
-        let is_reserved = self.may_hold && holdings.iter().any(|holding| ends(holding) && holding.is_reserved());
+        let is_reserved =
+            self.level.has(Feature::Holds) && holdings.iter().any(|holding| ends(holding) && holding.is_reserved());
         // Do not return tokens that the demand will use up before they expire.
         let taken = self.demanded(pace.return_us);
         if !is_reserved && ends_us == last_us && left(&|deadline_us| deadline_us <= last_us) <= taken {
@@ -315,8 +314,9 @@ impl Account {
         }
         self.count_returned(holding.granted.saturating_sub(gone));
         let (is_exact, is_ending) = (self.is_quota(), self.is_ending(&holding));
-        let closed = InFlight { holding, gone, is_known: false, is_exact, is_ending, stopped_us: None };
-        if self.may_hold && closed.is_open() {
+        let closed =
+            InFlight { holding, gone, is_known: false, known_kept: gone, is_exact, is_ending, stopped_us: None };
+        if self.level.has(Feature::Holds) && closed.is_open() {
             self.in_flight.push(closed);
             self.hurries = true;
         } else {
@@ -355,7 +355,7 @@ impl Account {
         }
         self.close(|_| true);
         // Clear the cached denial: with the returned tokens the bucket may now have enough.
-        self.slot.refused_until_us.store(0, Ordering::Release);
+        self.slot.denial.clear();
     }
 
     /// Tokens to request in advance, beyond the waiting requests. Once the held tokens would not last through an
@@ -423,6 +423,11 @@ impl Account {
         !self.closes.is_empty() || self.in_flight.iter().any(is_news)
     }
 
+    /// Whether calls have returned tokens to a closed allowance since its last report.
+    pub(super) fn has_unreported_returns(&self) -> bool {
+        self.in_flight.iter().any(|it| it.kept() < it.known_kept)
+    }
+
     fn unreported(&self) -> u64 {
         self.slot.holdings.load().iter().map(|holding| holding.unreported()).fold(0, u64::saturating_add)
     }
@@ -478,9 +483,9 @@ impl Account {
                 return;
             }
             BucketReport::Closed { allowance, .. } => self.closes.retain(|(closed, _)| *closed != allowance),
-            BucketReport::Held { allowance, .. } => {
+            BucketReport::Held { allowance, kept } => {
                 let held = self.in_flight.iter_mut().filter(|it| it.holding.allowance == allowance);
-                held.for_each(|it| it.is_known = true);
+                held.for_each(|it| (it.is_known, it.known_kept) = (true, kept));
             }
             BucketReport::NoShare => {}
             BucketReport::Quota(_)
@@ -602,7 +607,7 @@ mod tests {
         };
         let bucket = BucketId { limit: Name::new("l").unwrap(), subject: b"anna".as_slice().into() };
         let slot = Arc::new(Slot::new(1, bucket, 100_000, Arc::default()));
-        let mut account = Account::new(Arc::clone(&slot), 0);
+        let mut account = Account::new(Arc::clone(&slot), EnforcedLevel::default(), 0);
         account.hold(1, 1_000, 2_000_000, 0);
         let parts = [(slot, 1)];
         for _ in 0..500 {

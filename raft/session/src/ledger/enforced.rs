@@ -4,6 +4,16 @@ use super::Ledger;
 use machine::{Feature, Name, allowance::BucketId, bucket::Limit};
 use std::sync::atomic::Ordering;
 
+/// The feature level of the state that the node enforces. It decides which reports the cluster understands.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct EnforcedLevel(u32);
+
+impl EnforcedLevel {
+    pub(super) const fn has(self, feature: Feature) -> bool {
+        feature.is_at(self.0)
+    }
+}
+
 impl Ledger {
     /// Handles a limit whose rule changed or that was deleted (`None`). Discards its buckets' denials, both cached ones
     /// and any in a reply still in flight. Closes standing shares granted under the old rule.
@@ -19,7 +29,10 @@ impl Ledger {
             self.numbers.range(&first..).take_while(|(id, _)| id.limit == *limit).map(|(_, number)| *number).collect();
         for number in numbers {
             // The edit may have ended the period in which the node's tokens were granted.
-            if self.keeps_book && is_new && (is_quota || self.accounts.get(&number).is_some_and(|it| it.is_quota())) {
+            if self.level.has(Feature::UsageLedger)
+                && is_new
+                && (is_quota || self.accounts.get(&number).is_some_and(|it| it.is_quota()))
+            {
                 self.retire(number, now_us);
             }
             let Some(account) = self.accounts.get_mut(&number) else { continue };
@@ -31,7 +44,7 @@ impl Ledger {
             }
             let burst = self.accounts.get(&number).and_then(|account| self.own_burst(account.slot.id())).or(burst);
             let Some(account) = self.accounts.get_mut(&number) else { continue };
-            account.slot.refused_until_us.store(0, Ordering::Release);
+            account.slot.denial.clear();
             account.outdated_request = self.requests;
             if now.is_none() {
                 account.slot.take_debt();
@@ -51,17 +64,9 @@ impl Ledger {
         tenancy: u32,
         now_us: u64,
     ) {
-        if Feature::Holds.is_at(level) {
-            self.enable_holds();
-        }
+        self.adopt_level(level);
         if Feature::Tallies.is_at(level) {
             self.enable_tallies(limits, now_us);
-        }
-        if Feature::StickyShares.is_at(level) {
-            self.enable_sticky_shares();
-        }
-        if Feature::UsageLedger.is_at(level) && !std::mem::replace(&mut self.keeps_book, true) {
-            self.accounts.values_mut().for_each(|account| account.keeps_book = true);
         }
         if Feature::Shares.is_at(level) {
             self.enforce_tenancy(tenancy, now_us);
@@ -90,11 +95,10 @@ impl Ledger {
         }
     }
 
-    /// Call it once the cluster supports [`machine::Feature::StickyShares`]. Closes of shares then return fractions of a
-    /// token, so a dry share can be exchanged without loss.
-    pub(super) fn enable_sticky_shares(&mut self) {
-        if !std::mem::replace(&mut self.returns_fractions, true) {
-            self.accounts.values_mut().for_each(|account| account.returns_fractions = true);
+    pub(super) fn adopt_level(&mut self, level: u32) {
+        if level > self.level.0 {
+            self.level = EnforcedLevel(level);
+            self.accounts.values_mut().for_each(|account| account.level = self.level);
         }
     }
 }

@@ -10,7 +10,7 @@ use machine::{
     Feature, Name, Registry, Wall,
     allowance::BucketId,
     cap::REPORTS_PER_ACQUIRE_MAX,
-    plan::{ConsumerPart, LimitSource, SUBJECT_SEPARATOR, TokenPlan, attribute_part},
+    plan::{ConsumerPart, LimitSource, OWN_PART_PREFIX, SUBJECT_SEPARATOR, TokenPlan, attribute_part},
 };
 use std::{
     collections::BTreeSet,
@@ -78,6 +78,13 @@ impl Ledger {
         let before = std::mem::replace(&mut self.enforced.0, registry.clone());
         let mut numbers: BTreeSet<u64> = adjusted.iter().filter_map(|id| self.numbers.get(id).copied()).collect();
         numbers.extend(self.of_changed_consumers(&before));
+        for number in self.of_namesakes(&before) {
+            // A quota's debt is use, and is still charged.
+            if let Some(account) = self.accounts.get(&number).filter(|account| !account.is_quota()) {
+                account.slot.take_debt();
+            }
+            numbers.insert(number);
+        }
         numbers.into_iter().for_each(|number| self.retire(number, now_us));
     }
 
@@ -93,11 +100,11 @@ impl Ledger {
         if gain_ms > DATE_GAIN_MAX_MS {
             let knows_quotas = self.quotas.is_some();
             for account in self.accounts.values_mut().filter(|account| account.is_quota() || !knows_quotas) {
-                account.slot.refused_until_us.store(0, Ordering::Release);
+                account.slot.denial.clear();
                 account.outdated_request = self.requests;
             }
         }
-        if gain_ms > DATE_JUMP_MIN_MS && self.keeps_book {
+        if gain_ms > DATE_JUMP_MIN_MS && self.level.has(Feature::UsageLedger) {
             let quotas = self.accounts.iter().filter(|(_, account)| account.is_quota()).map(|(number, _)| *number);
             quotas.collect::<Vec<u64>>().into_iter().for_each(|number| self.retire(number, now_us));
         }
@@ -145,6 +152,37 @@ impl Ledger {
         numbers
     }
 
+    /// The accounts under the name of a consumer that was deleted or created. Requests from before a deletion can still
+    /// get tokens or denials after it.
+    fn of_namesakes(&self, before: &Registry) -> Vec<u64> {
+        let registry = &self.enforced.0;
+        if self.accounts.is_empty() || registry.consumers.ptr_eq(&before.consumers) {
+            return Vec::new();
+        }
+        let (mut names, mut numbers) = (registry.consumers_deleted_since(before), Vec::new());
+        names.extend(
+            registry.consumers_changed_since(before).into_iter().filter(|name| !before.consumers.contains_key(name)),
+        );
+        for limit in registry.limits.keys().filter(|limit| !names.is_empty() && self.len_of(limit) > 0) {
+            match &registry.terms_of(limit).consumer_part {
+                None | Some(ConsumerPart::Key(_)) => {}
+                Some(ConsumerPart::Name(0)) => {
+                    numbers.extend(names.iter().flat_map(|name| self.beginning_with(limit, name.as_str())))
+                }
+                Some(ConsumerPart::Attribute(0, _)) => {
+                    for name in &names {
+                        numbers.extend(self.beginning_with(limit, &format!("{OWN_PART_PREFIX}{name}")));
+                    }
+                }
+                Some(part) => {
+                    let is_named = |id: &BucketId| part.named(&id.subject).is_some_and(|name| names.contains(name));
+                    numbers.extend(self.starting_at(limit, b"").filter(|(id, _)| is_named(id)).map(|(_, it)| *it));
+                }
+            }
+        }
+        numbers
+    }
+
     /// The accounts of a limit whose subject has this first part.
     fn beginning_with<'a>(&'a self, limit: &'a Name, part: &'a str) -> impl Iterator<Item = u64> {
         // The separator sorts before every character of a name or an id, so these subjects are adjacent.
@@ -169,7 +207,7 @@ impl Ledger {
         account.slot.places.get().into_iter().for_each(|cell| cell.retire());
         (account.outdated_request, account.retired_request) = (self.requests, self.requests);
         let ((registry, wall), slot) = (&self.enforced, &account.slot);
-        slot.refused_until_us.store(0, Ordering::Release);
+        slot.denial.clear();
         if let Some(subject) = registry.subject_limit(slot.id(), *wall, slot.token_plan.get()) {
             slot.burst.store(subject.limit.rule.burst(), Ordering::Relaxed);
         }

@@ -25,8 +25,8 @@ impl Ledger {
         for recall in recalls {
             let Some(account) = self.account_mut(&recall.bucket) else { continue };
             account.note_recall();
-            let number = account.slot.number;
-            self.schedule_check(number, now_us);
+            let (number, due_us) = (account.slot.number, account.due_us.min(now_us));
+            self.schedule_check(number, due_us);
         }
     }
 

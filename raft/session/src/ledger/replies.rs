@@ -1,11 +1,8 @@
 //! What becomes of a request to the leader: its reply is accepted once, or the request is abandoned.
 
-use super::{GIVEN_UP_MAX, Ledger, denials::AskedCosts, share::LocalShare};
+use super::{GIVEN_UP_MAX, Ledger, share::LocalShare};
 use machine::allowance::{AcquireReply, Refill, ShareGrant};
-use std::{collections::BTreeMap, sync::atomic::Ordering};
-
-/// A denial lasts at least long enough to reject the requests that have waited for it.
-const DENIAL_MIN_US: u64 = 1_000;
+use std::sync::atomic::Ordering;
 
 impl Ledger {
     pub(super) fn give_up(&mut self) {
@@ -70,24 +67,7 @@ impl Ledger {
             }
             granted.push(number);
         }
-        let costs = if answer.denied.is_empty() {
-            BTreeMap::new()
-        } else {
-            AskedCosts::of(&under_way.acquire.wants, &answer.grants)
-        };
-        for denied in &answer.denied {
-            let asked = costs.get(&denied.bucket).copied().unwrap_or_default();
-            if let Some(account) = self.account_mut(&denied.bucket)
-                && request > account.outdated_request
-            {
-                account.slot.left.store(0, Ordering::Relaxed);
-                // Counted from a late reply, a quota's denial would outlast its window.
-                let late_us = if account.is_quota() { now_us.saturating_sub(under_way.sent_us) } else { 0 };
-                let due_us = denied.due_us.saturating_sub(late_us).max(denied.due_us.min(DENIAL_MIN_US));
-                let cost = asked.denied(account.is_quota(), account.received > 0);
-                account.slot.refuse(cost, now_us.saturating_add(due_us));
-            }
-        }
+        self.accept_denials(&under_way, answer, now_us);
         let pace = self.pace;
         for number in &under_way.asked {
             if let Some(account) = self.accounts.get_mut(number) {

@@ -68,13 +68,6 @@ pub fn reserve(parts: &[(Arc<Slot>, u64)], now_us: u64) -> Result<Reservations, 
 }
 
 impl Ledger {
-    /// Enables holds: from now on the cluster can keep tokens for calls in flight past an allowance's expiry.
-    pub(super) fn enable_holds(&mut self) {
-        if !std::mem::replace(&mut self.may_hold, true) {
-            self.accounts.values_mut().for_each(|account| account.may_hold = true);
-        }
-    }
-
     /// A bucket's tokens reserved by calls in flight, and the tokens owed to it.
     #[must_use]
     pub fn calls(&self, id: &BucketId) -> (u64, u64) {

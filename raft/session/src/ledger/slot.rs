@@ -2,6 +2,7 @@
 //! are the refresher's job, in [`super::Ledger`].
 
 use super::{
+    denials::CachedDenial,
     places::PlaceCell,
     quotas::CheckRequests,
     reservation::ReservationSource,
@@ -39,10 +40,7 @@ pub struct Slot {
     pub(super) check_requests: OnceLock<Arc<CheckRequests>>,
     /// A share is spent only while this lease is valid, because the cluster ends shares after the last lease expires.
     lease: Arc<Lease>,
-    /// A cached denial: until this time, requests that cost at least `refused_cost` are rejected locally.
-    pub(super) refused_until_us: AtomicU64,
-    /// The cost that the cluster denied. Cheaper requests may still fit.
-    refused_cost: AtomicU64,
+    pub(super) denial: CachedDenial,
     /// The bucket's tokens that no node held, as of the cluster's last reply. For a quota with a tally, also those
     /// that other nodes held.
     pub(super) left: AtomicU64,
@@ -105,7 +103,7 @@ pub enum TokenResult {
     },
     /// At least one limit is exhausted. Nothing was spent.
     Refused {
-        /// Microseconds from now until a retry may succeed.
+        /// Microseconds from now until a retry may succeed, or [`super::NO_RETRY_US`].
         retry_us: u64,
     },
     /// The node holds too few tokens, so the request must wait for an allowance. Nothing was spent.
@@ -196,8 +194,7 @@ impl Slot {
             costliest: AtomicU64::new(0),
             check_requests: OnceLock::new(),
             lease,
-            refused_until_us: AtomicU64::new(0),
-            refused_cost: AtomicU64::new(0),
+            denial: CachedDenial::default(),
             left: AtomicU64::new(0),
             owed: AtomicU64::new(0),
             token_plan: Default::default(),
@@ -292,30 +289,23 @@ impl Slot {
         self.holdings.load().iter().map(held).collect()
     }
 
-    /// Microseconds for which a request of this cost is still rejected locally; `None` if it is not.
+    /// The `retry_us` of [`TokenResult::Refused`] for a request of this cost; `None` unless it is rejected locally.
     #[must_use]
     pub fn refused_us(&self, cost: u64, now_us: u64) -> Option<u64> {
         let is_dry = || self.remaining(now_us) < cost && self.share_level(now_us) < cost;
         let refused_us = self.used_up_until_us(cost).saturating_sub(now_us);
-        (refused_us > 0 && is_dry()).then_some(refused_us)
+        (refused_us > 0 && is_dry()).then(|| refused_us.max(self.denial.wait_us(cost, now_us)))
     }
 
     /// The time until which the cluster is known to lack the tokens for this cost; 0 if it may have them.
     pub(super) fn used_up_until_us(&self, cost: u64) -> u64 {
-        let until_us = self.refused_until_us.load(Ordering::Acquire);
-        if self.needed(cost) < self.refused_cost.load(Ordering::Relaxed) { 0 } else { until_us }
+        self.denial.until_us(self.needed(cost))
     }
 
     /// Tokens needed for a request of this cost, including owed tokens, which are paid first. Owed tokens never raise
     /// it above the burst.
     pub(super) fn needed(&self, cost: u64) -> u64 {
         cost.saturating_add(self.owed()).min(self.burst.load(Ordering::Relaxed).max(cost))
-    }
-
-    /// Caches the cluster's denial of `cost` tokens.
-    pub(super) fn refuse(&self, cost: u64, until_us: u64) {
-        self.refused_cost.store(cost, Ordering::Relaxed);
-        self.refused_until_us.store(until_us, Ordering::Release);
     }
 
     /// Takes tokens as [`admit`] does, for one limit of a request.
@@ -596,7 +586,7 @@ impl Holding {
     #[cold]
     fn announce_return(&self) {
         if let Some(slot) = self.slot.upgrade().filter(|slot| slot.check_requests.get().is_some()) {
-            slot.refused_until_us.store(0, Ordering::Release);
+            slot.denial.clear();
             slot.request_check();
         }
     }

@@ -263,6 +263,26 @@ fn acquires_are_bounded_and_every_bucket_gets_a_turn() {
 }
 
 #[test]
+fn a_flood_under_one_limit_delays_neither_the_wants_nor_the_reports_of_another() {
+    let mut ledger = Ledger::new(1, 77, PACE);
+    let recall = |bucket| machine::allowance::Recall { node: 1, bucket, share: 1 };
+    let quiet = slots(&mut ledger, &["quiet"]);
+    ledger.wait(&quiet);
+    // The flood's requests are newer, its queues longer, and its reports more overdue.
+    for number in 0..3_000 {
+        let parts = [(ledger.slot(&id_of(number), 100, 0), 1)];
+        ledger.wait(&parts);
+        ledger.wait(&parts);
+        ledger.recall(&[recall(id_of(number))], 0);
+    }
+    ledger.recall(&[recall(id("recalled"))], 1);
+    let asked = ledger.collect(1).unwrap();
+    assert!(ledger.budget.leaves_waiting && ledger.budget.leaves_due);
+    assert!(asked.wants.iter().any(|want| want.parts[0].bucket == id("quiet")));
+    assert!(asked.reports.iter().any(|(bucket, _)| *bucket == id("recalled")));
+}
+
+#[test]
 fn reports_that_do_not_fit_an_acquire_are_sent_later() {
     const COUNT: usize = 40_000;
     let mut ledger = Ledger::new(1, 77, PACE);

@@ -4,11 +4,12 @@
 use super::{
     SlotCharges,
     amounts::amount_of_subject,
+    shadow::ShadowCharge,
     waiting::{self, ObtainedTokens},
 };
 use crate::state::{
     limit::{
-        kept::{self, RouteLimits},
+        kept::{self, RouteLimits, WorkerLimit},
         local::Now,
         locals::LocalBuckets,
         slots::SlotCharge,
@@ -17,10 +18,10 @@ use crate::state::{
 };
 use allowances::TokenResult;
 use futures::future::BoxFuture;
-use machine::{Name, limit::Rule, plan::TokenPlan};
+use machine::{Name, Registry, limit::Rule, plan::TokenPlan};
 use parking_lot::Mutex;
 use resources::{
-    compile::CompiledLimit,
+    compile::{CallerAmount, CompiledLimit},
     document::Per,
     subject::{self, SubjectInputs},
 };
@@ -62,7 +63,8 @@ struct ReservedTokens {
 impl MessageLimits {
     /// `traits` come from the request that opens the WebSocket.
     pub(crate) fn new(limits: &RouteLimits, traits: &SubjectInputs<'_>) -> Box<Self> {
-        let counted = limits.enforced.iter().filter(|limit| !limit.node.compiled.rule.is_in_flight()).map(|limit| {
+        let all = limits.enforced.iter().chain(&limits.shadow);
+        let counted = all.filter(|limit| !limit.node.compiled.rule.is_in_flight()).map(|limit| {
             let compiled = &limit.node.compiled;
             let mut subject = Vec::new();
             subject::encode(&compiled.per, traits, &mut subject);
@@ -78,42 +80,56 @@ impl MessageLimits {
         Box::new(Self { limits: counted.collect(), cost: limits.cost, wait: limits.wait, waiting: None })
     }
 
-    /// Resolves to whether `messages` more messages are admitted, all of them or none.
-    pub(crate) fn poll_admit(&mut self, messages: u64, worker: &Worker, cx: &mut Context<'_>) -> Poll<bool> {
-        let is_admitted = ready!(self.poll_charge(messages, worker, cx));
+    /// Resolves to whether the next message is admitted.
+    pub(crate) fn poll_admit(&mut self, worker: &Worker, cx: &mut Context<'_>) -> Poll<bool> {
+        let is_admitted = ready!(self.poll_charge(worker, cx));
         for limit in &mut self.limits {
             if let Some(ReservedTokens { buckets, rule, is_overflow, cost, .. }) = limit.reserved.take() {
                 let spent = if is_admitted { cost } else { 0 };
                 buckets.settle(&limit.subject, is_overflow, cost, spent, kept::now(worker, Some(rule)));
             }
         }
+        if is_admitted {
+            self.count_shadows(worker);
+        }
         Poll::Ready(is_admitted)
     }
 
+    fn count_shadows(&self, worker: &Worker) {
+        let snapshot = worker.snapshot();
+        for counted in &self.limits {
+            let is_shadow = |it: &CompiledLimit| !it.is_enforced && !it.rule.is_in_flight() && it.per == counted.per;
+            let Some(limit) = snapshot.plan.limits.get(&counted.limit).filter(|it| is_shadow(&it.node.compiled)) else {
+                continue;
+            };
+            let amount = counted.amount(worker, limit, &snapshot.view.registry);
+            let charge = ShadowCharge { limit, subject: &counted.subject, amount, tokens: self.cost, wait: self.wait };
+            if charge.spend(worker) {
+                limit.node.meter.refused.increment(1);
+            }
+        }
+    }
+
     /// Reserves tokens from the node limits, then charges the cluster limits.
-    fn poll_charge(&mut self, messages: u64, worker: &Worker, cx: &mut Context<'_>) -> Poll<bool> {
+    fn poll_charge(&mut self, worker: &Worker, cx: &mut Context<'_>) -> Poll<bool> {
         // Use the current limits, which may have changed since the WebSocket was opened.
         let snapshot = worker.snapshot();
         let (plan, registry) = (&snapshot.plan, &snapshot.view.registry);
-        let cost = self.cost.saturating_mul(messages);
+        let cost = self.cost;
         if self.waiting.is_none() {
             let mut parts = SlotCharges::new();
             let mut admit_locally = true;
             // With a single limit nothing else can reject the message, so the tokens are spent immediately.
             let is_single = self.limits.len() == 1;
-            for MessageLimit { limit, per, subject, caller: (consumer, token), reserved } in &mut self.limits {
+            for counted in &mut self.limits {
                 let has_tokens = |limit: &CompiledLimit| limit.is_enforced && !limit.rule.is_in_flight();
-                let Some(limit) = plan.limits.get(limit).filter(|limit| has_tokens(&limit.node.compiled)) else {
+                let Some(limit) = plan.limits.get(&counted.limit).filter(|limit| has_tokens(&limit.node.compiled))
+                else {
                     continue;
                 };
                 let (rule, now) = (limit.node.compiled.rule, kept::now(worker, Some(limit.node.compiled.rule)));
-                let consumer = consumer.as_ref().filter(|_| limit.node.compiled.plans.is_some());
-                let consumer = match limit.node.compiled.shared_part() {
-                    Some(part) => registry.consumer_of(&limit.node.compiled.name, part, subject),
-                    None => consumer.and_then(|name| registry.consumers.get(name)),
-                };
-                let consumer = consumer.map(|it| &**it);
-                let amount = amount_of_subject(worker, limit, registry, subject, consumer, *token);
+                let amount = counted.amount(worker, limit, registry);
+                let MessageLimit { per, subject, reserved, .. } = counted;
                 let is_admitted = if limit.node.compiled.per != *per {
                     false
                 } else if let Some(locals) = &limit.node.locals {
@@ -159,6 +175,20 @@ impl MessageLimits {
             held.settle(*cost, worker, worker.shared.clock.boot_us());
         }
         Poll::Ready(true)
+    }
+}
+
+impl MessageLimit {
+    /// The caller's current amount.
+    fn amount(&self, worker: &Worker, limit: &WorkerLimit, registry: &Registry) -> CallerAmount {
+        let ((consumer, token), compiled) = (&self.caller, &limit.node.compiled);
+        let consumer = match compiled.shared_part() {
+            Some(part) => registry.consumer_of(&compiled.name, part, &self.subject),
+            None => {
+                consumer.as_ref().filter(|_| compiled.plans.is_some()).and_then(|name| registry.consumers.get(name))
+            }
+        };
+        amount_of_subject(worker, limit, registry, &self.subject, consumer.map(|it| &**it), *token)
     }
 }
 

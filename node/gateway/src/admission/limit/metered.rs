@@ -3,6 +3,7 @@
 
 use super::{
     Attempt, CallerAmounts, ChargeResult, LimitState, SlotCharges, refuse,
+    shadow::{UncoveredCost, ask_in_background},
     waiting::{self, NoTokens, ObtainedTokens},
 };
 use crate::{
@@ -31,6 +32,8 @@ pub(crate) enum HeldCost {
     Local(Box<LocalReservation>),
     /// Tokens from a bucket of a limit with `scope: node`.
     Node(Box<NodeReservation>),
+    /// No tokens, under a shadow limit.
+    Uncovered(Box<UncoveredCost>),
 }
 
 pub(crate) struct NodeReservation {
@@ -49,6 +52,7 @@ impl HeldCost {
                 reservation.settle(cost, now_us);
             }
             Self::Local(reservation) => reservation.settle(cost),
+            Self::Uncovered(uncovered) => uncovered.settle(cost, false, worker),
             Self::Node(reservation) => reservation.settle(cost, worker),
         }
     }
@@ -61,12 +65,17 @@ impl HeldCost {
                 reservation.settle_as(cost, true, now_us);
             }
             Self::Local(reservation) => reservation.settle_estimate(cost),
+            Self::Uncovered(uncovered) => uncovered.settle(cost, true, worker),
             Self::Node(reservation) => reservation.settle(cost, worker),
         }
     }
 }
 
 impl NodeReservation {
+    pub(super) fn held(limit: &Arc<WorkerLimit>, subject: &[u8], is_overflow: bool, tokens: u64) -> HeldCost {
+        HeldCost::Node(Box::new(Self { limit: Arc::clone(limit), subject: subject.into(), is_overflow, tokens }))
+    }
+
     #[inline(never)]
     #[expect(clippy::boxed_local, reason = "the box is freed here, not in the code that every call runs")]
     fn settle(self: Box<Self>, cost: u64, worker: &Worker) {
@@ -148,6 +157,7 @@ fn reserve_each(
     for (place, limit) in with_tokens() {
         let cost = cost_at(call, place);
         if cost > limited.amounts.at(place, &limit.node.compiled).rule.burst() {
+            announce_unfit(worker, limit, traits, cost);
             return refused(ChargeResult::Unfit { place, cost }, limited);
         }
     }
@@ -182,10 +192,8 @@ fn reserve_each(
             call.give_back(worker);
             return refused(ChargeResult::UsedUp { place, retry_us: seconds }, limited);
         };
-        let reservation =
-            NodeReservation { limit: Arc::clone(limit), subject: subject.as_slice().into(), is_overflow, tokens };
         // The call now owns the reservation, and returns it if the client disconnects during the wait.
-        call.hold(place, tokens, HeldCost::Node(Box::new(reservation)));
+        call.hold(place, tokens, NodeReservation::held(limit, &subject, is_overflow, tokens));
     }
     drop(subject);
     if must_wait {
@@ -200,6 +208,26 @@ fn reserve_each(
     record.limited.admitted_us = if parts.is_empty() || reserved.is_err() { 0 } else { now_us };
     let reserved = reserved.map(|all| all.into_iter().map(HeldCost::Cluster).collect()).map_err(NoTokens::Cluster);
     ReserveAttempt::Decided(decide(record, worker, limits, traits, &parts, (reserved, now_us)))
+}
+
+/// Shows the cluster a cost that the node has rejected by itself, if that can be worth a notice: a caller's last credit
+/// may be less than one call reserves.
+#[cold]
+fn announce_unfit(worker: &Worker, limit: &WorkerLimit, traits: &SubjectInputs<'_>, cost: u64) {
+    let published = worker.shared.published.load();
+    let has_notices = published.view.registry.limit_plans.get(limit.name()).is_some_and(|plans| plans.thresholds != 0);
+    if !has_notices || !limit.is_cluster_quota() {
+        return;
+    }
+    let mut subject = worker.scratch.lock();
+    subject::encode(&limit.node.compiled.per, traits, &mut subject);
+    let Some(slot) = limit.slots.find(&subject).or_else(|| limit.fetch(worker, &subject)) else { return };
+    let wait = worker.shared.settings.allowances.outage().patience();
+    ask_in_background(worker, (slot, cost), wait, |obtained, now_us| {
+        if let Ok(reservation) = obtained {
+            reservation.settle(0, now_us);
+        }
+    });
 }
 
 /// Lets a call do without the limits for which it is free. Returns whether that has changed any part.
@@ -260,7 +288,9 @@ fn decide(
             call.hold(*place, *tokens, held);
         }
     }
-    attempt.count_shadows(limited);
+    if !limits.shadow.is_empty() {
+        attempt.count_shadows(limited, Some(&mut *call));
+    }
     call.admitted(worker);
     Ok(())
 }

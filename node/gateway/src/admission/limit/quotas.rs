@@ -3,17 +3,11 @@
 
 use super::{Attempt, ChargeResult, HeldCost, LimitState};
 use crate::state::{
-    limit::{
-        fields::RateLimitStatus,
-        kept::{SHADOW_WAIT, WorkerLimit},
-        slots::SlotCharge,
-    },
+    limit::{fields::RateLimitStatus, slots::SlotCharge},
     worker::Worker,
 };
 use allowances::Reservation;
-use machine::Wall;
 use smallvec::SmallVec;
-use std::{sync::Arc, time::Duration};
 
 /// The charges of one request that are not final yet.
 #[derive(Default)]
@@ -23,16 +17,8 @@ pub(crate) struct QuotaCharges {
     others: Option<Box<SmallVec<[QuotaCharge; 2]>>>,
 }
 
-enum QuotaCharge {
-    Held(HeldCost, u64),
-    /// A shadow quota had no tokens for a request that was admitted at this time.
-    Uncovered {
-        limit: Arc<WorkerLimit>,
-        part: SlotCharge,
-        at: Wall,
-        wait: Option<Duration>,
-    },
-}
+/// A reservation and its tokens.
+struct QuotaCharge(HeldCost, u64);
 
 impl QuotaCharges {
     #[inline]
@@ -44,7 +30,7 @@ impl QuotaCharges {
     pub(crate) fn keep(&mut self, held: HeldCost, tokens: u64) {
         match held {
             HeldCost::Cluster(reservation) if self.first.is_none() => self.first = Some(reservation),
-            held => self.others.get_or_insert_default().push(QuotaCharge::Held(held, tokens)),
+            held => self.others.get_or_insert_default().push(QuotaCharge(held, tokens)),
         }
     }
 
@@ -59,36 +45,12 @@ impl QuotaCharges {
             others.into_iter().for_each(|charge| charge.settle(is_free, worker, now_us));
         }
     }
-
-    /// Counts a request against a shadow quota. Returns whether the quota would have rejected it.
-    pub(super) fn count_shadow(&mut self, attempt: &Attempt<'_>, limit: &Arc<WorkerLimit>, subject: &[u8]) -> bool {
-        let (worker, cost) = (attempt.worker, attempt.limits.cost);
-        let Some(slot) = limit.slots.find(subject).or_else(|| limit.fetch(worker, subject)) else {
-            limit.node.meter.unavailable.increment(1);
-            return false;
-        };
-        let now_us = worker.shared.clock.boot_us();
-        if let Some(reservation) = Reservation::of(&slot, cost, now_us) {
-            self.keep(HeldCost::Cluster(reservation), cost);
-            return false;
-        }
-        let is_used_up = slot.refused_us(cost, now_us).is_some();
-        let wait = (!is_used_up).then(|| attempt.limits.wait.unwrap_or(SHADOW_WAIT));
-        let (limit, at) = (Arc::clone(limit), worker.shared.clock.time().wall);
-        self.others.get_or_insert_default().push(QuotaCharge::Uncovered { limit, part: (slot, cost), at, wait });
-        is_used_up
-    }
 }
 
 impl QuotaCharge {
     #[inline(never)]
     fn settle(self, is_free: bool, worker: &Worker, now_us: u64) {
-        match self {
-            Self::Held(held, tokens) => held.settle(if is_free { 0 } else { tokens }, worker, now_us),
-            Self::Uncovered { .. } if is_free => {}
-            Self::Uncovered { limit, part, at, wait: Some(wait) } => limit.count_later(worker, [part], wait, Some(at)),
-            Self::Uncovered { part: (slot, cost), at, wait: None, .. } => slot.count_uncovered(cost, at),
-        }
+        self.0.settle(if is_free { 0 } else { self.1 }, worker, now_us);
     }
 }
 

@@ -3,6 +3,7 @@
 use super::Attempt;
 use crate::state::{failures::LimitRejection, limit::fields};
 use access::problem::{ProblemType, Rejection, RetryHint};
+use allowances::NO_RETRY_US;
 use costs::Preset;
 use jiff::Timestamp;
 use machine::{bucket::ASK_LATE_US, limit::Rule};
@@ -13,10 +14,11 @@ use std::slice;
 /// The wait to name for the enforced limit at `place`; `None` if waiting brings nothing back.
 pub(super) fn useful_wait_us(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Option<u64> {
     let amount = attempt.amounts.at(place, &attempt.limits.enforced.get(place)?.node.compiled);
+    // Only a denial that the leader has reviewed says so itself.
     let is_futile = amount.is_prepaid
         && matches!(amount.rule, Rule::Quota(_))
         && (retry_us > ASK_LATE_US || amount.rule.burst() == 0);
-    (!is_futile).then_some(retry_us)
+    (!is_futile && retry_us != NO_RETRY_US).then_some(retry_us)
 }
 
 /// The rejection by the enforced limit at `place`, which admits the request in `retry_us`. A quota says when that is.
@@ -24,13 +26,15 @@ pub(super) fn used_up(attempt: &Attempt<'_>, place: usize, retry_us: Option<u64>
     let limits = attempt.limits;
     let rejection =
         Rejection::new(ProblemType::RateLimited, Reason::UsedUp).retrying_after(retry_us.map_or(0, fields::seconds));
-    if !limits.enforced.get(place).is_some_and(|limit| matches!(limit.node.compiled.rule, Rule::Quota(_))) {
-        return rejection;
-    }
+    let amount = limits.enforced.get(place).map(|limit| attempt.amounts.at(place, &limit.node.compiled));
+    let Some(amount) = amount.filter(|amount| matches!(amount.rule, Rule::Quota(_))) else { return rejection };
     // A cheaper request may still be admitted.
     let has_costs = limits.cost > 1 || limits.told.is_some();
     let state = if has_costs { "has too little left for this request" } else { "is used up" };
-    let Some(retry_us) = retry_us else { return rejection.without_retry().telling(format!("the credit {state}")) };
+    let Some(retry_us) = retry_us else {
+        let what = if amount.is_prepaid { "credit" } else { "quota" };
+        return rejection.without_retry().telling(format!("the {what} {state}"));
+    };
     // A window ends on a full second, which the conversion between clocks misses by a few milliseconds.
     let second = attempt.worker.shared.clock.time().wall.plus_ms(retry_us / 1000 + 500).0 / 1000;
     let Some(until) = i64::try_from(second).ok().and_then(|second| Timestamp::from_second(second).ok()) else {

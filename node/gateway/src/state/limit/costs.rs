@@ -31,8 +31,10 @@ pub(crate) struct RouteCosts {
 
 /// How calls are metered against one limit.
 pub(crate) struct LimitCost {
-    /// Index into the route's enforced limits.
+    /// Index into the route's enforced limits, which its shadow limits follow.
     pub(crate) place: usize,
+    /// Whether the limit can reject a call, or cut its response.
+    pub(crate) is_enforced: bool,
     /// The amount that every call reserves, if it is constant.
     pub(crate) reserves: Option<u64>,
     pub(crate) known: CostKnown,
@@ -55,7 +57,7 @@ pub(crate) enum CostKnown {
 
 impl RouteCosts {
     /// Returns `None` if all costs are fixed numbers. `enforced` lists the route's limits that can reject a request.
-    pub(crate) fn of(cost: &Cost, enforced: &[Arc<WorkerLimit>]) -> Option<Box<Self>> {
+    pub(crate) fn of(cost: &Cost, enforced: &[Arc<WorkerLimit>], shadow: &[Arc<WorkerLimit>]) -> Option<Box<Self>> {
         if cost.told().is_empty() {
             return None;
         }
@@ -65,11 +67,13 @@ impl RouteCosts {
         };
         let one = |(place, limit): (usize, &Arc<WorkerLimit>)| {
             let name = limit.name();
-            let told = cost.of(name)?.clone();
+            let (is_enforced, rule) = (limit.node.compiled.is_enforced, limit.node.compiled.rule);
+            let told = cost.of(name).filter(|_| is_enforced || !rule.is_in_flight())?.clone();
             let reads_model = told.prices.is_some() && told.preset.is_none();
             let model = reads_model.then(|| told.model.clone().or_else(|| MeteredCost::MODEL.parse().ok()));
             Some(LimitCost {
                 place,
+                is_enforced,
                 // A limit name needs no escaping.
                 label: format!("\"{name}\":"),
                 reserves: is_fixed(&told).then(|| told.reserve.value(None, |_| None).ok()).flatten(),
@@ -79,7 +83,7 @@ impl RouteCosts {
                 meter: limit.cost_meter(),
             })
         };
-        let costs: SmallVec<[LimitCost; 1]> = enforced.iter().enumerate().filter_map(one).collect();
+        let costs: SmallVec<[LimitCost; 1]> = enforced.iter().chain(shadow).enumerate().filter_map(one).collect();
         let of_request: Vec<ValuePath> =
             costs.iter().flat_map(|cost| cost.told.reserve.fields().chain(cost.model.as_deref())).cloned().collect();
         let preset = costs.iter().find_map(|cost| cost.told.preset);
@@ -91,7 +95,7 @@ impl RouteCosts {
         let reads_answer =
             preset.is_some() || !of_answer.is_empty() || settles_by(|quantity| matches!(quantity, Quantity::Events));
         let is_length = |quantity: &Quantity| matches!(quantity, Quantity::Bytes(_));
-        let counts_request = costs.iter().any(|cost| cost.told.reserve.quantities().any(is_length));
+        let counts_request = costs.iter().any(LimitCost::counts_request);
         Some(Box::new(Self {
             reads_request: counts_request || !of_request.is_empty(),
             preset,
@@ -107,6 +111,11 @@ impl RouteCosts {
         }))
     }
 
+    /// Whether an enforced limit `needs` something of a request. What only shadow limits need is no reason to reject it.
+    pub(crate) fn enforces(&self, needs: impl Fn(&LimitCost) -> bool) -> bool {
+        self.costs.iter().any(|cost| cost.is_enforced && needs(cost))
+    }
+
     /// Whether a cost is read from the response body.
     pub(crate) const fn reads_answer(&self) -> bool {
         self.reads_answer
@@ -118,6 +127,22 @@ impl RouteCosts {
             headers.insert(header::TE, HeaderValue::from_static("trailers"));
             headers.insert(header::CONNECTION, HeaderValue::from_static("te"));
         }
+    }
+}
+
+impl LimitCost {
+    pub(crate) fn has_preset(&self) -> bool {
+        self.told.preset.is_some()
+    }
+
+    /// Whether the reservation depends on fields of the request body.
+    pub(crate) fn reads_fields(&self) -> bool {
+        self.model.is_some() || self.told.reserve.fields().next().is_some()
+    }
+
+    /// Whether the reservation depends on the length of the request body.
+    pub(crate) fn counts_request(&self) -> bool {
+        self.told.reserve.quantities().any(|quantity| matches!(quantity, Quantity::Bytes(_)))
     }
 }
 

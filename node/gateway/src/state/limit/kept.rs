@@ -15,27 +15,22 @@ use crate::state::{
     worker::Worker,
 };
 use access::LimitSelection;
-use allowances::{Slot, TokenResult};
+use allowances::Slot;
 use machine::{Name, Wall, allowance::BucketId, limit::Rule};
 use resources::{
-    compile::{CallerAmount, CompiledLimit, CompiledRoute},
+    compile::{CompiledLimit, CompiledRoute},
     document::{Per, Scope},
     subject::OVERFLOW,
 };
 use std::{
     cmp::Reverse,
     collections::HashMap,
-    sync::{Arc, OnceLock, atomic::Ordering},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 /// The default number of subjects that get their own bucket in a limit with `scope: node`: about ten megabytes.
 pub(crate) const LOCAL_SUBJECTS_MAX: u32 = 100_000;
-/// Maximum requests per worker that wait to be counted by shadow limits. Kept low because each occupies a position in
-/// the queue for allowances, which requests under enforced limits need.
-const SHADOWS_MAX: usize = 256;
-/// How long those requests wait, unless `allowance_wait` is set.
-pub(crate) const SHADOW_WAIT: Duration = Duration::from_millis(250);
 
 /// The state of a limit that all workers of a node share.
 pub(crate) struct NodeLimit {
@@ -132,64 +127,6 @@ impl WorkerLimit {
         let slot = worker.shared.settings.allowances.slot(&id, limit.rule.burst())?;
         self.slots.keep(subject, Arc::clone(&slot), permit);
         Some(slot)
-    }
-
-    /// Counts a request against this shadow limit. Returns whether the limit would have rejected it.
-    pub(crate) fn would_refuse(
-        self: &Arc<Self>,
-        worker: &Worker,
-        limits: &RouteLimits,
-        subject: &[u8],
-        amount: CallerAmount,
-    ) -> bool {
-        if let Some(locals) = &self.node.locals {
-            return locals.reserve(amount, subject, limits.cost, now(worker, Some(amount.rule)), true).is_err();
-        }
-        let Some(slot) = self.slots.find(subject).or_else(|| self.fetch(worker, subject)) else {
-            self.node.meter.unavailable.increment(1);
-            return false;
-        };
-        let parts = [(slot, limits.cost)];
-        match allowances::admit(&parts, worker.shared.clock.boot_us()) {
-            TokenResult::Admitted { .. } => {}
-            TokenResult::Refused { .. } => return true,
-            TokenResult::Dry => self.count_later(worker, parts, limits.wait.unwrap_or(SHADOW_WAIT), None),
-        }
-        false
-    }
-
-    /// Charges the cost in the background once the cluster has responded. The request does not wait. Under a quota,
-    /// it is use of the time `at` even if it gets no tokens.
-    pub(crate) fn count_later(
-        self: &Arc<Self>,
-        worker: &Worker,
-        parts: [SlotCharge; 1],
-        wait: Duration,
-        at: Option<Wall>,
-    ) {
-        let count_uncovered =
-            move |[(slot, cost)]: &[SlotCharge; 1]| at.into_iter().for_each(|at| slot.count_uncovered(*cost, at));
-        let under_way = Arc::clone(&worker.shadows);
-        if under_way.fetch_add(1, Ordering::Relaxed) >= SHADOWS_MAX {
-            under_way.fetch_sub(1, Ordering::Relaxed);
-            self.node.meter.unavailable.increment(1);
-            count_uncovered(&parts);
-            return;
-        }
-        let (limit, allowances) = (Arc::clone(&self.node), Arc::clone(&worker.shared.settings.allowances));
-        // The task ends when the wait does, or with the worker's runtime.
-        tokio::spawn(async move {
-            let verdict = allowances.wait(&parts, wait).await;
-            if !matches!(verdict, TokenResult::Admitted { .. }) {
-                count_uncovered(&parts);
-            }
-            match verdict {
-                TokenResult::Admitted { .. } => {}
-                TokenResult::Refused { .. } => limit.meter.refused.increment(1),
-                TokenResult::Dry => limit.meter.unavailable.increment(1),
-            }
-            under_way.fetch_sub(1, Ordering::Relaxed);
-        });
     }
 }
 
@@ -296,7 +233,7 @@ impl RouteLimits {
             .partition(|place| enforced.get(*place).is_some_and(|limit| limit.node.locals.is_some()));
         let fields = RateLimitFields::of(enforced.iter().map(|limit| &*limit.node.compiled));
         let is_metered = selection.limits(route).any(|limit| route.metered_costs().of(&limit.name).is_some());
-        let told = RouteCosts::of(route.metered_costs(), &enforced).filter(|_| is_metered);
+        let told = RouteCosts::of(route.metered_costs(), &enforced, &shadow).filter(|_| is_metered);
         let (cost, wait, of_messages) = (route.cost, route.allowance_wait, route.limits_messages());
         let admit_locally = !has_cluster_places && shared.iter().filter_map(compiled).all(|limit| limit.admits_locally);
         let has_plans = enforced.iter().chain(&shadow).any(|limit| limit.node.compiled.plans.is_some());

@@ -2,7 +2,10 @@
 //! [`machine::Feature::UsageLedger`].
 
 use super::{Account, Holding, InFlight};
-use machine::bucket::{AllowanceId, BucketReport, Spent, UseReport};
+use machine::{
+    Feature,
+    bucket::{AllowanceId, BucketReport, Spent, UseReport},
+};
 
 /// A report on a share that is this close to its deadline may arrive in the next window, after an election.
 const ENDING_US: u64 = 3_000_000;
@@ -28,7 +31,7 @@ impl Account {
     /// until the cluster has answered the share's last report.
     pub(super) fn is_ending(&self, holding: &Holding) -> bool {
         let is_near = holding.deadline_us.saturating_sub(ENDING_US) <= self.seen_us;
-        self.keeps_book && holding.standing.is_some() && is_near
+        self.level.has(Feature::UsageLedger) && holding.standing.is_some() && is_near
     }
 
     /// Notes when spending the closed allowances had stopped, and which of them are ending by now.
@@ -46,7 +49,7 @@ impl Account {
         let (holding, kept) = (&closed.holding, closed.kept());
         let spent = holding.spent();
         // Even for a rate: the node may not know yet that the limit has become a quota.
-        if self.keeps_book {
+        if self.level.has(Feature::UsageLedger) {
             let mut reports =
                 holding.exceptions.reports(holding.allowance, spent, kept.saturating_sub(spent)).peekable();
             // Without a time of its own, the share had stopped by its deadline.
@@ -65,7 +68,7 @@ impl Account {
         if self.next_uncovered_us().is_none_or(|due_us| now_us < due_us) {
             return;
         }
-        let report = self.slot.uncovered.take(number).filter(|_| self.keeps_book);
+        let report = self.slot.uncovered.take(number).filter(|_| self.level.has(Feature::UsageLedger));
         let book = self.book.get_or_insert_default();
         book.pending.extend(report);
         book.uncovered_us = now_us.saturating_add(UNCOVERED_US);
@@ -94,7 +97,7 @@ impl Account {
         }
         let (holdings, standing) = (self.slot.holdings.load(), self.slot.standing.load());
         let all = || holdings.iter().chain(standing.iter()).chain(self.in_flight.iter().map(|it| &it.holding));
-        for report in spending.iter().filter(|_| self.keeps_book) {
+        for report in spending.iter().filter(|_| self.level.has(Feature::UsageLedger)) {
             if let BucketReport::Used { allowance, spent } = report.meaning()
                 && let Some(holding) = all().find(|it| it.allowance == allowance)
             {

@@ -29,7 +29,7 @@ fn id() -> BucketId {
 /// A ledger that holds an allowance of `amount` tokens, from time 0 until 2 s.
 fn holding(amount: u64) -> (Ledger, Arc<Slot>) {
     let mut ledger = Ledger::new(1, 77, PACE);
-    ledger.enable_holds();
+    ledger.adopt_level(machine::Feature::Holds.level());
     let slot = ledger.slot(&id(), 100, 0);
     grant(&mut ledger, &slot, 5, amount, 0);
     (ledger, slot)
@@ -235,7 +235,7 @@ fn concurrent_calls_and_refresher_conserve_tokens() {
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
     let pace = RefreshSettings { cycle_us: 1, renew_us: 20, election_us: 10, idle_us: 1_000, return_us: 2, ..PACE };
     let mut ledger = Ledger::new(1, 77, pace);
-    ledger.enable_holds();
+    ledger.adopt_level(machine::Feature::Holds.level());
     let slot = ledger.slot(&id(), 1_000, 0);
     let (now, used, stop) = (AtomicU64::new(1), AtomicU64::new(0), AtomicBool::new(false));
     let (mut granted, mut spent) = (0, 0);
