@@ -9,6 +9,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod accounts;
 mod exceptions;
 mod files;
 mod generate;
@@ -31,10 +32,7 @@ const LONG_RUN: u64 = 1_000;
 
 #[test]
 fn generated_histories_keep_the_laws() {
-    let seeds = env::var("QUORATE_SEEDS").map_or(FIXED_SEEDS, |text| {
-        let (first, end) = text.split_once("..").expect("QUORATE_SEEDS=FIRST..END");
-        first.parse().unwrap()..end.parse().unwrap()
-    });
+    let seeds = seeds_or(FIXED_SEEDS);
     let (mut reach, mut groups) = (reach::Reach::default(), BTreeMap::<_, Vec<_>>::new());
     let results = in_parallel(seeds.clone(), |seed| {
         let (reach, failure) = run::run(&generate::history(seed));
@@ -74,6 +72,13 @@ fn stored_histories_keep_the_laws() {
 
 fn report(failure: &Failure) -> String {
     format!("{}\n{}\n{}", failure.transcript.join("\n"), failure.group(), failure.breach.2)
+}
+
+fn seeds_or(fixed: Range<u64>) -> Range<u64> {
+    env::var("QUORATE_SEEDS").map_or(fixed, |text| {
+        let (first, end) = text.split_once("..").expect("QUORATE_SEEDS=FIRST..END");
+        first.parse().unwrap()..end.parse().unwrap()
+    })
 }
 
 fn setting(name: &str, default: usize) -> usize {

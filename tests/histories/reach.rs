@@ -22,13 +22,13 @@ const OMITTED: &[(&str, &str)] = &[
     ),
     (
         "ca/rotate ca/finish cluster/create-join-token cluster/revoke-join-token cluster/transfer-leader \
-         cluster/finalize-upgrade cluster/put-settings members/remove members/promote members/demote secrets/reseal",
+         cluster/put-settings members/remove members/promote members/demote secrets/reseal",
         "it administers the nodes, which the life test does",
     ),
     ("logins/begin logins/finish console/sign-in", "it needs an identity provider or a browser"),
     ("revocations/revoke-certificate", "the node has no HTTPS listener"),
     ("cache/purge", "no route has a cache"),
-    ("usage/correct", "it moves credit and overage, which the model lacks"),
+    ("usage/correct cluster/finalize-upgrade", "the stories of `accounts` make it"),
 ];
 
 /// The steps on one kind of object. Each must follow each, on the same object.

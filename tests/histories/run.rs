@@ -5,6 +5,9 @@ mod previews;
 mod quotas;
 mod reversals;
 
+pub use calls::applying;
+pub use quotas::wait_until;
+
 use crate::{
     exceptions,
     model::{

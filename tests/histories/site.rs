@@ -41,10 +41,20 @@ impl rustls::time_provider::TimeProvider for ClockAhead {
 
 impl Site {
     pub fn start() -> Self {
+        let mut site = Self::prepare(None);
+        site.run();
+        site
+    }
+
+    /// Initializes a node, which may be of another release.
+    pub fn prepare(program: Option<PathBuf>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut node = Node::prepare(folder.path(), "n1", "");
         let settings = [("QUORATE_ACCESS_LOG", "off"), ("QUORATE_DRAIN_DELAY", "0s"), ("QUORATE_GATEWAY_WORKERS", "1")];
         node.environment = settings.map(|(name, value)| (name, value.to_owned())).into();
+        if let Some(program) = program {
+            node.program = program;
+        }
         let init = node.quorate("init", &[]);
         assert_eq!(init.code, 0, "{init}");
         let gateway = Wire::new(&node.gateway, None);
@@ -52,11 +62,10 @@ impl Site {
             Self { node, gateway, certificates: BTreeMap::new(), operators: BTreeMap::new(), offset_ms: 0, folder };
         // No day ends by itself. The cluster follows a step of less than an hour at once.
         site.move_clock(if admin::now_ms() % DAY_MS > DAY_MS - HOUR_MS / 4 { HOUR_MS / 2 } else { 0 });
-        site.run();
         site
     }
 
-    fn run(&mut self) {
+    pub fn run(&mut self) {
         let faults = self.path("faults.toml");
         self.node.run_with(|command| {
             command.args(["--unsafe-test-faults", &faults]);
@@ -94,13 +103,14 @@ impl Site {
         let command = ["--unsafe-test-faults", &faults, "snapshot", "restore", &backup, "-o", "json"];
         let options = ["--config", &config, "--surviving", &old, "--accept-loss-after", &revision];
         let output = quorate(&[&command[..], &options].concat()).done();
+        fs::remove_dir_all(&old).unwrap();
         self.run();
         output
     }
 
-    pub fn next_day(&mut self) {
-        let midnight_ms = (self.now_ms() / DAY_MS + 1) * DAY_MS;
-        self.move_clock(DAY_MS);
+    pub fn skip_days(&mut self, days: u64) {
+        let midnight_ms = (self.now_ms() / DAY_MS + days) * DAY_MS;
+        self.move_clock(days * DAY_MS);
         eventually("the cluster follows the date", || {
             let date = self.read("dates/get-date");
             if number(&date, "step_ms") > 0 {
@@ -144,7 +154,10 @@ impl Site {
     pub fn ask(&mut self, certificate: Number, requests: &[String]) -> Vec<Response> {
         self.operator(certificate).ask_all(requests).unwrap_or_else(|error| {
             assert_ne!(certificate, FIRST_ADMIN, "{error}");
-            requests.iter().map(|_| Response { status: 401, body: error.to_string().into() }).collect()
+            requests
+                .iter()
+                .map(|_| Response { status: 401, retry_after: None, body: error.to_string().into() })
+                .collect()
         })
     }
 

@@ -4,7 +4,8 @@
 use std::{
     io::{BufRead, BufReader, Error, ErrorKind, Read, Result, Write},
     net::TcpStream,
-    sync::Arc,
+    sync::{Arc, Barrier},
+    thread,
     time::Duration,
 };
 use tests::json::Value;
@@ -20,6 +21,7 @@ pub struct Wire {
 
 pub struct Response {
     pub status: u16,
+    pub retry_after: Option<u64>,
     pub body: Vec<u8>,
 }
 
@@ -43,6 +45,22 @@ impl Wire {
 
     pub fn ask(&mut self, request: String) -> Response {
         self.ask_all(&[request]).expect("a response").remove(0)
+    }
+
+    /// Sends each request on a connection of its own, all at the same moment.
+    pub fn ask_at_once(address: &str, requests: &[String]) -> Vec<Response> {
+        let start = &Barrier::new(requests.len());
+        thread::scope(|scope| {
+            let calls = Vec::from_iter(requests.iter().map(|request| {
+                scope.spawn(move || {
+                    let mut wire = Self::new(address, None);
+                    wire.stream = wire.connect().ok();
+                    start.wait();
+                    wire.ask(request.clone())
+                })
+            }));
+            calls.into_iter().map(|call| call.join().unwrap()).collect()
+        })
     }
 
     /// Connects again if the server closes a connection that has served a request.
@@ -85,12 +103,13 @@ impl Response {
 
 fn read(stream: &mut impl BufRead) -> Result<Response> {
     let status = line(stream)?[9..12].parse().map_err(Error::other)?;
-    let (mut length, mut body) = (None, Vec::new());
+    let (mut length, mut retry_after, mut body) = (None, None, Vec::new());
     loop {
         let header = line(stream)?;
         if header.is_empty() {
             break;
         }
+        retry_after = retry_after.or(header.strip_prefix("retry-after: ").and_then(|text| text.parse().ok()));
         length = length.or(header.strip_prefix("content-length: ").and_then(|text| text.parse().ok()));
     }
     loop {
@@ -99,7 +118,7 @@ fn read(stream: &mut impl BufRead) -> Result<Response> {
         stream.read_exact(&mut piece)?;
         body.append(&mut piece);
         if length.is_some() || (line(stream)?.is_empty() && size == 0) {
-            return Ok(Response { status, body });
+            return Ok(Response { status, retry_after, body });
         }
     }
 }

@@ -137,7 +137,13 @@ impl Node {
             Payload::Acquires { acquires, .. } => {
                 leading.in_flight = leading.in_flight.filter(|in_flight| *in_flight != number);
                 let is_gone = &|node, process| !members.contains(&node) || leading.leases.is_replaced(node, process);
-                let entry = ReviewedEntry { acquires, wall: last.wall, buckets: &self.replica.buckets, is_gone };
+                let entry = ReviewedEntry {
+                    acquires,
+                    at: last,
+                    limits: &self.replica.limits,
+                    buckets: &self.replica.buckets,
+                    is_gone,
+                };
                 let allowances = leading.denials.review(&entry, &mut served.answers, now_us);
                 for (acquire, answer) in acquires.iter().zip(served.answers) {
                     let process = acquire.incarnation;

@@ -1,8 +1,10 @@
 //! The seeded simulations of limits and leases.
 
+mod accounts;
 mod crowd;
 mod figures;
 mod ledger;
 mod local_use;
 mod plans;
 mod seeds;
+mod trio;

@@ -4,16 +4,39 @@ use super::{
     admin::{name, operator, put, request},
     seat::{Seat, lock},
 };
-use allowances::{Clock as _, TokenResult, reserve};
+use allowances::{Clock as _, NoPlace, TakenPlace, TokenResult, reserve};
 use machine::{
     Command, Outcome, Wall,
+    adjustment::{AdjustmentAction, LimitAdjustment},
     allowance::BucketId,
+    consumer::ConsumerSpec,
     limit::{Quota, Rule},
+    plan::{ConsumerPart, LimitPlans, LimitSource as _},
+    resource::Change,
 };
 use raft::{Fence, Handle};
 use std::time::Duration;
+use tokio::{sync::Notify, time::Instant};
 
-const LIMIT: &str = "sold";
+const CUSTOMER: &str = "buyer";
+const QUOTA: &str = "sold";
+const PLACES: &str = "seats";
+
+/// One write of the operator. Repeating it changes nothing.
+#[derive(Clone, Copy)]
+pub(super) enum Sale {
+    Quota(Quota),
+    /// The plan `pro` doubles the quota.
+    PlannedQuota(Quota),
+    Plan {
+        is_pro: bool,
+    },
+    Credit {
+        amount: u64,
+        order: u32,
+    },
+    Places(u64),
+}
 
 /// One call of the customer.
 #[derive(Clone, Copy)]
@@ -26,15 +49,22 @@ pub(super) struct PlannedCall {
 /// How a call has ended.
 pub(super) struct CallOutcome {
     pub(super) ended: Wall,
-    /// A rejection has its wait in milliseconds, unless the limit was unavailable.
-    pub(super) verdict: Result<(), Option<u64>>,
+    pub(super) decision: Decision,
 }
 
-/// Creates the customer's quota on all nodes.
-pub(super) async fn sell(seat: &Seat, handle: &Handle, quota: Quota) {
+/// What a node has told the customer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    Admitted,
+    /// With the wait that it names, in milliseconds.
+    Rejected(Option<u64>),
+    Unavailable,
+}
+
+/// Makes a write, and waits until all nodes enforce it.
+pub(super) async fn sell(seat: &Seat, handle: &Handle, sale: &Sale) {
     while let Some(actor) = operator() {
-        let validated_against = handle.view().registry.resources_revision;
-        let command = Command::ApplyResources { validated_against, changes: vec![put(LIMIT, Rule::Quota(quota))] };
+        let command = sale.command(handle.view().registry.resources_revision);
         let fence = Fence::Within(seat.cluster.lease * 4);
         let written = handle.propose(request(&seat.cluster, handle), actor, command, fence).await;
         if written.is_ok_and(|written| matches!(written.outcome, Outcome::Done { .. })) {
@@ -42,21 +72,46 @@ pub(super) async fn sell(seat: &Seat, handle: &Handle, quota: Quota) {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    *lock(&seat.cluster.last_call) = Some(CallOutcome { ended: handle.time().wall, verdict: Ok(()) });
+    tell(seat, handle, Decision::Admitted);
 }
 
 /// Makes a call, and records its outcome.
 pub(super) async fn call(seat: &Seat, handle: &Handle, call: PlannedCall) {
-    let verdict = reserve_and_settle(seat, handle, call).await.map_err(|verdict| match verdict {
-        TokenResult::Refused { retry_us } => Some(retry_us / 1_000),
-        TokenResult::Admitted { .. } | TokenResult::Dry => None,
-    });
-    *lock(&seat.cluster.last_call) = Some(CallOutcome { ended: handle.time().wall, verdict });
+    let decision = match reserve_and_settle(seat, handle, call).await {
+        Ok(()) => Decision::Admitted,
+        Err(TokenResult::Refused { retry_us }) => {
+            Decision::Rejected((retry_us != u64::MAX).then_some(retry_us / 1_000))
+        }
+        Err(TokenResult::Admitted { .. } | TokenResult::Dry) => Decision::Unavailable,
+    };
+    tell(seat, handle, decision);
+}
+
+/// Asks for a place, and records the outcome.
+pub(super) async fn enter(seat: &Seat, handle: &Handle, places: u64, leave: &Notify) {
+    match take_place(seat, handle, places).await {
+        Ok(_place) => {
+            tell(seat, handle, Decision::Admitted);
+            leave.notified().await;
+        }
+        Err(NoPlace::Full) => tell(seat, handle, Decision::Rejected(None)),
+        Err(NoPlace::Unavailable) => tell(seat, handle, Decision::Unavailable),
+    }
+}
+
+async fn take_place(seat: &Seat, handle: &Handle, places: u64) -> Result<TakenPlace, NoPlace> {
+    let allowances = handle.allowances();
+    let slot = allowances.slot(&bucket(PLACES), places).ok_or(NoPlace::Unavailable)?;
+    match slot.take_place(places, seat.clock.boot_us()) {
+        Some(place) => Ok(place),
+        None => allowances.wait_for_place(&slot, places, Instant::now() + allowances.outage().patience()).await,
+    }
 }
 
 async fn reserve_and_settle(seat: &Seat, handle: &Handle, call: PlannedCall) -> Result<(), TokenResult> {
-    let (allowances, id) = (handle.allowances(), BucketId { limit: name(LIMIT), subject: b"acme".as_slice().into() });
-    let amount = handle.view().registry.limits.get(&id.limit).ok_or(TokenResult::Dry)?.rule.burst();
+    let (allowances, id) = (handle.allowances(), bucket(QUOTA));
+    let subject = handle.view().registry.subject_limit(&id, handle.time().wall, None);
+    let amount = subject.ok_or(TokenResult::Dry)?.limit.rule.burst();
     let parts = [(allowances.slot(&id, amount).ok_or(TokenResult::Dry)?, call.reserves)];
     let reservations = match reserve(&parts, seat.clock.boot_us()) {
         Err(TokenResult::Dry) => allowances.wait_reserving(&parts, allowances.outage().patience()).await,
@@ -67,4 +122,46 @@ async fn reserve_and_settle(seat: &Seat, handle: &Handle, call: PlannedCall) -> 
         reservation.settle(call.costs, seat.clock.boot_us());
     }
     Ok(())
+}
+
+fn tell(seat: &Seat, handle: &Handle, decision: Decision) {
+    *lock(&seat.cluster.last_call) = Some(CallOutcome { ended: handle.time().wall, decision });
+}
+
+fn bucket(limit: &str) -> BucketId {
+    BucketId { limit: name(limit), subject: CUSTOMER.as_bytes().into() }
+}
+
+impl Sale {
+    fn command(self, validated_against: u64) -> Command {
+        let change = match self {
+            Self::Quota(quota) => put(QUOTA, Rule::Quota(quota)),
+            Self::Places(places) => put(PLACES, Rule::InFlight(places)),
+            Self::PlannedQuota(quota) => {
+                let plans = LimitPlans {
+                    rules: [(name("pro"), Rule::Quota(Quota { amount: 2 * quota.amount, ..quota }))].into(),
+                    plan_attribute: Some(name("plan")),
+                    day_attribute: None,
+                    consumer_part: Some(ConsumerPart::Name(0)),
+                    thresholds: 0,
+                    windows_kept: 1,
+                };
+                let bytes = br#"{"per":"consumer"}"#.as_slice().into();
+                Change::PutPlannedLimit { name: name(QUOTA), bytes, rule: Rule::Quota(quota), plans: plans.into() }
+            }
+            Self::Plan { is_pro } => {
+                let attributes = [(name("plan"), if is_pro { "pro" } else { "free" }.to_owned())].into();
+                Change::PutConsumer {
+                    name: name(CUSTOMER),
+                    spec: ConsumerSpec { attributes, ..ConsumerSpec::default() },
+                }
+            }
+            Self::Credit { amount, order } => {
+                let action = AdjustmentAction::Credit { amount, id: Some(order.to_string()) };
+                let (bucket, subject, consumer) = (bucket(QUOTA), CUSTOMER.to_owned(), Some(name(CUSTOMER)));
+                return Command::AdjustLimit(Box::new(LimitAdjustment { bucket, subject, consumer, action }));
+            }
+        };
+        Command::ApplyResources { validated_against, changes: vec![change] }
+    }
 }

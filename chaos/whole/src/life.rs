@@ -135,7 +135,8 @@ async fn carry_out(seat: &Arc<Seat>, handle: &Handle, order: Order) {
                 .await;
         }
         Order::Revoke => admin::revoke(seat, handle).await,
-        Order::Sell(quota) => customer::sell(seat, handle, quota).await,
+        Order::Sell(sale) => customer::sell(seat, handle, &sale).await,
+        Order::Enter(places, leave) => customer::enter(seat, handle, places, &leave).await,
         Order::Call(call) => customer::call(seat, handle, call).await,
         Order::ShortenVoterTimeout => {
             let command = Command::PutSettingsWithTimeout {

@@ -5,7 +5,7 @@ use super::{
     Mutation,
     address::Port,
     clock::{NodeClock, now_us},
-    customer::{CallOutcome, PlannedCall},
+    customer::{CallOutcome, PlannedCall, Sale},
     disk::Disk,
     record::Record,
     shape::Shape,
@@ -59,8 +59,10 @@ pub(super) enum Order {
     Voters(u8),
     /// Revokes a key, and retries until that is acknowledged.
     Revoke,
-    /// Creates the customer's quota.
-    Sell(machine::limit::Quota),
+    /// Changes what the customer is sold.
+    Sell(Sale),
+    /// Takes one of so many places of the customer, and holds it until it is told to leave.
+    Enter(u64, Arc<tokio::sync::Notify>),
     /// Makes a call of the customer.
     Call(PlannedCall),
     /// Raises the feature level.

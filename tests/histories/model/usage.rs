@@ -131,7 +131,7 @@ impl Account {
     }
 
     pub(super) fn take_back(&mut self, order: Name) -> Result<(), Not> {
-        // What counts as unspent depends on whether the node has reported its use.
+        // The stories of `accounts` take back grants in use.
         skip_if(self.used > 0)?;
         self.grants.get_mut(&order).ok_or(Not::Accepted("there is no such order"))?.1 = 0;
         Ok(())

@@ -174,7 +174,7 @@ impl Run {
     }
 }
 
-pub(super) fn applying(text: &str) -> Value {
+pub fn applying(text: &str) -> Value {
     json!({ "files": [{ "name": "file.yaml", "text": text }], "deletions_agreed": DELETIONS })
 }
 

@@ -9,8 +9,6 @@ use crate::{
 };
 use std::{
     collections::BTreeMap,
-    sync::Barrier,
-    thread,
     time::{Duration, Instant},
 };
 use tests::json::{Value, list, number, text};
@@ -24,38 +22,26 @@ impl Run {
         costs.iter().try_for_each(|cost| self.pay(credential, limit, *cost, &mut left).map(drop))
     }
 
-    /// After concurrent requests, a quota's last tokens can be split between the node and the bucket for half a second,
-    /// too few on either side for a higher cost. That is a known fault, so only rejections of the cost 1 are judged here.
+    /// A rejection among concurrent requests must not fit into what the admitted ones have left.
     pub(super) fn drain(&mut self, credential: Number, limit: Name, costs: &[u64]) -> Checked {
         let mut left = self.model.left(self.model.charged(credential, limit).expect("a bucket"));
-        let client = |cost: &u64| (Wire::new(&self.site.node.gateway, None), self.paid(credential, limit, *cost));
-        let (mut clients, start) = (Vec::from_iter(costs.iter().map(client)), Barrier::new(costs.len()));
+        let requests = Vec::from_iter(costs.iter().map(|cost| self.paid(credential, limit, *cost)));
         loop {
-            let statuses: Vec<u16> = thread::scope(|scope| {
-                let calls = Vec::from_iter(clients.iter_mut().map(|(wire, request)| {
-                    scope.spawn(|| {
-                        start.wait();
-                        wire.ask(request.clone()).status
-                    })
-                }));
-                calls.into_iter().map(|call| call.join().unwrap()).collect()
-            });
+            let statuses =
+                Vec::from_iter(Wire::ask_at_once(&self.site.node.gateway, &requests).iter().map(|it| it.status));
             let outcomes = || costs.iter().zip(&statuses);
             let spent: u64 = outcomes().filter(|it| *it.1 == 200).map(|it| it.0).sum();
-            let is_exact = spent <= left
-                && outcomes().all(|(cost, it)| *it == 200 || (*it == 429 && (*cost > 1 || spent == left)));
+            let is_exact =
+                spent <= left && outcomes().all(|(cost, it)| *it == 200 || (*it == 429 && spent + cost > left));
             ensure!(is_exact, Law::Model, "exactly what fits is admitted", "{costs:?} of {left} got {statuses:?}");
             left -= spent;
             if statuses.contains(&429) {
                 break;
             }
         }
-        for cost in [COSTS[2], COSTS[1]] {
-            while left >= 3 * cost && self.site.gateway.ask(self.paid(credential, limit, cost)).status == 200 {
-                left -= cost;
-            }
+        for cost in COSTS.into_iter().rev() {
+            while self.pay(credential, limit, cost, &mut left)? {}
         }
-        while self.pay(credential, limit, 1, &mut left)? {}
         Ok(())
     }
 
@@ -81,7 +67,7 @@ impl Run {
             let reported = |page: Value| list(&page, "rows").iter().map(|row| number(row, "used")).sum::<u64>();
             wait_until(|| reported(self.site.read(&report)) == self.model.booked(bucket));
         }
-        self.site.next_day();
+        self.site.skip_days(1);
         self.reach.count("dates/accept-date");
         wait_until(|| buckets(next).into_iter().all(|bucket| self.usage(bucket).0 == next.amount(bucket)));
     }
@@ -143,7 +129,7 @@ fn buckets(model: &Model) -> Vec<Bucket> {
 }
 
 /// Gives up in silence, so that the caller's law reports the difference.
-fn wait_until(mut holds: impl FnMut() -> bool) {
+pub fn wait_until(mut holds: impl FnMut() -> bool) {
     let started = Instant::now();
     tests::eventually("the wait ends", || if holds() || started.elapsed() > PATIENCE { Ok(()) } else { Err("") });
 }

@@ -1,7 +1,7 @@
 //! Compares what the cluster bills with what the calls really cost.
 
-use super::world::{BillingBug, BillingRun, CUSTOMERS, LIMITS, PREPAID, bucket};
-use crate::plans::name;
+use super::world::{BillingBug, BillingRun, CUSTOMERS, LIMITS, PREPAID};
+use crate::trio::{bucket, name};
 use machine::{
     Feature, Name, State, Wall,
     allowance::BucketId,
@@ -54,7 +54,7 @@ impl BillingJob {
 
 impl BillingRun {
     fn rows(&self, limit: &str, window: ReportedWindow) -> Vec<(BucketId, WindowUsage)> {
-        let rows = self.state.usage_report(&name(limit), window, None, 9_999, self.at()).rows;
+        let rows = self.trio.state.usage_report(&name(limit), window, None, 9_999, self.trio.at()).rows;
         rows.into_iter().map(|(subject, row)| (BucketId { limit: name(limit), subject }, row)).collect()
     }
 
@@ -76,31 +76,35 @@ impl BillingRun {
         for (key, bill) in self.bills() {
             let truth = self.truth.get(&key).copied().unwrap_or_default();
             if bill.used > truth.used || bill.estimated > truth.estimated {
-                return Err(format!("overbilled: {key:?} has {bill:?} for {truth:?} at {} µs", self.now_us));
+                return Err(format!("overbilled: {key:?} has {bill:?} for {truth:?} at {} µs", self.trio.now_us));
             }
             // Nothing covers use beyond a shadow quota, and earlier levels lose held tokens in an edit.
             let is_covered = key.bucket.limit.as_str() != "shadow" && !self.is_old;
             if is_covered && truth.used + truth.estimated - truth.doubt > bill.used + bill.estimated + bill.doubt {
-                return Err(format!("unaccounted: {key:?} has {bill:?} for {truth:?} at {} µs", self.now_us));
+                return Err(format!("unaccounted: {key:?} has {bill:?} for {truth:?} at {} µs", self.trio.now_us));
             }
         }
         for id in
             CUSTOMERS.map(|customer| bucket("metered", customer)).iter().filter(|_| !self.has_faults && !self.is_old)
         {
-            let carried =
-                self.state.buckets.peek_quota(&self.state.registry, self.at(), id).map(|it| it.quota_use().carried);
+            let carried = self
+                .trio
+                .state
+                .buckets
+                .peek_quota(&self.trio.state.registry, self.trio.at(), id)
+                .map(|it| it.quota_use().carried);
             if carried > Some(0) {
-                return Err(format!("deducted from the next window: {carried:?} of {id:?} at {} µs", self.now_us));
+                return Err(format!("deducted from the next window: {carried:?} of {id:?} at {} µs", self.trio.now_us));
             }
         }
-        if self.state.registry.has(Feature::UsageLedger) { self.job.read(&self.state) } else { Ok(()) }
+        if self.trio.state.registry.has(Feature::UsageLedger) { self.job.read(&self.trio.state) } else { Ok(()) }
     }
 
     /// Ten seconds after the last call, two hours later, and on the first of the next month.
     pub(super) fn check_settled(&mut self) -> Result<(), String> {
         self.check()?;
-        machine::invariant::check(&self.state)?;
-        if State::from_records(self.state.records()).as_ref() != Ok(&self.state) {
+        machine::invariant::check(&self.trio.state)?;
+        if State::from_records(self.trio.state.records()).as_ref() != Ok(&self.trio.state) {
             return Err("the state does not read back".to_owned());
         }
         let bills = self.bills();
@@ -112,33 +116,33 @@ impl BillingRun {
                 return Err(format!("not billed: {key:?} has {bill:?} for {truth:?}"));
             }
         }
-        self.wait_until(self.at().wall.plus_ms(120_000));
+        self.wait_until(self.trio.at().wall.plus_ms(120_000));
         self.check()?;
-        self.wait_until(self.at().wall.plus_ms(2 * 3_600_000));
+        self.wait_until(self.trio.at().wall.plus_ms(2 * 3_600_000));
         let later = self.bills();
         if let Some((key, _)) =
             bills.iter().find(|(key, bill)| key.minute.is_none() && later.get(key).map_or(0, |it| it.used) != bill.used)
         {
             return Err(format!("erased: {key:?} had {:?}, and has {:?}", bills[key], later.get(key)));
         }
-        self.wait_until(Window::Month.end(self.at().wall).plus_ms(3_600_000));
-        let previous = self.rows("monthly", ReportedWindow::Before(self.at().wall));
+        self.wait_until(Window::Month.end(self.trio.at().wall).plus_ms(3_600_000));
+        let previous = self.rows("monthly", ReportedWindow::Before(self.trio.at().wall));
         for id in CUSTOMERS.map(|customer| bucket("monthly", customer)) {
             let used: u64 = previous.iter().filter(|(of, _)| *of == id).map(|(_, row)| row.used).sum();
             if bills.iter().any(|(key, bill)| key.bucket == id && bill.used != used) {
                 return Err(format!("not in the previous window: {id:?} has {previous:?}"));
             }
         }
-        if self.state.registry.has(Feature::UsageLedger) { self.check_records(&bills) } else { Ok(()) }
+        if self.trio.state.registry.has(Feature::UsageLedger) { self.check_records(&bills) } else { Ok(()) }
     }
 
     /// The records that the job has read add up to the reports, and the credit to the orders.
     fn check_records(&mut self, bills: &BTreeMap<BillKey, Bill>) -> Result<(), String> {
-        self.job.read(&self.state)?;
+        self.job.read(&self.trio.state)?;
         if !self.job.records.is_sorted_by(|(_, one), (_, next)| one.number < next.number) {
             return Err("a record was read twice".to_owned());
         }
-        for kept in self.state.usage_records(None, None, usize::MAX).unwrap().records {
+        for kept in self.trio.state.usage_records(None, None, usize::MAX).unwrap().records {
             if !self.job.records.contains(&kept) {
                 return Err(format!("a record was skipped, or has changed: {kept:?}"));
             }
@@ -152,8 +156,12 @@ impl BillingRun {
         let (id, (quota, overage, order)) = (bucket("prepaid", "acme"), PREPAID);
         let sum = self.job.sum(&id);
         let taken = u64::try_from(sum.credit_used + sum.credit_estimated).unwrap();
-        if taken + self.state.credit_left(&id) != self.orders * order {
-            return Err(format!("credit: {} orders, {sum:?} and {} left", self.orders, self.state.credit_left(&id)));
+        if taken + self.trio.state.credit_left(&id) != self.orders * order {
+            return Err(format!(
+                "credit: {} orders, {sum:?} and {} left",
+                self.orders,
+                self.trio.state.credit_left(&id)
+            ));
         }
         // Only a call that ends after its window can spend credit that the next window has admitted too.
         let windows = self.truth.iter().filter(|(key, _)| key.bucket == id);
@@ -161,6 +169,10 @@ impl BillingRun {
         if beyond > self.orders * order && !self.has_faults {
             return Err(format!("G1: {beyond} were admitted beyond quota and overage, after {} orders", self.orders));
         }
-        if self.state.buckets.ledger.is_due(self.at().wall) { Err("the ledger never rests".to_owned()) } else { Ok(()) }
+        if self.trio.state.buckets.ledger.is_due(self.trio.at().wall) {
+            Err("the ledger never rests".to_owned())
+        } else {
+            Ok(())
+        }
     }
 }

@@ -1,25 +1,20 @@
 //! The moves of a run, and what really happened in it.
 
 use super::checks::{Bill, BillKey, BillingJob};
-use crate::plans::{PACE, START_MS, initialize, member, name, token};
+use crate::trio::{SECOND_US, START_MS, Trio, bucket, name};
 use machine::{
-    Actor, At, Command, Effects, Entry, FEATURE_LEVEL_MAX, Feature, Outcome, Proposal, RequestId, State, Tick, Wall,
-    adjustment::{AdjustmentAction, LimitAdjustment},
-    allowance::{Acquire, AcquireReply, BucketId},
-    bucket::{AllowanceId, BucketReport, Terms, UseReport},
+    Command, FEATURE_LEVEL_MAX, Feature, Wall,
+    adjustment::AdjustmentAction,
+    allowance::BucketId,
+    bucket::{AllowanceId, BucketReport, UseReport},
     consumer::ConsumerSpec,
     limit::{Quota, Rate, Rule, Window},
     plan::{ConsumerPart, LimitPlans},
     resource::{Change, Kind},
 };
-use session::{
-    lease::Lease,
-    ledger::{Ledger, Reservation, Slot, TokenResult, reserve},
-};
-use sim::random::Random;
+use session::ledger::{Reservation, Slot, TokenResult, reserve};
 use std::{collections::BTreeMap, sync::Arc};
 
-const SECOND_US: u64 = 1_000_000;
 const STEP_US: u64 = 10_000;
 /// The run starts this long before a minute ends, and lasts through the end of the next.
 const FIRST_END_US: u64 = 12 * SECOND_US;
@@ -48,18 +43,13 @@ pub(super) enum BillingBug {
 }
 
 pub(super) struct BillingRun {
-    random: Random,
+    pub(super) trio: Trio,
     pub(super) bug: Option<BillingBug>,
     pub(super) is_old: bool,
     /// Whether the run has crashes and lost messages, and whether a node has crashed.
     pub(super) has_faults: bool,
     pub(super) has_crashed: bool,
-    pub(super) now_us: u64,
-    /// How long ticks have stood still, and when the present election ends.
-    stalled_us: u64,
-    elected_us: u64,
-    pub(super) state: State,
-    nodes: Vec<BillingNode>,
+    workers: [BillingWorker; 3],
     /// The rule and the unit of `edited` as the operator has written them; `None` while it is deleted.
     edited: Option<(Rule, &'static str)>,
     /// For each allowance of a quota: the bill that it belongs to, and the revision at its grant.
@@ -69,17 +59,12 @@ pub(super) struct BillingRun {
     pub(super) truth: BTreeMap<BillKey, Bill>,
     pub(super) orders: u64,
     pub(super) job: BillingJob,
-    proposals: u128,
 }
 
-struct BillingNode {
-    ledger: Ledger,
-    enforced: State,
-    enforces_us: u64,
+#[derive(Default)]
+struct BillingWorker {
     waiting: Option<[(Arc<Slot>, u64); 1]>,
     calls: Vec<SimulatedCall>,
-    sent: Vec<(u64, Acquire)>,
-    replies: Vec<(u64, u64, AcquireReply)>,
 }
 
 struct SimulatedCall {
@@ -89,10 +74,6 @@ struct SimulatedCall {
     /// `None` if the gateway fails it.
     cost: Option<u64>,
     is_estimate: bool,
-}
-
-pub(super) fn bucket(limit: &str, customer: &str) -> BucketId {
-    BucketId { limit: name(limit), subject: customer.as_bytes().into() }
 }
 
 const fn quota(amount: u64, window: Window) -> Rule {
@@ -119,49 +100,32 @@ fn consumer(customer: &str, plan: &str) -> Change {
     Change::PutConsumer { name: name(customer), spec: ConsumerSpec { attributes, ..ConsumerSpec::default() } }
 }
 
-impl BillingNode {
-    fn new(node: u64, process: u64) -> Self {
-        Self {
-            ledger: Ledger::new(node, process, PACE).with_lease(Arc::new(Lease::until(u64::MAX))),
-            enforced: State::default(),
-            enforces_us: 0,
-            waiting: None,
-            calls: Vec::new(),
-            sent: Vec::new(),
-            replies: Vec::new(),
-        }
-    }
-}
-
 impl BillingRun {
     pub(super) fn new(seed: u64, level: u32, bug: Option<BillingBug>) -> Self {
         let is_old = !Feature::UsageLedger.is_at(level);
         let mut run = Self {
-            random: Random::new(seed),
+            trio: Trio::new(seed, level, START_MS + 60_000 - FIRST_END_US / 1_000),
             bug,
             is_old,
             has_faults: seed % 2 == 1 && bug != Some(BillingBug::None),
             has_crashed: false,
-            now_us: 0,
-            stalled_us: 0,
-            elected_us: 0,
-            state: State::default(),
-            nodes: (1..=3).map(|node| BillingNode::new(node, node)).collect(),
+            workers: Default::default(),
             edited: Some((MONTHLY, "calls")),
             grants: BTreeMap::new(),
             endings: BTreeMap::new(),
             truth: BTreeMap::new(),
             orders: 0,
             job: BillingJob::default(),
-            proposals: 0,
         };
-        run.propose(Actor::Bootstrap, initialize(level));
-        for number in [2, 3] {
-            run.write(Command::CreateJoinToken(token(number)));
-            let (token, spec) = ([number; 32], member(number));
-            run.propose(Actor::Node(1), Command::AdmitMember { token, spec, public_key: vec![number], learner: false });
-        }
-        run.apply(vec![
+        run.trio.lossy_us = if run.has_faults { BUSY_US } else { 0 };
+        run.trio.retires = bug != Some(BillingBug::TokensOutliveEdits);
+        run.trio.omits = match bug {
+            Some(BillingBug::ShadowStopsCounting) => |it| matches!(it, BucketReport::Use(UseReport::Uncovered { .. })),
+            Some(BillingBug::NotItemized) => |it| matches!(it, BucketReport::Use(_)),
+            Some(BillingBug::StopIsNotReported) => |it| matches!(it, BucketReport::Stopped { .. }),
+            _ => |_| false,
+        };
+        run.trio.apply(vec![
             limit("edited", MONTHLY, r#","unit":"calls""#),
             limit("monthly", MONTHLY, ""),
             limit("metered", quota(1_000_000, Window::Minute), ""),
@@ -175,52 +139,27 @@ impl BillingRun {
 
     pub(super) fn run(mut self) -> Result<(), String> {
         let mut quiet_us = BUSY_US;
-        while self.now_us < quiet_us + 11 * SECOND_US {
-            self.now_us += if self.now_us < BUSY_US { STEP_US } else { 10 * STEP_US };
+        while self.trio.now_us < quiet_us + 11 * SECOND_US {
+            self.trio.now_us += if self.trio.now_us < BUSY_US { STEP_US } else { 10 * STEP_US };
             self.elect();
             for node in 0..3 {
-                self.enforce(node);
+                self.trio.enforce_late(node);
                 self.exchange(node);
                 self.end_calls(node);
                 self.serve(node)?;
             }
-            if self.nodes.iter().any(|node| !node.calls.is_empty()) {
-                quiet_us = quiet_us.max(self.now_us);
+            if self.workers.iter().any(|worker| !worker.calls.is_empty()) {
+                quiet_us = quiet_us.max(self.trio.now_us);
             }
-            if self.now_us >= self.elected_us {
+            if self.trio.now_us >= self.trio.elected_us {
                 self.operate();
-                if self.now_us.is_multiple_of(SECOND_US) {
-                    self.enter(Vec::new(), Vec::new());
+                if self.trio.now_us.is_multiple_of(SECOND_US) {
+                    self.trio.enter(Vec::new(), Vec::new());
                     self.check()?;
                 }
             }
         }
         self.check_settled()
-    }
-
-    pub(super) fn at(&self) -> At {
-        let wall = Wall(START_MS + (60 * SECOND_US - FIRST_END_US + self.now_us) / 1_000);
-        At { tick: Tick(self.now_us - self.stalled_us), wall }
-    }
-
-    pub(super) fn enter(&mut self, proposals: Vec<Proposal>, acquires: Vec<Acquire>) -> Effects {
-        let terms = Terms { ttl_us: 2 * SECOND_US, margin_us: 40_000 };
-        self.state.apply_entry(1, &Entry { at: self.at(), terms, proposals, acquires })
-    }
-
-    fn propose(&mut self, actor: Actor, command: Command) {
-        self.proposals += 1;
-        let request = RequestId { issued: self.at().wall, random: self.proposals };
-        let outcome = self.enter(vec![Proposal { request, actor, command }], Vec::new()).applied.remove(0).outcome;
-        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
-    }
-
-    fn write(&mut self, command: Command) {
-        self.propose(Actor::Operator(name("root")), command);
-    }
-
-    fn apply(&mut self, changes: Vec<Change>) {
-        self.write(Command::ApplyResources { validated_against: self.state.registry.resources_revision, changes });
     }
 
     /// Whether the run makes the moves that show this bug of an earlier level.
@@ -230,49 +169,50 @@ impl BillingRun {
 
     /// Sometimes loses the leader, most often just before a window ends.
     fn elect(&mut self) {
-        if self.now_us < self.elected_us {
-            self.stalled_us += STEP_US;
+        if self.trio.now_us < self.trio.elected_us {
+            self.trio.stalled_us += STEP_US;
             return;
         }
-        let is_before_end = (self.now_us + 60 * SECOND_US - FIRST_END_US + SECOND_US) % (60 * SECOND_US) < SECOND_US;
-        let chance = if is_before_end { 10 } else { u64::from(self.now_us.is_multiple_of(100 * STEP_US)) * 20 };
-        if self.now_us < BUSY_US - 3 * SECOND_US
+        let is_before_end =
+            (self.trio.now_us + 60 * SECOND_US - FIRST_END_US + SECOND_US) % (60 * SECOND_US) < SECOND_US;
+        let chance = if is_before_end { 10 } else { u64::from(self.trio.now_us.is_multiple_of(100 * STEP_US)) * 20 };
+        if self.trio.now_us < BUSY_US - 3 * SECOND_US
             && self.shows(BillingBug::LateUseIsDropped)
-            && self.random.chance(chance)
+            && self.trio.random.chance(chance)
         {
-            self.elected_us = self.now_us + self.random.between(SECOND_US, 2 * SECOND_US);
+            self.trio.elected_us = self.trio.now_us + self.trio.random.between(SECOND_US, 2 * SECOND_US);
         }
     }
 
     fn operate(&mut self) {
-        if self.bug == Some(BillingBug::None) && self.now_us == BUSY_US / 2 {
-            self.write(Command::RaiseFeatureLevel { level: FEATURE_LEVEL_MAX });
+        if self.bug == Some(BillingBug::None) && self.trio.now_us == BUSY_US / 2 {
+            self.trio.write(Command::RaiseFeatureLevel { level: FEATURE_LEVEL_MAX });
         }
-        if !(3 * SECOND_US..BUSY_US).contains(&self.now_us) || !self.random.chance(6) {
+        if !(3 * SECOND_US..BUSY_US).contains(&self.trio.now_us) || !self.trio.random.chance(6) {
             return;
         }
-        let customer = *self.random.pick(&CUSTOMERS).unwrap();
+        let customer = *self.trio.random.pick(&CUSTOMERS).unwrap();
         let edits = self.shows(BillingBug::EditsAreBilled) || self.shows(BillingBug::ShortWindowsDisplaceMonths);
-        match self.random.between(0, 11) {
+        match self.trio.random.between(0, 11) {
             0..=4 if edits => self.edit(),
             5 if self.shows(BillingBug::LeaversAreForgotten)
-                && self.state.registry.consumers.contains_key("initech") =>
+                && self.trio.state.registry.consumers.contains_key("initech") =>
             {
-                self.apply(vec![Change::DeleteConsumer { name: name("initech") }]);
+                self.trio.apply(vec![Change::DeleteConsumer { name: name("initech") }]);
                 LIMITS.iter().for_each(|limit| self.note_ending(bucket(limit, "initech")));
             }
             6 | 7 => {
-                let plan = *self.random.pick(&["free", "pro"]).unwrap();
-                self.apply(vec![consumer(customer, plan)]);
+                let plan = *self.trio.random.pick(&["free", "pro"]).unwrap();
+                self.trio.apply(vec![consumer(customer, plan)]);
             }
             8 if !self.is_old => {
                 self.orders += 1;
                 let action = AdjustmentAction::Credit { amount: PREPAID.2, id: Some(self.orders.to_string()) };
                 for _ in 0..2 {
-                    self.adjust(bucket("prepaid", "acme"), action.clone());
+                    self.trio.adjust(bucket("prepaid", "acme"), None, action.clone());
                 }
             }
-            9 => self.adjust(bucket("monthly", customer), AdjustmentAction::Reset),
+            9 => self.trio.adjust(bucket("monthly", customer), None, AdjustmentAction::Reset),
             10 if self.has_faults => self.crash(),
             _ => {}
         }
@@ -288,8 +228,8 @@ impl BillingRun {
             None => vec![Some((rate, "calls")), Some((minute, "calls")), Some((MONTHLY, "cents")), None],
         };
         let right = Some((MONTHLY, "calls"));
-        self.edited = if self.edited == right { *self.random.pick(&mistakes).unwrap() } else { right };
-        self.apply(vec![match self.edited {
+        self.edited = if self.edited == right { *self.trio.random.pick(&mistakes).unwrap() } else { right };
+        self.trio.apply(vec![match self.edited {
             Some((rule, unit)) => limit("edited", rule, &format!(r#","unit":"{unit}""#)),
             None => Change::DeleteDocument { kind: Kind::Limit, name: name("edited") },
         }]);
@@ -297,75 +237,23 @@ impl BillingRun {
     }
 
     fn note_ending(&mut self, id: BucketId) {
-        self.endings.entry(id).or_default().push(self.state.registry.revision);
-    }
-
-    fn adjust(&mut self, bucket: BucketId, action: AdjustmentAction) {
-        let adjustment = LimitAdjustment { bucket, subject: String::new(), consumer: None, action };
-        self.write(Command::AdjustLimit(Box::new(adjustment)));
+        self.endings.entry(id).or_default().push(self.trio.state.registry.revision);
     }
 
     fn crash(&mut self) {
-        let node = self.random.between(1, 3);
-        self.nodes[usize::try_from(node - 1).unwrap()] = BillingNode::new(node, self.now_us);
-        let number = self.state.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number);
-        self.propose(Actor::Node(1), Command::EndTenancy { node, number });
+        self.workers[self.trio.crash()] = BillingWorker::default();
         self.has_crashed = true;
     }
 
-    /// Enforces the newest state after a random delay, and so skips the states in between.
-    fn enforce(&mut self, place: usize) {
-        let (node, state, now_us) = (&mut self.nodes[place], &self.state, self.now_us);
-        if now_us < node.enforces_us {
-            return;
-        }
-        node.enforces_us = now_us + self.random.between(0, 300_000);
-        let (before, registry) = (&node.enforced.registry.limits, &state.registry);
-        if self.bug != Some(BillingBug::TokensOutliveEdits) {
-            node.ledger.enforce_subjects(registry, state.at.wall, now_us);
-        }
-        for limit in LIMITS.map(name).iter().filter(|limit| before.get(*limit) != registry.limits.get(*limit)) {
-            node.ledger.limit_changed(limit, registry.limits.get(limit), now_us);
-        }
-        let tenancy = state.buckets.tenancies.get(&(place as u64 + 1)).map_or(0, |tenancy| tenancy.number);
-        node.ledger.enforce_level(registry.feature_level, &registry.limits, tenancy, now_us);
-        node.enforced = state.clone();
-    }
-
-    /// Moves a node's requests to the leader, and the replies and recalls back.
+    /// Exchanges a node's messages, and notes the bill of each new allowance.
     fn exchange(&mut self, place: usize) {
-        let now_us = self.now_us;
-        if let Some(acquire) = self.nodes[place].ledger.collect(now_us) {
-            let due_us = self.arrival_us();
-            self.nodes[place].sent.push((due_us, acquire));
-        }
-        let has_leader = now_us >= self.elected_us;
-        let arrived: Vec<_> =
-            self.nodes[place].sent.extract_if(.., |(due_us, _)| has_leader && *due_us <= now_us).collect();
-        for (_, mut acquire) in arrived {
-            acquire.reports.retain(|(_, spent)| match spent.meaning() {
-                BucketReport::Use(UseReport::Uncovered { .. }) => self.bug != Some(BillingBug::ShadowStopsCounting),
-                BucketReport::Use(_) => self.bug != Some(BillingBug::NotItemized),
-                BucketReport::Stopped { .. } => self.bug != Some(BillingBug::StopIsNotReported),
-                _ => true,
-            });
-            let (request, mut effects) = (acquire.request, self.enter(Vec::new(), vec![acquire]));
-            for recall in &effects.recalls {
-                self.nodes[usize::try_from(recall.node - 1).unwrap()].ledger.recall([recall], now_us);
-            }
-            let reply = effects.answers.remove(0);
+        for reply in self.trio.exchange(place) {
             let grants = reply.grants.iter().filter(|it| it.amount > 0).map(|it| (&it.bucket, it.allowance));
             for (id, allowance) in grants.chain(reply.shares.iter().map(|it| (&it.bucket, it.share))) {
                 if let Some(bill) = self.bill_of(id) {
-                    self.grants.entry(allowance).or_insert((bill, self.state.registry.revision));
+                    self.grants.entry(allowance).or_insert((bill, self.trio.state.registry.revision));
                 }
             }
-            let due_us = self.arrival_us();
-            self.nodes[place].replies.push((due_us, request, reply));
-        }
-        let node = &mut self.nodes[place];
-        for (_, request, reply) in node.replies.extract_if(.., |(due_us, ..)| *due_us <= now_us) {
-            node.ledger.accept(request, &reply, now_us);
         }
     }
 
@@ -377,27 +265,19 @@ impl BillingRun {
             _ => (Window::Minute, None),
         };
         let is_of_minute = window == Window::Minute && id.limit.as_str() != "edited";
-        let minute = is_of_minute.then(|| window.start(self.at().wall));
+        let minute = is_of_minute.then(|| window.start(self.trio.at().wall));
         Some(BillKey { bucket: id.clone(), unit: unit.filter(|_| !self.is_old), minute })
-    }
-
-    fn arrival_us(&mut self) -> u64 {
-        match self.has_faults && self.now_us < BUSY_US && self.random.chance(20) {
-            true if self.random.chance(300) => u64::MAX,
-            true => self.now_us + self.random.between(0, 3 * SECOND_US),
-            false => self.now_us,
-        }
     }
 
     /// Retries the node's waiting request, or sometimes starts one.
     fn serve(&mut self, place: usize) -> Result<(), String> {
-        let (node, now_us) = (&mut self.nodes[place], self.now_us);
-        let waited = node.waiting.take().inspect(|parts| node.ledger.done_waiting(parts));
+        let (node, now_us) = (&mut self.trio.nodes[place], self.trio.now_us);
+        let waited = self.workers[place].waiting.take().inspect(|parts| node.ledger.done_waiting(parts));
         let parts = match waited {
             Some(parts) => parts,
-            None if now_us < BUSY_US && self.random.chance(120) => {
-                let limit = *self.random.pick(if self.is_old { &LIMITS[..3] } else { &LIMITS }).unwrap();
-                let id = bucket(limit, self.random.pick(&CUSTOMERS).unwrap());
+            None if now_us < BUSY_US && self.trio.random.chance(120) => {
+                let limit = *self.trio.random.pick(if self.is_old { &LIMITS[..3] } else { &LIMITS }).unwrap();
+                let id = bucket(limit, self.trio.random.pick(&CUSTOMERS).unwrap());
                 [(node.ledger.slot(&id, 1_000, now_us), if limit == "metered" { 10 } else { 1 })]
             }
             None => return Ok(()),
@@ -411,10 +291,10 @@ impl BillingRun {
             (Ok(mut reservations), _) => return self.begin_call(place, &id, reservations.remove(0)),
             (Err(TokenResult::Dry), _) => {
                 node.ledger.wait(&parts);
-                node.waiting = Some(parts);
+                self.workers[place].waiting = Some(parts);
             }
             (Err(_), "shadow") => {
-                parts[0].0.count_uncovered(1, self.at().wall);
+                parts[0].0.count_uncovered(1, self.trio.at().wall);
                 self.truth.entry(self.bill_of(&id).unwrap()).or_default().used += 1;
             }
             (Err(_), "metered" | "monthly") if !self.is_old => {
@@ -428,32 +308,32 @@ impl BillingRun {
     fn begin_call(&mut self, place: usize, id: &BucketId, reservation: Reservation) -> Result<(), String> {
         let grant = reservation.allowance().and_then(|allowance| self.grants.get(&allowance)).cloned();
         if let Some((bill, granted)) = grant.as_ref().filter(|_| !self.is_old) {
-            let enforced = self.nodes[place].enforced.registry.revision;
+            let enforced = self.trio.nodes[place].enforced.registry.revision;
             if self.endings.get(id).into_iter().flatten().any(|ending| (granted + 1..=enforced).contains(ending)) {
-                return Err(format!("spent after an edit: a token of {bill:?} at {} µs", self.now_us));
+                return Err(format!("spent after an edit: a token of {bill:?} at {} µs", self.trio.now_us));
             }
-            if bill.minute.is_some_and(|minute| minute != Window::Minute.start(self.at().wall)) {
-                return Err(format!("spent after its window: a token of {bill:?} at {} µs", self.now_us));
+            if bill.minute.is_some_and(|minute| minute != Window::Minute.start(self.trio.at().wall)) {
+                return Err(format!("spent after its window: a token of {bill:?} at {} µs", self.trio.now_us));
             }
         }
         let is_metered = id.limit.as_str() == "metered";
-        let is_long = is_metered && self.shows(BillingBug::LateUseIsDropped) && self.random.chance(30);
-        let lasts_us = self.random.between(0, if is_long { CALL_MAX_US } else { 2 * STEP_US });
+        let is_long = is_metered && self.shows(BillingBug::LateUseIsDropped) && self.trio.random.chance(30);
+        let lasts_us = self.trio.random.between(0, if is_long { CALL_MAX_US } else { 2 * STEP_US });
         // Earlier levels book an overrun in the window of its report, and cannot tell estimates from use.
-        let cost = if is_metered { self.random.between(1, if self.is_old { 10 } else { 14 }) } else { 1 };
-        self.nodes[place].calls.push(SimulatedCall {
+        let cost = if is_metered { self.trio.random.between(1, if self.is_old { 10 } else { 14 }) } else { 1 };
+        self.workers[place].calls.push(SimulatedCall {
             reservation,
             bill: grant.map(|(bill, _)| bill),
-            ends_us: self.now_us + lasts_us,
-            cost: (!self.random.chance(50)).then_some(cost),
-            is_estimate: !self.is_old && id.limit.as_str() != "shadow" && self.random.chance(100),
+            ends_us: self.trio.now_us + lasts_us,
+            cost: (!self.trio.random.chance(50)).then_some(cost),
+            is_estimate: !self.is_old && id.limit.as_str() != "shadow" && self.trio.random.chance(100),
         });
         Ok(())
     }
 
     fn end_calls(&mut self, place: usize) {
-        let now_us = self.now_us;
-        for call in self.nodes[place].calls.extract_if(.., |call| call.ends_us <= now_us) {
+        let now_us = self.trio.now_us;
+        for call in self.workers[place].calls.extract_if(.., |call| call.ends_us <= now_us) {
             let (tokens, cost) = (call.reservation.tokens(), call.cost.unwrap_or(0));
             let is_misbilled = call.cost.is_none() && self.bug == Some(BillingBug::OwnFailuresAreUse);
             call.reservation.settle_as(if is_misbilled { tokens } else { cost }, call.is_estimate, now_us);
@@ -467,10 +347,10 @@ impl BillingRun {
 
     /// Lets time pass without any request.
     pub(super) fn wait_until(&mut self, wall: Wall) {
-        self.now_us += (wall.0 - self.at().wall.0) * 1_000;
+        self.trio.now_us += (wall.0 - self.trio.at().wall.0) * 1_000;
         for _ in 0..3 {
-            self.enter(Vec::new(), Vec::new());
-            self.now_us += 5 * SECOND_US;
+            self.trio.enter(Vec::new(), Vec::new());
+            self.trio.now_us += 5 * SECOND_US;
         }
     }
 }

@@ -1,0 +1,261 @@
+//! Guarantee 6 in both directions. One customer's story runs on the trio and on a model of the book, which judges every
+//! decision, `Retry-After`, balance and record. The history oracle plays the same stories on a real node, so `book`,
+//! `shop`, `story` and `judge` use nothing but each other.
+//!
+//! `QUORATE_SEEDS=0..1000 cargo test -p sim accounts` runs more seeds.
+#![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
+
+mod book;
+mod judge;
+mod seller;
+mod shop;
+mod story;
+
+use crate::trio::{SECOND_US, START_MS, Trio, bucket, name};
+use judge::{Judge, Judged, Seller, Verdict};
+use machine::{
+    Actor, Command, FEATURE_LEVEL_MAX, Wall,
+    isolation::LocalUse,
+    limit::{Rate, Rule},
+    resource::Change,
+};
+use seller::{RunningCall, TrioSeller};
+use shop::{Cycle, DAY_MS, Write};
+use sim::random::Random;
+use std::collections::{BTreeMap, BTreeSet};
+use story::{Call, Move, OLD_LEVEL, Opening, Story, Teller, law, shrink};
+
+const SEEDS: u64 = 120;
+const MOVES: u64 = 50;
+
+#[test]
+fn every_decision_and_bill_is_the_books() {
+    let seeds = std::env::var("QUORATE_SEEDS").map_or(0..SEEDS, |text| {
+        let (first, end) = text.split_once("..").unwrap();
+        first.parse().unwrap()..end.parse().unwrap()
+    });
+    let (mut rejections, mut failures, mut counts) = (0, Vec::new(), BTreeMap::<_, u32>::new());
+    for seed in seeds.clone() {
+        let opening = Opening::of(seed);
+        let script = Script::new(seed, opening, if opening == Opening::Newest { FEATURE_LEVEL_MAX } else { OLD_LEVEL });
+        let Err(failure) = script.run(&script.events).map(|judged| rejections += judged) else { continue };
+        let count = counts.entry(law(&failure).to_owned()).or_default();
+        *count += 1;
+        if *count <= 3 {
+            let failure = shrink(script.events.clone(), failure, 200, |events| script.run(events).map(drop));
+            failures.push(format!("QUORATE_SEEDS={seed}..{}: {failure}", seed + 1));
+        }
+    }
+    assert!(failures.is_empty(), "{}\n{counts:?}", failures.join("\n"));
+    assert!(seeds != (0..SEEDS) || rejections > 5 * SEEDS, "only {rejections} rejections were judged");
+}
+
+#[test]
+fn the_level_before_the_book_breaks_its_laws() {
+    let mut unbroken = BTreeSet::from(["Admission", "Rejection", "Retry-After", "Balance", "Bill"]);
+    let is_all_broken = (0..1_000).any(|seed| {
+        let script = Script::new(seed, Opening::Newest, OLD_LEVEL);
+        script.run(&script.events).is_err_and(|failure| unbroken.remove(law(&failure))) && unbroken.is_empty()
+    });
+    assert!(is_all_broken, "{unbroken:?}");
+}
+
+#[test]
+fn a_namesake_has_its_own_rate() {
+    for (seed, spent) in (0..).zip([1, 4, 9, 12]) {
+        let mut seller = TrioSeller::new(Trio::new(seed, FEATURE_LEVEL_MAX, START_MS));
+        let rule = Rule::Rate(Rate { tokens: 9, period_us: DAY_MS * 1_000, burst: 9 });
+        let bytes = br#"{"per":"consumer"}"#.as_slice().into();
+        seller.trio.apply(vec![Change::PutLimit { name: name("bill"), bytes, rule }]);
+        for calls in [spent, 12] {
+            seller.write(Write::PutConsumer { is_pro: false, day: 1 });
+            let is_admitted = |node: &usize| {
+                seller.wait(3 * SECOND_US);
+                seller.call(&[Call { node: *node, reserves: 1, costs: Some(1), has_side: false }])
+                    == [Verdict::Admitted]
+            };
+            assert_eq!((0..3).cycle().take(calls).filter(is_admitted).count(), calls.min(9), "after {spent} calls");
+            seller.write(Write::DeleteConsumer);
+        }
+    }
+}
+
+/// A move of the story, or one that only a simulation can make.
+#[derive(Clone, Debug)]
+enum Event {
+    Told(Move),
+    /// Delays a node's requests, so that the next steps overtake its reports.
+    Mute(usize),
+    /// Waits until so many milliseconds of the window are left.
+    NearEnd(u64),
+    Wait(u64),
+    /// A call that outlasts the next moves.
+    LongCall(Call),
+    /// A node books what it has admitted during an outage.
+    Local(u64),
+    /// A node crashes, and an operator forgives what it held.
+    Crash,
+    /// Calls of falling costs, of which none fits.
+    Flood,
+}
+
+struct Script {
+    seed: u64,
+    level: u32,
+    story: Story,
+    events: Vec<Event>,
+    /// Records and orders outlast this time.
+    span_ms: u64,
+}
+
+struct AccountRun {
+    judge: Judge<TrioSeller>,
+    /// Each with the number of events that it still outlasts.
+    running: Vec<(u32, RunningCall)>,
+}
+
+impl Script {
+    fn new(seed: u64, opening: Opening, level: u32) -> Self {
+        let mut random = Random::new(!seed);
+        let (cycles, span_ms) = match random.chance(300) {
+            true => (&[Cycle::Minute, Cycle::Minute, Cycle::Day], DAY_MS / 24),
+            false => (&[Cycle::Day, Cycle::Month, Cycle::Month], 95 * DAY_MS),
+        };
+        let below = &mut |bound: u64| random.next() % bound;
+        let mut teller = Teller::new(below, cycles);
+        let (story, mut events) = (teller.story(opening, MOVES), Vec::new());
+        for next in &story.moves {
+            events.extend(match (teller.below)(48) {
+                0..=3 => Some(Event::Mute(teller.place())),
+                4 | 5 => Some(Event::NearEnd(teller.pick(&[0, 600, 1_900]))),
+                6 | 7 => Some(Event::Wait((teller.below)(1_500))),
+                8..=10 => Some(Event::LongCall(Call { has_side: false, ..teller.call(false) })),
+                11 => Some(Event::Local(1 + (teller.below)(3 * teller.scale))),
+                12 => Some(if teller.one_in(2) { Event::Crash } else { Event::Flood }),
+                _ => None,
+            });
+            events.push(Event::Told(next.clone()));
+        }
+        Self { seed, level, story, events, span_ms }
+    }
+
+    /// Returns the number of rejections that were judged in full.
+    fn run(&self, events: &[Event]) -> Result<u64, String> {
+        let mut trio = Trio::new(self.seed, self.level, START_MS + self.seed % 731 * DAY_MS + 1_000);
+        trio.delay_us = trio.random.between(0, 15_000);
+        trio.is_crowded = trio.random.chance(300);
+        let judge = Judge::new(TrioSeller::new(trio), self.story.opening, self.story.offer, self.span_ms);
+        let mut run = AccountRun { judge, running: Vec::new() };
+        let judged = events.iter().try_for_each(|event| run.take(event)).and_then(|()| run.finish());
+        judged.map(|()| run.judge.rejections).map_err(|failure| run.judge.explain(&failure))
+    }
+}
+
+impl AccountRun {
+    fn take(&mut self, event: &Event) -> Judged {
+        use Move::{Audit, Finalize, Jump, Restart, Restore, Waive};
+        let needs_rest = matches!(
+            event,
+            Event::Told(Audit | Finalize | Jump | Restart | Restore(_) | Waive(..)) | Event::Crash | Event::Flood
+        );
+        self.prepare(needs_rest || self.judge.shop.offer.is_shadow);
+        let Judge { seller, shop, transcript, opening, last_ms, .. } = &mut self.judge;
+        match event {
+            Event::Told(next) => return self.judge.take(next),
+            _ if *opening != Opening::Newest => return Ok(()),
+            _ => transcript.push(format!("{event:?}")),
+        }
+        match *event {
+            Event::Mute(place) => seller.trio.nodes[place].muted_us = seller.trio.now_us + 600_000,
+            // A call that outlasts its window by 10 s is billed by other rules, which `ledger` checks.
+            Event::NearEnd(left_ms) if shop.end_ms <= *last_ms && self.running.is_empty() => {
+                if shop.offer.cycle != Cycle::Minute && seller.now_ms() + 10_000 < shop.end_ms {
+                    seller.wait(6 * SECOND_US);
+                    seller.jump_to(shop.end_ms - 3_000);
+                }
+                seller.wait((shop.end_ms - left_ms).saturating_sub(seller.now_ms()) * 1_000);
+            }
+            Event::Wait(ms) => seller.wait(ms * 1_000),
+            Event::LongCall(call) if !shop.offer.is_shadow => {
+                let (verdicts, running) = seller.begin(&[call]);
+                self.running.extend(running.into_iter().map(|call| (4, call)));
+                return self.judge.judge(&[call], &verdicts);
+            }
+            Event::Local(used) => {
+                let local =
+                    LocalUse { bucket: bucket("bill", "acme"), window_end: Wall(shop.end_ms), used, unconfirmed: 0 };
+                seller.trio.propose(
+                    Actor::Node(seller.trio.nodes[0].id),
+                    Command::BookLocalUseSince(vec![(local, seller.trio.state.registry.revision)]),
+                );
+                shop.spend(used, false);
+                // Tokens that nodes hold stay valid, which is the price of `when_unavailable: local`.
+                self.prepare(true);
+                self.judge.seller.restart();
+            }
+            Event::Crash => return self.crash(),
+            Event::Flood if !shop.offer.is_shadow => return self.flood(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Ends the long calls that are due, and waits until the next event fits into one window.
+    fn prepare(&mut self, needs_rest: bool) {
+        let Judge { seller, shop, transcript, withheld, unknown, .. } = &mut self.judge;
+        self.running.iter_mut().for_each(|(events, _)| *events -= 1);
+        for (_, call) in self.running.extract_if(.., |(events, _)| *events == 0 || needs_rest) {
+            transcript.push(format!("End of {:?}", call.call));
+            seller.end(call);
+            // Other nodes repeat a denial for half a second.
+            seller.calm_us = seller.muted_us() + 700_000;
+        }
+        let calls = || self.running.iter().map(|(_, running)| running.call);
+        *withheld = calls().map(|call| call.reserves).sum();
+        *unknown = calls().map(|call| call.costs.unwrap_or(0).saturating_sub(call.reserves)).sum();
+        let is_ending = shop.offer.cycle == Cycle::Minute || seller.now_ms() % DAY_MS > DAY_MS - 60_000;
+        seller.make_time(if needs_rest && is_ending { 35_000 } else { 10 });
+        if shop.end_ms <= seller.now_ms() {
+            transcript.push("The window ends".to_owned());
+        }
+        shop.pass(seller.now_ms());
+    }
+
+    fn crash(&mut self) -> Judged {
+        self.judge.take(&Move::Audit)?;
+        let seller = &mut self.judge.seller;
+        let node = seller.trio.crash();
+        seller.wait(3 * SECOND_US);
+        self.judge.withheld = seller.meter("bill").quota_use().unconfirmed;
+        self.judge.take(&Move::Probe { node, percent: 0 })?;
+        for limit in ["bill", "side"] {
+            let forgive = Command::ForgiveUnconfirmed { bucket: bucket(limit, "acme"), subject: String::new() };
+            self.judge.seller.trio.write(forgive);
+        }
+        self.judge.seller.fence();
+        self.judge.withheld = 0;
+        self.judge.take(&Move::Probe { node, percent: 0 })
+    }
+
+    fn flood(&mut self) -> Judged {
+        self.judge.take(&Move::Audit)?;
+        let (room, seller) = (self.judge.shop.book().room(), &mut self.judge.seller);
+        let entries = seller.trio.entries;
+        for (reserves, node) in (room + 1..=room + 90).rev().zip((0..3).cycle()) {
+            let verdicts = seller.call(&[Call { node, reserves, costs: Some(0), has_side: false }]);
+            if !matches!(verdicts[..], [Verdict::Rejected(_)]) {
+                return Err(format!("Flood: {verdicts:?} for {reserves}, with room for {room}"));
+            }
+        }
+        let entries = seller.trio.entries - entries;
+        if entries <= 12 { Ok(()) } else { Err(format!("Flood: it has written {entries} entries")) }
+    }
+
+    /// No figure changes after the last audit.
+    fn finish(&mut self) -> Judged {
+        self.prepare(true);
+        self.judge.finish()?;
+        self.judge.seller.wait(11 * SECOND_US);
+        self.take(&Event::Told(Move::Audit))
+    }
+}
