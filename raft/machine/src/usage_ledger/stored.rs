@@ -54,16 +54,18 @@ impl UsageLedger {
     pub(crate) fn add_stored(&mut self, key: BillingKey, record: BillingRecord, registry: &Registry) -> Option<bool> {
         Some(match (key, record) {
             (BillingKey::Account(id), BillingRecord::Account(mut it)) => {
-                let is_new = !self.accounts.contains_key(&id);
+                let before = self.accounts.len();
                 for period in &mut Arc::make_mut(&mut it).periods {
-                    period.terms.labels = self.shared_labels(&id, &period.terms.labels, registry);
+                    period.terms.labels = Self::shared_labels(&id, None, &period.terms.labels, registry);
                 }
-                self.put(&self.stored_id(&id, registry), None, Some(it));
-                is_new
+                self.put(&Arc::new(registry.shared_id(&id)), None, Some(it));
+                self.accounts.len() > before
             }
             (BillingKey::Records(id), BillingRecord::Records(mut it) | BillingRecord::PackedRecords(mut it)) => {
-                Arc::make_mut(&mut it).share_labels(|labels| self.shared_labels(&id, labels, registry));
-                self.records.subjects.insert(self.stored_id(&id, registry), it).is_none()
+                // In a file, the accounts come first.
+                let (known, account) = self.accounts.get_key_value(&id).map(|(id, it)| (Arc::clone(id), &**it)).unzip();
+                Arc::make_mut(&mut it).share_labels(|labels| Self::shared_labels(&id, account, labels, registry));
+                self.records.subjects.insert(known.unwrap_or_else(|| Arc::new(registry.shared_id(&id))), it).is_none()
             }
             (key, BillingRecord::BookedAccount(mut it, spans)) => {
                 Arc::make_mut(&mut it).spans = Some(spans);
@@ -78,13 +80,14 @@ impl UsageLedger {
         })
     }
 
-    fn stored_id(&self, id: &BucketId, registry: &Registry) -> Arc<BucketId> {
-        self.known_id(id).unwrap_or_else(|| Arc::new(registry.shared_id(id)))
-    }
-
     /// Equal labels that share their memory with the subject's account or with the registry, as before they were stored.
-    fn shared_labels(&self, id: &BucketId, labels: &PeriodLabels, registry: &Registry) -> Arc<PeriodLabels> {
-        let mut known = self.accounts.get(id).into_iter().flat_map(|it| &it.periods).map(|it| &it.terms.labels);
+    fn shared_labels(
+        id: &BucketId,
+        account: Option<&UsageAccount>,
+        labels: &PeriodLabels,
+        registry: &Registry,
+    ) -> Arc<PeriodLabels> {
+        let mut known = account.into_iter().flat_map(|it| &it.periods).map(|it| &it.terms.labels);
         known.find(|known| ***known == *labels).cloned().unwrap_or_else(|| {
             let consumer = |name: &Name| Some(registry.consumers.get_key_value(name)?.0.clone());
             let plan = |name: &Name| Some(registry.limit_plans.get(&id.limit)?.rules.get_key_value(name)?.0.clone());
