@@ -371,7 +371,9 @@ impl Bucket {
         let Some(share) = report.close.then(|| self.shares.remove(node, report.allowance)).flatten() else {
             return false;
         };
-        self.meter.give_back(u64::from(share.burst).saturating_sub(report.spent), self.held());
+        // What a deleted consumer has spent is not missing from its namesake's bucket.
+        let spent = if share.generation == 0 { 0 } else { report.spent };
+        self.meter.give_back(u64::from(share.burst).saturating_sub(spent), self.held());
         true
     }
 

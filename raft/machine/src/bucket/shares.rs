@@ -18,7 +18,7 @@ pub struct Share {
     pub node: NodeId,
     /// The number of the request that obtained it, sent by the process that holds the node's tenancy.
     pub request: u64,
-    /// The limit's generation at the grant.
+    /// The limit's generation at the grant, or 0 once a namesake has replaced its consumer.
     pub generation: u64,
     /// For a quota: when the holder has certainly stopped spending. For a rate: `Tick(u64::MAX)`.
     pub ends: Tick,
@@ -133,6 +133,11 @@ impl Shares {
     /// How long ago the pause began, in microseconds.
     pub(super) fn paused_for_us(&self, now: Tick) -> u64 {
         now.0.saturating_add(SHARES_PAUSE_US).saturating_sub(self.paused_until().0)
+    }
+
+    /// Marks the shares as a deleted consumer's. They stay recorded, so that they can be recalled.
+    pub(super) fn disinherit(&mut self) {
+        self.edit(|content| content.list.iter_mut().for_each(|share| share.generation = 0));
     }
 
     pub(super) fn add(&mut self, share: Share) {

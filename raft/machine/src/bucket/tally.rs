@@ -244,9 +244,10 @@ impl Bucket {
         });
     }
 
-    /// The same for a rate whose consumer has been replaced. A node closes its allowances before it serves the new one.
+    /// The same for a rate whose consumer has been replaced. A node closes what it holds before it serves the new one.
     pub(crate) fn start_for_namesake(&mut self, limit: &Limit, at: At) {
         self.allowances.retain(|_| false);
+        self.shares.disinherit();
         self.unmark_closed();
         self.start_afresh(limit, at);
     }
