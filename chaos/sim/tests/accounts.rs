@@ -110,6 +110,7 @@ struct Script {
 
 struct AccountRun {
     judge: Judge<TrioSeller>,
+    is_crowded: bool,
     /// Each with the number of events that it still outlasts.
     running: Vec<(u32, RunningCall)>,
 }
@@ -143,9 +144,9 @@ impl Script {
     fn run(&self, events: &[Event]) -> Result<u64, String> {
         let mut trio = Trio::new(self.seed, self.level, START_MS + self.seed % 731 * DAY_MS + 1_000);
         trio.delay_us = trio.random.between(0, 15_000);
-        trio.is_crowded = trio.random.chance(300);
+
         let judge = Judge::new(TrioSeller::new(trio), self.story.opening, self.story.offer, self.span_ms);
-        let mut run = AccountRun { judge, running: Vec::new() };
+        let mut run = AccountRun { judge, running: Vec::new(), is_crowded: self.seed.is_multiple_of(3) };
         let judged = events.iter().try_for_each(|event| run.take(event)).and_then(|()| run.finish());
         judged.map(|()| run.judge.rejections).map_err(|failure| run.judge.explain(&failure))
     }
@@ -160,13 +161,18 @@ impl AccountRun {
         );
         self.prepare(needs_rest || self.judge.shop.offer.is_shadow);
         let Judge { seller, shop, transcript, opening, last_ms, .. } = &mut self.judge;
+        // Two edits within one review are one step, which makes a difference only to a debt.
+        let has_debt = shop.book().owed + shop.book().carried > 0;
+        seller.trio.is_crowded = self.is_crowded && !has_debt && *opening != Opening::Tame;
         match event {
             Event::Told(next) => return self.judge.take(next),
             _ if *opening != Opening::Newest => return Ok(()),
             _ => transcript.push(format!("{event:?}")),
         }
         match *event {
-            Event::Mute(place) => seller.trio.nodes[place].muted_us = seller.trio.now_us + 600_000,
+            Event::Mute(place) if seller.calm_us <= seller.trio.now_us => {
+                seller.trio.nodes[place].muted_us = seller.trio.now_us + 600_000;
+            }
             // A call that outlasts its window by 10 s is billed by other rules, which `ledger` checks.
             Event::NearEnd(left_ms) if shop.end_ms <= *last_ms && self.running.is_empty() => {
                 if shop.offer.cycle != Cycle::Minute && seller.now_ms() + 10_000 < shop.end_ms {
@@ -181,7 +187,7 @@ impl AccountRun {
                 self.running.extend(running.into_iter().map(|call| (4, call)));
                 return self.judge.judge(&[call], &verdicts);
             }
-            Event::Local(used) => {
+            Event::Local(used) if seller.trio.state.registry.feature_level > OLD_LEVEL => {
                 let local =
                     LocalUse { bucket: bucket("bill", "acme"), window_end: Wall(shop.end_ms), used, unconfirmed: 0 };
                 seller.trio.propose(

@@ -35,10 +35,10 @@ pub struct Book {
     overage: u64,
     pub granted: u64,
     pub balance: u64,
-    owed: u64,
+    pub owed: u64,
     /// The part of `owed` from this period.
     payable: u64,
-    carried: u64,
+    pub carried: u64,
     parked: BTreeMap<CountKey, (u64, u64)>,
     pub open: Bill,
     /// The ended periods that have use.
@@ -156,7 +156,7 @@ impl Book {
         (self.balance, self.unrefundable) = (0, self.closed.len());
     }
 
-    pub fn end_period(&mut self) {
+    fn end_period(&mut self) {
         let bill = std::mem::take(&mut self.open);
         self.closed.extend((bill.used + bill.estimated > 0).then_some(bill));
         self.payable = 0;

@@ -131,6 +131,7 @@ impl<S: Seller> Judge<S> {
                 calls.iter().try_for_each(|call| self.call(&[*call]))?;
                 self.transcript.push("Restore".to_owned());
                 self.seller.restore();
+                self.shop.step(|_| ());
             }
             Move::Finalize => return self.finalize(),
             // The manual does not say what the remaining moves do to a month that a new billing day shortens.
@@ -140,8 +141,18 @@ impl<S: Seller> Judge<S> {
                 self.write(Write::PutConsumer { is_pro, day: day_of_month(end_ms / DAY_MS + days) })
             }
             Move::Window(cycle) => self.write(Write::PutLimit(Offer { cycle, ..offer })),
-            Move::SwitchUnit => self.write(Write::PutLimit(Offer { counts_cents: !offer.counts_cents, ..offer })),
-            Move::SwitchPer => self.write(Write::PutLimit(Offer { is_shared: !offer.is_shared, ..offer })),
+            Move::SwitchUnit => {
+                self.write(Write::PutLimit(Offer { counts_cents: !offer.counts_cents, ..offer }));
+                // Level 20 shows the count in the old unit until the next call.
+                if self.opening == Opening::Wild {
+                    return self.probe(0, 0);
+                }
+            }
+            Move::SwitchPer => {
+                self.write(Write::PutLimit(Offer { is_shared: !offer.is_shared, ..offer }));
+                // The manual does not say that this ends the period, as a change of plan does.
+                self.write(Write::PutConsumer { is_pro: !is_pro, day });
+            }
             Move::Namesake => {
                 self.write(Write::DeleteConsumer);
                 self.write(Write::PutConsumer { is_pro: false, day });
@@ -224,12 +235,16 @@ impl<S: Seller> Judge<S> {
                 Err("Rejection: the call fits".to_owned())
             }
             Verdict::Rejected(told) if is_alone && side_fits && self.withheld == 0 => {
-                let due = self.shop.returns_ms(call.reserves);
-                let is_right = told.as_ref().map_or(due.is_none(), |told| due.is_some_and(|due| told.contains(&due)));
-                self.rejections += 1;
-                is_right
-                    .then_some(())
-                    .ok_or_else(|| format!("Retry-After: at {}, it must name {due:?}", self.seller.now_ms()))
+                // A node keeps a denial until the next step. Later overruns and spent credit can make its date too early.
+                let [first, last] =
+                    [Shop::returned_ms, Shop::returns_ms].map(|of| of(&self.shop, call.reserves).unwrap_or(u64::MAX));
+                let (from, to) = told.clone().map_or((u64::MAX, u64::MAX), RangeInclusive::into_inner);
+                self.rejections += u64::from(first == last);
+                if first <= to && from <= last {
+                    Ok(())
+                } else {
+                    Err(format!("Retry-After: at {}, it must name {last}", self.seller.now_ms()))
+                }
             }
             _ => Ok(()),
         }

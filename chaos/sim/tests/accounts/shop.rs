@@ -122,6 +122,11 @@ impl Shop {
         })
     }
 
+    /// The same without the use since the last step.
+    pub fn returned_ms(&self, cost: u64) -> Option<u64> {
+        Self { since: [0; 2], ..self.clone() }.returns_ms(cost)
+    }
+
     /// Whether the window is not yet a whole month from the billing day.
     pub fn is_moving(&self) -> bool {
         self.shortened_ms.is_some() || self.end_ms != self.window_end_ms()
@@ -188,8 +193,6 @@ impl Shop {
         let to = self.count_key();
         if from != to {
             self.step(|book| book.recount(from, to));
-        } else if before.is_shared != offer.is_shared {
-            self.step(Book::end_period);
         }
     }
 

@@ -287,6 +287,8 @@ impl BillingRun {
         if !is_known || !registry.limits.contains_key(&id.limit) || now_us >= BUSY_US {
             return Ok(());
         }
+        // A deleted consumer gets no tokens, even on a node that does not know yet.
+        let is_deleted = self.endings.get(&id).into_iter().flatten().any(|ending| registry.revision < *ending);
         match (reserve(&parts, now_us), id.limit.as_str()) {
             (Ok(mut reservations), _) => return self.begin_call(place, &id, reservations.remove(0)),
             (Err(TokenResult::Dry), _) => {
@@ -297,7 +299,7 @@ impl BillingRun {
                 parts[0].0.count_uncovered(1, self.trio.at().wall);
                 self.truth.entry(self.bill_of(&id).unwrap()).or_default().used += 1;
             }
-            (Err(_), "metered" | "monthly") if !self.is_old => {
+            (Err(_), "metered" | "monthly") if !self.is_old && !is_deleted => {
                 return Err(format!("rejected far below its quota: {id:?} at {now_us} µs"));
             }
             (Err(_), _) => {}
