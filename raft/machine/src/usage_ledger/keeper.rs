@@ -53,9 +53,8 @@ impl<'a> Bookkeeper<'a> {
         self.end_periods(&id, &mut account);
         if self.keeps_books() && account.spans.is_none() {
             self.open_book(&id, &mut account);
-        } else {
-            self.catch_up(&id, &mut account);
         }
+        self.catch_up(&id, &mut account);
         let result = change(self, &mut account);
         self.align_span(&mut account);
         account.fold(self.at.wall);

@@ -30,13 +30,29 @@ impl Bookkeeper<'_> {
         let of_open = account.open().into_iter().flat_map(|open| &open.allowances).map(|it| it.id);
         let first = of_open.filter(|id| *id >= book.count.first).min().unwrap_or(self.next);
         let open = BookSpan { first, terms, ..BookSpan::default() };
-        let mut spans = AccountSpans { base: book.into(), open, edits: self.edits(&id.limit), ..AccountSpans::default() };
+        let mut spans =
+            AccountSpans { base: book.into(), open, edits: self.edits(&id.limit), ..AccountSpans::default() };
         // A meter keeps its count in another unit until the next use.
         let has_same_unit = account.periods.last().is_none_or(|last| last.terms.labels.unit == spans.open.terms.unit);
         if let Some(bucket) = bucket.filter(|_| has_same_unit) {
             account.adopt_meter(&mut spans, &bucket);
         }
-        spans.past.folded = (0..account.periods.len()).flat_map(|place| account.folded(place, &spans)).collect();
+        spans.past.folded = (0..account.periods.len())
+            .flat_map(|place| account.folded(place, &spans, self.has_lost_balance(id, account, place)))
+            .collect();
+
+        // The change that has brought the account here may have replaced the terms under which nodes hold its tokens.
+        if let Some(open) =
+            account.open().filter(|open| first < self.next && open.window().is_same_window(&spans.open.terms))
+        {
+            let (terms, is_shadow) = (&mut spans.open.terms, open.terms.overage_max == u64::MAX);
+            terms.amount = open.terms.amount.map_or(u64::MAX, |amount| amount.saturating_sub(open.terms.granted));
+            (terms.overage, terms.is_shadow) = (if is_shadow { 0 } else { open.terms.overage_max }, is_shadow);
+            if self.registry.adjustments.get(&id.limit, &id.subject).is_none() {
+                spans.base.granted = open.terms.granted;
+                spans.base.balance = if open.allowances.iter().any(|it| it.had_credit) { open.doubt() } else { 0 };
+            }
+        }
         spans.forget_below(account.allowances().map(|it| it.id).min().unwrap_or(AllowanceId::MAX));
         account.periods.iter_mut().for_each(|period| period.counts = WindowCounts::default().into());
         account.spans = Some(Box::new(spans));
@@ -69,8 +85,11 @@ impl UsageAccount {
         let reset_below = self.overtaken.as_ref().map_or(0, |it| it.reset_below);
         let deleted = self.periods.iter().filter(|it| it.is_deleted()).flat_map(|it| &it.allowances);
         let life = deleted.map(|it| it.id.saturating_add(1)).max().unwrap_or(0);
-        let mut book = AccountBook { life, count: BookCount { first: next, ..BookCount::default() }, ..AccountBook::default() };
-        for (_, period) in self.periods.iter().enumerate().filter(|(place, it)| self.counting(*place) == *place && !it.is_deleted()) {
+        let mut book =
+            AccountBook { life, count: BookCount { first: next, ..BookCount::default() }, ..AccountBook::default() };
+        for (_, period) in
+            self.periods.iter().enumerate().filter(|(place, it)| self.counting(*place) == *place && !it.is_deleted())
+        {
             let of_window = self.periods.iter().filter(|it| !it.is_deleted() && it.shares_counts(&period.terms));
             let first = of_window.flat_map(|it| &it.allowances).map(|it| it.id).min().unwrap_or(next).max(reset_below);
             let WindowCounts { quota, overage, owed, total, .. } = *period.counts;
@@ -83,7 +102,8 @@ impl UsageAccount {
         }
         if let Some(it) = self.open().map(|open| open.unwritten) {
             book.unpaid = tokens(it.used.saturating_sub(it.credit_used).saturating_sub(it.overage));
-            book.payable = book.owed.min(book.unpaid.saturating_add(tokens(it.estimated.saturating_sub(it.credit_estimated))));
+            book.payable =
+                book.owed.min(book.unpaid.saturating_add(tokens(it.estimated.saturating_sub(it.credit_estimated))));
         }
         book
     }
@@ -92,11 +112,17 @@ impl UsageAccount {
     fn adopt_meter(&self, spans: &mut AccountSpans, bucket: &Bucket) {
         let (counts, terms, book) = (bucket.quota_use(), &spans.open.terms, &mut *spans.base);
         // After an edit of the window, the count has begun in an earlier period.
-        let listed = bucket.allowances().iter().filter(|(id, _)| bucket.is_of_this_window(*id) && !bucket.is_from_before_reset(*id));
+        let listed = bucket
+            .allowances()
+            .iter()
+            .filter(|(id, _)| bucket.is_of_this_window(*id) && !bucket.is_from_before_reset(*id));
         book.count.first = listed.map(|(id, _)| id).fold(book.count.first, u64::min);
-        let kept = bucket.allowances().iter().filter(|(id, it)| it.expired && bucket.is_in_count(*id, book.count.first));
+        let kept =
+            bucket.allowances().iter().filter(|(id, it)| it.expired && bucket.is_in_count(*id, book.count.first));
         let mut lost = kept.map(|(_, it)| it.left()).fold(counts.unconfirmed, u64::saturating_sub);
-        for unlisted in self.allowances().filter(|it| it.id >= book.count.first && !bucket.allowances().contains_key(&it.id)) {
+        for unlisted in
+            self.allowances().filter(|it| it.id >= book.count.first && !bucket.allowances().contains_key(&it.id))
+        {
             match lost.checked_sub(unlisted.left()) {
                 Some(rest) => lost = rest,
                 None => spans.past.forgiven.push(unlisted.id),
@@ -114,7 +140,7 @@ impl UsageAccount {
     }
 
     /// What the allowances of a period that precede the open span can take: those before the last reset, and the others.
-    fn folded(&self, place: usize, spans: &AccountSpans) -> Vec<FoldedSpan> {
+    fn folded(&self, place: usize, spans: &AccountSpans, is_prepaid: bool) -> Vec<FoldedSpan> {
         let Some((period, counting)) = self.periods.get(place).zip(self.periods.get(self.counting(place))) else {
             return Vec::new();
         };
@@ -123,9 +149,9 @@ impl UsageAccount {
         let folded = parts.into_iter().filter_map(|(ids, counts)| {
             let mut own = period.allowances.iter().filter(|it| ids.contains(&it.id));
             let (oldest, newest) = (own.clone().map(|it| it.id).min()?, own.clone().map(|it| it.id).max()?);
-            let balance = if period.is_deleted() { u64::MAX } else { spans.base.balance };
+            let balance = if is_prepaid { u64::MAX } else { spans.base.balance };
             let pots = period.pots(counts, if own.any(|it| it.had_credit) { balance } else { 0 });
-            Some(FoldedSpan { allowances: oldest..newest.saturating_add(1), pots, bills_overage: true })
+            Some(FoldedSpan { allowances: oldest..newest.saturating_add(1), pots, bills_overage: true, is_prepaid })
         });
         folded.collect()
     }
@@ -135,7 +161,12 @@ impl Period {
     /// Terms that have only its window and unit.
     pub(super) fn window(&self) -> BookTerms {
         let labels = &self.terms.labels;
-        BookTerms { window: Some(labels.window), end: self.terms.window_end, unit: labels.unit.clone(), ..BookTerms::default() }
+        BookTerms {
+            window: Some(labels.window),
+            end: self.terms.window_end,
+            unit: labels.unit.clone(),
+            ..BookTerms::default()
+        }
     }
 
     /// What its terms leave after these counts.

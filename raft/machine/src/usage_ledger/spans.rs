@@ -71,6 +71,8 @@ pub(super) struct FoldedSpan {
     pub(super) pots: [u64; 3],
     /// `false` if a later span may have billed the same overage.
     pub(super) bills_overage: bool,
+    /// Whether its credit is of a balance that was deleted before the account had a book.
+    pub(super) is_prepaid: bool,
 }
 
 impl AccountSpans {
@@ -135,7 +137,7 @@ impl AccountSpans {
         let mut folded = std::mem::take(&mut self.past.folded);
         let mut unknown = FoldedSpan { pots: [u64::MAX, 0, 0], ..FoldedSpan::default() };
         let span = folded.iter_mut().find(|span| span.allowances.contains(&id)).unwrap_or(&mut unknown);
-        let is_alive = id >= self.book().life;
+        let is_alive = !span.is_prepaid && id >= self.book().life;
         let (figures, overrun) = self.add_late_use(span, Some(id), is_alive, new);
         add(&mut self.base.carried, if is_alive { overrun } else { 0 });
         self.past.folded = folded;
@@ -161,6 +163,7 @@ impl AccountSpans {
             span.pots = [quota_left - quota, credit_left - wanted, overage_left - overage];
             self.base.balance -= credit;
             id.into_iter().for_each(|id| self.count_late(id, tokens, [quota, credit, tokens - quota - credit - rest]));
+            let credit = if span.is_prepaid { wanted } else { credit };
             sum = sum.plus(figures(tokens, credit, if span.bills_overage { overage } else { 0 }, is_estimate));
             add(&mut overrun, rest);
         }
@@ -228,7 +231,9 @@ impl AccountSpans {
     }
 
     fn fold_oldest(&mut self, has_any: impl Fn(&Range<AllowanceId>) -> bool, now: Wall) -> bool {
-        let (Some((span, step, until)), Some(next)) = (self.past.ended.first(), self.spans().nth(1)) else { return false };
+        let (Some((span, step, until)), Some(next)) = (self.past.ended.first(), self.spans().nth(1)) else {
+            return false;
+        };
         let allowances = span.first..next.first;
         if has_any(&allowances) && now < *until && self.past.ended.len() <= ENDED_MAX {
             return false;
@@ -239,12 +244,13 @@ impl AccountSpans {
         let pots = [quota, credit, if span.terms.is_shadow { u64::MAX } else { overage }];
         let later = self.past.ended.iter().zip(self.spans().skip(1)).skip(1);
         let mut idle = later.take_while(|((span, ..), next)| !span.has_use() && !has_any(&(span.first..next.first)));
-        let bills_overage = matches!(pots, [.., u64::MAX]) || step.ends_count() || idle.any(|((_, step, _), _)| step.ends_count());
+        let bills_overage =
+            matches!(pots, [.., u64::MAX]) || step.ends_count() || idle.any(|((_, step, _), _)| step.ends_count());
         drop(idle);
         base.apply(*step, [&span.terms, &next.terms], next.first);
         self.base = base.into();
         self.past.ended.remove(0);
-        self.past.folded.push(FoldedSpan { allowances, pots, bills_overage });
+        self.past.folded.push(FoldedSpan { allowances, pots, bills_overage, is_prepaid: false });
         true
     }
 
@@ -264,7 +270,9 @@ impl AccountSpans {
     }
 
     pub(super) fn is_bounded(&self) -> bool {
-        self.past.ended.len() <= ENDED_MAX && self.past.folded.len() <= FOLDED_MAX && self.base.parked.len() <= PARKED_MAX
+        self.past.ended.len() <= ENDED_MAX
+            && self.past.folded.len() <= FOLDED_MAX
+            && self.base.parked.len() <= PARKED_MAX
     }
 }
 

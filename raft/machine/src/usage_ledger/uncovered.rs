@@ -102,7 +102,7 @@ impl Bookkeeper<'_> {
         let has_balance = !self.has_lost_balance(id, account, place);
         let pots = period.pots(self.row_counts(id, row, unwritten), if has_balance { spans.base.balance } else { 0 });
         let is_counted = !period.is_deleted() && period.window().is_same_window(&spans.open.terms);
-        let mut span = FoldedSpan { allowances: 0..0, pots, bills_overage: true };
+        let mut span = FoldedSpan { pots, bills_overage: true, ..FoldedSpan::default() };
         let late = account.post(|spans| {
             spans.add_late_use(&mut span, is_counted.then_some(AllowanceId::MAX), has_balance, (used, 0)).0
         });

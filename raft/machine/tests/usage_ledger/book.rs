@@ -180,3 +180,19 @@ fn a_backup_from_before_the_upgrade_takes_the_ledger_from_after_it() {
     backup.pass(DAY_MS);
     assert_eq!((backup.figures(), backup.spend(99)), (vec![(12, 2, 0)], 13));
 }
+
+#[test]
+fn a_change_that_reaches_an_account_before_the_upgrade_does_leaves_its_unreported_use_as_it_was() {
+    let downgrade = Change::PutConsumer { name: name("acme"), spec: ConsumerSpec::default() };
+    let deletion = Change::DeleteDocument { kind: machine::resource::Kind::Limit, name: name("bill") };
+    for change in [downgrade, deletion, Change::DeleteConsumer { name: name("acme") }] {
+        let mut shop = Shop::at_level(LEVEL - 1, 5, Window::Day, r#""overage":200"#);
+        shop.put_consumer("acme", &[("plan", "pro")]);
+        shop.credit(9, "a");
+        let close = shop.hold(104).unwrap();
+        shop.state.registry.feature_level = LEVEL;
+        shop.change(change);
+        shop.report(close);
+        assert_eq!((shop.figures(), shop.records()[0].amount), (vec![(104, 4, 0)], Some(100)));
+    }
+}
