@@ -14,7 +14,7 @@
 use machine::{
     At, Wall,
     allowance::{Acquire, AcquireReply, BucketId, Buckets, DeniedBucket, Grant, QuotaOutlook, Recall},
-    bucket::{Allowance, AllowanceId, Bucket, BucketReport, Incarnation},
+    bucket::{Allowance, AllowanceId, Bucket, BucketReport, Incarnation, QuotaReport},
     cap::RECALLS_PER_ENTRY_MAX,
     member::NodeId,
     plan::LimitSource,
@@ -101,7 +101,7 @@ impl DenialReview {
     ) -> Vec<Recall> {
         self.forget_old(now_us);
         self.count_holds(entry.acquires);
-        let mut recalls = Vec::new();
+        let mut recalls = entry.overdrawn_allowances();
         for (acquire, answer) in entry.acquires.iter().zip(answers) {
             if !(answer.denied.is_empty() && self.rounds.is_empty()) {
                 self.review_answer(entry, acquire, answer, &mut recalls, now_us);
@@ -222,6 +222,18 @@ impl<'a, L: LimitSource> ReviewedEntry<'a, L> {
             None => self.buckets.peek(self.limits, self.at, id).map(Cow::Owned),
         };
         bucket.filter(|bucket| bucket.rule().window().is_some() && bucket.shares().is_empty())
+    }
+
+    /// Recalls the allowances that their quota no longer covers, because a call has cost more than its node held.
+    fn overdrawn_allowances(&self) -> Vec<Recall> {
+        let mut recalls = Vec::new();
+        for (id, report) in self.acquires.iter().flat_map(|acquire| &acquire.reports) {
+            let BucketReport::Quota(QuotaReport::Charge { .. }) = report.meaning() else { continue };
+            let Some(bucket) = self.quota(id).filter(|bucket| bucket.available() == 0) else { continue };
+            let live = bucket.allowances().iter().filter(|(_, it)| !it.expired && it.left() > 0);
+            recalls.extend(live.map(|(share, it)| Recall { node: it.node, bucket: id.clone(), share }));
+        }
+        recalls
     }
 
     /// The grants that complete a denial. At `most` so many tokens can become available in this window.

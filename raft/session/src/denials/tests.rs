@@ -241,3 +241,12 @@ fn a_denial_that_arrives_after_its_window_rejects_nothing() {
     cluster.delay_us = 100_000;
     assert_eq!(cluster.call(1, 1), Ok(()));
 }
+
+#[test]
+fn an_overrun_recalls_the_allowances_that_it_has_used_up() {
+    let mut cluster = ThreeLedgers::at(0);
+    cluster.begin(0, 40).unwrap().settle(1, cluster.now_us);
+    cluster.begin(1, 40).unwrap().settle(90, cluster.now_us);
+    cluster.pass(20_000);
+    assert_eq!([10, 9].map(|cost| cluster.call(0, cost).is_ok()), [false, true]);
+}

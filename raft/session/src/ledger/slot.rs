@@ -364,6 +364,10 @@ impl Slot {
     #[cold]
     pub(super) fn owe(&self, tokens: u64, now_us: u64) {
         self.owed.fetch_add(tokens, Ordering::AcqRel);
+        if self.check_requests.get().is_some() {
+            // A quota's overrun can be carried into the window that its denial has named.
+            self.denial.clear();
+        }
         self.pay(now_us, now_us);
         if self.owed() > 0 {
             self.request_check();
