@@ -15,12 +15,13 @@ use crate::trio::{SECOND_US, START_MS, Trio, bucket, name};
 use judge::{Judge, Judged, Seller, Verdict};
 use machine::{
     Actor, Command, FEATURE_LEVEL_MAX, Wall,
+    adjustment::AdjustmentAction,
     isolation::LocalUse,
     limit::{Rate, Rule},
     resource::Change,
 };
-use seller::{RunningCall, TrioSeller};
-use shop::{Cycle, DAY_MS, Write};
+use seller::{RunningCall, TrioSeller, quota};
+use shop::{Cycle, DAY_MS, SIDE_CALLS, Write};
 use sim::random::Random;
 use std::collections::{BTreeMap, BTreeSet};
 use story::{Call, Move, OLD_LEVEL, Opening, Story, Teller, law, shrink};
@@ -93,6 +94,10 @@ enum Event {
     LongCall(Call),
     /// A node books what it has admitted during an outage.
     Local(u64),
+    /// The date jumps into the next window while nodes have unreported use.
+    Leap,
+    /// A call uses this amount of an override, which then expires.
+    Trial(u64),
     /// A node crashes, and an operator forgives what it held.
     Crash,
     /// Calls of falling costs, of which none fits.
@@ -133,6 +138,7 @@ impl Script {
                 8..=10 => Some(Event::LongCall(Call { has_side: false, ..teller.call(false) })),
                 11 => Some(Event::Local(1 + (teller.below)(3 * teller.scale))),
                 12 => Some(if teller.one_in(2) { Event::Crash } else { Event::Flood }),
+                13 => Some(if teller.one_in(2) { Event::Leap } else { Event::Trial(15 * teller.scale) }),
                 _ => None,
             });
             events.push(Event::Told(next.clone()));
@@ -154,16 +160,20 @@ impl Script {
 
 impl AccountRun {
     fn take(&mut self, event: &Event) -> Judged {
-        use Move::{Audit, Finalize, Jump, Restart, Restore, Waive};
+        use Move::{Audit, Finalize, Jump, Latecomer, Restart, Restore, Waive};
         let needs_rest = matches!(
             event,
-            Event::Told(Audit | Finalize | Jump | Restart | Restore(_) | Waive(..)) | Event::Crash | Event::Flood
+            Event::Told(Audit | Finalize | Jump | Latecomer(..) | Restart | Restore(_) | Waive(..))
+                | Event::Crash
+                | Event::Flood
+                | Event::Leap
+                | Event::Trial(_)
         );
         self.prepare(needs_rest || self.judge.shop.offer.is_shadow);
         let Judge { seller, shop, transcript, opening, last_ms, .. } = &mut self.judge;
         // Two edits within one review are one step, which makes a difference only to a debt.
         let has_debt = shop.book().owed + shop.book().carried > 0;
-        seller.trio.is_crowded = self.is_crowded && !has_debt && *opening != Opening::Tame;
+        seller.trio.is_crowded = self.is_crowded && !has_debt;
         match event {
             Event::Told(next) => return self.judge.take(next),
             _ if *opening != Opening::Newest => return Ok(()),
@@ -199,6 +209,8 @@ impl AccountRun {
                 self.prepare(true);
                 self.judge.seller.restart();
             }
+            Event::Leap if shop.end_ms <= *last_ms && !shop.offer.is_shadow => return self.leap(),
+            Event::Trial(amount) if !shop.offer.is_shadow => return self.trial(amount),
             Event::Crash => return self.crash(),
             Event::Flood if !shop.offer.is_shadow => return self.flood(),
             _ => {}
@@ -241,6 +253,33 @@ impl AccountRun {
         self.judge.seller.fence();
         self.judge.withheld = 0;
         self.judge.take(&Move::Probe { node, percent: 0 })
+    }
+
+    /// The use is billed once. Both windows may withhold it, until a reset.
+    fn leap(&mut self) -> Judged {
+        let Judge { seller, shop, withheld, .. } = &mut self.judge;
+        seller.jump_to(shop.end_ms);
+        seller.wait(3 * SECOND_US);
+        *withheld = shop.book().total().cast_unsigned() + 1;
+        self.judge.take(&Move::Probe { node: 0, percent: 0 })?;
+        self.judge.seller.trio.adjust(bucket("side", "acme"), Some(name("acme")), AdjustmentAction::Reset);
+        self.judge.shop.side_left = SIDE_CALLS;
+        self.judge.take(&Move::Reset)
+    }
+
+    fn trial(&mut self, amount: u64) -> Judged {
+        let Judge { seller, shop, .. } = &mut self.judge;
+        let rule = quota(amount, shop.offer.cycle);
+        seller.adjust(AdjustmentAction::Override { rule, text: String::new(), lasts_ms: Some(4_000) });
+        seller.fence();
+        shop.write(Write::Override(Some(amount), shop.offer.cycle));
+        let call =
+            (shop.book().room() > 0).then_some(Call { node: 1, reserves: 1, costs: Some(amount), has_side: false });
+        self.judge.take(&Move::Calls(Vec::from_iter(call)))?;
+        self.judge.seller.wait(5 * SECOND_US);
+        self.judge.shop.overridden = None;
+        self.judge.shop.step(|_| ());
+        Ok(())
     }
 
     fn flood(&mut self) -> Judged {

@@ -28,6 +28,7 @@ pub struct NodeSeller {
     site: Site,
     upstream: Upstream,
     key: Option<String>,
+    saved_key: Option<String>,
     touches: u64,
 }
 
@@ -47,7 +48,7 @@ impl NodeSeller {
             let cost = seen.headers.get("x-cost").map(|cost| ("x-cost", cost.to_str().unwrap().to_owned()));
             Reply { headers: Vec::from_iter(cost), ..Reply::default() }
         });
-        Self { site, upstream, key: None, touches: 0 }
+        Self { site, upstream, key: None, saved_key: None, touches: 0 }
     }
 
     fn post(&mut self, method: &str, mut body: Value) -> Value {
@@ -217,11 +218,13 @@ impl Seller for NodeSeller {
 
     fn back_up(&mut self) {
         self.site.back_up();
+        self.saved_key.clone_from(&self.key);
     }
 
     fn restore(&mut self) {
         self.site.node.program = programs::quorate().to_owned();
         self.site.restore();
+        self.key = self.saved_key.take();
     }
 
     fn finalize(&mut self) {

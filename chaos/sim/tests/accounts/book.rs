@@ -69,13 +69,14 @@ impl Book {
         }
         let all = tokens.cast_signed();
         let [quota, credit, mut overage] = self.pots().map(|pot| take(&mut tokens, pot));
+        self.overage += overage;
         if self.terms.is_shadow {
             overage = take(&mut tokens, u64::MAX);
             self.quota += overage;
         }
         self.quota += quota;
         self.balance -= credit;
-        self.overage += overage;
+
         self.owed += tokens;
         self.payable += tokens;
         if is_estimate {

@@ -125,14 +125,7 @@ impl<S: Seller> Judge<S> {
                 self.transcript.push("Restart".to_owned());
                 self.seller.restart();
             }
-            Move::Restore(ref calls) => {
-                self.transcript.push("Backup".to_owned());
-                self.seller.back_up();
-                calls.iter().try_for_each(|call| self.call(&[*call]))?;
-                self.transcript.push("Restore".to_owned());
-                self.seller.restore();
-                self.shop.step(|_| ());
-            }
+            Move::Restore(ref calls) => return self.restore(&[], calls),
             Move::Finalize => return self.finalize(),
             // The manual does not say what the remaining moves do to a month that a new billing day shortens.
             _ if self.shop.is_moving() => {}
@@ -157,6 +150,14 @@ impl<S: Seller> Judge<S> {
                 self.write(Write::DeleteConsumer);
                 self.write(Write::PutConsumer { is_pro: false, day });
             }
+            Move::Latecomer(..) if offer.is_shared || self.opening != Opening::Newest => {}
+            Move::Latecomer(amount, ref calls) => {
+                self.write(Write::DeleteConsumer);
+                return self.restore(
+                    &[Write::PutConsumer { is_pro, day }, Write::Grant(Order { id, amount, is_credit: true })],
+                    calls,
+                );
+            }
             Move::Recreate => {
                 self.write(Write::DeleteLimit);
                 self.write(Write::PutLimit(offer));
@@ -180,6 +181,19 @@ impl<S: Seller> Judge<S> {
         self.transcript.push(format!("{write:?}"));
         self.shop.write(write);
         self.seller.write(write);
+    }
+
+    /// The `lost` writes and the calls come between the backup and the restore.
+    fn restore(&mut self, lost: &[Write], calls: &[Call]) -> Judged {
+        self.transcript.push("Backup".to_owned());
+        self.seller.back_up();
+        lost.iter().for_each(|write| self.write(*write));
+        calls.iter().try_for_each(|call| self.call(&[*call]))?;
+        self.transcript.push("Restore".to_owned());
+        self.seller.restore();
+        lost.iter().for_each(|write| self.seller.write(*write));
+        self.shop.step(|_| ());
+        Ok(())
     }
 
     fn probe(&mut self, node: usize, percent: u64) -> Judged {
@@ -259,7 +273,11 @@ impl<S: Seller> Judge<S> {
         }
         let tokens = tokens.min(bill.used - 1);
         self.transcript.push(format!("Waive {tokens} of {bill:?}"));
-        self.seller.correct(&bills(&self.records)[place].period, -tokens, self.transcript.len());
+        // A negative correction first undoes a positive one.
+        let (mistake, id) = (tokens % 3, 2 * self.transcript.len());
+        for (by, id) in [(mistake, id), (-tokens - mistake, id + 1)].into_iter().filter(|(by, _)| *by != 0) {
+            self.seller.correct(&bills(&self.records)[place].period, by, id);
+        }
         self.shop.waive(place, tokens);
         Ok(())
     }

@@ -62,7 +62,8 @@ impl TrioSeller {
 
     fn tick(&mut self, us: u64) {
         self.trio.now_us += us;
-        if self.trio.state.buckets.ledger.is_due(self.trio.at().wall) {
+        let (state, now) = (&self.trio.state, self.trio.at().wall);
+        if state.buckets.ledger.is_due(now) || state.registry.adjustments.next_end().is_some_and(|end| end <= now) {
             self.trio.enter(Vec::new(), Vec::new());
         }
         (0..3).for_each(|place| drop(self.trio.exchange(place)));
@@ -199,7 +200,7 @@ impl TrioSeller {
         self.trio.apply(vec![Change::PutConsumer { name: name("acme"), spec }]);
     }
 
-    fn adjust(&mut self, action: AdjustmentAction) {
+    pub fn adjust(&mut self, action: AdjustmentAction) {
         let is_own = self.trio.state.registry.terms_of(&name("bill")).consumer_part == Some(ConsumerPart::Name(0));
         self.trio.adjust(bucket("bill", "acme"), is_own.then(|| name("acme")), action);
     }
@@ -322,7 +323,7 @@ impl Seller for TrioSeller {
     }
 }
 
-const fn quota(amount: u64, cycle: Cycle) -> Rule {
+pub const fn quota(amount: u64, cycle: Cycle) -> Rule {
     let window = match cycle {
         Cycle::Minute => Window::Minute,
         Cycle::Day => Window::Day,

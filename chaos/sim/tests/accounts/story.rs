@@ -55,6 +55,8 @@ pub enum Move {
     Restart,
     /// A backup, these calls, and a restore with the surviving state.
     Restore(Vec<Call>),
+    /// The same, but the customer signs up and buys this credit after the backup. Both are repeated after the restore.
+    Latecomer(u64, Vec<Call>),
     Finalize,
 }
 
@@ -167,6 +169,7 @@ impl<'a> Teller<'a> {
             19 => Move::Postpone(self.pick(&[1, 3, 20])),
             20 if self.one_in(2) => Move::Restart,
             21 if self.one_in(2) => Move::Restore(self.calls(false)),
+            21 if self.one_in(2) => Move::Latecomer(size, self.calls(true)),
             _ => Move::Audit,
         }
     }
