@@ -171,9 +171,12 @@ impl AccountRun {
         );
         self.prepare(needs_rest || self.judge.shop.offer.is_shadow);
         let Judge { seller, shop, transcript, opening, last_ms, .. } = &mut self.judge;
-        // Two edits within one review are one step, which makes a difference only to a debt.
-        let has_debt = shop.book().owed + shop.book().carried > 0;
-        seller.trio.is_crowded = self.is_crowded && !has_debt;
+        // Two edits within one review are one step. That makes a difference to a debt, and to the count in another unit.
+        seller.trio.is_crowded = self.is_crowded && shop.book().owed + shop.book().carried == 0;
+        if matches!(event, Event::Told(Move::SwitchUnit)) {
+            seller.trio.is_crowded = false;
+            seller.trio.enter(Vec::new(), Vec::new());
+        }
         match event {
             Event::Told(next) => return self.judge.take(next),
             _ if *opening != Opening::Newest => return Ok(()),
