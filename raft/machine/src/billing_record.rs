@@ -2,6 +2,7 @@
 //! [`crate::Feature::Plans`] on, so an earlier state has the same records as in the release that wrote it.
 
 use crate::{
+    Feature,
     adjustment::{ADJUSTMENTS_MAX, Adjustment, GrantOrders},
     allowance::BucketId,
     bucket::{Bucket, BucketBilling, QuotaTally, Shares},
@@ -11,8 +12,9 @@ use crate::{
     record::{ChangeSink, Record, RecordKey, add_differences},
     resource::Kind,
     state::State,
+    time::Wall,
     usage::{HISTORIES_MAX, NOTICES_MAX, UsageCounters, UsageHistory, UsageNotice},
-    usage_ledger::{LedgerCounters, LimitMarks, SubjectRecords, UsageAccount},
+    usage_ledger::{AccountSpans, LedgerCounters, LimitMarks, SubjectRecords, UsageAccount},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -38,6 +40,8 @@ pub enum BillingKey {
     Marks(Name),
     /// The one [`BillingRecord::LedgerCounters`].
     LedgerCounters,
+    /// The [`BillingRecord::Restored`], if there is one.
+    Restored,
 }
 
 /// The content of [`Record::Billing`]. Add new variants at the end.
@@ -65,6 +69,15 @@ pub enum BillingRecord {
     LedgerCounters(Box<LedgerCounters>),
     /// An adjustment with its credit and orders, under [`BillingKey::Adjustment`].
     Credit(Arc<Adjustment>, u64, GrantOrders),
+    /// A subject's usage records, under [`BillingKey::Records`]. Written with [`Feature::PackedRecords`].
+    PackedRecords(
+        #[serde(serialize_with = "SubjectRecords::write_packed", deserialize_with = "SubjectRecords::read_packed")]
+        Arc<SubjectRecords>,
+    ),
+    /// An account with its book, under [`BillingKey::Account`]. Written with [`Feature::Accounts`].
+    BookedAccount(Arc<UsageAccount>, Box<AccountSpans>),
+    /// The time of the last restore.
+    Restored(Wall),
 }
 
 impl BillingRecord {
@@ -84,7 +97,7 @@ impl State {
             .chain(usage.histories.iter().map(history))
             .chain(usage.notices.iter().map(notice))
             .chain(counters(&usage.counters).map(|record| (RecordKey::Billing(BillingKey::Counters), record)))
-            .chain(self.buckets.ledger.stored())
+            .chain(self.buckets.ledger.stored(self.registry.has(Feature::PackedRecords)))
     }
 
     /// Adds the changes of those records since `earlier`, in the order of their keys.
@@ -101,7 +114,8 @@ impl State {
         if now.counters != then.counters {
             each(RecordKey::Billing(BillingKey::Counters), counters(&now.counters));
         }
-        self.buckets.ledger.changes_since(&earlier.buckets.ledger, each);
+        let packs = [earlier, self].map(|state| state.registry.has(Feature::PackedRecords));
+        self.buckets.ledger.changes_since(&earlier.buckets.ledger, packs, each);
     }
 
     /// Adds a record that was read. Returns whether its key was new, or `None` if the key does not fit it.

@@ -519,6 +519,16 @@ pub enum Command {
     Suspend(crate::manual_suspension::NewSuspension),
     /// Records the days on which the proposing node saw keys used. Only with [`crate::Feature::LastUse`].
     RecordKeyUses(Vec<(KeyId, u32)>),
+    /// Like [`Command::ForgiveUnconfirmed`], for many subjects. Only with [`crate::Feature::ResetOfAll`].
+    ForgiveSubjects {
+        /// The quota.
+        limit: Name,
+        /// Only the first [`crate::cap::FORGIVEN_SUBJECTS_MAX`] are read.
+        subjects: Vec<std::sync::Arc<[u8]>>,
+    },
+    /// Like [`Command::BookLocalUse`], with the revision under which each use was admitted. It tells a deleted consumer or
+    /// limit from its namesake. Only with [`crate::Feature::Accounts`].
+    BookLocalUseSince(Vec<(crate::isolation::LocalUse, u64)>),
 }
 
 /// The initial state of a cluster.

@@ -172,6 +172,9 @@ features! {
         "The team returns without them.";
     WholeTeamAudit: 21, "A [team's audit log](teams.md#operators) has what others did to its usage records, tokens, issuer keys and operators",
         "Only operators without a team read these entries.";
+    Accounts: 21, "[One book](billing.md#the-book) for what a subject may use and what it pays", "A downgrade can turn paid use into debt, and a bill can depend on whether a node reported before an operator's command.";
+    PackedRecords: 21, "[Usage records](capacity.md#with-usage-records) are packed on disk", "Snapshots are larger, and nodes start more slowly.";
+    ResetOfAll: 21, "[`limits reset --unconfirmed --all-subjects`](guarantees.md#quota-accounts)";
     PathForms: 21, "`encoded-backslash` and `encoded-percent` in [`allow_in_path`](http.md#ambiguous-paths), and that field with `decide_only`";
     ProxyOptions: 21, "[`retry_on`, `hash:cookie:NAME`](upstreams.md), `method_override`, `rewrite.cookies`, `forward_auth.use_errors` and `cost.on_disconnect`";
     McpOptions: 21, "`scopes` on [MCP groups](mcp.md#scopes), and ids of sessions and tasks that [name their target](mcp.md#sessions)",

@@ -23,6 +23,7 @@ impl Command {
             | Self::PurgeCache { .. }
             | Self::LiftSuspension { .. }
             | Self::ForgiveUnconfirmed { .. }
+            | Self::ForgiveSubjects { .. }
             | Self::AdjustLimit(_)
             | Self::CorrectUsage(_)
             | Self::EraseConsumer { .. }
@@ -54,6 +55,7 @@ impl Command {
             | Self::ReturnSplit { .. }
             | Self::IssueCanary { .. }
             | Self::BookLocalUse(_)
+            | Self::BookLocalUseSince(_)
             | Self::RecordServeIsolated { .. }
             | Self::ForgetUsageNotices { .. }
             | Self::ForgetNotices(_)
@@ -92,6 +94,7 @@ impl Command {
                 | Self::ReturnSplit { .. }
                 | Self::IssueCanary { .. }
                 | Self::BookLocalUse(_)
+                | Self::BookLocalUseSince(_)
                 | Self::RecordServeIsolated { .. }
                 | Self::ForgetUsageNotices { .. }
                 | Self::ForgetNotices(_)
@@ -116,6 +119,7 @@ impl Command {
                 | Self::ReturnSplit { .. }
                 | Self::IssueCanary { .. }
                 | Self::BookLocalUse(_)
+                | Self::BookLocalUseSince(_)
                 | Self::RecordServeIsolated { .. }
                 | Self::ForgetUsageNotices { .. }
                 | Self::ForgetNotices(_)
@@ -129,7 +133,13 @@ impl Command {
     /// Whether the command reports what its proposer has served. Learners serve too, so they may propose it.
     #[must_use]
     pub const fn is_own_report(&self) -> bool {
-        matches!(self, Self::BookLocalUse(_) | Self::RecordServeIsolated { .. } | Self::RecordKeyUses(_))
+        matches!(
+            self,
+            Self::BookLocalUse(_)
+                | Self::BookLocalUseSince(_)
+                | Self::RecordServeIsolated { .. }
+                | Self::RecordKeyUses(_)
+        )
     }
 
     /// Whether the command permanently revokes something, which makes it idempotent.
@@ -205,7 +215,7 @@ impl Command {
             Self::DeleteSecret { .. } => "secret.delete",
             Self::PurgeCache { .. } => "cache.purge",
             Self::LiftSuspension { .. } => "suspension.lift",
-            Self::ForgiveUnconfirmed { .. } => "limit.reset",
+            Self::ForgiveUnconfirmed { .. } | Self::ForgiveSubjects { .. } => "limit.reset",
             Self::AdjustLimit(adjustment) => adjustment.action.name(),
             Self::ForgetUsageNotices { .. } | Self::ForgetNotices(_) => "limit.notified",
             Self::CorrectUsage(_) => "usage.correct",
@@ -218,7 +228,7 @@ impl Command {
             Self::ReturnSplit { .. } => "split.return",
             Self::IssueCanary { .. } => "canary.issue",
             Self::RevokeCanary { .. } => "canary.revoke",
-            Self::BookLocalUse(_) => "limit.book_local",
+            Self::BookLocalUse(_) | Self::BookLocalUseSince(_) => "limit.book_local",
             Self::RecordServeIsolated { .. } => "member.serve_isolated",
         }
     }

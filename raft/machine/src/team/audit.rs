@@ -92,6 +92,7 @@ pub(crate) fn concerned(before: &Registry, state: &State, proposal: &Proposal, c
             after.team_of_document(Kind::Route, route)
         }
         Command::ForgiveUnconfirmed { bucket, .. } => after.team_of_document(Kind::Limit, &bucket.limit),
+        Command::ForgiveSubjects { limit, .. } => after.team_of_document(Kind::Limit, limit),
         Command::AdjustLimit(wanted) => after.team_of_document(Kind::Limit, &wanted.bucket.limit),
         Command::EditConsumer { .. }
         | Command::EraseConsumer { .. }
@@ -147,6 +148,7 @@ pub(crate) fn concerned(before: &Registry, state: &State, proposal: &Proposal, c
         | Command::IssueCanary { .. }
         | Command::RevokeCanary { .. }
         | Command::BookLocalUse(_)
+        | Command::BookLocalUseSince(_)
         | Command::ForgetUsageNotices { .. }
         | Command::ForgetNotices(_)
         | Command::ClosePeriods

@@ -16,24 +16,37 @@ use crate::{
     record::{ChangeSink, Record, RecordKey, add_differences},
     registry::Registry,
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 impl UsageLedger {
     /// Its records of the state, in the order of their keys.
-    pub(crate) fn stored(&self) -> impl Iterator<Item = (RecordKey, Record)> + '_ {
+    pub(crate) fn stored(&self, packs: bool) -> impl Iterator<Item = (RecordKey, Record)> + '_ {
         (self.accounts.iter().map(account))
-            .chain(self.records.subjects.iter().map(records))
+            .chain(self.records.subjects.iter().map(move |it| records(it, packs)))
             .chain(self.marks.iter().map(marks))
             .chain(self.counters().map(|record| (RecordKey::Billing(BillingKey::LedgerCounters), record)))
+            .chain(self.restore_record().map(|record| (RecordKey::Billing(BillingKey::Restored), record)))
     }
 
-    /// Adds the changes of those records since `earlier`, in the order of their keys.
-    pub(crate) fn changes_since(&self, earlier: &Self, each: ChangeSink<'_>) {
+    /// Adds the changes of those records since `earlier`, in the order of their keys. When the layout of usage
+    /// records has changed, all of them have.
+    pub(crate) fn changes_since(&self, earlier: &Self, [packed, packs]: [bool; 2], each: ChangeSink<'_>) {
         add_differences(each, &earlier.accounts, &self.accounts, account);
-        add_differences(each, &earlier.records.subjects, &self.records.subjects, records);
+        let (then, now) = (&earlier.records.subjects, &self.records.subjects);
+        if packed == packs {
+            add_differences(each, then, now, |it| records(it, packs));
+        } else {
+            for id in then.keys().chain(now.keys()).collect::<BTreeSet<_>>() {
+                let record = now.get(id).map(|it| records((id, it), packs).1);
+                each(RecordKey::Billing(BillingKey::Records(BucketId::clone(id))), record);
+            }
+        }
         add_differences(each, &earlier.marks, &self.marks, marks);
         if self.counters != earlier.counters {
             each(RecordKey::Billing(BillingKey::LedgerCounters), self.counters());
+        }
+        if self.restored_at != earlier.restored_at {
+            each(RecordKey::Billing(BillingKey::Restored), self.restore_record());
         }
     }
 
@@ -41,17 +54,24 @@ impl UsageLedger {
     pub(crate) fn add_stored(&mut self, key: BillingKey, record: BillingRecord, registry: &Registry) -> Option<bool> {
         Some(match (key, record) {
             (BillingKey::Account(id), BillingRecord::Account(mut it)) => {
-                let is_new = !self.accounts.contains_key(&id);
+                let before = self.accounts.len();
                 for period in &mut Arc::make_mut(&mut it).periods {
-                    period.terms.labels = self.shared_labels(&id, &period.terms.labels, registry);
+                    period.terms.labels = Self::shared_labels(&id, None, &period.terms.labels, registry);
                 }
-                self.put(&self.stored_id(&id, registry), None, Some(it));
-                is_new
+                self.put(&Arc::new(registry.shared_id(&id)), None, Some(it));
+                self.accounts.len() > before
             }
-            (BillingKey::Records(id), BillingRecord::Records(mut it)) => {
-                Arc::make_mut(&mut it).share_labels(|labels| self.shared_labels(&id, labels, registry));
-                self.records.subjects.insert(self.stored_id(&id, registry), it).is_none()
+            (BillingKey::Records(id), BillingRecord::Records(mut it) | BillingRecord::PackedRecords(mut it)) => {
+                // In a file, the accounts come first.
+                let (known, account) = self.accounts.get_key_value(&id).map(|(id, it)| (Arc::clone(id), &**it)).unzip();
+                Arc::make_mut(&mut it).share_labels(|labels| Self::shared_labels(&id, account, labels, registry));
+                self.records.subjects.insert(known.unwrap_or_else(|| Arc::new(registry.shared_id(&id))), it).is_none()
             }
+            (key, BillingRecord::BookedAccount(mut it, spans)) => {
+                Arc::make_mut(&mut it).spans = Some(spans);
+                self.add_stored(key, BillingRecord::Account(it), registry)?
+            }
+            (BillingKey::Restored, BillingRecord::Restored(at)) => self.restored_at.replace(at).is_none(),
             (BillingKey::Marks(limit), BillingRecord::Marks(it)) => self.marks.insert(limit, it).is_none(),
             (BillingKey::LedgerCounters, BillingRecord::LedgerCounters(it)) => {
                 std::mem::replace(&mut self.counters, *it) == LedgerCounters::default()
@@ -60,13 +80,14 @@ impl UsageLedger {
         })
     }
 
-    fn stored_id(&self, id: &BucketId, registry: &Registry) -> Arc<BucketId> {
-        self.known_id(id).unwrap_or_else(|| Arc::new(registry.shared_id(id)))
-    }
-
     /// Equal labels that share their memory with the subject's account or with the registry, as before they were stored.
-    fn shared_labels(&self, id: &BucketId, labels: &PeriodLabels, registry: &Registry) -> Arc<PeriodLabels> {
-        let mut known = self.accounts.get(id).into_iter().flat_map(|it| &it.periods).map(|it| &it.terms.labels);
+    fn shared_labels(
+        id: &BucketId,
+        account: Option<&UsageAccount>,
+        labels: &PeriodLabels,
+        registry: &Registry,
+    ) -> Arc<PeriodLabels> {
+        let mut known = account.into_iter().flat_map(|it| &it.periods).map(|it| &it.terms.labels);
         known.find(|known| ***known == *labels).cloned().unwrap_or_else(|| {
             let consumer = |name: &Name| Some(registry.consumers.get_key_value(name)?.0.clone());
             let plan = |name: &Name| Some(registry.limit_plans.get(&id.limit)?.rules.get_key_value(name)?.0.clone());
@@ -93,6 +114,10 @@ impl UsageLedger {
             && self.records.subjects.iter().all(|(id, records)| is_sound(id) && records.check(next))
     }
 
+    fn restore_record(&self) -> Option<Record> {
+        self.restored_at.map(|at| Record::Billing(BillingRecord::Restored(at)))
+    }
+
     fn counters(&self) -> Option<Record> {
         let is_set = self.counters != LedgerCounters::default();
         is_set.then(|| Record::Billing(BillingRecord::LedgerCounters(Box::new(self.counters.clone()))))
@@ -102,6 +127,7 @@ impl UsageLedger {
 impl UsageAccount {
     fn check(&self) -> bool {
         self.periods.len() <= PERIODS_MAX
+            && self.spans.as_ref().is_none_or(|spans| spans.is_bounded())
             && self.receipts.len() <= USE_RECEIPTS_MAX
             && self.periods.iter().all(|period| period.allowances.len() <= BOOKED_MAX)
             && self.periods.iter().rev().skip(1).all(|period| period.ended.is_some())
@@ -109,17 +135,16 @@ impl UsageAccount {
 }
 
 fn account((id, it): (&Arc<BucketId>, &Arc<UsageAccount>)) -> (RecordKey, Record) {
-    (
-        RecordKey::Billing(BillingKey::Account(BucketId::clone(id))),
-        Record::Billing(BillingRecord::Account(Arc::clone(it))),
-    )
+    let record = match &it.spans {
+        Some(spans) => BillingRecord::BookedAccount(Arc::clone(it), spans.clone()),
+        None => BillingRecord::Account(Arc::clone(it)),
+    };
+    (RecordKey::Billing(BillingKey::Account(BucketId::clone(id))), Record::Billing(record))
 }
 
-fn records((id, it): (&Arc<BucketId>, &Arc<SubjectRecords>)) -> (RecordKey, Record) {
-    (
-        RecordKey::Billing(BillingKey::Records(BucketId::clone(id))),
-        Record::Billing(BillingRecord::Records(Arc::clone(it))),
-    )
+fn records((id, it): (&Arc<BucketId>, &Arc<SubjectRecords>), packs: bool) -> (RecordKey, Record) {
+    let layout = if packs { BillingRecord::PackedRecords } else { BillingRecord::Records };
+    (RecordKey::Billing(BillingKey::Records(BucketId::clone(id))), Record::Billing(layout(Arc::clone(it))))
 }
 
 fn marks((limit, it): (&Name, &LimitMarks)) -> (RecordKey, Record) {
