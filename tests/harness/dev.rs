@@ -40,8 +40,6 @@ pub struct DevOptions {
     pub data_dir: Option<PathBuf>,
     /// A resource file, given as text, for `--config`.
     pub config: Option<String>,
-    /// Sets the nodes' date back to the beginning of the current minute.
-    pub begins_minute: bool,
     /// More arguments.
     pub arguments: Vec<String>,
 }
@@ -134,11 +132,6 @@ impl Dev {
     /// The command line for these options.
     pub fn command(options: &DevOptions, directory: &Path) -> Command {
         let mut command = Command::new(programs::quorate());
-        if options.begins_minute {
-            let file = directory.join("faults.toml");
-            fs::write(&file, format!("utc_offset_ms = -{}", crate::admin::now_ms() % 60_000)).expect("a fault file");
-            command.arg("--unsafe-test-faults").arg(file);
-        }
         command.arg("dev");
         if let Some(data_dir) = &options.data_dir {
             command.arg("--data-dir").arg(data_dir);

@@ -36,12 +36,7 @@ impl Company {
     fn start() -> Self {
         let (upstream, folder) = (Upstream::echo(), tempfile::tempdir().unwrap());
         let arguments = ["--nodes", "1", "--no-echo"].map(str::to_owned).into();
-        let dev = Dev::start_with(DevOptions {
-            config: Some("routes: {}".to_owned()),
-            arguments,
-            data_dir: None,
-            begins_minute: false,
-        });
+        let dev = Dev::start_with(DevOptions { config: Some("routes: {}".to_owned()), arguments, data_dir: None });
         let team = |name: &str| format!("  {name}: {{ hosts: [{name}.test], targets: [127.0.0.0/8] }}\n");
         dev.ctl().apply(&format!("teams:\n{}{}", team("shop"), team("zebra")));
         dev.ctl().json(["cluster", "settings", "set", "--name", "production"]);
