@@ -130,7 +130,7 @@ reasons! {
             "The header, subprotocol, parameter or cookie with the credential is repeated.", "Send it once.";
         CrossSiteCookie: "cross-site-cookie", "401", Line(Route, "cors: { origins: [ORIGIN], credentials: true }"),
             "The token is in a cookie, and the unsafe request or WebSocket has no `Origin`, or that of another site.",
-            "List the page's origin in the route's `cors`, or send the token in a header.";
+            "Send the token in a header.";
         MistypedKey: "mistyped-key", "401", NoSetting,
             "The key's format or checksum is wrong.", "Copy the key again.";
         UnknownKey: "unknown-key", "401", NoSetting,
@@ -148,16 +148,16 @@ reasons! {
         UnknownUser: "unknown-user", "401", NoSetting,
             "No key has this user name.", "Create one with `keys create --basic-user`.";
         UnknownCertificate: "unknown-certificate", "401", Line(Consumer, "certificates: [IDENTITY]"),
-            "No consumer lists the client certificate.", "Add it to a consumer's `certificates`.";
+            "No consumer lists the client certificate.", "Send a listed certificate.";
         OtherTeamKey: "other-team-key", "401", Line(Route, "accept_teams: [TEAM]"),
             "The key or user name belongs to a team that the route does not accept.",
-            "Use another credential, or list the team in the route's `accept_teams`.";
+            "Use another credential.";
         OtherTeamCertificate: "other-team-certificate", "401", Line(Route, "accept_teams: [TEAM]"),
             "Only a consumer of a team that the route does not accept lists the client certificate.",
-            "Use another credential, or list the team in the route's `accept_teams`.";
+            "Use another credential.";
         OtherTeamToken: "other-team-token", "401", Line(Route, "accept_teams: [TEAM]"),
             "The token names the issuer, or stands for a caller, of a team that the route does not accept.",
-            "Use another credential, or list the team in the route's `accept_teams`.";
+            "Use another credential.";
         RevokedCertificate: "revoked-certificate", "401", NoSetting,
             "The client certificate was revoked.", "Issue a new certificate.";
         ExpiredCertificate: "expired-certificate", "401", NoSetting,
@@ -194,7 +194,7 @@ reasons! {
             "The node cannot read the issuer's shared secret, or the secret is too short.",
             "Correct the secret: the node's log has the cause.";
         AlgorithmNotAllowed: "algorithm-not-allowed", "401", Line(Issuer, "algorithms: [ALGORITHM]"),
-            "`alg` is not among the issuer's `algorithms`.", "Add it there.";
+            "`alg` is not among the issuer's `algorithms`.", "Have the issuer use a listed algorithm.";
         AlgorithmOfAnotherKey: "algorithm-of-another-key", "401", NoSetting,
             "The key that the token names is for another algorithm.", "Correct the issuer's key set.";
         UnknownExtension: "unknown-extension", "401", NoSetting,
@@ -210,7 +210,7 @@ reasons! {
         UnknownIssuer: "unknown-issuer", "401", NoSetting,
             "`iss` is not a trusted issuer.", "Add it under `issuers`.";
         OtherAudience: "other-audience", "401", Line(Issuer, "audiences: [AUDIENCE]"),
-            "`aud` names none of the issuer's `audiences`, or not the `resource` of an MCP server.", "Request a token for this gateway, or add the audience.";
+            "`aud` names none of the issuer's `audiences`, or not the `resource` of an MCP server.", "Request a token for this gateway.";
         ExpiredToken: "expired-token", "401", NoSetting,
             "The token has expired.", "Get a new token.";
         RevokedToken: "revoked-token", "401", NoSetting,
@@ -218,7 +218,7 @@ reasons! {
         InactiveToken: "inactive-token", "401", NoSetting,
             "The issuer reports the token as inactive.", "Get a new token.";
         TokenNotYetValid: "token-not-yet-valid", "401", Line(Issuer, "clock_skew: DURATION"),
-            "`nbf` or `iat` is in the future.", "Synchronize the clocks, or raise `clock_skew`.";
+            "`nbf` or `iat` is in the future.", "Synchronize the clocks.";
         TokenLivesTooLong: "token-lives-too-long", "401", Line(Issuer, "any_lifetime: true"),
             "The token is valid for more than 400 days.", "Have the issuer shorten its lifetime.";
         UnknownSigningKey: "unknown-signing-key", "401", NoSetting,
@@ -296,7 +296,7 @@ reasons! {
         NoCost: "no-cost", "400", NoSetting,
             "The [cost](costs.md) of the call cannot be read from the request.", "See `detail` in the response.";
         NoPrice: "no-price", "400", Line(Route, "cost: { prices: { MODEL: PRICE } }"),
-            "The route has no price for the model.", "Add the model to the prices.";
+            "The route has no price for the model.", "Call a model that has a price.";
         ReservationUsedUp: "reservation-used-up", "-", Judgement,
             "A streamed response was cut off at its reservation.", "Reserve more.";
         SuspendedAddress: "suspended-address", "429", NoSetting,
@@ -322,7 +322,7 @@ reasons! {
         TooMuchToSearch: "too-much-to-search", "413", NoSetting,
             "The request exceeds a [bound of the firewall](firewall.md#bounds).", "Send fewer or shorter values.";
         NoFirewallRules: "no-firewall-rules", "503", Line(Node, "firewall_rules = 'FOLDER'"),
-            "The route has `firewall`, and the node has no rules.", "Set `gateway.firewall_rules`.";
+            "The route has `firewall`, and the node has no rules.", "Install the rules.";
         FirewallExclusions: "firewall-exclusions", "503", NoSetting,
             "This release cannot read the route's exclusions.", "Upgrade this node.";
         Compressed: "compressed", "415", NoSetting,
@@ -371,9 +371,9 @@ reasons! {
         McpHeaderMismatch: "mcp-header-mismatch", "400", NoSetting,
             "`Mcp-Method` or `Mcp-Name` is repeated, or differs from the body.", "Send the values of the body, once.";
         McpOrigin: "mcp-origin", "403", Line(Route, "cors: { origins: [ORIGIN] }"),
-            "The route's `cors` does not list the request's `Origin`.", "Add the origin to `cors`.";
+            "The route's `cors` does not list the request's `Origin`.", "Call from a listed origin.";
         McpToolNotListed: "mcp-tool-not-listed", "403", Line(OtherRoute, "mcp: { tools: [TOOL] }"),
-            "No route serves the tool for this request.", "Add the tool to a route's `mcp.tools`.";
+            "No route serves the tool for this request.", "Call a listed tool.";
         McpMaskedResult: "mcp-masked-result", "403", Judgement,
             "A resumed stream or a task could deliver a tool's result [without its route's masks](mcp.md#masks).",
             "Add the masks of the tools to the base route, and lift them there only for callers that every group exempts.";
@@ -443,7 +443,7 @@ reasons! {
             "Correct the target, or set `gateway.link_local_upstreams`.";
         TlsNotAccepted: "tls-not-accepted", "503", Line(Upstream, "ca: PEM"),
             "The TLS handshake with the target failed.",
-            "Check its certificate and name. The node's log has the error.";
+            "Check its certificate and `server_name`. The node's log has the error.";
         NoUpstreamCredential: "no-credential", "503", NoSetting,
             "The node cannot read the [upstream's credential](secrets.md).", "Set the secret, file or variable.";
         NoClientCertificate: "no-client-certificate", "503", NoSetting,
