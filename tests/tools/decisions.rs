@@ -248,7 +248,7 @@ routes:
         let repeated = |path: &str| get(path).header("x-mode", "admin").header("x-mode", "admin");
         for (what, request, status) in [
             ("h2c", get("/open/x").header("connection", "upgrade").header("upgrade", "h2c"), 200),
-            ("escapes", get("/open/ann%40example.com/10%3A00%2c%c3%a9"), 200),
+            ("escapes", get("/open/ann%40example.com/10%3A00%2C%C3%A9"), 200),
             ("a file name", get("/files/a%2Fb//c%5Cd%2520e"), 200),
             ("a hidden dot segment", get("/files/..%5Corders/1"), 400),
             ("an escaped route", get("/%6frders/1"), 401),
