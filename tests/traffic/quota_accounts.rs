@@ -159,7 +159,7 @@ routes: { api: { paths: [/], respond: {}, policies: off, limits: [monthly] } }",
             .map(|field| list(&report, "").iter().map(|row| number(row, field)).sum::<u64>())
     };
     let lost = eventually("the shares have ended", || match sums() {
-        [0, lost @ 1.., 0] => Ok(lost),
+        [0, lost, 0] if lost > 0 => Ok(lost),
         other => Err(format!("{other:?}")),
     });
     let reset = |limit| ["limits", "reset", limit, "--unconfirmed", "--all-subjects"];
