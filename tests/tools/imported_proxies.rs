@@ -28,7 +28,7 @@ use tests::{
 };
 
 /// Requests for each generated configuration.
-const REQUESTS: usize = 100;
+const REQUESTS: usize = 60;
 /// Requests in a row that one client sends. Limits count by client, and admit fewer.
 const VISIT_REQUESTS: usize = 4;
 /// The generated limits refill after a minute, so a longer visit is not compared.
@@ -109,12 +109,12 @@ type StartProxy = fn(&Path, &mut OldProxy, &str);
 
 #[test]
 fn generated_nginx_configurations_mean_the_same_after_the_import() {
-    compare_generated("nginx", nginx::start, nginx::generate, 0..4);
+    compare_generated("nginx", nginx::start, nginx::generate, 0..8);
 }
 
 #[test]
 fn generated_traefik_configurations_mean_the_same_after_the_import() {
-    compare_generated("traefik", traefik::start, traefik::generate, 0..3);
+    compare_generated("traefik", traefik::start, traefik::generate, 0..8);
 }
 
 #[allow(clippy::print_stdout, reason = "`--show-output` shows how the requests compared")]
@@ -306,7 +306,7 @@ impl ProxyPair {
             }),
             (SPELLING, |one| edit(one, &["target", "location", "headers"], respelled)),
             ("without the route's response headers", |one| {
-                if one["status"] == "401" {
+                if matches!(one["status"].as_str(), "401" | "403" | "429" | "502" | "504") {
                     one.remove("x-served");
                 }
             }),
@@ -382,7 +382,7 @@ fn respelled(text: &str) -> String {
     let text = escapes.fold(text.to_owned(), |text, letter| {
         text.replace(&format!("%{:02X}", u32::from(letter)), &letter.to_string())
     });
-    text.replace("//", "/")
+    text.replace("://", ":///").replace("//", "/")
 }
 
 fn without(headers: &str, name: &str) -> String {
@@ -421,6 +421,11 @@ impl SeededChoices {
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
         usize::try_from((mixed ^ (mixed >> 31)) % bound as u64).unwrap()
+    }
+
+    /// Like [`Self::below`], but mostly small. The cost of a configuration grows faster than its size.
+    fn few(&mut self, bound: usize) -> usize {
+        self.below(bound).min(self.below(bound)).min(self.below(bound))
     }
 
     fn one_of<T: Copy>(&mut self, all: &[T]) -> T {

@@ -160,8 +160,15 @@ impl OrderedRoutes {
             }
         }
         self.report_joined(draft, rules, &precedence.entries);
+        // Beside a rule for all requests, every method has a route.
+        let takes_all = |scheme: &Option<&'static str>| {
+            let mut all = RequestSet::all();
+            all.scheme = *scheme;
+            rules.iter().any(|rule| all.is_within(&rule.requests, &draft.budget))
+        };
+        let has_gaps = ![Some("http"), Some("https")].iter().all(takes_all);
         for (entry, route) in precedence.entries.iter().filter_map(|entry| Some((entry, route(&entry.rule)?))) {
-            if draft.source != ImportSource::Nginx && !entry.requests.methods.is_empty() {
+            if (has_gaps || !precedence.conflicts.is_empty()) && !entry.requests.methods.is_empty() {
                 say_once(
                     draft,
                     route,

@@ -106,7 +106,7 @@ const COMMON: &str = "location = /ask { internal; auth_request off; proxy_pass C
 
 pub fn generate(choices: &mut SeededChoices) -> String {
     let mut text = HEAD.to_owned();
-    let count = 1 + choices.below(3);
+    let count = 1 + choices.few(3);
     let mut names = choices.some_of(count, &NAMES);
     // A name can have one server for each scheme.
     let has_twin = choices.below(3) == 0;
@@ -138,7 +138,7 @@ pub fn generate(choices: &mut SeededChoices) -> String {
             let inner = if inner.is_empty() { String::new() } else { location(choices, inner, "") };
             text += &format!("    {}\n", location(choices, &format!("{sign}{prefix}"), &inner));
         }
-        let (exact, expressions) = (choices.below(2), choices.below(4));
+        let (exact, expressions) = (choices.below(2), choices.few(4));
         let exact = choices.some_of(exact, &EXACT).into_iter().map(|path| format!("= {path}"));
         for head in exact.chain(choices.some_of(expressions, &EXPRESSIONS).into_iter().map(str::to_owned)) {
             text += &format!("    {}\n", location(choices, &head, ""));

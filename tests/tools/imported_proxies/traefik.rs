@@ -79,7 +79,7 @@ http:
 pub fn generate(choices: &mut SeededChoices) -> String {
     let mut text = "http:\n  routers:\n".to_owned();
     let mut priorities = BTreeSet::new();
-    for index in 0..4 + choices.below(7) {
+    for index in 0..3 + choices.few(8) {
         let mut matchers = vec![choices.maybe(40, &HOSTS), choices.maybe(85, &PATHS)];
         matchers.extend([choices.maybe(35, &CONDITIONS), choices.maybe(10, &CONDITIONS[3..6])]);
         matchers.retain(|matcher| !matcher.is_empty());

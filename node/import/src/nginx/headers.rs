@@ -230,6 +230,10 @@ pub fn of_response(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut
     for (header, line) in lines {
         match value(source.scope, source.mapped, &name(header), &line) {
             Ok(Some(value)) => {
+                if status.is_none() && header.word(2) == "always" && !matches!(value, HeaderDraft::Literal(_)) {
+                    let message = "add_header: the gateway's own errors lack a header with variables, despite `always`";
+                    draft.remark_once(remark(RemarkKind::Changed, header, message));
+                }
                 route.response_headers.set(&name(header), value);
                 if status.is_none() && header.word(2) == "always" {
                     route.response_headers.keep_on_rejections(&name(header));

@@ -91,7 +91,9 @@ impl PathMap {
         };
         let (slash, count) = (TargetPiece::Byte(b'/'), pieces.len());
         pieces.dedup_by(|one, other| *one == slash && *other == slash);
-        let merges_slashes = pieces.len() < count || follows_slash(&parts, &pieces);
+        let may_vanish = matches!(parts.last(), Some(PathPart::Rest(rest)) if rest.has_empty_text())
+            && pieces.windows(2).any(|two| two == [TargetPiece::Part(parts.len() - 1), slash]);
+        let merges_slashes = pieces.len() < count || may_vanish || follows_slash(&parts, &pieces);
         if pieces.first() != Some(&slash) {
             pieces.insert(0, slash);
         }
