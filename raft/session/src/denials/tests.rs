@@ -28,6 +28,9 @@ const PACE: RefreshSettings = RefreshSettings {
     share_idle_us: 300 * SECOND_US,
 };
 
+/// Calls that arrive together, the pause after them, whether all running calls end, and whether they cost only 1.
+type DrawnCalls = (Vec<(usize, u64)>, u64, bool, bool);
+
 struct ThreeLedgers {
     ledgers: Vec<Ledger>,
     state: State,
@@ -132,7 +135,7 @@ fn a_call_is_rejected_only_if_it_does_not_fit() {
     let calls = prop::collection::vec((0..3_usize, prop::sample::select(&[1_u64, 1, 2, 7, 7, 40, 90, 101][..])), 1..4);
     let pause = prop::sample::select(&[0, 0, 0, 60_000, 1_400_000][..]);
     let steps = prop::collection::vec((calls, pause, any::<bool>(), any::<bool>()), 1..25);
-    let check = |steps: Vec<(Vec<(usize, u64)>, u64, bool, bool)>| {
+    let check = |steps: Vec<DrawnCalls>| {
         let (mut cluster, mut gone, mut running, mut rejected_us) =
             (ThreeLedgers::at(MINUTE_US), 0, Vec::new(), [0; 3]);
         for (calls, pause_us, ends, is_cheap) in steps {
