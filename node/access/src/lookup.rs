@@ -153,7 +153,7 @@ fn try_identify(
     Ok(identify::identify(&rules, route, request, now)?.0)
 }
 
-fn facts(identity: &Identity) -> ConditionCaller<'_> {
+pub(crate) fn facts(identity: &Identity) -> ConditionCaller<'_> {
     let consumer = match &identity.caller {
         Caller::Consumer(consumer) => Some(&**consumer),
         Caller::Subject(_) => None,
