@@ -138,7 +138,9 @@ fn one_command_returns_the_unconfirmed_tokens_of_all_subjects() {
     ctl.apply(
         "defaults: { allowance_wait: 10s }
 consumers: { acme: {} }
-limits: { monthly: { quota: 100000/month, per: 'header:x-user' }, burst: { rate: 10/s, per: consumer } }
+limits:
+  monthly: { quota: 100000/month, per: 'header:x-user', max_subjects: 1000 }
+  burst: { rate: 10/s, per: consumer }
 routes: { api: { paths: [/], respond: {}, policies: off, limits: [monthly] } }",
     );
     let key = ctl.json(["keys", "create", "--consumer", "acme"]);
