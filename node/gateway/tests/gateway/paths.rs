@@ -187,8 +187,9 @@ policies:
     );
     let mut cluster = Cluster::start(&text).await;
     let key = cluster.create_key("acme", None, &[]).await.text().to_string();
+    assert_eq!(over_http1(&cluster, &key, "/masked/a%5Cb").await.0, 200, "both readings are masked");
     for (status, targets) in [
-        (200, "/dir%5Ca.txt /%5c%5chost /ts=10%253A00 /a%2520b /50%25de /100%2500 /a/%2F/b /masked/a%5Cb"),
+        (200, "/dir%5Ca.txt /%5c%5chost /ts=10%253A00 /a%2520b /50%25de /100%2500 /a/%2F/b"),
         (400, "/admin%5Cx /%5Cadmin /%2561dmin /%252561dmin /admin%255cx /admin%2500x /a%5C..%5Cb /%252e%252e/a"),
         (403, "/secret%5Cx /%2573ecret/x /secret%252Fx /masked%2Fx /masked%5Cx"),
     ] {
