@@ -52,6 +52,9 @@ impl NodeSeller {
     }
 
     fn post(&mut self, method: &str, mut body: Value) -> Value {
+        if matches!(method, "resources/apply" | "consumers/delete") {
+            body["delete_credit"] = true.into();
+        }
         body["write"] = self.site.request_id();
         let (status, response) = self.site.call(FIRST_ADMIN, method, &body);
         assert_eq!(status, 200, "{method} {body}: {response}");

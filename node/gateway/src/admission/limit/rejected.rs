@@ -6,18 +6,21 @@ use access::problem::{ProblemType, Rejection, RetryHint};
 use allowances::NO_RETRY_US;
 use costs::Preset;
 use jiff::Timestamp;
-use machine::{bucket::ASK_LATE_US, limit::Rule};
+use machine::{Feature, bucket::ASK_LATE_US, limit::Rule};
 use reasons::Reason;
 use resources::{document::Per, subject};
 use std::slice;
 
 /// The wait to name for the enforced limit at `place`; `None` if waiting brings nothing back.
 pub(super) fn useful_wait_us(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Option<u64> {
-    let amount = attempt.amounts.at(place, &attempt.limits.enforced.get(place)?.node.compiled);
+    let limit = attempt.limits.enforced.get(place)?;
+    let amount = attempt.amounts.at(place, &limit.node.compiled);
     // Only a denial that the leader has reviewed says so itself.
+    let is_reviewed =
+        || limit.is_cluster_quota() && attempt.worker.shared.published.load().view.registry.has(Feature::Accounts);
     let is_futile = amount.is_prepaid
         && matches!(amount.rule, Rule::Quota(_))
-        && (retry_us > ASK_LATE_US || amount.rule.burst() == 0);
+        && (amount.rule.burst() == 0 || (retry_us > ASK_LATE_US && !is_reviewed()));
     (!is_futile && retry_us != NO_RETRY_US).then_some(retry_us)
 }
 
