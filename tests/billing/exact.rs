@@ -142,7 +142,7 @@ fn a_metered_shadow_quota_counts_tokens_and_rejects_no_body() {
         let request = call("POST", "/trial").key(text(&shop.keys["acme"], "key")).header("x-cost", "300");
         let request = request.header("content-type", "application/json").header("content-encoding", coding);
         assert_eq!(shop.status(1, &request.body(body.to_owned())), 200);
-        assert_eq!(shop.upstream.seen().last().unwrap().body.len(), body.len());
+        assert_eq!(shop.upstream.seen().last().unwrap().body_length, body.len());
     }
     shop.expect_report("trial", "used overage", &json!([[1500, 500]]));
     shop.limit_with_route("trial", "quota: 1000/day, per: consumer", "");

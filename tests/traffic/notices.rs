@@ -132,10 +132,10 @@ fn a_cost_that_does_not_divide_the_quota_reaches_100_percent() {
 fn credit_that_is_less_than_one_reservation_reaches_100_percent() {
     let shop = Shop::start(SECRET, |_, _| status(204));
     let (key, ctl) = (shop.customer("acme"), shop.cluster.ctl());
-    ctl.apply(
-        "limits: { bill: { quota: 0/month, per: consumer, notify_at: [100%] } }
-routes: { all: { paths: [/all], respond: {}, policies: off, limits: [bill], cost: { reserve: 'header:x-max' } } }",
-    );
+    let upstream = Upstream::with(|_| Reply::default());
+    ctl.apply(&format!("upstreams: {{ api: {{ targets: ['{}'] }} }}
+limits: {{ bill: {{ quota: 0/month, per: consumer, notify_at: [100%] }} }}
+routes: {{ all: {{ paths: [/all], upstream: api, policies: off, limits: [bill], cost: {{ reserve: 'header:x-max' }} }} }}", upstream.url()));
     ctl.json(["limits", "grant", "bill", "--subject", "acme", "--amount", "7", "--id", "order-1", "--credit"]);
     shop.cluster.node(1).client().send(get("/all").key(&key).header("x-max", "10")).problem(429, "rate-limited");
     assert_eq!(number(&shop.attempts("subject", "acme", 1)[0].1, "percent"), 100);
