@@ -2,7 +2,7 @@
 //! those that run on Node.js.
 
 use serde_json::{Value, json};
-use std::{path::Path, process::Command, thread};
+use std::{path::Path, process::Command};
 use tests::{Dev, eventually, process::Process, programs};
 
 /// `/sessions` leads to two instances of the reference server, and `/current` to a server of the current revision.
@@ -66,24 +66,21 @@ fn official_clients_log_in_and_spend_the_quota_of_a_tool() {
         (&node, vec!["client.mjs", "current"], "current", "2026-07-28"),
         (&node, vec!["client.mjs", "previous"], "sessions", "2025-11-25"),
     ];
-    thread::scope(|scope| {
-        for (index, (program, arguments, path, revision)) in runs.iter().enumerate() {
-            let (url, start) = (format!("{gateway}/{path}"), &start);
-            scope.spawn(move || {
-                let mut client = start(program, &[arguments.as_slice(), &[url.as_str()]].concat(), &index.to_string());
-                assert_eq!(client.exit_code(), Some(0), "{arguments:?} {path}\n{}", client.tail());
-                let mut printed: Value = serde_json::from_str(&client.stdout()).unwrap();
-                let errors = printed["errors"].take();
-                for (place, words) in ["quota", "no route serves this tool"].into_iter().enumerate() {
-                    assert!(errors[place].as_str().unwrap().contains(words), "{arguments:?} {path}: {errors}");
-                }
-                let echo = "Echo: to ***";
-                let expected = json!({
-                    "revision": revision, "tools": ["echo", "get-structured-content"], "errors": null,
-                    "calls": [echo, echo, echo, 429, 403], "humidity": "***",
-                });
-                assert_eq!(printed, expected, "{arguments:?} {path}");
-            });
+    // One at a time, so that each has its whole time to exit on a busy machine.
+    for (index, (program, arguments, path, revision)) in runs.iter().enumerate() {
+        let url = format!("{gateway}/{path}");
+        let mut client = start(program, &[arguments.as_slice(), &[url.as_str()]].concat(), &index.to_string());
+        assert_eq!(client.exit_code(), Some(0), "{arguments:?} {path}\n{}", client.tail());
+        let mut printed: Value = serde_json::from_str(&client.stdout()).unwrap();
+        let errors = printed["errors"].take();
+        for (place, words) in ["quota", "no route serves this tool"].into_iter().enumerate() {
+            assert!(errors[place].as_str().unwrap().contains(words), "{arguments:?} {path}: {errors}");
         }
-    });
+        let echo = "Echo: to ***";
+        let expected = json!({
+            "revision": revision, "tools": ["echo", "get-structured-content"], "errors": null,
+            "calls": [echo, echo, echo, 429, 403], "humidity": "***",
+        });
+        assert_eq!(printed, expected, "{arguments:?} {path}");
+    }
 }
