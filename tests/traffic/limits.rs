@@ -213,6 +213,8 @@ fn many_infrequent_callers_cost_few_log_entries_and_a_bursting_caller_is_still_l
 fn a_changed_quota_takes_effect_and_spent_tokens_still_count() {
     let (cluster, witness, key) = three(&[("plan", "quota: 100/month, per: key")]);
     let crowd = witness.crowd(clients(&cluster, 1), &call("plan", &key));
+    // A node that stalls with the last tokens causes rejections before they are spent.
+    eventually("the quota is used up", || if witness.admitted() >= 100 { Ok(()) } else { Err(witness.admitted()) });
     crowd.wait_until_refused(5);
     assert_eq!(witness.admitted(), 100);
     // Raise the quota while the nodes reject requests from cached denials. The change must invalidate those denials.
