@@ -49,7 +49,7 @@ impl FieldsSeen {
                     "cdn-loop" => seen.cdn_loop = true,
                     "traceparent" => seen.traceparent = true,
                     "x-api-key" => seen.api_key = true,
-                    "x-http-method-override" | "x-http-method" | "x-method-override" => seen.method_override = true,
+                    name if crate::method_override::is_named(name) => seen.method_override = true,
                     _ => {}
                 },
             }

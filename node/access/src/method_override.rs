@@ -4,12 +4,19 @@
 //! and the upstream all see one method. The route that is then found must have `method_override`.
 
 use crate::problem::{ProblemType, Rejection};
-use http::{HeaderMap, Method, header};
+use http::{HeaderMap, HeaderName, Method, header};
 use reasons::Reason;
 use resources::compile::CompiledRoute;
 use strict_http::http1::is_method;
 
 pub(crate) const NAMES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
+
+/// Whether a header is one of [`NAMES`]. All punctuation counts as a hyphen, as it does under CGI.
+#[inline]
+pub(crate) fn is_named(name: &str) -> bool {
+    let plain = || name.bytes().map(|byte| if byte.is_ascii_punctuation() { b'-' } else { byte });
+    matches!(name.as_bytes(), [b'x', _, b'h' | b'm', ..]) && NAMES.iter().any(|known| known.bytes().eq(plain()))
+}
 
 /// Removes the headers, and returns the method that they name if it differs from the one that was `sent`.
 ///
@@ -19,10 +26,11 @@ pub(crate) const NAMES: [&str; 3] = ["x-http-method-override", "x-http-method", 
 pub fn take(sent: &Method, headers: &mut HeaderMap, has_body: bool) -> Result<Option<Method>, Rejection> {
     let invalid =
         |detail: &'static str| Rejection::new(ProblemType::BadRequest, Reason::MethodOverrideInvalid).telling(detail);
-    let values = NAMES.into_iter().flat_map(|name| headers.get_all(name)).filter(|value| !value.is_empty());
+    let names: Vec<HeaderName> = headers.keys().filter(|name| is_named(name.as_str())).cloned().collect();
+    let values = names.iter().flat_map(|name| headers.get_all(name)).filter(|value| !value.is_empty());
     let mut named: Vec<_> = values.map(|value| value.as_bytes().to_ascii_uppercase()).collect();
     named.dedup();
-    for name in NAMES {
+    for name in names {
         headers.remove(name);
     }
     let method = match named.as_slice() {

@@ -3,7 +3,7 @@
 pub(crate) mod background;
 pub(crate) mod caching;
 pub(crate) mod caller_token;
-mod cookie_affinity;
+pub(crate) mod cookie_affinity;
 pub(crate) mod credentials;
 pub(crate) mod decision;
 pub(crate) mod header_rules;

@@ -14,7 +14,7 @@ mod unread;
 use crate::{
     action::{
         caching::{self, CacheDecision},
-        decision, header_rules, proxy, respond,
+        cookie_affinity, decision, header_rules, proxy, respond,
         routed::RoutedRequest,
         token_exchange, usage,
     },
@@ -264,6 +264,9 @@ async fn fetch(
             return Ok(response::passed(context, routed, answer));
         }
         answer.read_fields();
+        if context.personal_headers.is_some() {
+            cookie_affinity::follow(context, pool, affinity);
+        }
     }
     let answered = match answered {
         Ok(answer) if answer.response.status() == StatusCode::SWITCHING_PROTOCOLS => {

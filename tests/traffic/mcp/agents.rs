@@ -26,6 +26,7 @@ routes:
   lazy-erase: { CLOSED, mcp: { tools: [erase] } }
   lazy-audit: { CLOSED, mcp: { tools: [audit] }, match: { role: admin } }
 "#;
+const RELATED: &str = "io.modelcontextprotocol/related-task";
 const TOOLS: [&str; 6] = ["free", "count", "write", "erase", "Erase", "audit"];
 
 pub(super) fn run(rig: &McpRig) {
@@ -78,6 +79,9 @@ fn ids_find_their_target_for_any_caller(rig: &McpRig, session: &str, task: &str)
         assert_eq!(send(tool("free").header("mcp-session-id", session)).ok().header("mcp-session-id"), Some(session));
         let update = request("tasks/update", json!({ "taskId": task })).header("mcp-name", task);
         assert_eq!(result(send(update))["taskId"], task);
+        let related = json!({ "name": "free", "_meta": { RELATED: { "taskId": task } } });
+        let method = if number < 3 { "tools/call" } else { "notifications/progress" };
+        assert_eq!(result(send(request(method, related)))["taskId"], task);
     }
 }
 
@@ -138,7 +142,9 @@ fn server(name: &'static str) -> Upstream {
         let sent: Value = serde_json::from_slice(seen.body.as_ref()).unwrap();
         let is_known =
             ["mcp-session-id", "mcp-name"].iter().all(|header| seen.headers.get(*header).is_none_or(|id| id == name))
-                && sent["params"]["taskId"].as_str().is_none_or(|id| id == name);
+                && [&sent["params"], &sent["params"]["_meta"][RELATED]]
+                    .iter()
+                    .all(|it| it["taskId"].as_str().is_none_or(|id| id == name));
         let tools = TOOLS.map(|name| json!({ "name": name, "outputSchema": {} }));
         let result = json!({ "result": { "taskId": name, "tools": tools, "cacheScope": "public", "nextCursor": "2" } });
         let (media, body) = match seen.headers.contains_key("x-events") {

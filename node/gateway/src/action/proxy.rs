@@ -129,7 +129,12 @@ pub(crate) async fn forward(
                 let body = UpstreamBody::new(pooled, forwarding.watch, idle_timeout, context.record.answered_us);
                 return Ok(UpstreamResponse::new(response, body));
             }
-            Err(failure) => forwarding.classify(context, request, &pooled, failure, was_sent)?,
+            Err(failure) => match forwarding.classify(context, request, &pooled, failure, was_sent) {
+                Err(rejection) if matches!(rejection.problem, ProblemType::UpstreamUnavailable { .. }) => {
+                    return forwarding.give_up(context, rejection);
+                }
+                other => other?,
+            },
         }
     }
     forwarding.give_up(context, forwarding.retry.rejection())

@@ -233,6 +233,7 @@ impl<'s> RoutedRequest<'s> {
     ) -> Option<CacheLookup<'r>> {
         let target = self.cache_target.as_ref().filter(|_| self.reads_cache(&parts.method))?;
         let (method, headers) = (&parts.method, &mut parts.headers);
+        super::cookie_affinity::remove(pool, headers);
         Some(CacheLookup {
             route: self.access.route,
             pool,

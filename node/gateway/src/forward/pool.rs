@@ -298,6 +298,14 @@ impl UpstreamPool {
         }
     }
 
+    /// Whether requests with this affinity go to `target` while its whole tier is healthy.
+    pub(crate) fn prefers(&self, affinity: u64, target: usize) -> bool {
+        let targets = &self.upstream().targets;
+        let suits = |index: usize| targets.get(index).map_or(0, |of| balance::suits(affinity, &of.text, of.weight));
+        let own = suits(target);
+        (0..targets.len()).all(|other| self.tier(other) != self.tier(target) || suits(other) <= own)
+    }
+
     /// Whether a healthy target is left for a request that has `tried` these.
     pub(super) fn has_healthy_besides(&self, tried: TargetSet) -> bool {
         (0..self.upstream().targets.len()).any(|index| !tried.holds(index) && self.targets.is_well(index))

@@ -81,7 +81,7 @@ pub(super) async fn read(
     let contradicting = read.contradicting_header(&parts.headers);
     let method = read.message.method.as_deref();
     let has_session = method == Some("initialize") || parts.headers.contains_key(SESSION_ID);
-    let has_tasks = !has_session
+    let mut has_tasks = !has_session
         && match method {
             Some(TOOL_CALL) => ids::accepts_task(&body.bytes),
             Some(method) => method.starts_with("tasks/") || read.message.fetches_result,
@@ -90,11 +90,13 @@ pub(super) async fn read(
     // Before the second decision, so that its conditions and limits read the ids that the server will.
     let mut ids = SentIds::default();
     ids.untag_session(&mut parts.headers);
+    // With any other method, `Mcp-Name` names what was authorized, such as a tool, and must stay as it is.
+    let mirror = method.is_some_and(|method| method.starts_with("tasks/")).then_some(&mut parts.headers);
     if !has_session
-        && (method.is_none() || (has_tasks && method != Some(TOOL_CALL)))
-        && let Some(untagged) = ids.untag_tasks(&body.bytes, &mut parts.headers)
+        && (has_tasks || ids::may_have_tag(&body.bytes))
+        && let Some(untagged) = ids.untag_tasks(&body.bytes, mirror)
     {
-        body.bytes = untagged.into();
+        (body.bytes, has_tasks) = (untagged.into(), true);
     }
     let caller =
         || context.record.subject.as_ref().map_or_else(|| context.queued_caller(), |it| affinity(it.as_bytes()));

@@ -231,8 +231,7 @@ async fn no_spelling_of_a_method_passes_its_policy() {
     let (cluster, _upstream, key) = scene().await;
     let post = |name| Request::post("/a").header("x-api-key", &key).header(name, "DELETE").body(full("")).unwrap();
     assert_eq!(ask(cluster.address(), post("x-http-method-override")).await.problem(), "403 forbidden");
-    let reply = ask(cluster.address(), post("x_http_method_override")).await;
-    assert_eq!((reply.json()["method"].as_str(), reply.received("x_http_method_override")), (Some("POST"), None));
+    assert_eq!(ask(cluster.address(), post("x_http_method_override")).await.problem(), "403 forbidden");
     let request = Request::delete("/a").header("x-api-key", &key).body(full("")).unwrap();
     assert_eq!(ask(cluster.address(), request).await.problem(), "403 forbidden");
     // An upstream that ignores case would treat this as DELETE, but the policy would not.

@@ -26,7 +26,9 @@ async fn scene(statuses: &[u16], options: &str) -> (Cluster, Arc<AtomicUsize>) {
     let text = format!(
         "upstreams: {{ u: {{ targets: {targets:?}, connect_timeout: 30s, {options} }} }}
 limits: {{ calls: {{ quota: 1000/day, per: ip, scope: node }} }}
-routes: {{ r: {{ paths: [/], upstream: u, authenticate: [none], limits: [calls] }} }}"
+routes:
+  r: {{ paths: [/], upstream: u, authenticate: [none], limits: [calls] }}
+  cached: {{ paths: [/cached], upstream: u, authenticate: [none], cache: {{ ttl: 1h }} }}"
     );
     (Cluster::start_with(GatewayOptions { workers: 1, ..settings() }, &text).await, count)
 }
@@ -94,4 +96,40 @@ async fn a_browser_stays_on_its_first_target_when_its_session_cookie_appears_and
         of_named.insert(named.to_vec());
     }
     assert_eq!((of_new.len(), of_named.len()), (2, 2));
+}
+
+#[tokio::test]
+async fn a_new_cookie_leads_to_the_target_that_responded_and_does_not_divide_the_cache() {
+    let (cluster, count) = scene(&[404, 200], "balance: 'hash:cookie:sid', retry_on: [404]").await;
+    let mut client = Client::connect(cluster.address()).await;
+    assert_eq!(client.get("/cached", "").await.status, 200);
+    for _ in 0..20 {
+        let first = client.get("/", "").await;
+        let own = first.headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
+        for (path, attempts) in [("/", 1), ("/cached", 0)] {
+            count.store(0, Ordering::SeqCst);
+            let later = client.ask(Request::get(path).header("cookie", own).body(full("")).unwrap()).await;
+            assert_eq!((&later.body, count.load(Ordering::SeqCst)), (&first.body, attempts), "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_last_response_is_passed_on_if_the_last_retry_gets_none() {
+    let busy = Upstream::start(|_| std::future::ready(Response::builder().status(503).body(full("")).unwrap())).await;
+    let closing = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let targets = [busy.url(), format!("http://{}", closing.local_addr().unwrap())];
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = closing.accept().await {
+            stream.readable().await.unwrap();
+        }
+    });
+    let text = format!(
+        "upstreams: {{ u: {{ targets: {targets:?}, connect_timeout: 30s, retry_on: [503], retries: 1, balance: 'hash:cookie:s' }} }}
+routes: {{ r: {{ paths: [/], upstream: u, authenticate: [none] }} }}"
+    );
+    let cluster = Cluster::start(&text).await;
+    for _ in 0..8 {
+        assert_eq!(ask(cluster.address(), get("/", "")).await.status, 503);
+    }
 }

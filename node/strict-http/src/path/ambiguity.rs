@@ -98,12 +98,13 @@ pub fn readings(path: &str, spelled: Option<&str>) -> Result<Vec<String>, PathEr
     if path.len() > PATH_BYTES_MAX {
         return Err(PathError::TooLong);
     }
-    let steps: [fn(&str) -> String; 7] = [
+    let steps: [fn(&str) -> String; 8] = [
         decode_slashes,
         decode_backslashes,
         strip_parameters,
         merge_slashes,
         decode_again,
+        decode_overlong,
         cut_at_control,
         drop_controls,
     ];
@@ -168,6 +169,28 @@ fn decode_again(path: &str) -> String {
     decoded
 }
 
+/// Only [`decode_again`] yields overlong UTF-8, which a lenient decoder takes for ASCII.
+fn decode_overlong(path: &str) -> String {
+    const LEADS: [(&str, u8); 6] =
+        [("%C0%", 0), ("%C1%", 64), ("%E0%80%", 0), ("%E0%81%", 64), ("%F0%80%80%", 0), ("%F0%80%81%", 64)];
+    let (mut decoded, mut rest) = (String::with_capacity(path.len()), path);
+    while let Some((plain, escaped)) = rest.find('%').and_then(|at| rest.split_at_checked(at)) {
+        decoded.push_str(plain);
+        let overlong = LEADS.iter().find_map(|(lead, high)| {
+            let last = escaped.strip_prefix(lead)?;
+            Some((format!("%25{:02X}", high | (escaped_byte(last)? & 63)), last.get(2..)?))
+        });
+        rest = if let Some((twice, behind)) = overlong {
+            decoded.push_str(&decode_again(&twice));
+            behind
+        } else {
+            decoded.push('%');
+            escaped.get(1..).unwrap_or_default()
+        };
+    }
+    decoded + rest
+}
+
 /// Only [`decode_again`] yields control characters. A NUL or a line break can end a text.
 fn cut_at_control(path: &str) -> String {
     let decoded = decoding(path, u8::is_ascii_control);
@@ -217,6 +240,9 @@ mod tests {
         assert_eq!(of("/a%252fb%25"), ["/a%2Fb%25", "/a/b%25"]);
         assert_eq!(of("/%252561"), ["/%2561", "/a"]);
         assert_eq!(of("/50%25de"), ["/50%DE"]);
+        for overlong in ["%25c0%25af", "%25C1%259C", "%25e0%2580%25af", "%25f0%2580%2581%259c"] {
+            assert!(readings(&format!("/a{overlong}b"), None).unwrap().contains(&"/a/b".to_owned()), "{overlong}");
+        }
         assert_eq!(of("/a%2500b"), ["/a", "/a%00b", "/ab"]);
         assert_eq!(of("/a%2Fb%5Cc//%2541;d").len(), 31);
     }
@@ -229,7 +255,7 @@ mod tests {
 
     #[test]
     fn hidden_dot_segments_and_endless_readings_are_rejected() {
-        for path in ["/a%5C..%5Cb", "/%252e%252E/a", "/a%255c.", "/.%2509./a", "/..%253Bx/a"] {
+        for path in ["/a%5C..%5Cb", "/%252e%252E/a", "/a%255c.", "/.%2509./a", "/..%253Bx/a", "/.%25c0%25ae/a"] {
             assert_eq!(readings(path, None), Err(PathError::DotSegmentAsRead), "{path}");
         }
         assert_eq!(readings(&format!("/%{}", "25".repeat(100)), None), Err(PathError::TooLong));

@@ -64,13 +64,13 @@ impl SentIds {
 
     /// Removes the tags from the tasks that a message names, and from the header that mirrors one. Returns the new
     /// message, if it differs.
-    pub(crate) fn untag_tasks(&mut self, message: &[u8], headers: &mut HeaderMap) -> Option<Vec<u8>> {
-        let mirrored = headers.get(NAME).and_then(decoded);
+    pub(crate) fn untag_tasks(&mut self, message: &[u8], mut headers: Option<&mut HeaderMap>) -> Option<Vec<u8>> {
+        let mirrored = headers.as_ref().and_then(|headers| headers.get(NAME)).and_then(decoded);
         let edits = task_ids(JsonSpan::object(message)?).into_iter().filter_map(|span| {
             let id = span.string().filter(|id| id.len() <= ID_BYTES_MAX + TAG_BYTES)?;
             let own = self.note(&id)?;
             if mirrored.as_deref() == Some(&*id) {
-                headers.insert(NAME, encoded(own)?);
+                headers.as_mut()?.insert(NAME, encoded(own)?);
             }
             Some(TextEdit::string(span, own))
         });
@@ -109,6 +109,11 @@ impl SentIds {
         let TargetTag(tag) = self.tags.get(id).copied().unwrap_or(target).filter(|_| !id.is_empty())?;
         Some(format!("{id}{MARK}{tag:016x}"))
     }
+}
+
+/// A quick test that spares most messages a second parse.
+pub(crate) fn may_have_tag(message: &[u8]) -> bool {
+    str::from_utf8(message).is_ok_and(|text| text.contains(MARK))
 }
 
 /// Whether a tool call may be answered with a task: its client declares the extension or, in revision 2025-11-25, asks
@@ -177,7 +182,7 @@ mod tests {
             let mut sent = SentIds::default();
             assert_eq!((tag(&sent, None), tag(&sent, Some(TargetTag(7)))), (None, Some(tagged.clone())));
             let mut headers = HeaderMap::from_iter([(NAME, encoded("é.q0000000000000007").unwrap())]);
-            assert_eq!(sent.untag_tasks(&tagged, &mut headers).unwrap(), own);
+            assert_eq!(sent.untag_tasks(&tagged, Some(&mut headers)).unwrap(), own);
             assert_eq!((sent.target, decoded(&headers[NAME]).as_deref()), (Some(TargetTag(7)), Some("é")));
             assert_eq!(tag(&sent, Some(TargetTag(8))), Some(tagged));
         }

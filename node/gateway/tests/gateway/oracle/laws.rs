@@ -311,7 +311,7 @@ impl<'j> Judged<'j> {
 
     fn one_reading(&self, served: &Permitted<'_>, letter: &Letter) -> Result<(), Breach> {
         let (state, route, tenants) = (&self.seen.state, served.route, letter.header_readings("x-tenant"));
-        let has_override = letter.headers.iter().any(|(name, _)| name.starts_with("x-") && name.contains("method"));
+        let has_override = letter.headers.iter().any(|(name, _)| name.starts_with('x') && name.contains("method"));
         require!(
             "one reading: method",
             letter.method == self.step.intent.method && !has_override,

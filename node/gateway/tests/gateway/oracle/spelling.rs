@@ -96,7 +96,8 @@ impl Letter {
             letter.add("sec-websocket-version", "13");
         }
         if intent.is_overridden() {
-            letter.add(["x-http-method-override", "x-http-method", "x-method-override"][number % 3], &intent.method);
+            let name = ["x-http-method-override", "x-http-method", "x-method-override"][number % 3];
+            letter.add(&name.replace('-', ["-", "_", "-", "."][number % 4]), &intent.method);
             letter.method = "POST".to_owned();
         }
         letter.write_body(intent);
