@@ -163,7 +163,7 @@ impl AccountRun {
         use Move::{Audit, Finalize, Jump, Latecomer, Restart, Restore, Waive};
         let needs_rest = matches!(
             event,
-            Event::Told(Audit | Finalize | Jump | Latecomer(..) | Restart | Restore(_) | Waive(..))
+            Event::Told(Audit | Finalize | Jump | Latecomer { .. } | Restart | Restore(_) | Waive(..))
                 | Event::Crash
                 | Event::Flood
                 | Event::Leap
@@ -248,7 +248,10 @@ impl AccountRun {
         let node = seller.trio.crash();
         seller.wait(3 * SECOND_US);
         self.judge.withheld = seller.meter("bill").quota_use().unconfirmed;
-        self.judge.take(&Move::Probe { node, percent: 0 })?;
+        // A shadow quota rejects nothing, and the audit after its calls expects that nothing is withheld.
+        if !self.judge.shop.offer.is_shadow {
+            self.judge.take(&Move::Probe { node, percent: 0 })?;
+        }
         for limit in ["bill", "side"] {
             let forgive = Command::ForgiveUnconfirmed { bucket: bucket(limit, "acme"), subject: String::new() };
             self.judge.seller.trio.write(forgive);

@@ -5,6 +5,7 @@ mod credit;
 
 use credit::GrantOrder;
 pub use credit::GrantOrders;
+pub(crate) use credit::LostOrder;
 
 use crate::{
     Feature,

@@ -125,7 +125,7 @@ impl<S: Seller> Judge<S> {
                 self.transcript.push("Restart".to_owned());
                 self.seller.restart();
             }
-            Move::Restore(ref calls) => return self.restore(&[], calls),
+            Move::Restore(ref calls) => return self.restore(&[], calls, None),
             Move::Finalize => return self.finalize(),
             // The manual does not say what the remaining moves do to a month that a new billing day shortens.
             _ if self.shop.is_moving() => {}
@@ -150,13 +150,19 @@ impl<S: Seller> Judge<S> {
                 self.write(Write::DeleteConsumer);
                 self.write(Write::PutConsumer { is_pro: false, day });
             }
-            Move::Latecomer(..) if offer.is_shared || self.opening != Opening::Newest => {}
-            Move::Latecomer(amount, ref calls) => {
+            Move::Latecomer { .. } if offer.is_shared || self.opening != Opening::Newest => {}
+            Move::Latecomer { amount, refunded, with_limit, ref calls } => {
                 self.write(Write::DeleteConsumer);
-                return self.restore(
-                    &[Write::PutConsumer { is_pro, day }, Write::Grant(Order { id, amount, is_credit: true })],
-                    calls,
-                );
+                let orders = [id, id + 1].map(|id| Order { id, amount, is_credit: true });
+                let mut lost = vec![Write::PutConsumer { is_pro, day }];
+                if with_limit {
+                    self.write(Write::DeleteLimit);
+                    lost.push(Write::PutLimit(offer));
+                }
+                lost.extend(orders.map(Write::Grant));
+                lost.extend(orders.get(refunded).copied().map(Write::TakeBack));
+                // A restore without the limit ends the period, as a change of plan does.
+                return self.restore(&lost, calls, with_limit.then_some(Write::PutConsumer { is_pro: !is_pro, day }));
             }
             Move::Recreate => {
                 self.write(Write::DeleteLimit);
@@ -183,15 +189,16 @@ impl<S: Seller> Judge<S> {
         self.seller.write(write);
     }
 
-    /// The `lost` writes and the calls come between the backup and the restore.
-    fn restore(&mut self, lost: &[Write], calls: &[Call]) -> Judged {
+    /// The `lost` writes, the calls and the `last` write come between the backup and the restore.
+    fn restore(&mut self, lost: &[Write], calls: &[Call], last: Option<Write>) -> Judged {
         self.transcript.push("Backup".to_owned());
         self.seller.back_up();
         lost.iter().for_each(|write| self.write(*write));
         calls.iter().try_for_each(|call| self.call(&[*call]))?;
+        last.into_iter().for_each(|write| self.write(write));
         self.transcript.push("Restore".to_owned());
         self.seller.restore();
-        lost.iter().for_each(|write| self.seller.write(*write));
+        lost.iter().chain(&last).for_each(|write| self.seller.write(*write));
         self.shop.step(|_| ());
         Ok(())
     }

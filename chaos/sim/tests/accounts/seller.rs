@@ -308,7 +308,8 @@ impl Seller for TrioSeller {
         self.trio.found(Command::Restore(Box::new(Restore { first, quotas_are_spent: false })));
         let state = &mut self.trio.state;
         for (id, meter) in meters {
-            let (subject, known) = (state.registry.subject_limit(&id, at.wall, None).unwrap(), meter.quota_use());
+            let Some(subject) = state.registry.subject_limit(&id, at.wall, None) else { continue };
+            let known = meter.quota_use();
             let doubt = known.held + known.unconfirmed + known.carried;
             let resumed = Bucket::resumed(&subject.limit, at, known.used, doubt, level);
             state.buckets.buckets.insert(id.clone(), Arc::new(resumed.continuing(&meter, &subject)));

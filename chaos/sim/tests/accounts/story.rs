@@ -55,8 +55,15 @@ pub enum Move {
     Restart,
     /// A backup, these calls, and a restore with the surviving state.
     Restore(Vec<Call>),
-    /// The same, but the customer signs up and buys this credit after the backup. Both are repeated after the restore.
-    Latecomer(u64, Vec<Call>),
+    /// The same, but the customer signs up and buys this credit twice after the backup. The order with this index, if any,
+    /// is taken back. All of that is repeated after the restore.
+    Latecomer {
+        amount: u64,
+        refunded: usize,
+        /// Whether the backup lacks the limit too.
+        with_limit: bool,
+        calls: Vec<Call>,
+    },
     Finalize,
 }
 
@@ -169,7 +176,12 @@ impl<'a> Teller<'a> {
             19 => Move::Postpone(self.pick(&[1, 3, 20])),
             20 if self.one_in(2) => Move::Restart,
             21 if self.one_in(2) => Move::Restore(self.calls(false)),
-            21 if self.one_in(2) => Move::Latecomer(size, self.calls(true)),
+            21 => Move::Latecomer {
+                amount: size,
+                refunded: self.place(),
+                with_limit: self.one_in(2),
+                calls: self.calls(true),
+            },
             _ => Move::Audit,
         }
     }

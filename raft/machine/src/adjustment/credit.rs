@@ -32,6 +32,23 @@ pub(super) struct GrantOrder {
     is_void: bool,
 }
 
+/// An order of credit that a restore has lost, and that the operator will repeat.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LostOrder {
+    pub(crate) id: String,
+    /// `None` if it was taken back, or deleted.
+    spent: Option<u64>,
+    /// See [`GrantOrders::credit_since`].
+    credit_since: Option<Wall>,
+}
+
+impl LostOrder {
+    /// What its repetition with this amount adds.
+    pub(crate) fn unspent(&self, amount: u64) -> u64 {
+        self.spent.map_or(0, |spent| amount.saturating_sub(spent))
+    }
+}
+
 impl Adjustment {
     /// Notes an order for the window that ends at `until`, or else of credit.
     pub(super) fn note_order(&mut self, id: Option<String>, amount: u64, until: Option<Wall>, now: Wall) {
@@ -90,10 +107,11 @@ impl Adjustment {
     }
 
     /// What is gone of each order of credit, if `balance` is left of all.
-    pub(crate) fn spent_orders(&self, balance: u64) -> Vec<(String, u64)> {
+    pub(crate) fn spent_orders(&self, balance: u64) -> Vec<LostOrder> {
         let spent = self.orders.list.iter().filter(|order| order.until.is_none()).filter_map(|order| {
-            let left = if order.is_void { 0 } else { balance.saturating_sub(order.later) };
-            Some((order.id.clone(), self.size_of(order)?.saturating_sub(left)))
+            let spent =
+                (!order.is_void).then_some(self.size_of(order)?.saturating_sub(balance.saturating_sub(order.later)));
+            Some(LostOrder { id: order.id.clone(), spent, credit_since: self.orders.credit_since })
         });
         spent.collect()
     }
@@ -133,6 +151,16 @@ impl Adjustments {
             if credit != before.credit {
                 after.kept_until = now.plus_ms(BALANCE_KEPT_MS);
             }
+            self.put(id, Arc::new(after));
+        }
+    }
+
+    /// Follows the repetition of a lost order. Its earlier use can be refunded again, and a repeated take-back does not
+    /// take the credit of other orders.
+    pub(crate) fn resume_order(&mut self, id: &BucketId, lost: &LostOrder, now: Wall) {
+        let Some(mut after) = self.get(&id.limit, &id.subject).map(|it| Adjustment::clone(it)) else { return };
+        after.orders.credit_since = after.orders.credit_since.into_iter().chain(lost.credit_since).min();
+        if lost.spent.is_some() || after.take_back(&lost.id, (0, 0), true, now).is_ok() {
             self.put(id, Arc::new(after));
         }
     }

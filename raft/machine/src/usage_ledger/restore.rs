@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     Feature,
-    adjustment::GRANT_ID_KEPT_MS,
+    adjustment::{GRANT_ID_KEPT_MS, LostOrder},
     allowance::BucketId,
     bucket::AllowanceId,
     cap::LIMIT_TOKENS_MAX,
@@ -43,18 +43,17 @@ impl State {
         let mut with_credit: BTreeSet<BucketId> = with_credit.collect();
         let consumers = self.registry.consumers.clone();
         let is_lost = |name: &Name| deleted.contains_key(name) || !consumers.contains_key(name);
-        for (id, adjustment) in later
-            .registry
-            .adjustments
-            .iter()
-            .filter(|(id, it)| !later.registry.payer_of(&id.limit, &id.subject, it).is_some_and(is_lost))
-        {
+        let mut lost = Vec::new();
+        for (id, adjustment) in later.registry.adjustments.iter() {
             let (revision, registry) = (self.registry.revision, &mut self.registry);
             let unit = registry.limit_terms.get(&id.limit).map(|terms| &terms.unit);
             if unit == Some(&later.registry.terms_of(&id.limit).unit)
+                && !later.registry.payer_of(&id.limit, &id.subject, adjustment).is_some_and(is_lost)
                 && registry.adjustments.take_credit(&id, adjustment, revision)
             {
                 with_credit.remove(&id);
+            } else if registry.has(Feature::Accounts) {
+                lost.push((adjustment.spent_orders(later.credit_left(&id)), id));
             }
         }
         // The later state has deleted these balances.
@@ -85,7 +84,7 @@ impl State {
         self.buckets.ledger.counters.earlier_clusters = clusters;
         self.buckets.usage.histories.clear();
         self.take_accounts(later, deleted);
-        self.note_lost_orders(later);
+        self.note_lost_orders(lost, later.at.wall);
         self.take_teams_of_records(&later.registry);
         true
     }
@@ -117,23 +116,16 @@ impl State {
         }
     }
 
-    /// Remembers what the consumers that this state lacks have spent of each order. A repeated order then adds the rest,
+    /// Remembers the orders whose consumer, limit or unit this state lacks. A repeated order then adds what was unspent,
     /// and another customer of the same name gets nothing.
-    fn note_lost_orders(&mut self, later: &Self) {
-        let (registry, ledger) = (&self.registry, &mut self.buckets.ledger);
-        for (id, adjustment) in later.registry.adjustments.iter().filter(|_| registry.has(Feature::Accounts)) {
-            if later
-                .registry
-                .payer_of(&id.limit, &id.subject, adjustment)
-                .is_none_or(|name| registry.consumers.contains_key(name))
-            {
-                continue;
-            }
+    fn note_lost_orders(&mut self, lost: Vec<(Vec<LostOrder>, BucketId)>, now: Wall) {
+        let ledger = &mut self.buckets.ledger;
+        for (orders, id) in lost.into_iter().filter(|(orders, _)| !orders.is_empty()) {
             let before = ledger.accounts.get(&id).cloned();
             let new = || UsageAccount { spans: Some(Box::<AccountSpans>::default()), ..UsageAccount::default() };
             let mut account = before.as_deref().cloned().unwrap_or_else(new);
-            account.post(|spans| spans.past.lost_orders = adjustment.spent_orders(later.credit_left(&id)));
-            account.kept_until = account.kept_until.max(later.at.wall.plus_ms(GRANT_ID_KEPT_MS));
+            account.post(|spans| spans.past.lost_orders = orders);
+            account.kept_until = account.kept_until.max(now.plus_ms(GRANT_ID_KEPT_MS));
             ledger.put(&ledger.known_id(&id).unwrap_or_else(|| Arc::new(id)), before.as_deref(), Some(account.into()));
         }
     }

@@ -14,7 +14,7 @@ use super::{
     record::UsageFigures,
     sparse::{Sparse, shared_default},
 };
-use crate::{bucket::AllowanceId, time::Wall, usage::LATE_REPORTS_MS};
+use crate::{adjustment::LostOrder, bucket::AllowanceId, time::Wall, usage::LATE_REPORTS_MS};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -58,8 +58,7 @@ pub(super) struct AccountPast {
     pub(super) folded: Vec<FoldedSpan>,
     /// The sorted allowances whose unconfirmed tokens an operator has made available.
     pub(super) forgiven: Vec<AllowanceId>,
-    /// The orders that a restore has lost with their consumer, and what was spent of each.
-    pub(super) lost_orders: Vec<(String, u64)>,
+    pub(super) lost_orders: Vec<LostOrder>,
 }
 
 shared_default!(AccountPast);

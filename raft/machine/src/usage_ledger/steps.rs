@@ -10,7 +10,7 @@ use super::{
     standing::AccountSight,
 };
 use crate::{
-    adjustment::{self, AdjustmentAction, LimitAdjustment, QuotaRemainders},
+    adjustment::{self, AdjustmentAction, LimitAdjustment, LostOrder, QuotaRemainders},
     allowance::BucketId,
     apply::Effect,
     bucket::Bucket,
@@ -28,8 +28,10 @@ impl Bookkeeper<'_> {
             self.forgive(id);
         }
         let effect = self.edit(id, |keeper, account| {
-            let (left, step) = (account.remainders(), keeper.step_of(wanted, account));
+            let lost = account.take_lost_order(&wanted.action);
+            let (left, step) = (account.remainders(), keeper.step_of(wanted, lost.as_ref()));
             let effect = adjustment::change(keeper.registry, keeper.at.wall, wanted, left)?;
+            lost.iter().for_each(|lost| keeper.registry.adjustments.resume_order(id, lost, keeper.at.wall));
             step.into_iter().for_each(|step| keeper.step(account, step));
             keeper.publish(id, account);
             keeper.catch_up(id, account);
@@ -44,13 +46,16 @@ impl Bookkeeper<'_> {
         effect
     }
 
-    fn step_of(&self, LimitAdjustment { bucket, action, .. }: &LimitAdjustment, account: &mut UsageAccount) -> Option<BookStep> {
+    fn step_of(
+        &self,
+        LimitAdjustment { bucket, action, .. }: &LimitAdjustment,
+        lost: Option<&LostOrder>,
+    ) -> Option<BookStep> {
         match action {
             AdjustmentAction::Override { .. } | AdjustmentAction::RemoveOverride => None,
             AdjustmentAction::Grant { amount, .. } => Some(BookStep::Grant(*amount)),
-            AdjustmentAction::Credit { amount, id } => {
-                let lost = account.spans.as_mut()?.past.lost_orders.extract_if(.., |(lost, _)| Some(&*lost) == id.as_ref());
-                Some(BookStep::Order(lost.fold(*amount, |left, (_, spent)| left.saturating_sub(spent))))
+            AdjustmentAction::Credit { amount, .. } => {
+                Some(BookStep::Order(lost.map_or(*amount, |it| it.unspent(*amount))))
             }
             AdjustmentAction::TakeBack { id } => {
                 self.registry.adjustments.get(&bucket.limit, &bucket.subject)?.take_back_step(id, self.at.wall)
@@ -168,6 +173,11 @@ impl UsageAccount {
         let end = terms.window.zip(idle).map(|(window, idle)| terms.end.plus_ms(window.longest_ms() * idle));
         let others = book.parked.iter().map(|(terms, _)| terms.end).chain(spans.past.ended.first().map(|it| it.2));
         others.chain(end).filter(|due| now < *due).min()
+    }
+
+    fn take_lost_order(&mut self, action: &AdjustmentAction) -> Option<LostOrder> {
+        let AdjustmentAction::Credit { id: Some(id), .. } = action else { return None };
+        self.spans.as_mut()?.past.lost_orders.extract_if(.., |lost| lost.id == *id).next()
     }
 
     fn remainders(&self) -> QuotaRemainders {

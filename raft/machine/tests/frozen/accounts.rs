@@ -45,10 +45,10 @@ pub(super) fn steps() -> Vec<BookStep> {
     ]
 }
 
-/// The account has a folded span, a parked count, a forgiven allowance and a span that waits.
+/// The account has a folded span, a parked count, a forgiven allowance, a span that waits and a lost order.
 pub(super) fn records() -> Vec<BillingRecord> {
     let mut shop = Shop::at_level(Feature::Accounts.level(), 5, Window::Hour, r#""unit":"calls","overage":9"#);
-    shop.adjust(AdjustmentAction::Credit { amount: 40, id: None });
+    shop.adjust(AdjustmentAction::Credit { amount: 40, id: Some("order".to_owned()) });
     shop.hold(3);
     shop.pass(HOUR_MS + 11_000);
     shop.spend(7);
@@ -58,6 +58,9 @@ pub(super) fn records() -> Vec<BillingRecord> {
     shop.write(Command::ForgiveUnconfirmed { bucket: acme(), subject: String::new() });
     shop.adjust(AdjustmentAction::Grant { amount: 11, id: None });
     shop.spend(8);
+    let survivor = shop.state.clone();
+    shop.state.registry.limit_terms.clear();
+    assert!(shop.state.take_ledger(&survivor, &[].into()));
     let account = shop.state.records().find_map(|(_, record)| match record {
         Record::Billing(record @ BillingRecord::BookedAccount(..)) => Some(record),
         _ => None,

@@ -98,6 +98,7 @@ fn a_restore_charges_a_consumer_only_the_credit_that_it_spent_itself() {
         let deleted = [(name("acme"), shop.at.wall)].into();
         shop.put_consumer("acme", &[]);
         shop.credit(500, "second");
+        shop.pass(1);
         shop.spend(4);
         shop.pass(pause_ms);
         backup.at = shop.at;
@@ -105,6 +106,14 @@ fn a_restore_charges_a_consumer_only_the_credit_that_it_spent_itself() {
         backup.restore(9);
         assert_eq!((backup.state.credit_left(&acme()), backup.figures()), (7, vec![(3, 3, 0), (4, 4, 0)]));
         assert_eq!(backup.spend(99), 7);
+
+        backup.pass(1_000);
+        backup.change(Change::DeleteConsumer { name: name("acme") });
+        backup.put_consumer("acme", &[]);
+        backup.credit(500, "second");
+        assert_eq!(backup.state.credit_left(&acme()), 496, "the repeated order adds what was unspent");
+        assert_eq!([backup.correct(0, -1, "first life"), backup.correct(1, -2, "second life")], [None, None]);
+        assert_eq!(backup.state.credit_left(&acme()), 498, "only its own use is refunded");
     }
 }
 
