@@ -165,7 +165,12 @@ impl AccountBook {
 
     /// Takes a step from the terms `before` to those `after`. `next` is the first allowance after it. Returns the credit
     /// with which an order has paid for overruns.
-    pub(super) fn apply(&mut self, step: BookStep, [before, after]: [&BookTerms; 2], next: AllowanceId) -> UsageFigures {
+    pub(super) fn apply(
+        &mut self,
+        step: BookStep,
+        [before, after]: [&BookTerms; 2],
+        next: AllowanceId,
+    ) -> UsageFigures {
         let mut paid = UsageFigures::default();
         match step {
             BookStep::Terms | BookStep::PeriodEnd => {}
@@ -190,7 +195,9 @@ impl AccountBook {
             }
             BookStep::Granted(size) => (self.granted, self.renewable) = (size, size),
             BookStep::Credit(0) => (self.balance, self.credit, self.life) = (0, 0, next),
-            BookStep::Credit(size) => (self.balance, self.credit) = (size.saturating_sub(self.credit), size.min(self.credit)),
+            BookStep::Credit(size) => {
+                (self.balance, self.credit) = (size.saturating_sub(self.credit), size.min(self.credit))
+            }
             BookStep::Inherit(used, lost) => {
                 let beyond = self.absorb(after, used.saturating_sub(self.count.used));
                 add(&mut self.count.quota, beyond);

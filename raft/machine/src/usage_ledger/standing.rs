@@ -97,7 +97,8 @@ impl Buckets {
             return account.adapt(bucket, subject, now);
         };
         let (ledger, next) = (&self.ledger, self.next_allowance);
-        let spans = AccountSight { registry, ledger, id, subject: Some(subject), bucket, next, now }.followed(account, spans);
+        let spans =
+            AccountSight { registry, ledger, id, subject: Some(subject), bucket, next, now }.followed(account, spans);
         let (book, terms) = (spans.book(), &spans.open.terms);
         let Some(window) = terms.window else { return };
         subject.included = terms.amount.saturating_add(book.granted).min(LIMIT_TOKENS_MAX);
@@ -127,7 +128,9 @@ impl Buckets {
 impl QuotaStanding {
     /// The unconfirmed tokens beyond those of the bucket's own allowances.
     pub(crate) fn unlisted(&self, bucket: &Bucket) -> u64 {
-        self.doubt(&(self.first..AllowanceId::MAX), bucket).saturating_add(self.lost).saturating_add(self.claimed(bucket))
+        self.doubt(&(self.first..AllowanceId::MAX), bucket)
+            .saturating_add(self.lost)
+            .saturating_add(self.claimed(bucket))
     }
 
     /// See [`QuotaOutlook::pending`].
@@ -170,7 +173,8 @@ impl AccountSight<'_> {
     fn follow_terms(&self, spans: &mut AccountSpans, terms: BookTerms) {
         let (next, now, old) = (self.next, self.now, spans.open.terms.clone());
         if let Some(window) = old.window.filter(|_| old.end <= now) {
-            let later = if old.is_like(&terms) { terms.clone() } else { BookTerms { end: window.end(now), ..old.clone() } };
+            let later =
+                if old.is_like(&terms) { terms.clone() } else { BookTerms { end: window.end(now), ..old.clone() } };
             let ends = std::iter::successors(Some(old.end), |end| Some(later.window?.end(*end))).skip(1);
             let idle = (1..=IDLE_WINDOWS_MAX).zip(ends).take_while(|(_, end)| *end <= now).last().map_or(0, |it| it.0);
             spans.step_to(later, BookStep::WindowEnd(idle), next, now);

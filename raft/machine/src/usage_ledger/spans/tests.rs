@@ -63,7 +63,9 @@ impl SpanTrial {
                         trial.next += 1;
                     }
                 }
-                SpanMove::Report(index) if !trial.unreported.is_empty() => trial.report(index.index(trial.unreported.len())),
+                SpanMove::Report(index) if !trial.unreported.is_empty() => {
+                    trial.report(index.index(trial.unreported.len()))
+                }
                 SpanMove::Report(_) | SpanMove::Force => {}
             }
             let now = if forces && matches!(one, SpanMove::Force) { u64::MAX } else { 0 };
@@ -76,7 +78,8 @@ impl SpanTrial {
 
     fn free(&self) -> u64 {
         let book = self.spans.book();
-        let doubt = |ids: Range<u64>| self.unreported.iter().filter(|it| ids.contains(&it.0)).map(|it| it.1).sum::<u64>();
+        let doubt =
+            |ids: Range<u64>| self.unreported.iter().filter(|it| ids.contains(&it.0)).map(|it| it.1).sum::<u64>();
         let (older, balance) = self.spans.claims(&book, Wall(0));
         let withheld = book.count.lost + doubt(book.count.first..u64::MAX) + doubt(older).min(balance);
         book.room(&self.spans.open.terms).saturating_sub(withheld)
