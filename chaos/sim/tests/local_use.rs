@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use machine::{
-    Actor, At, Command, Feature, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
+    Actor, At, Command, Entry, Feature, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
     allowance::{Acquire, BucketId, Part, Want},
     bucket::{Limit, Terms},
     limit::{Quota, Rate, Rule, Window},
@@ -203,9 +203,8 @@ impl OutageRun {
         let asked =
             Acquire { node: place as u64 + 1, incarnation: 1, request: self.now_us, reports: Vec::new(), wants };
         let (at, terms) = (self.at(), Terms { ttl_us: 1_000, margin_us: 0 });
-        let state = &mut self.cluster.state;
-        state.at = at;
-        let replies = state.buckets.acquire(&state.registry.limits, at, terms, &[asked]);
+        let entry = Entry { at, terms, proposals: Vec::new(), acquires: vec![asked] };
+        let replies = self.cluster.state.apply_entry(self.now_us, &entry).answers;
         self.granted += replies.iter().flat_map(|reply| &reply.grants).map(|grant| grant.amount).sum::<u64>();
     }
 
@@ -223,7 +222,7 @@ fn bucket(limit: &str) -> BucketId {
 }
 
 fn available(state: &State) -> u64 {
-    state.buckets.peek(&state.registry.limits, state.at, &bucket("quota")).unwrap().available()
+    state.buckets.peek(&state.registry, state.at, &bucket("quota")).unwrap().available()
 }
 
 fn first_state(amount: u64, level: u32) -> State {
