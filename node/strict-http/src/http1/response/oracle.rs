@@ -144,7 +144,11 @@ impl tokio::io::AsyncWrite for ReplayedResponse {
 pub async fn check(bytes: &[u8], is_bare: bool, pieces: &[usize]) {
     let whole = read(bytes, is_bare, &[]);
     assert_eq!(whole, read(bytes, is_bare, pieces), "what is read does not depend on how the bytes come");
-    let Some(answer) = whole else { return };
+    let Some(mut answer) = whole else { return };
+    // Both parsers ignore a length beside `Transfer-Encoding`, but only hyper's removes the header itself.
+    if answer.headers.contains_key("transfer-encoding") {
+        answer.headers.remove("content-length");
+    }
     let other = understood(bytes, is_bare).await;
     assert!(other.is_some(), "hyper takes nothing for an answer where we read {answer:?}");
     let Some(other) = other else { return };
