@@ -9,6 +9,7 @@ use machine::{
     bucket::{Limit, Terms},
     limit::{Quota, Rate, Rule, Window},
     member::{Member, MemberStanding},
+    operator::{Operator, Role},
 };
 use session::local_use::{LocalLedger, LocalTokens, SavedLocalUse};
 use sim::{levels::RunLevels, random::Random};
@@ -83,7 +84,7 @@ fn run(seed: u64, broken: Option<BrokenRule>) -> Result<u64, &'static str> {
     let mut run = OutageRun { random, broken, cluster, nodes, now_us: 0, granted: 0 };
     for step in 0..1_500 {
         if step == 750 {
-            run.cluster.state.registry.feature_level = levels.last;
+            run.finalize(levels.last);
         }
         run.step(seed.is_multiple_of(2))?;
     }
@@ -197,6 +198,13 @@ impl OutageRun {
         true
     }
 
+    fn finalize(&mut self, level: u32) {
+        let (at, actor) = (self.at(), Actor::Operator(Name::new("root").unwrap()));
+        let (request, command) = (RequestId { issued: at.wall, random: 0 }, Command::RaiseFeatureLevel { level });
+        let applied = self.cluster.state.apply(self.now_us, at, &Proposal { request, actor, command });
+        assert_eq!(self.cluster.state.registry.feature_level, level, "{applied:?}");
+    }
+
     /// A connected node gets tokens of the quota in the ordinary way, and spends them.
     fn grant(&mut self, place: usize) {
         let wants = vec![Want { parts: vec![Part { bucket: bucket("quota"), cost: 1 }], waiting: 4, ahead: 0 }];
@@ -234,6 +242,18 @@ fn first_state(amount: u64, level: u32) -> State {
             .limits
             .insert(bucket(name).limit, Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) });
     }
+    let root = Operator {
+        name: Name::new("root").unwrap(),
+        role: Role::Admin,
+        certificate_sha256: [0; 32],
+        not_after: Wall(u64::MAX),
+        created_at: Wall(0),
+        revoked_at: None,
+        revision: 1,
+        replaced: Vec::new(),
+        logs_in: false,
+    };
+    registry.operators.insert(root.name.clone(), Arc::new(root));
     for id in 1..=NODES {
         let member = Member {
             id,
