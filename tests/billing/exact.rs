@@ -84,7 +84,11 @@ fn a_change_of_terms_divides_no_earlier_use_again() {
     assert_eq!((shop.served("acme", "longer", 4), shop.figure("longer", "credit_left")), (2, 0));
 
     shop.dated.go_to(shop.dated.now_ms() + 2 * HOUR_MS);
-    assert_eq!(shop.served("acme", "overridden", 1), 0);
+    // The node learns of the expiry from a later log entry. Until then, these calls use nothing up.
+    eventually("the override has ended", || {
+        let status = shop.status(1, &shop.call("acme", "overridden").header("x-cost", "0"));
+        if status == 429 { Ok(()) } else { Err(status) }
+    });
     shop.next_day();
     assert_eq!(["downgraded", "overridden"].map(|limit| shop.figure(limit, "available")), [200, 200]);
     shop.expect_records("forgiven", "amount used credit_used", &json!([[500, 260, 0]]));

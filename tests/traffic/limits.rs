@@ -5,6 +5,7 @@ use rustix::process::Signal;
 use tests::{
     Cluster,
     client::{Call, Client, get},
+    cluster::PATIENT,
     eventually,
     json::{list, number, text},
     witness::Witness,
@@ -30,8 +31,11 @@ fn resources(upstream: &str, limits: &[(&str, &str)]) -> String {
 
 /// Starts three nodes with these limits and a witness as their upstream, and creates a key.
 fn three(limits: &[(&str, &str)]) -> (Cluster, Witness, String) {
+    with_limits(Cluster::start(3), limits)
+}
+
+fn with_limits(cluster: Cluster, limits: &[(&str, &str)]) -> (Cluster, Witness, String) {
     let witness = Witness::new();
-    let cluster = Cluster::start(3);
     cluster.ctl().apply(&resources(&witness.url(), limits));
     let made = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
     let key = text(&made, "key").to_owned();
@@ -46,6 +50,11 @@ fn call(limit: &str, key: &str) -> Call {
     get(&format!("/{limit}")).key(key)
 }
 
+/// Rejections do not prove this: a node that stalls with the last tokens causes some before they are spent.
+fn wait_until_admitted(witness: &Witness, count: u64) {
+    eventually("enough is admitted", || if witness.admitted() >= count { Ok(()) } else { Err(witness.admitted()) });
+}
+
 #[test]
 fn a_quota_admits_exactly_its_number_over_all_nodes() {
     let limits = [
@@ -57,6 +66,7 @@ fn a_quota_admits_exactly_its_number_over_all_nodes() {
     for (name, quota) in [("ten", 10), ("hundreds", 300), ("thousands", 5_000)] {
         witness.forget();
         let crowd = witness.crowd(clients(&cluster, 2), &call(name, &key));
+        wait_until_admitted(&witness, quota);
         crowd.wait_until_refused(20);
         let answers = crowd.stop();
         assert_eq!(witness.admitted(), quota, "{name}: {answers:?}");
@@ -74,6 +84,7 @@ fn a_quota_admits_exactly_its_number_over_all_nodes() {
 fn a_quota_that_is_used_up_stays_used_up_when_all_nodes_are_killed() {
     let (mut cluster, witness, key) = three(&[("plan", "quota: 50/month, per: key")]);
     let crowd = witness.crowd(clients(&cluster, 1), &call("plan", &key));
+    wait_until_admitted(&witness, 50);
     crowd.wait_until_refused(5);
     crowd.stop();
     assert_eq!(witness.admitted(), 50);
@@ -94,23 +105,26 @@ fn a_quota_that_is_used_up_stays_used_up_when_all_nodes_are_killed() {
 
 #[test]
 fn a_killed_node_loses_at_most_the_tokens_it_held() {
-    let (mut cluster, witness, key) = three(&[("plan", "quota: 2000/month, per: key")]);
+    // The usage lists what a dead node holds for only one lease.
+    let cluster = Cluster::start_changed(3, |node| node.environment.push((PATIENT.0, PATIENT.1.to_owned())));
+    let (mut cluster, witness, key) = with_limits(cluster, &[("plan", "quota: 2000/month, per: key")]);
     let leader = cluster.leader();
     let dead = leader % 3 + 1;
     let id = cluster.id(&cluster.node(dead).name);
     let crowd = witness.crowd(clients(&cluster, 1), &call("plan", &key));
-    eventually("traffic on all nodes", || if witness.admitted() >= 600 { Ok(()) } else { Err(witness.admitted()) });
-    // A paused node neither spends nor requests tokens. Query the usage immediately: its allowance expires after 2 s.
-    cluster.node_mut(dead).process.as_mut().unwrap().signal(Signal::STOP);
-    let usage = cluster.ctl_at(leader).json_soon(&["limits", "usage", "plan", "--subject", key_id(&key)]);
-    let held =
-        list(&usage, "outstanding").iter().find(|held| held["node"] == id).map_or(0, |held| number(held, "amount"));
-    cluster.node_mut(dead).kill();
+    wait_until_admitted(&witness, 600);
+    // A request in flight could be reported as used, and yet never reach the witness.
     drop(crowd);
+    cluster.node_mut(dead).kill();
     let living = clients(&cluster, 1).into_iter().enumerate().filter(|(place, _)| place + 1 != dead);
     let crowd = witness.crowd(living.map(|(_, client)| client).collect(), &call("plan", &key));
+    let mut held = 0_u64;
     // Unspent tokens that a surviving node returns become available to the others a few seconds later.
     eventually("the quota is used up, except for the dead node's tokens", || {
+        // Its last request for tokens may be granted after its death.
+        let usage = cluster.ctl_at(leader).json_soon(&["limits", "usage", "plan", "--subject", key_id(&key)]);
+        let listed = list(&usage, "outstanding").iter().find(|it| it["node"] == id);
+        held = held.max(listed.map_or(0, |it| number(it, "amount")));
         let admitted = witness.admitted();
         if admitted + held >= 2_000 { Ok(()) } else { Err(format!("{admitted} admitted and {held} held")) }
     });
@@ -213,8 +227,7 @@ fn many_infrequent_callers_cost_few_log_entries_and_a_bursting_caller_is_still_l
 fn a_changed_quota_takes_effect_and_spent_tokens_still_count() {
     let (cluster, witness, key) = three(&[("plan", "quota: 100/month, per: key")]);
     let crowd = witness.crowd(clients(&cluster, 1), &call("plan", &key));
-    // A node that stalls with the last tokens causes rejections before they are spent.
-    eventually("the quota is used up", || if witness.admitted() >= 100 { Ok(()) } else { Err(witness.admitted()) });
+    wait_until_admitted(&witness, 100);
     crowd.wait_until_refused(5);
     assert_eq!(witness.admitted(), 100);
     // Raise the quota while the nodes reject requests from cached denials. The change must invalidate those denials.
