@@ -129,6 +129,9 @@ fn protocol(text: &str) -> BTreeSet<String> {
     found
 }
 
+/// The call between nodes that only releases before 0.3.0 need, which cannot run beside this one.
+const RETIRED: [&str; 3] = ["service Targets:", "message LookRequest:", "message LookReply:"];
+
 #[test]
 fn protocols_and_formats_stay_compatible_with_every_release() {
     let Some(_) = tests::programs::installed("xz") else { return };
@@ -144,7 +147,10 @@ fn protocols_and_formats_stay_compatible_with_every_release() {
             match name.extension().and_then(|extension| extension.to_str()) {
                 Some("proto") => {
                     let [then, now] = [then, now].map(|text| protocol(std::str::from_utf8(&text).unwrap()));
-                    let gone: Vec<&String> = then.difference(&now).collect();
+                    let is_retired =
+                        |item: &str| name.starts_with("proto/peer") && RETIRED.iter().any(|it| item.starts_with(it));
+                    assert!(!now.iter().any(|item| is_retired(item)), "{RETIRED:?} must not get a new meaning");
+                    let gone: Vec<&String> = then.difference(&now).filter(|item| !is_retired(item)).collect();
                     assert!(gone.is_empty(), "{} of {}: {gone:#?}", name.display(), archive.display());
                     fields += then.len();
                 }
