@@ -167,7 +167,7 @@ policies: {{ visitors: "permit(principal, action, resource);" }}
     let served = upstream.arrived("paid");
     eventually("the bill and the balance match what was served", || {
         let report = cluster.ctl().json(["limits", "report", "paid"]);
-        let sum = |figure| list(&report, "rows").iter().map(|row| number(row, figure)).sum::<u64>();
+        let sum = |figure| list(&report, "").iter().map(|row| number(row, figure)).sum::<u64>();
         let usage = cluster.ctl().json(["limits", "usage", "paid", "--subject", "buyer"]);
         let found = [sum("used"), sum("credit_used"), number(&usage, "credit_left")];
         if found == [served, served - 10, CREDIT + 10 - served] {
