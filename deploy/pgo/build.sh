@@ -36,7 +36,7 @@ train() {
   QUORATE_BIN_DIR=$work LLVM_PROFILE_FILE=$work/counts/$1/%m.profraw cargo bench --locked --profile test -p tests -p quoratectl --bench "$1" -- "${@:2}"
 }
 
-build -Cprofile-generate --bin quorate
+RUSTC_WRAPPER=$PWD/deploy/pgo/rustc build -Cprofile-generate --bin quorate
 cargo build --locked --profile test -p tests -p quoratectl --bin quoratectl --bench peers
 install "$built/quorate" "$target/debug/quoratectl" "$work/"
 
