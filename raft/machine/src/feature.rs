@@ -19,7 +19,7 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.9.0", level: 21 };
+const CURRENT: Release = Release { commit: Some("8ae5e62"), version: "0.9.0", level: 21 };
 
 /// All releases, oldest first.
 pub const RELEASES: [Release; 15] = [
