@@ -239,6 +239,16 @@ impl Handle {
         self.node.usage_here(&self.node.applied().state, id)
     }
 
+    /// Whether the cluster limits requests in flight, and grants this process no places yet, because the node's
+    /// previous process still has the tenancy.
+    #[must_use]
+    pub fn awaits_tenancy(&self) -> bool {
+        let state = &self.node.applied().state;
+        let tenant = state.buckets.tenancies.get(&self.node.id).and_then(|tenancy| tenancy.process);
+        tenant.is_some_and(|process| process != self.node.incarnation)
+            && state.registry.limits.values().any(|limit| limit.rule.is_in_flight())
+    }
+
     /// The whole state that this node has applied. It shares its maps, so the call is cheap.
     #[must_use]
     pub fn state(&self) -> machine::State {

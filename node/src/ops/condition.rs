@@ -13,7 +13,12 @@ use std::{
         OnceLock,
         atomic::{AtomicBool, Ordering},
     },
+    time::Instant,
 };
+
+/// A restarted node waits at most so many leases for its tenancy. That allows for two elections. A leader with a full
+/// disk ends no tenancy, and must not keep the node from serving its other routes.
+const TENANCY_LEASES_MAX: u32 = 3;
 
 /// The node's health. Components register here as they start.
 pub struct Condition {
@@ -25,6 +30,8 @@ pub struct Condition {
     raft: OnceLock<raft::Handle>,
     trust: OnceLock<Trust>,
     gateway: OnceLock<gateway::GatewayHandle>,
+    /// When a check first found the node with a lease.
+    leased_since: OnceLock<Instant>,
     draining: AtomicBool,
 }
 
@@ -34,7 +41,7 @@ pub enum NotReady {
     /// Consensus has not started yet.
     #[error("the node is starting")]
     Starting,
-    /// The node does not yet have the writes that were acknowledged while it was down.
+    /// The node does not yet have the writes that were acknowledged while it was down, or cannot get places yet.
     #[error("the node has not caught up with the cluster yet")]
     CatchingUp,
     /// The node holds no lease: it has not heard from a leader with a majority for longer than a lease lasts.
@@ -79,6 +86,7 @@ impl Condition {
             raft: OnceLock::new(),
             trust: OnceLock::new(),
             gateway: OnceLock::new(),
+            leased_since: OnceLock::new(),
             draining: AtomicBool::new(false),
         }
     }
@@ -127,6 +135,12 @@ impl Condition {
         }
         if local.authority_ms == 0 {
             return Err(NotReady::Isolated);
+        }
+        // Otherwise the next restart of a rolling change would cause an election, which prolongs the wait for places
+        // beyond a request's patience.
+        let is_new = self.leased_since.get_or_init(Instant::now).elapsed() < raft.timing().lease * TENANCY_LEASES_MAX;
+        if is_new && raft.awaits_tenancy() {
+            return Err(NotReady::CatchingUp);
         }
         Ok(())
     }

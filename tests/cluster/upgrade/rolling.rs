@@ -141,14 +141,6 @@ policies: {{ visitors: "permit(principal, action, resource);" }}
             }
         })
     });
-    // A restarted node gets places after one lease, which the next restart's election would prolong.
-    let change = |cluster: &mut Cluster, place: usize, program: &Path, loads: &[Load]| {
-        change(cluster, place, program, loads);
-        eventually("the restarted node has a place", || {
-            let answer = cluster.node(place).client().try_send(get("/places/slow").host("web.test").key(&key))?;
-            if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
-        });
-    };
     change(&mut cluster, 1, today, &loads);
     change(&mut cluster, 4, today, &loads);
     // A voter of the older release leaves half way.

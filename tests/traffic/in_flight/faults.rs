@@ -143,6 +143,19 @@ routes: {{ {routes}, {}, {}, {} }}",
 }
 
 #[test]
+fn a_restarted_node_is_ready_only_once_it_can_get_places() {
+    let mut rig = Rig::new(Cluster::start_with(1, &[PATIENT]));
+    // The wait is much shorter than the lease of the previous process.
+    rig.cluster.ctl().apply("defaults: { allowance_wait: 6s }");
+    rig.limit("again", "in_flight: 2, per: consumer");
+    rig.send(1, "again", "length").ok();
+    assert_eq!(rig.cluster.node_mut(1).stop(), Some(0));
+    rig.cluster.node_mut(1).run();
+    rig.cluster.node_mut(1).wait_ready();
+    rig.send(1, "again", "length").ok();
+}
+
+#[test]
 fn streams_survive_an_election_and_keep_their_places() {
     let mut rig = Rig::new(Cluster::start_with(3, &[PATIENT]));
     rig.limit("kept", "in_flight: 2, per: consumer");
