@@ -142,14 +142,20 @@ fn a_killed_check_neither_passes_nor_frees_the_copy() {
 #[test]
 fn the_release_check_resumes_and_lists_what_did_not_run() {
     let Some(repository) = Repository::create() else { return };
-    repository.done(r"printf 'once mkdir ../ran\nlate test -e ../fixed; true\ncut [ -e ../fixed ] || kill $PPID\n' >.ci/release-steps");
+    repository.done(r"printf 'once product mkdir ../ran\nlate code test -e ../fixed; true\ncut all [ -e ../fixed ] || kill $PPID\n' >.ci/release-steps");
+    let after =
+        |file: &str| format!("install -D /dev/null {file}; git add {file}; git commit -qm next; .ci/release --list");
     for (script, code, listed) in [
         (".ci/release", 2, ""),
         ("git add .; git commit -qm steps; .ci/release typo", 2, ""),
         (".ci/release once", 1, "passed once NOT RUN late NOT RUN cut"),
         (".ci/release || .ci/release --list", 1, "passed once FAILED late INTERRUPTED cut"),
         ("touch ../fixed; .ci/release", 0, "passed once passed late passed cut"),
-        ("git commit -qm next --allow-empty; .ci/release --list", 1, "NOT RUN once NOT RUN late NOT RUN cut"),
+        (&after("page.md"), 1, "passed once passed late NOT RUN cut"),
+        (&after("node/tests/new.rs"), 1, "passed once NOT RUN late NOT RUN cut"),
+        (&after("node/new.rs"), 1, "NOT RUN once NOT RUN late NOT RUN cut"),
+        ("echo edit all touch edited >.ci/release-steps; git commit -qam edit; .ci/release", 2, ""),
+        ("rm edited; .ci/release --list", 1, "INTERRUPTED edit"),
     ] {
         let output = repository.run(script);
         let words = String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
