@@ -156,6 +156,8 @@ fn the_release_check_resumes_and_lists_what_did_not_run() {
         (&after("node/new.rs"), 1, "NOT RUN once NOT RUN late NOT RUN cut"),
         ("echo edit all touch edited >.ci/release-steps; git commit -qam edit; .ci/release", 2, ""),
         ("rm edited; .ci/release --list", 1, "INTERRUPTED edit"),
+        ("echo edit all true >>.ci/release-steps; git commit -qam twice; .ci/release --list", 2, ""),
+        ("echo edit typo true >.ci/release-steps; git commit -qam typo; .ci/release --list", 2, ""),
     ] {
         let output = repository.run(script);
         let words = String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
