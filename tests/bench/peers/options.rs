@@ -107,7 +107,7 @@ fn help() -> String {
          {SATURATION:<13} A backend that gets five times what it can do (half a minute each; only if named)\n\nPeers:\n{}\n\n\
          QUORATE_BIN_DIR names the folder of quorate and quoratectl (built in the profile of this program where it is not set), \
          QUORATE_BASELINE another build of quorate to compare with, \
-         PEERS_VENV the Python environment that install.sh put Envoy and Traefik into.",
+         PEERS_VENV the Python environment that install.sh put Envoy, Traefik and nginx-current into.",
         rows.join("\n"),
         peers.join("\n")
     )

@@ -10,7 +10,7 @@ use serde_json::json;
 use std::{fs, path::Path};
 
 /// The baseline peers that the others are compared with.
-const BARS: [&str; 3] = ["nginx", "haproxy", "nginx-redis"];
+const BARS: [&str; 4] = ["nginx", "nginx-current", "haproxy", "nginx-redis"];
 
 /// Reduces all rounds to one figure.
 type Summary = fn(&[Round], fn(&Round) -> f64) -> f64;

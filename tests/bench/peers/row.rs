@@ -3,9 +3,10 @@
 use crate::load::{Pace, Protocol, Shape};
 
 /// The work that a gateway does for each request, besides proxying.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stack {
     /// Nothing.
+    #[default]
     Plain,
     /// TLS 1.3 towards the client.
     Tls,
@@ -21,8 +22,19 @@ pub enum Stack {
     Throttled,
     /// Speaks HTTP/2 to the upstream.
     Http2Upstream,
-    /// HTTP/2 to the upstream and TLS 1.3 towards the client, as is typical for gRPC.
-    Grpc,
+    /// HTTP/2 to the upstream, and TLS 1.3 towards the client.
+    Http2Both(AddedHeaders),
+    /// The same for gRPC, which nginx proxies with another module.
+    Grpc(AddedHeaders),
+}
+
+/// The headers that a gateway adds. Over HTTP/2, each must be compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddedHeaders {
+    /// Those that it adds by default.
+    Default,
+    /// Those that Quorate adds: seven to a request, and two to a response.
+    Equal,
 }
 
 /// A row: a stack and its load.
@@ -53,7 +65,7 @@ pub const CLIENTS: usize = 10_000;
 const BUSY: usize = 100;
 
 /// All rows.
-pub const ROWS: [Row; 19] = [
+pub const ROWS: [Row; 21] = [
     row("plain", "Plain proxying, HTTP/1.1", Stack::Plain, Protocol::Plain, 0),
     shaped("connections", "A new connection for each request", Shape::NewConnection),
     shaped("post", "POST of 2 KiB", Shape::Post),
@@ -63,8 +75,16 @@ pub const ROWS: [Row; 19] = [
     row("tls", "TLS 1.3, HTTP/1.1", Stack::Tls, Protocol::Tls, 0),
     row("h2", "TLS 1.3, HTTP/2", Stack::Tls, Protocol::Http2, 0),
     row("h2-upstream", "HTTP/1.1, and HTTP/2 to the upstream", Stack::Http2Upstream, Protocol::Plain, 0),
-    row("h2-both", "TLS 1.3, HTTP/2 on both sides", Stack::Grpc, Protocol::Http2, 0),
-    row("grpc", "Unary calls of gRPC over TLS 1.3", Stack::Grpc, Protocol::Grpc, 0),
+    row("h2-both", "TLS 1.3, HTTP/2 on both sides", Stack::Http2Both(AddedHeaders::Default), Protocol::Http2, 0),
+    row(
+        "h2-both-equal",
+        "HTTP/2 on both sides, equal headers",
+        Stack::Http2Both(AddedHeaders::Equal),
+        Protocol::Http2,
+        0,
+    ),
+    row("grpc", "Unary calls of gRPC over TLS 1.3", Stack::Grpc(AddedHeaders::Default), Protocol::Grpc, 0),
+    row("grpc-equal", "Unary calls of gRPC, equal headers", Stack::Grpc(AddedHeaders::Equal), Protocol::Grpc, 0),
     row("keys", "API key, 10,000 callers", Stack::Keys, Protocol::Plain, CLIENTS),
     row("local", "Limit of each gateway by itself, 10,000 callers", Stack::LocalLimit, Protocol::Plain, CLIENTS),
     row("global", "Limit over all gateways, 10,000 callers", Stack::GlobalLimit, Protocol::Plain, CLIENTS),
@@ -95,7 +115,7 @@ const fn shaped(name: &'static str, title: &'static str, shape: Shape) -> Row {
 
 impl Stack {
     /// All stacks.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 12] = [
         Self::Plain,
         Self::Tls,
         Self::Keys,
@@ -104,17 +124,25 @@ impl Stack {
         Self::Full,
         Self::Throttled,
         Self::Http2Upstream,
-        Self::Grpc,
+        Self::Http2Both(AddedHeaders::Default),
+        Self::Http2Both(AddedHeaders::Equal),
+        Self::Grpc(AddedHeaders::Default),
+        Self::Grpc(AddedHeaders::Equal),
     ];
 
     /// Whether clients connect with TLS.
     pub fn is_tls(self) -> bool {
-        matches!(self, Self::Tls | Self::Full | Self::Grpc)
+        matches!(self, Self::Tls | Self::Full | Self::Http2Both(_) | Self::Grpc(_))
     }
 
     /// Whether HTTP/2 is spoken to the upstream.
     pub fn speaks_http2(self) -> bool {
-        matches!(self, Self::Http2Upstream | Self::Grpc)
+        matches!(self, Self::Http2Upstream | Self::Http2Both(_) | Self::Grpc(_))
+    }
+
+    /// Whether a peer must add the headers that Quorate adds.
+    pub fn has_equal_headers(self) -> bool {
+        matches!(self, Self::Http2Both(AddedHeaders::Equal) | Self::Grpc(AddedHeaders::Equal))
     }
 
     /// Whether requests rotate over many clients.

@@ -36,13 +36,14 @@ impl Peer for Envoy {
 
     fn solve(&self, stack: Stack, site: &Site) -> Option<Box<dyn Solution>> {
         let how = match stack {
+            _ if stack.has_equal_headers() => return None,
             Stack::Plain | Stack::Tls => "",
             Stack::Keys => "api_key_auth",
             Stack::LocalLimit => "local_ratelimit, one bucket",
             Stack::GlobalLimit => return None,
             Stack::Full => "api_key_auth + local_ratelimit (local, one bucket) + access log",
             Stack::Throttled => "adaptive_concurrency",
-            Stack::Http2Upstream | Stack::Grpc => "",
+            Stack::Http2Upstream | Stack::Http2Both(_) | Stack::Grpc(_) => "",
         };
         let envoy = program()?;
         let folder = site.folder("envoy");

@@ -6,6 +6,18 @@ use crate::{
     site::{RATE, Site, write},
 };
 
+/// Adds the headers that Quorate adds, with values of the same lengths.
+const EQUAL_HEADERS: &str = "option forwardfor
+  unique-id-format %[rand,hex]%[rand,hex]
+  http-request set-header x-forwarded-proto https
+  http-request set-header x-forwarded-host %[req.hdr(host)]
+  http-request add-header via '2.0 haproxy'
+  http-request add-header cdn-loop haproxy-0123456789abcdef0123456789abcdef
+  http-request set-header x-request-id %[unique-id]
+  http-request set-header traceparent 00-%[unique-id]-%[rand,hex]-00
+  http-response set-header x-request-id %[unique-id]
+  http-response set-header x-quorate-node n3";
+
 /// The HAProxy peer.
 pub struct Haproxy;
 
@@ -43,6 +55,9 @@ impl Peer for Haproxy {
             rules.push("http-request track-sc0 req.hdr(x-api-key)".to_owned());
             rules.push(format!("http-request deny deny_status 429 if {{ sc_http_req_rate(0) gt {RATE} }}"));
         }
+        if stack.has_equal_headers() {
+            rules.push(EQUAL_HEADERS.to_owned());
+        }
         let mut global = "";
         if stack == Stack::Full {
             global = "log stdout len 1024 format raw local0 info";
@@ -54,7 +69,7 @@ impl Peer for Haproxy {
             String::new()
         };
         let how = match stack {
-            Stack::Plain | Stack::Tls | Stack::Http2Upstream | Stack::Grpc => "",
+            Stack::Plain | Stack::Tls | Stack::Http2Upstream | Stack::Http2Both(_) | Stack::Grpc(_) => "",
             Stack::Keys => "map file",
             Stack::LocalLimit => "stick table",
             Stack::GlobalLimit => return None,
@@ -63,7 +78,7 @@ impl Peer for Haproxy {
         };
         let of_server = match stack {
             Stack::Throttled => "maxconn 8",
-            Stack::Http2Upstream | Stack::Grpc => "proto h2",
+            Stack::Http2Upstream | Stack::Http2Both(_) | Stack::Grpc(_) => "proto h2",
             _ => "",
         };
         let configuration = write(

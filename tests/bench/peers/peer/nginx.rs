@@ -5,27 +5,56 @@ use crate::{
     row::Stack,
     site::{RATE, Site, write},
 };
-use std::{fmt::Write, fs};
+use std::{fmt::Write, fs, path::PathBuf};
 
-/// The nginx peer.
-pub struct Nginx;
+/// The request headers that Quorate adds, with values of the same lengths.
+const EQUAL_HEADERS: [&str; 7] = [
+    "cdn-loop gateway-0123456789abcdef0123456789abcdef",
+    "x-forwarded-for $remote_addr",
+    "x-forwarded-proto $scheme",
+    "x-forwarded-host $host",
+    "via '2.0 gateway'",
+    "x-request-id $request_id",
+    "traceparent 00-$request_id-0123456789abcdef-00",
+];
+
+/// A build of nginx.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Nginx {
+    /// The distribution's, which has the Lua module.
+    #[default]
+    System,
+    /// One that can proxy HTTP/2 to an upstream: 1.29.4 or later.
+    Current,
+}
+
+impl Nginx {
+    fn program(self) -> Option<PathBuf> {
+        find(self.name(), None)
+    }
+}
 
 impl Peer for Nginx {
     fn name(&self) -> &'static str {
-        "nginx"
+        match self {
+            Self::System => "nginx",
+            Self::Current => "nginx-current",
+        }
     }
 
     fn version(&self) -> Option<String> {
-        version(&find("nginx", None)?, "-v")
+        version(&self.program()?, "-v")
     }
 
     fn install(&self) -> &'static str {
-        "apt-get install nginx-light"
+        match self {
+            Self::System => "apt-get install nginx-light",
+            Self::Current => "tests/bench/peers/install.sh FOLDER; PEERS_VENV",
+        }
     }
 
     fn solve(&self, stack: Stack, site: &Site) -> Option<Box<dyn Solution>> {
-        let mut wanted =
-            Wanted { tls: stack.is_tls(), keys: stack.checks_keys(), log: stack == Stack::Full, ..Wanted::default() };
+        let mut wanted = Wanted { build: *self, stack, ..Wanted::default() };
         if matches!(stack, Stack::LocalLimit | Stack::Full) {
             writeln!(wanted.http, "limit_req_zone $http_x_api_key zone=clients:10m rate={RATE}r/s;").expect("a String");
             wanted.location = "limit_req zone=clients burst=100000 nodelay; limit_req_status 429;".to_owned();
@@ -34,7 +63,9 @@ impl Peer for Nginx {
             Stack::Plain | Stack::Tls => "",
             Stack::Keys => "map",
             Stack::LocalLimit => "limit_req",
-            Stack::GlobalLimit | Stack::Throttled | Stack::Http2Upstream | Stack::Grpc => return None,
+            Stack::Grpc(_) => "grpc_pass",
+            Stack::Http2Upstream | Stack::Http2Both(_) if *self == Self::Current => "proxy_http_version 2",
+            Stack::GlobalLimit | Stack::Throttled | Stack::Http2Upstream | Stack::Http2Both(_) => return None,
             Stack::Full => "map + limit_req (local) + access log",
         };
         Some(Box::new(wanted.configure(how, Vec::new(), site)))
@@ -44,6 +75,7 @@ impl Peer for Nginx {
     fn together(&self, rule: &Rule, site: &Site, core: &str) -> Option<Result<Box<dyn Together>, String>> {
         let gateway = |_| {
             let wanted = Wanted {
+                build: *self,
                 http: format!("limit_req_zone $http_x_api_key zone=clients:10m rate={}r/s;\n", rule.rate),
                 location: format!("limit_req zone=clients burst={} nodelay; limit_req_status 429;", rule.burst),
                 ..Wanted::default()
@@ -57,12 +89,10 @@ impl Peer for Nginx {
 /// The features to configure, beyond proxying.
 #[derive(Default)]
 pub struct Wanted {
-    /// TLS towards the client.
-    pub tls: bool,
-    /// Reject requests without a valid key.
-    pub keys: bool,
-    /// Keep an access log.
-    pub log: bool,
+    /// The build to run.
+    pub build: Nginx,
+    /// Selects the protocols, the check of keys and the access log. A limit needs extra directives.
+    pub stack: Stack,
     /// Extra directives at the top of the file.
     pub main: String,
     /// Extra directives in the `http` block.
@@ -74,11 +104,11 @@ pub struct Wanted {
 impl Wanted {
     /// Writes the configuration. `programs` are started before nginx.
     pub fn configure(mut self, how: &str, mut programs: Vec<Program>, site: &Site) -> Programs {
-        let nginx = find("nginx", None).unwrap_or_else(|| "nginx".into());
+        let nginx = self.build.program().expect("it is installed");
         let folder = site.folder("nginx");
         let address = free_address();
         let mut server = String::new();
-        if self.keys {
+        if self.stack.checks_keys() {
             let keys = site.key_file(&folder, "", " c#;");
             writeln!(
                 self.http,
@@ -89,7 +119,7 @@ impl Wanted {
             .expect("a String");
             server.push_str("if ($client = \"\") { return 401; }\n");
         }
-        if self.tls {
+        if self.stack.is_tls() {
             writeln!(
                 server,
                 "ssl_certificate {}; ssl_certificate_key {}; ssl_protocols TLSv1.3; ssl_session_cache shared:s:1m;",
@@ -98,12 +128,16 @@ impl Wanted {
             )
             .expect("a String");
         }
-        let log = if self.log { "access_log access.log combined buffer=64k flush=1s;" } else { "access_log off;" };
+        let log = if self.stack == Stack::Full {
+            "access_log access.log combined buffer=64k flush=1s;"
+        } else {
+            "access_log off;"
+        };
         // If nginx is started as root, its workers run as another user by default, who may not read these folders.
         let user = if rustix::process::geteuid().is_root() { "user root;" } else { "" };
         let Self { main, http, location, .. } = self;
-        let listen = if self.tls { "ssl http2" } else { "" };
-        let upstream = site.upstream;
+        let listen = if self.stack.is_tls() { "ssl http2" } else { "" };
+        let (upstream, pass) = (site.upstream_of(self.stack), pass(self.stack));
         let configuration = write(
             &folder,
             "nginx.conf",
@@ -122,7 +156,7 @@ http {{
     {server}
     location / {{
       {location}
-      proxy_pass http://up; proxy_http_version 1.1; proxy_set_header Connection \"\";
+      {pass}
       proxy_buffers 16 64k; proxy_max_temp_file_size 0;
     }}
   }}
@@ -135,6 +169,20 @@ http {{
         let command = words(&[text(&nginx), "-c", text(&configuration), "-p", &prefix, "-e", "error.log"]);
         let check = [command.clone(), words(&["-t"])].concat();
         programs.push(Program { name: "nginx", command, environment: Vec::new(), address, folder });
-        Programs { how: how.to_owned(), programs, checks_keys: self.keys, check: Some(check) }
+        Programs { how: how.to_owned(), programs, checks_keys: self.stack.checks_keys(), check: Some(check) }
     }
+}
+
+/// The directives that pass a request to the upstream.
+fn pass(stack: Stack) -> String {
+    let (module, directives) = match stack {
+        Stack::Grpc(_) => ("grpc", "grpc_pass grpc://up;"),
+        _ if stack.speaks_http2() => ("proxy", "proxy_pass http://up; proxy_http_version 2;"),
+        _ => ("proxy", "proxy_pass http://up; proxy_http_version 1.1; proxy_set_header Connection '';"),
+    };
+    if !stack.has_equal_headers() {
+        return directives.to_owned();
+    }
+    let headers = EQUAL_HEADERS.map(|header| format!("{module}_set_header {header};")).join(" ");
+    format!("{directives} {headers} add_header x-request-id $request_id; add_header x-quorate-node n3;")
 }

@@ -47,12 +47,7 @@ impl Peer for NginxRedis {
             _ => return None,
         };
         let store = redis::program(site)?;
-        let wanted = Wanted {
-            tls: stack.is_tls(),
-            keys: stack.checks_keys(),
-            log: stack == Stack::Full,
-            ..self.limit(RATE, RATE, Some("503"), &store, site)
-        };
+        let wanted = Wanted { stack, ..self.limit(RATE, RATE, Some("503"), &store, site) };
         Some(Box::new(wanted.configure(how, vec![store], site)))
     }
 

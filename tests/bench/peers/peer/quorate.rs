@@ -18,6 +18,8 @@ pub enum Quorate {
     Current,
     /// The same, with the two voters that get no requests on the clients' core.
     Apart,
+    /// The same, as a cluster of one node.
+    Single,
     /// The binary in `QUORATE_BASELINE`, to compare two builds in one run.
     Baseline,
 }
@@ -25,7 +27,7 @@ pub enum Quorate {
 impl Quorate {
     fn program(&self) -> Option<PathBuf> {
         match self {
-            Self::Current | Self::Apart => Some(programs::quorate().to_owned()),
+            Self::Current | Self::Apart | Self::Single => Some(programs::quorate().to_owned()),
             Self::Baseline => std::env::var_os("QUORATE_BASELINE").map(PathBuf::from),
         }
     }
@@ -36,6 +38,7 @@ impl Peer for Quorate {
         match self {
             Self::Current => "quorate",
             Self::Apart => "quorate-apart",
+            Self::Single => "quorate-single",
             Self::Baseline => "baseline",
         }
     }
@@ -46,18 +49,20 @@ impl Peer for Quorate {
 
     fn install(&self) -> &'static str {
         match self {
-            Self::Current | Self::Apart => "cargo build --profile dist -p quorate -p quoratectl; QUORATE_BIN_DIR",
+            Self::Current | Self::Apart | Self::Single => {
+                "cargo build --profile dist -p quorate -p quoratectl; QUORATE_BIN_DIR"
+            }
             Self::Baseline => "set QUORATE_BASELINE to another build of quorate",
         }
     }
 
     fn is_for_latency(&self) -> bool {
-        matches!(self, Self::Apart)
+        matches!(self, Self::Apart | Self::Single)
     }
 
     fn solve(&self, stack: Stack, site: &Site) -> Option<Box<dyn Solution>> {
         let (how, limits, route) = match stack {
-            Stack::Plain | Stack::Tls | Stack::Http2Upstream | Stack::Grpc => {
+            Stack::Plain | Stack::Tls | Stack::Http2Upstream | Stack::Http2Both(_) | Stack::Grpc(_) => {
                 ("", "{}".to_owned(), "authenticate: [none], policies: off")
             }
             Stack::Keys => ("key", "{}".to_owned(), "policies: off"),
@@ -80,7 +85,7 @@ impl Peer for Quorate {
         };
         let of_upstream = match stack {
             Stack::Throttled => ", requests_max: adaptive",
-            Stack::Http2Upstream | Stack::Grpc => ", protocol: http2",
+            Stack::Http2Upstream | Stack::Http2Both(_) | Stack::Grpc(_) => ", protocol: http2",
             _ => "",
         };
         let resources = format!(
@@ -106,6 +111,7 @@ impl Peer for Quorate {
             tls: stack.is_tls().then(|| (free_address(), format!("{}:{}", text(&site.certificate), text(&site.key)))),
             access_log: stack == Stack::Full,
             checks_keys: stack.checks_keys(),
+            count: if matches!(self, Self::Single) { 1 } else { NODES },
             is_apart: matches!(self, Self::Apart),
         }))
     }
@@ -158,6 +164,7 @@ struct Nodes {
     tls: Option<(SocketAddr, String)>,
     access_log: bool,
     checks_keys: bool,
+    count: usize,
     is_apart: bool,
 }
 
@@ -176,8 +183,8 @@ impl Solution for Nodes {
     }
 
     fn start(self: Box<Self>, core: &str) -> Result<Running, String> {
-        let asked = format!("n{NODES}");
-        let cluster = Cluster::start_changed(NODES, |node| {
+        let asked = format!("n{}", self.count);
+        let cluster = Cluster::start_changed(self.count, |node| {
             node.program.clone_from(&self.program);
             // Otherwise a node inherits this program's core.
             if !self.is_apart || node.name == asked {
@@ -185,8 +192,10 @@ impl Solution for Nodes {
             }
             let mut set = |name, value: &str| node.environment.push((name, value.to_owned()));
             set("QUORATE_GATEWAY_WORKERS", "1");
-            // The default. With the harness's short delay, listeners would not defer new connections.
-            set("QUORATE_DRAIN_DELAY", "5s");
+            if node.name == asked {
+                // The default. With the harness's short delay, listeners would not defer new connections.
+                set("QUORATE_DRAIN_DELAY", "5s");
+            }
             if !self.access_log {
                 set("QUORATE_ACCESS_LOG", "off");
             }
@@ -204,10 +213,11 @@ impl Solution for Nodes {
                 ["--timeout".into(), "60s".into(), "keys".into(), "import".into(), keys.clone().into_os_string()];
             cluster.ctl().json(command);
         }
+        // A busy machine can have caused an election.
         if cluster.leader() == NODES {
-            return Err("the node to be asked leads; the others were to".to_owned());
+            cluster.ctl().json_soon(&["cluster", "transfer-leader", "n1"]);
         }
-        let gateway = &cluster.node(NODES).gateway;
+        let gateway = &cluster.node(self.count).gateway;
         let address = match &self.tls {
             Some((address, _)) => *address,
             None => gateway.parse().map_err(|error| format!("{gateway}: {error}"))?,

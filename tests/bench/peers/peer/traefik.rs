@@ -28,7 +28,9 @@ impl Peer for Traefik {
     fn solve(&self, stack: Stack, site: &Site) -> Option<Box<dyn Solution>> {
         let how = match stack {
             Stack::Plain | Stack::Tls => "",
-            Stack::Keys | Stack::Throttled | Stack::Http2Upstream | Stack::Grpc => return None,
+            Stack::Keys | Stack::Throttled | Stack::Http2Upstream | Stack::Http2Both(_) | Stack::Grpc(_) => {
+                return None;
+            }
             Stack::LocalLimit => "rateLimit",
             Stack::GlobalLimit => "rateLimit in Redis",
             Stack::Full => "no key; rateLimit in Redis + access log",
