@@ -12,6 +12,9 @@ use std::borrow::Cow;
 /// Characters that a token's subject may contain but that are invalid or ambiguous in a header.
 const NOT_IN_SUBJECT: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'"').add(b',');
 
+/// The headers that every request gets: seven of the gateway's own and, after HTTP/2, `Host`.
+const HEADERS_ADDED: usize = 8;
+
 /// The facts about a request that the upstream is told.
 pub(crate) struct ForwardedRequest<'a> {
     /// Whether the peer is trusted to report where a request came from.
@@ -82,6 +85,10 @@ impl FieldScan {
 pub(crate) fn for_upstream(headers: &mut HeaderMap, lines: Option<&mut Vec<u8>>, facts: ForwardedRequest<'_>) {
     let scan = FieldScan::at(headers, facts.host, facts.is_trusted);
     remove(headers, &scan.unwanted);
+    if lines.is_none() {
+        // The map would otherwise grow up to three times.
+        let _ = headers.try_reserve(HEADERS_ADDED);
+    }
     if headers.len() > headers.keys_len() {
         join_cookies(headers);
     }
