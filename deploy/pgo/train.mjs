@@ -39,6 +39,7 @@ const upstreams = { http1: await listen(http1Upstream()), http2: await listen(ht
 const { node, plain, tls, ca } = await startNode();
 const agents = {
   plain: new http.Agent({ keepAlive: true }),
+  closing: new http.Agent(),
   tls: new https.Agent({ keepAlive: true, ca }),
   resuming: new https.Agent({ ca }),
   handshaking: new https.Agent({ ca, maxCachedSessions: 0 }),
@@ -46,6 +47,11 @@ const agents = {
 
 /** @type {Record<string, (session: http2.ClientHttp2Session) => Promise<void>>} */
 const shapes = {
+  // Unlike the benchmarks' clients, these are not trusted proxies.
+  "1 KiB": () => overHttp1(agents.plain, `/bytes/${KIB}`, KIB),
+  "new connections": () => overHttp1(agents.closing, `/bytes/${KIB}`, KIB),
+  "a quota": () => overHttp1(agents.plain, `/quota/${KIB}`, KIB),
+  "HTTP/2 on both sides, 1 KiB": (session) => overHttp2(session, `/http2/${KIB}`, KIB),
   "TLS, 64 KiB": () => overHttp1(agents.tls, `/bytes/${64 * KIB}`, 64 * KIB),
   "TLS, 1 MiB": () => overHttp1(agents.tls, `/bytes/${MIB}`, MIB),
   "new TLS connections": () => overHttp1(agents.handshaking, `/bytes/${KIB}`, KIB),
@@ -122,7 +128,10 @@ async function startNode() {
       http1: { targets: [`http://${HOST}:${upstreams.http1}`] },
       http2: { targets: [`http://${HOST}:${upstreams.http2}`], protocol: "http2" },
     },
+    defaults: { allowance_wait: "10s" },
+    limits: { monthly: { quota: "1000000000/month", per: "route" } },
     routes: {
+      quota: { paths: ["/quota/{*rest}"], upstream: "http1", limits: ["monthly"], ...open },
       http1: { paths: ["/{*rest}"], upstream: "http1", ...open },
       http2: { paths: ["/http2/{*rest}", "/training.Echo/{*rest}"], upstream: "http2", ...open },
     },
@@ -195,7 +204,7 @@ function frame(opcode, length) {
 
 /** @param {http.Agent} agent @param {http.RequestOptions} options */
 function request(agent, options) {
-  const [client, port] = agent === agents.plain ? [http, plain] : [https, tls];
+  const [client, port] = agent instanceof https.Agent ? [https, tls] : [http, plain];
   return client.request({ agent, host: HOST, port, ...options });
 }
 
