@@ -8,12 +8,14 @@ mod cases;
 mod nginx;
 mod traefik;
 
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use std::{
     cell::RefCell,
     collections::BTreeMap,
-    fmt::Write,
     fs,
+    net::SocketAddr,
     ops::Range,
+    os::fd::OwnedFd,
     path::Path,
     time::{Duration, Instant},
 };
@@ -21,7 +23,7 @@ use tests::{
     Dev, DevOptions, Upstream,
     client::{Answer, Client, Connection, call},
     cluster::quorate,
-    free_port::free_port,
+    eventually,
     json::Value,
     process::Process,
     upstream::Reply,
@@ -31,8 +33,10 @@ use tests::{
 const REQUESTS: usize = 60;
 /// Requests in a row that one client sends. Limits count by client, and admit fewer.
 const VISIT_REQUESTS: usize = 4;
-/// The generated limits refill after a minute, so a longer visit is not compared.
+/// The generated limits refill after a minute, so a longer visit is repeated.
 const VISIT_TIME_MAX: Duration = Duration::from_secs(30);
+/// The problems of a node that got too little CPU time. They say nothing about its configuration.
+const STARVED: [&str; 2] = ["isolated", "overloaded"];
 /// Segments that need `allow_in_path`, or that no route accepts.
 const AMBIGUOUS: [&str; 7] = ["a%2Fb", "a%5Cb", "%2541", "a;v=1", "/a", "./a", "b/../a"];
 /// Segments with more than one spelling.
@@ -78,6 +82,7 @@ struct OldProxy {
     process: Option<Process>,
     clients: [Client; 2],
     ports: [u16; 2],
+    _reserved: [OwnedFd; 2],
     folder: tempfile::TempDir,
     /// How many configurations it has had.
     loads: usize,
@@ -88,7 +93,7 @@ struct OldProxy {
 struct ImportBench {
     dev: Dev,
     old: OldProxy,
-    dead: u16,
+    dead: (u16, OwnedFd),
     upstreams: Vec<(&'static str, Upstream)>,
 }
 
@@ -125,22 +130,20 @@ fn compare_generated(product: &str, start: StartProxy, generate: fn(&mut SeededC
         from.parse().unwrap()..to.parse().unwrap()
     });
     let mut bench = ImportBench::start();
-    let (mut counts, mut silent) = (BTreeMap::<&str, usize>::new(), String::new());
+    let (mut counts, mut silent) = (BTreeMap::<&str, usize>::new(), Vec::new());
     for seed in seeds {
         let mut choices = SeededChoices(seed);
         let pair = bench.import(product, &program, start, &generate(&mut choices).replace("SEED", &seed.to_string()));
         let mut differences = Vec::new();
         let mut sent = 0;
         while sent < REQUESTS {
-            let started = Instant::now();
-            for probe in choices.visit() {
-                let [old, new] = pair.send(&probe);
+            let visit = choices.visit();
+            for (probe, [old, new]) in visit.iter().zip(pair.send_all(&visit)) {
                 sent += 1;
-                let verdict = match pair.difference(&probe, &old, &new) {
-                    _ if started.elapsed() > VISIT_TIME_MAX && old["status"] != "504" => break,
+                let verdict = match pair.difference(probe, &old, &new) {
                     Ok(None) if old.contains_key("upstream") => "forwarded alike",
                     Ok(None) if old["status"] == "504" => "timed out alike",
-                    Ok(None) if matches!(old["status"].as_str(), "429" | "503") => "limited alike",
+                    Ok(None) if is_limited(&old) => "limited alike",
                     Ok(None) => "responded alike",
                     Ok(Some(remark)) => remark,
                     Err(()) => {
@@ -159,11 +162,12 @@ fn compare_generated(product: &str, start: StartProxy, generate: fn(&mut SeededC
         }
         if !differences.is_empty() {
             let first = differences[..differences.len().min(3)].concat();
-            writeln!(silent, "QUORATE_IMPORT_SEEDS={seed}..{}\n{first}{}", seed + 1, pair.description).unwrap();
+            println!("QUORATE_IMPORT_SEEDS={seed}..{}\n{first}{}", seed + 1, pair.description);
+            silent.push(seed);
         }
     }
     println!("{product}: {counts:#?}");
-    assert!(silent.is_empty(), "differences that the import did not report:\n{silent}");
+    assert!(silent.is_empty(), "the import did not report the differences above, for the seeds {silent:?}");
     // Closing or reporting everything would pass the check above.
     let count = |verdict| counts.get(verdict).copied().unwrap_or_default();
     let all: usize = counts.values().sum();
@@ -191,6 +195,13 @@ const FAILOVER: &str = "an unreachable one is always skipped";
 /// Rejections that only one gateway counts against a limit, each with its remark.
 const UNCOUNTED: [(&str, &str); 2] =
     [("403", "denied requests no longer count"), ("401", "counts the requests that the service refuses")];
+
+/// The remarks for limits that counted more requests in the old gateway.
+const COUNTED_MORE: [&str; 3] =
+    ["counted each attempt", "the router's earlier limits", "is used with different settings"];
+
+/// The remark for an address list after an authorization service.
+const ADDRESS_FIRST: &str = "addresses are now checked before `forwardAuth`";
 
 impl ImportBench {
     fn start() -> Self {
@@ -223,14 +234,14 @@ impl ImportBench {
             ["ONE", "TWO", "THREE", "BUSY", "SILENT"].map(reporting).into_iter().chain([("CHECK", check)]).collect();
         let dev =
             Dev::start_with(DevOptions { arguments: vec!["--nodes".into(), "1".into()], ..DevOptions::default() });
-        Self { dev, old: OldProxy::new(), dead: free_port(), upstreams }
+        Self { dev, old: OldProxy::new(), dead: reserved_port(), upstreams }
     }
 
     /// Starts the old gateway on a configuration, and applies its import.
     fn import(&mut self, product: &str, program: &Path, start: StartProxy, text: &str) -> ProxyPair {
         let urls = self.upstreams.iter().map(|(name, one)| (*name, one.url()));
         let filled = urls
-            .chain([("DEAD", format!("http://127.0.0.1:{}", self.dead))])
+            .chain([("DEAD", format!("http://127.0.0.1:{}", self.dead.0))])
             .fold(text.to_owned(), |text, (name, url)| text.replace(name, &url))
             .replace("@http://", "");
         let file = self.old.folder.path().join("imported");
@@ -253,14 +264,23 @@ impl ImportBench {
 
 impl OldProxy {
     fn new() -> Self {
-        let (folder, ports) = (tempfile::tempdir().unwrap(), [free_port(), free_port()]);
+        let (first, second) = (reserved_port(), reserved_port());
+        let (folder, ports) = (tempfile::tempdir().unwrap(), [first.0, second.0]);
         let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         fs::write(folder.path().join("certificate.pem"), own.cert.pem()).unwrap();
         fs::write(folder.path().join("key.pem"), own.signing_key.serialize_pem()).unwrap();
         let [plain, secure] = ports.map(|port| Client::new(&format!("127.0.0.1:{port}")));
         let clients = [plain, without_server_name(secure.tls(&folder.path().join("certificate.pem")))];
-        Self { process: None, clients, ports, folder, loads: 0 }
+        Self { process: None, clients, ports, _reserved: [first.1, second.1], folder, loads: 0 }
     }
+}
+
+/// A port that refuses connections until a server listens on it. While the socket is open, no other test is given it.
+fn reserved_port() -> (u16, OwnedFd) {
+    let socket = net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None).unwrap();
+    net::sockopt::set_socket_reuseaddr(&socket, true).unwrap();
+    net::bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+    (SocketAddr::try_from(net::getsockname(&socket).unwrap()).unwrap().port(), socket)
 }
 
 /// Without a server name, one certificate serves every host.
@@ -269,6 +289,23 @@ fn without_server_name(client: Client) -> Client {
 }
 
 impl ProxyPair {
+    /// The responses to one visit. If a busy machine disturbs it, another client repeats it.
+    fn send_all(&self, visit: &[ProxyProbe]) -> Vec<[Observed; 2]> {
+        let mut attempt = 0;
+        tests::eventually_within(4 * VISIT_TIME_MAX, "a visit is undisturbed", || {
+            let started = Instant::now();
+            let send = |probe: &ProxyProbe| self.send(&ProxyProbe { client: probe.client ^ attempt, ..probe.clone() });
+            let all: Vec<_> = visit.iter().map(send).collect();
+            attempt += 1;
+            let is_starved =
+                all.iter().filter_map(|[_, new]| new.get("problem")).any(|one| STARVED.contains(&one.as_str()));
+            if is_starved || started.elapsed() > VISIT_TIME_MAX {
+                return Err(format!("{visit:?}\n{all:?}\n{}", self.description));
+            }
+            Ok(all)
+        })
+    }
+
     /// The responses of the old gateway and of the node.
     fn send(&self, probe: &ProxyProbe) -> [Observed; 2] {
         self.connections.borrow_mut().each_mut().map(|connections| {
@@ -276,7 +313,10 @@ impl ProxyPair {
                 call(probe.method, &probe.target).host(probe.host).header("x-client", &probe.client.to_string());
             let request = probe.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
             let (client, connection) = &mut connections[usize::from(probe.is_tls)];
-            let answer = connection.get_or_insert_with(|| client.connect().unwrap()).try_send(request);
+            connection.take_if(|idle| idle.is_closed());
+            let answer = connection
+                .get_or_insert_with(|| eventually("a gateway accepts", || client.connect()))
+                .try_send(request);
             let answer = answer.unwrap_or_else(|error| panic!("{probe:?}: {error}\n{}", self.description));
             connection.take_if(|_| answer.header("connection") == Some("close"));
             observe(probe, &answer)
@@ -292,6 +332,9 @@ impl ProxyPair {
         type Change = fn(&mut Observed);
         fn edit(observed: &mut Observed, keys: &[&str], change: fn(&str) -> String) {
             observed.iter_mut().filter(|(key, _)| keys.contains(key)).for_each(|(_, value)| *value = change(value));
+        }
+        if old == new {
+            return Ok(None);
         }
         let changes: [(&str, Change); 11] = [
             ("proxy_set_header X-Value:", |one| edit(one, &["headers"], |all| without(all, "x-value"))),
@@ -346,14 +389,22 @@ impl ProxyPair {
             _ if is_same(&old, &new) => Ok(last),
             _ if is_ambiguous && new["status"] == "400" && is_reported(REJECTED_PATHS) => Ok(Some(REJECTED_PATHS)),
             _ if old["status"] == "502" && new["status"] == "200" && is_reported(FAILOVER) => Ok(Some(FAILOVER)),
-            _ if [&old, &new].iter().any(|one| matches!(one["status"].as_str(), "429" | "503"))
+            _ if (is_limited(&old) || is_limited(&new))
                 && UNCOUNTED.iter().any(|(status, remark)| {
                     [&old, &new].iter().any(|one| one["status"] == *status) && is_reported(remark)
                 }) =>
             {
                 Ok(Some("limits in another order"))
             }
+            _ if is_limited(&old) && !is_limited(&new) && COUNTED_MORE.into_iter().any(is_reported) => {
+                Ok(Some("limits count less"))
+            }
+            Some("forbidden") if old["status"] == "401" && is_reported(ADDRESS_FIRST) => Ok(Some(ADDRESS_FIRST)),
             Some("unauthenticated") if is_reported("closed: ") => Ok(Some("closed: ")),
+            // A closed route keeps its error page.
+            None if new["status"] == "401" && new.contains_key("body") && is_reported("closed: ") => {
+                Ok(Some("closed: "))
+            }
             Some("forbidden")
                 if is_reported(JOINED) && path.split('/').any(|one| one.len() > 1 && one.starts_with('a')) =>
             {
@@ -366,6 +417,10 @@ impl ProxyPair {
             _ => Err(()),
         }
     }
+}
+
+fn is_limited(observed: &Observed) -> bool {
+    matches!(observed["status"].as_str(), "429" | "503")
 }
 
 /// Whether a remark reports a conflict for a pattern that matches this target.
@@ -400,16 +455,19 @@ fn observe(probe: &ProxyProbe, answer: &Answer) -> Observed {
         let own = format!("http{}://{}", if probe.is_tls { "s" } else { "" }, probe.host);
         observed.insert("location", if url.starts_with('/') { own + url } else { url.to_owned() });
     }
+    if observed.contains_key("upstream") {
+        return observed;
+    }
     // Each gateway has its own standard pages.
-    if answer.text().contains("<center>nginx")
-        || observed.contains_key("content-encoding") && !observed.contains_key("upstream")
-    {
+    if answer.text().contains("<center>nginx") || observed.contains_key("content-encoding") {
         observed.remove("content-encoding");
         // Without a location, nginx looks for a file, and has a special status for methods that files lack.
         observed.insert("status", answer.status.to_string().replace("405", "404"));
     } else if answer.text().contains("fixed") {
         observed.insert("body", answer.text());
-    } else if let Some(problem) = ["unauthenticated", "forbidden"].into_iter().find(|one| answer.text().contains(one)) {
+    } else if let Some(problem) =
+        ["unauthenticated", "forbidden"].into_iter().chain(STARVED).find(|one| answer.text().contains(one))
+    {
         observed.insert("problem", problem.to_owned());
     }
     observed

@@ -5,7 +5,7 @@
 use crate::callers::{Imported, apisix, kong, nginx, traefik};
 use import::{
     ImportSource::{Apisix, Kong},
-    RemarkKind::{Changed, Missing},
+    RemarkKind::{Changed, Closed, Missing},
 };
 use serde_json::json;
 
@@ -48,6 +48,37 @@ fn a_window_that_changes_is_reported() {
     assert!(count(10).says(Changed, "twice as many") && count(60).says(Changed, "follows the calendar"));
     let limit = |window: &str| kong(&format!("{{ name: rate-limiting, config: {{ {window}: 5 }} }}"), "");
     assert!(limit("second").says(Changed, "twice as many") && !limit("minute").says(Changed, "window"));
+}
+
+#[test]
+fn an_order_of_middlewares_that_routes_lack_is_reported() {
+    let (rate, ask) = ("rateLimit: { average: 5 }", "forwardAuth: { address: 'http://b.test' }");
+    for (first, second, remark) in [
+        ("retry: { attempts: 2 }", rate, "counted each attempt"),
+        (rate, "rateLimit: { average: 1 }", "earlier limits"),
+        (ask, "ipAllowList: { sourceRange: [192.0.2.0/24] }", "checked before `forwardAuth`"),
+    ] {
+        assert!(traefik(&[first, "compress: {}", second]).says(Changed, remark), "{remark}");
+        assert!(!traefik(&[second]).says(Changed, remark), "{remark}");
+    }
+}
+
+#[test]
+fn a_step_of_the_server_that_diverts_a_subrequest_closes_the_route() {
+    for (step, diverts) in [
+        ("if ($arg_mode = '') { return 410; }", true),
+        ("if ($uri !~ ^/a) { return 204; }", true),
+        ("rewrite ^/b /c;", true),
+        ("if ($http_x_old) { rewrite ^/b /c; }", true),
+        ("if ($arg_mode = old) { return 410; }", false),
+        ("if ($uri ~ ^/c) { return 204; }", false),
+        ("rewrite ^/c /a;", false),
+        ("if ($scheme = http) { rewrite ^ https://a.test/ permanent; }", false),
+    ] {
+        let imported =
+            nginx("", "auth_request /b;", &format!("{step} location /b {{ internal; proxy_pass http://b; }}"));
+        assert_eq!(imported.says(Closed, "its subrequest"), diverts, "{step}");
+    }
 }
 
 #[test]

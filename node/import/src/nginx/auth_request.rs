@@ -1,10 +1,10 @@
 //! Translates `auth_request` into `forward_auth`, if its location only forwards the question or admits `OPTIONS`.
 
 use super::{
-    BlockScope,
+    BlockScope, answer,
     api_keys::ApiKeyCheck,
     assignments::VariableValues,
-    cors, flow, headers,
+    condition, cors, flow, headers,
     location::{ActionSource, close},
     remark,
     search::{LocationKind, NginxLocation, is_pass},
@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft},
+    ordered::{PathMap, SearchExpression},
     remark::RemarkKind,
 };
 use serde_json::{Value, json};
@@ -33,6 +34,11 @@ pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScop
     let is_last = std::ptr::eq(scope, source.scope);
     if is_last && source.state.skips_service {
         return;
+    }
+    if is_diverted(draft, source.server, directive.word(0)) {
+        let message = "auth_request: a `rewrite` or `if` of the server also applied to its subrequest, which may not have \
+                       reached the service: move that directive into the locations, and import again";
+        return close(route, directive, message);
     }
     let asked = asked(draft, source.server, scope);
     if let Some((check, location)) = asked.and_then(|one| Some((ApiKeyCheck::of_location(one, &draft.budget)?, one))) {
@@ -57,6 +63,25 @@ pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScop
             close(route, directive, &format!("auth_request: {reason}: write `forward_auth` (docs/forward-auth.md)"))
         }
     }
+}
+
+/// Whether the server's own steps, which nginx runs again for a subrequest, may end or rewrite the one for `uri`.
+fn is_diverted(draft: &Draft, server: &NginxServer<'_>, uri: &str) -> bool {
+    let (path, budget) = (PathMap::exact(uri.as_bytes()), &draft.budget);
+    let rewrites = |step: &Directive| {
+        let paths = || SearchExpression::new(step.word(0), false)?.paths(budget);
+        step.name == "rewrite" && paths().is_some_and(|all| all.iter().any(|one| one.overlaps(&path, budget)))
+    };
+    flow::steps_of(server.directive).into_iter().take_while(|step| budget.spend(1, step.cost())).any(|step| {
+        if step.name != "if" {
+            return rewrites(step);
+        }
+        match condition::holds_in_subrequest(step, &server.scope, &path, budget) {
+            Some(holds) => holds && step.inside().iter().any(|one| one.name == "return" || rewrites(one)),
+            // A response would have ended the client's request first.
+            None => step.inside().iter().any(|one| rewrites(one) && !answer::redirects(one)),
+        }
+    })
 }
 
 /// The location that the `auth_request` in scope asks.

@@ -81,6 +81,20 @@ pub fn read(
     Ok(IfCondition { requests, is_negated, needs_value, ..IfCondition::default() })
 }
 
+/// Whether an `if` holds in a subrequest for `path`, which has no query. `None` if that depends on the client's request.
+pub fn holds_in_subrequest(
+    condition: &Directive,
+    scope: &BlockScope<'_>,
+    path: &PathMap,
+    budget: &ImportBudget,
+) -> Option<bool> {
+    let found = read(condition, scope, &[], budget).ok()?;
+    match subject(condition) {
+        "$uri" | "$document_uri" => Some(found.paths.iter().any(|one| one.overlaps(path, budget)) != found.is_negated),
+        variable => variable.starts_with("$arg_").then_some(!found.needs_value),
+    }
+}
+
 /// The requests in which a variable has one of these values.
 ///
 /// # Errors

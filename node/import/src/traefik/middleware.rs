@@ -35,6 +35,8 @@ pub struct TraefikMiddleware<'a> {
     follows_lost_header: bool,
     /// Whether an earlier middleware replaces `X-Real-IP`.
     follows_real_ip: bool,
+    /// Whether an earlier middleware is `retry`, which runs this one for each attempt.
+    follows_retry: bool,
 }
 
 /// Some requests, and what has been done with them.
@@ -81,6 +83,7 @@ pub fn expanded<'a>(
             precedes_login: false,
             follows_lost_header,
             follows_real_ip,
+            follows_retry: found.last().is_some_and(|last| last.follows_retry || last.kind == "retry"),
         };
         count += 1;
         if count + waiting.len() > MIDDLEWARES_MAX {
@@ -261,6 +264,11 @@ fn apply_to_route(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: 
 fn allow_list(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut RouteDraft) {
     if !route.limits.is_empty() {
         middleware.say(draft, RemarkKind::Changed, limit::BEFORE_ADDRESSES);
+    }
+    if route.guard.forward_auth.is_some() {
+        let message = "addresses are now checked before `forwardAuth`, so a denied address no longer gets the service's \
+                       rejection or redirect";
+        middleware.say(draft, RemarkKind::Changed, message);
     }
     let config = middleware.config;
     let networks = config.any_case("sourceRange").texts();

@@ -31,6 +31,10 @@ pub fn rate(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut R
         }
         return;
     };
+    if middleware.follows_retry {
+        let message = "it came after `retry` and counted each attempt, but now counts a request once";
+        middleware.say(draft, RemarkKind::Changed, message);
+    }
     let burst = config.any_case("burst").number().unwrap_or(1).max(1);
     let rule = [("rate".to_owned(), json!(format!("{rate}/{unit}"))), ("burst".to_owned(), json!(burst))]
         .into_iter()
@@ -102,6 +106,10 @@ fn put(
         middleware.say(draft, kind, &message);
     }
     if !route.limits.contains(&limit) {
+        if !route.limits.is_empty() && !per.starts_with("forward_auth:") {
+            let message = "the requests that it rejects no longer count against the router's earlier limits";
+            middleware.say(draft, RemarkKind::Changed, message);
+        }
         route.limits.push(limit);
     }
 }
