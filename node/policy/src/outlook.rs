@@ -2,7 +2,9 @@
 //! request. A statement that reads the context may apply if its head matches: `permit(principal in Role::"a", action,
 //! resource)`.
 
-use super::{ContextUse, Principal, RequestAttributes, RoutePolicies, context_use, group::StatementSet};
+use super::{
+    ContextUse, PolicyReference, Principal, RequestAttributes, RoutePolicies, context_use, group::StatementSet, mention,
+};
 use cedar_policy::{Effect, Policy, PolicySet};
 use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc};
 
@@ -103,6 +105,13 @@ const NO_REQUEST: RequestAttributes<'static> = RequestAttributes {
 };
 
 impl RoutePolicies {
+    /// The actions that the statements name, in their scopes or their conditions.
+    #[must_use]
+    pub fn named_actions(&self) -> BTreeSet<String> {
+        let named = self.statements().flat_map(Policy::entity_literals).map(|uid| mention(&uid));
+        named.filter_map(|one| if let PolicyReference::Action(action) = one { Some(action) } else { None }).collect()
+    }
+
     /// Whether one of these documents has a statement that can apply to the route.
     #[must_use]
     pub fn are_of_any(&self, documents: &BTreeSet<&str>) -> bool {

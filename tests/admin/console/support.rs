@@ -2,7 +2,12 @@
 
 use super::{Browser, Chromium, form};
 use tempfile::TempDir;
-use tests::{Answer, Ctl, Dev, DevOptions, Upstream, client::get, eventually, json::text};
+use tests::{
+    Answer, Ctl, Dev, DevOptions, Upstream,
+    client::{call, get},
+    eventually,
+    json::text,
+};
 
 /// The resources of a team. Every name contains the team's, so a test finds any leak by searching for one word.
 fn resources(team: &str, target: &str) -> String {
@@ -127,16 +132,25 @@ fn a_form_that_is_sent_twice_acts_once() {
     twice("/change", &credit, "The credit is granted");
     browser.showing("/consumers?name=acme", &["<dt>Credit left</dt><dd>70<", "<b>ada</b> created a key of "]);
     support_staff_see_all_that_applies(&company, &browser);
+    the_warning_of_no_access_agrees_with_the_gateway(&company, &browser);
 }
 
 fn support_staff_see_all_that_applies(company: &Company, browser: &Browser) {
     company.shop.apply("limits:
   shop-monthly: { quota: 100/month, per: consumer, overage: 9, plans: { shop-gold: { quota: 900/month }, shop-top: unlimited } }
   shop-burst: { rate: 20/s, per: consumer, plans: { shop-gold: { rate: 50/s } } }
+  shop-orgs: { quota: 77/month, per: 'attribute:org' }
+  shop-tiers: { rate: 7/s, per: consumer, plan_by: tier, plans: { first: { rate: 70/s } } }
   shop-places: { in_flight: 4, per: key }");
     let form = browser.showing(
         "/consumers/new",
-        &["name=\"role\" value=\"customer\"", "900/month and 9 of overage in", "4 in flight in"],
+        &[
+            "name=\"role\" value=\"customer\"",
+            "900/month and 9 of overage in",
+            "4 in flight in",
+            "77/month in",
+            "unless <code>tier<",
+        ],
     );
     let top = form.split("<tr>").find(|row| row.starts_with("<th scope=\"row\">shop-top<")).unwrap();
     assert!(top.contains(">20/s") && top.contains(">unlimited in"), "{top}");
@@ -162,6 +176,38 @@ fn support_staff_see_all_that_applies(company: &Company, browser: &Browser) {
         if file.text() == printed && printed.contains("\nacme,") { Ok(()) } else { Err(format!("{file}\n{printed}")) }
     });
     assert!(matches!(browser.get("/usage.csv?quota=zebra-monthly").status, 403 | 404));
+}
+
+/// `cora` has no role, so only the route of each row can admit it.
+fn the_warning_of_no_access_agrees_with_the_gateway(company: &Company, browser: &Browser) {
+    let (admin, key) = (company.dev.ctl(), company.key("cora"));
+    admin.apply("issuers: { staff: { issuer: staff, audiences: [a], public_keys: [{ kty: OKP, crv: Ed25519, x: 11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo }] } }");
+    for (fields, method, status) in [
+        ("methods: [GET]", "GET", 200),
+        ("methods: [POST]", "GET", 405),
+        ("methods: [OPTIONS]", "OPTIONS", 200),
+        ("authenticate: [api_key]", "OPTIONS", 200),
+        ("authenticate: [token]", "GET", 401),
+        ("authenticate: [client_certificate]", "GET", 401),
+        ("match: { role: customer }", "GET", 404),
+    ] {
+        admin.apply(&format!(
+            r#"
+routes:
+  side: {{ hosts: [side.test], paths: [/], respond: {{ body: ok }}, accept_teams: [shop], {fields} }}
+policies:
+  side: 'permit(principal, action == Action::"{method}", resource == Route::"side");'
+"#
+        ));
+        let answer = company.dev.client(1).send(call(method, "/").host("side.test").key(&key));
+        let warns = browser.get("/consumers?name=cora").ok().text().contains("can call no route");
+        assert_eq!((answer.status, warns), (status, status != 200), "{fields}: {answer}");
+    }
+    company.shop.apply(
+        r#"policies:
+  shop-more: '@see("http://wiki") permit(principal in Role::"partner", action, resource); // Role::"former"'"#,
+    );
+    assert!(!browser.showing("/consumers/new", &["value=\"partner\""]).contains("value=\"former\""));
 }
 
 #[test]

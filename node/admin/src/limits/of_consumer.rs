@@ -12,7 +12,7 @@ use policy::{Outlook, PolicyOutlook, Principal, PrincipalId};
 use proto::admin::{ConsumerLimit, ConsumerLimitsReply, ConsumerLimitsRequest};
 use resources::{
     compile::{Compiled, CompiledLimit, CompiledRoute},
-    document::Per,
+    document::{Method, Per, RequiredCredential},
     subject,
 };
 use std::{
@@ -26,7 +26,9 @@ const ROUTES_EVALUATED_MAX: usize = 200;
 const COMPARED_MAX: usize = 1_000;
 /// Subjects returned for one limit.
 const SUBJECTS_MAX: usize = 5;
-/// The methods for which policies are evaluated.
+/// Further methods that are tried because a policy names them.
+const NAMED_METHODS_MAX: usize = 16;
+/// The methods for which policies are evaluated on a route that lists none.
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
 /// A team gets only its own limits, as its own routes use them.
@@ -106,7 +108,7 @@ fn routes_by_limit<'c>(
             let routes = by_limit.entry(&limit.name).or_default();
             let mut evaluate = || {
                 evaluated += 1;
-                evaluated > ROUTES_EVALUATED_MAX || may_call(route, consumer)
+                evaluated > ROUTES_EVALUATED_MAX || may_call(compiled, route, consumer)
             };
             if (routes.is_empty() || limit.per.contains(&Per::Route)) && *is_callable.get_or_insert_with(&mut evaluate)
             {
@@ -122,19 +124,51 @@ fn calls_no_route(compiled: &Compiled, consumer: &Consumer) -> bool {
     let routes = compiled
         .routes
         .iter()
-        .filter(|route| route.authenticate.identifies() && compiled.accepts_consumer(route, &consumer.name));
-    routes.enumerate().all(|(place, route)| place < ROUTES_EVALUATED_MAX && !may_call(route, consumer))
+        .filter(|route| compiled.accepts_consumer(route, &consumer.name) && identifies(compiled, route, consumer));
+    routes.enumerate().all(|(place, route)| place < ROUTES_EVALUATED_MAX && !may_call(compiled, route, consumer))
 }
 
-/// Whether the route's policies permit some request of the consumer. It may be disabled at the moment.
-fn may_call(route: &CompiledRoute, consumer: &Consumer) -> bool {
-    let Some(Ok(outlook)) = route.policies.as_deref().map(PolicyOutlook::new) else { return true };
+/// Whether the route accepts a credential that can stand for the consumer, which may yet get a key or a password.
+fn identifies(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> bool {
+    let has_token = |method: &Method| {
+        compiled.issuers.iter().map(|issuer| &issuer.settings).any(|issuer| {
+            (issuer.is_cluster || issuer.consumer.is_some() || issuer.as_consumer.as_ref() == Some(&consumer.name))
+                && method.takes_tokens_of(&issuer.name)
+                && compiled.may_stand_for(route, &issuer.name, &consumer.name)
+        })
+    };
+    route.authenticate.methods().iter().filter_map(|method| method.each().first()).any(|method| {
+        match method.requires() {
+            RequiredCredential::Key | RequiredCredential::Password => true,
+            RequiredCredential::Certificate => !consumer.certificates.is_empty(),
+            RequiredCredential::Nothing => has_token(method),
+        }
+    })
+}
+
+/// Whether the route matches and permits some request of the consumer. It may be disabled at the moment.
+fn may_call(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> bool {
+    let written = route.written();
+    if written.conditions.as_ref().is_some_and(|conditions| !conditions.may_choose(consumer)) {
+        return false;
+    }
+    let Some(policies) = &route.policies else { return true };
+    let Ok(outlook) = PolicyOutlook::new(policies) else { return true };
     let principal = Principal {
         id: PrincipalId::Consumer(&consumer.name),
         roles: consumer.roles.iter().map(Name::as_str).collect(),
         attributes: consumer.attributes.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect(),
     };
-    METHODS.iter().any(|method| outlook.of(&principal, method).0 != Outlook::Denied)
+    let permits = |method: &str| outlook.of(&principal, method).0 != Outlook::Denied;
+    if !written.methods.is_empty() {
+        return written.methods.iter().any(|method| permits(method.as_str()));
+    }
+    METHODS.into_iter().any(permits) || {
+        let named = policies.named_actions().into_iter().filter_map(|action| action.parse::<http::Method>().ok());
+        let further = named
+            .filter(|method| !METHODS.contains(&method.as_str()) && !compiled.features.is_mask_action(route, method));
+        further.take(NAMED_METHODS_MAX).any(|method| permits(method.as_str()))
+    }
 }
 
 /// The consumer's subjects that have a bucket or an adjustment, emptiest first, and whether there may be more.

@@ -12,7 +12,7 @@ use crate::{
 };
 use futures::{Stream, StreamExt, TryStreamExt};
 use http::StatusCode;
-use proto::admin::{AuditEntry, ReadAuditRequest};
+use proto::admin::{AuditEntry, NodeStatus, ReadAuditRequest};
 use std::{collections::VecDeque, time::Duration};
 use tonic::Status;
 use wording::CONTINUED;
@@ -86,17 +86,28 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
     // list shows one.
     let is_search = !wanted.actor.is_empty() || !wanted.about.is_empty() || !wanted.consumer.is_empty();
     let last = if is_search { 0 } else { ENTRIES_MAX as u64 };
+    let status = visit.console.recent.status(&visit.admin).await;
+    let nodes = status.map(|status| status.answer.nodes.clone()).unwrap_or_default();
+    let (stored, shown) = actor_filters(&wanted.actor, &nodes);
     let request = ReadAuditRequest {
         since_ms: wanted.since_ms,
-        actor: wanted.actor.clone(),
+        actor: stored,
         consumer: wanted.consumer.clone(),
         last,
         ..ReadAuditRequest::default()
     };
-    let (stream, status) = futures::join!(read(client.read(request)), visit.console.recent.status(&visit.admin));
-    let nodes = status.map(|status| status.answer.nodes.clone()).unwrap_or_default();
-    let stream = stream?.map_ok(move |entry| wording::with_node_names(entry, &nodes));
+    let stream = read(client.read(request)).await?.map_ok(move |entry| wording::with_node_names(entry, &nodes));
+    let stream = stream.try_filter(move |entry| std::future::ready(shown.is_empty() || entry.actor == shown));
     newest_of(stream, wanted, most, SEARCH_TIMEOUT).await
+}
+
+/// The actor that an entry must have in the log, and on the page; empty for any. The log knows a member only by its id.
+fn actor_filters(actor: &str, nodes: &[NodeStatus]) -> (String, String) {
+    if nodes.iter().any(|node| node.name == actor) {
+        (String::new(), actor.to_owned())
+    } else {
+        (actor.to_owned(), String::new())
+    }
 }
 
 /// Searches a stream of entries, which arrive oldest first.
@@ -166,6 +177,13 @@ pub(super) fn when(at_ms: u64, now_ms: u64) -> Html {
 mod tests {
     use super::*;
     use futures::stream;
+
+    #[test]
+    fn a_member_is_searched_by_the_name_on_the_page() {
+        let nodes = [NodeStatus { id: 7, name: "west".to_owned(), ..NodeStatus::default() }];
+        assert_eq!(actor_filters("west", &nodes), (String::new(), "west".to_owned()));
+        assert_eq!(actor_filters("node-7", &nodes), ("node-7".to_owned(), String::new()));
+    }
 
     #[tokio::test]
     async fn a_change_with_several_entries_is_searched_whole_and_summarized_in_one() {

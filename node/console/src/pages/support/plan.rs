@@ -22,7 +22,7 @@ pub(super) struct OfferedPlans {
     plans: BTreeSet<String>,
     /// The limits that list any of these plans, each with its name.
     limits: Vec<(String, Value)>,
-    /// The limits without plans that count consumers or keys.
+    /// The other limits that count consumers, keys or organisations.
     common: Vec<(String, Value)>,
 }
 
@@ -114,7 +114,10 @@ impl OfferedPlans {
                     offered.plans.extend(listed.keys().cloned());
                     offered.limits.push((limit.name, spec));
                 }
-                None if limits::per(&limit.json).iter().any(|part| part == "consumer" || part == "key") => {
+                _ if limits::per(&limit.json)
+                    .iter()
+                    .any(|part| part == "consumer" || part == "key" || part.starts_with("attribute:")) =>
+                {
                     offered.common.push((limit.name, spec));
                 }
                 _ => {}
@@ -143,11 +146,13 @@ impl OfferedPlans {
         let row = |plan: &str, limits: &[(String, Value)]| {
             let amounts = limits.iter().map(|(name, limit)| {
                 let rule = limit.get("plans").and_then(|plans| plans.get(plan)).unwrap_or(limit);
+                let other = limit.get("plans").map(|_| limits::plan_by(limit)).filter(|by| *by != self.attribute);
                 let shadow = limit.get("mode").filter(|mode| *mode == "shadow").map(|_| " (not enforced)");
                 html!(
-                    "<div>{} in {}{}</div>",
+                    "<div>{} in {}{}{}</div>",
                     limits::amount_text(limit, rule),
                     link("/limits", &[("name", name)], name),
+                    other.map(|by| html!(", unless <code>{}</code> selects another amount", by)),
                     shadow
                 )
             });

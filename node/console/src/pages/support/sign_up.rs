@@ -57,7 +57,7 @@ async fn form(visit: &Visit, plans: &OfferedPlans, failure: Option<&ApiFailure>)
 async fn offered_roles(visit: &Visit) -> Option<Html> {
     let policies = routes::all(visit, "policy").await.ok()?;
     let texts: Vec<String> = policies.iter().filter_map(|policy| serde_json::from_str(&policy.json).ok()).collect();
-    let lines = texts.iter().flat_map(|text| text.lines()).filter(|line| !line.trim_start().starts_with("//"));
+    let lines = texts.iter().flat_map(|text| text.lines()).map(without_comment);
     let roles: BTreeSet<&str> =
         lines.flat_map(|line| line.split("Role::\"").skip(1)).filter_map(|rest| rest.split('"').next()).collect();
     let boxes = roles.iter().take(ROLES_MAX).map(|role| {
@@ -66,6 +66,14 @@ async fn offered_roles(visit: &Visit) -> Option<Html> {
     });
     let list = html!("<fieldset class=\"roles\"><legend>Roles</legend>{}</fieldset>", boxes.collect::<Html>());
     (!roles.is_empty()).then(|| helped(&list, "Policies name these roles. Without the right one, a key gets 403."))
+}
+
+/// A line of Cedar up to its comment. Two slashes inside a string, as in a URL, start none.
+fn without_comment(line: &str) -> &str {
+    let mut before = line.match_indices("//").filter_map(|(at, _)| line.get(..at));
+    before
+        .find(|code| code.replace("\\\\", "").replace("\\\"", "").matches('"').count().is_multiple_of(2))
+        .unwrap_or(line)
 }
 
 async fn create(visit: &Visit, plans: &OfferedPlans) -> Result<ConsumerReply, ApiFailure> {
