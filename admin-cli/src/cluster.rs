@@ -339,7 +339,9 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
         if reply.enabled_features.is_empty() { status.pending_features } else { reply.enabled_features };
     let enabled = enabled_features.iter().map(|feature| format!("Enabled: {feature}"));
     let people = [level].into_iter().chain(enabled).chain([written.sentence()]).map(Block::Text).collect();
-    let notices = written.notices();
+    let mut notices = written.notices();
+    // A node of the older release reports success, because the cluster has its highest level already.
+    notices.extend(upgrade_waits_for(&status.nodes));
     let data = Data { feature_level: reply.feature_level, enabled_features, written };
     Ok(CommandOutput::new(data, people).with_notices(notices))
 }
