@@ -42,10 +42,33 @@ impl Decimal {
         self.0.div_ceil(PARTS)
     }
 
-    /// Parses up to 12 digits, optionally followed by a point and up to 6 more. Returns `None` for anything else.
+    /// Parses a cost that an upstream reports: an unsigned number of any size and precision, with or without an
+    /// exponent. An unread cost would be charged as its reservation, so this rounds up and saturates instead.
     #[must_use]
     #[inline]
-    pub fn read(text: &[u8]) -> Option<Self> {
+    pub fn reported(text: &[u8]) -> Option<Self> {
+        Self::read(text).or_else(|| Self::read_rounded(str::from_utf8(text).ok()?))
+    }
+
+    #[cold]
+    fn read_rounded(text: &str) -> Option<Self> {
+        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let (whole, places) = mantissa.split_once('.').unwrap_or((mantissa, "0"));
+        let shift = exponent.strip_prefix(['+', '-']).unwrap_or(exponent);
+        if [whole, places, shift].iter().any(|it| it.is_empty() || !it.bytes().all(|byte| byte.is_ascii_digit())) {
+            return None;
+        }
+        let (kept, shift) = (whole.len() + 6, shift.parse().unwrap_or(usize::MAX));
+        let kept = if exponent.starts_with('-') { kept.saturating_sub(shift) } else { kept.saturating_add(shift) };
+        // Twenty more zeros saturate every number but 0.
+        let mut digits = whole.bytes().chain(places.bytes()).map(|byte| u64::from(byte - b'0')).chain([0; 20]);
+        let parts = digits.by_ref().take(kept).fold(0_u64, |sum, digit| sum.saturating_mul(10).saturating_add(digit));
+        Some(Self(parts.saturating_add(digits.any(|digit| digit > 0).into())))
+    }
+
+    /// Parses up to 12 digits, optionally followed by a point and up to 6 more. Returns `None` for anything else.
+    #[inline]
+    fn read(text: &[u8]) -> Option<Self> {
         let number = |digits: &[u8], digits_max: usize| {
             let add = |sum: u64, byte: &u8| byte.is_ascii_digit().then(|| sum * 10 + u64::from(byte - b'0'));
             (1..=digits_max).contains(&digits.len()).then(|| digits.iter().try_fold(0, add))?
@@ -147,6 +170,28 @@ mod tests {
         }
         let price: Decimal = "0.15".parse().unwrap();
         assert_eq!(Decimal::whole(1_000).times(price).rounded_up(), 150);
+    }
+
+    #[test]
+    fn only_an_unsigned_number_is_a_reported_cost() {
+        for text in ["", "-1", ".", "e3", "1e", "1e+-3", "1.2.3", "inf", "NaN", "12 tokens"] {
+            assert_eq!(Decimal::reported(text.as_bytes()), None, "{text}");
+        }
+        let endless = "9".repeat(40);
+        for (start, parts) in [("1", u64::MAX), ("1E+", u64::MAX), ("1e-", 1), ("0e", 0), ("0.", PARTS)] {
+            assert_eq!(Decimal::reported(format!("{start}{endless}").as_bytes()), Some(Decimal(parts)), "{start}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_reported_cost_is_rounded_up_at_any_size_and_precision(bits: u128, shift in 28..128_u32, places in 1..20_u32) {
+            let (digits, scale, width) = (bits >> shift, 10_u128.pow(places), places as usize);
+            let parts = u64::try_from((digits * u128::from(PARTS)).div_ceil(scale)).unwrap_or(u64::MAX);
+            for text in [format!("{}.{:0width$}", digits / scale, digits % scale), format!("{digits}e-{places:02}")] {
+                assert_eq!(Decimal::reported(text.as_bytes()), Some(Decimal(parts)), "{text}");
+            }
+        }
     }
 
     #[test]

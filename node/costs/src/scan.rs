@@ -368,7 +368,8 @@ impl ValueScanner {
                     place.has_literal |= is_literal;
                 }
             }
-            let number = std::str::from_utf8(&self.held).ok().filter(|_| !self.is_over).and_then(Decimal::of_json);
+            let number =
+                std::str::from_utf8(&self.held).ok().filter(|_| !self.is_over).and_then(|text| self.parse(text));
             if let Some(number) = number {
                 self.find(&FoundValue::Number(number));
             }
@@ -380,7 +381,13 @@ impl ValueScanner {
         if self.takes_largest {
             self.note_maximum(StatedMaximum::read(text.as_bytes()));
         }
-        self.find(&Decimal::of_json(&text).map_or(FoundValue::Text(text), FoundValue::Number));
+        self.find(&self.parse(&text).map_or(FoundValue::Text(text), FoundValue::Number));
+    }
+
+    /// A response's number has the same value as in a header. In a request, `1e999` is no number.
+    fn parse(&self, text: &str) -> Option<Decimal> {
+        let reported = if self.takes_largest { None } else { Decimal::reported(text.as_bytes()) };
+        reported.or_else(|| Decimal::of_json(text))
     }
 
     fn note_maximum(&mut self, value: StatedMaximum) {
@@ -483,6 +490,16 @@ pub(crate) mod tests {
         }
         assert_eq!(found("{\"a\":1}\n{\"a\":2}\n{\"a\":null}", "a", 2).as_deref(), Some("2"), "the last of several");
         assert_eq!(found(&format!("{}1", "[".repeat(200)), "a", 7), None);
+    }
+
+    #[test]
+    fn a_response_has_the_same_cost_in_its_body_as_in_a_header() {
+        for number in ["1000000000001.0", "1.5e-05", "1e999"] {
+            let in_header = Decimal::reported(number.as_bytes()).unwrap().to_string();
+            for body in [format!(r#"{{"a":{number}}}"#), format!(r#"{{"a":"{number}"}}"#)] {
+                assert_eq!(found(&body, "a", 3).as_ref(), Some(&in_header), "{body}");
+            }
+        }
     }
 
     #[test]

@@ -136,7 +136,18 @@ impl<'a> Teller<'a> {
             }
             moves.extend((place == upgrade).then_some(Move::Finalize));
         }
+        if opening != Opening::Wild && self.one_in(2) {
+            moves.extend(self.runaway());
+        }
         Story { opening, offer, moves }
+    }
+
+    /// A call that costs as much as the largest quota, or more. It comes last, because its debt would reject all others.
+    fn runaway(&mut self) -> [Move; 7] {
+        let (node, costs) = (self.place(), Some(self.pick(&[1, 3]) * 10_u64.pow(12)));
+        let (call, probe) = (Call { node, reserves: 1, costs, has_side: false }, Move::Probe { node, percent: 0 });
+        let end = if self.one_in(2) { Move::Jump } else { Move::Reset };
+        [probe.clone(), Move::Credit(self.scale), Move::Audit, Move::Calls(vec![call]), Move::Audit, probe, end]
     }
 
     fn traffic(&mut self, is_tame: bool) -> Move {

@@ -231,7 +231,7 @@ pub(crate) trait FieldValues {
     /// The largest number among the values with this name.
     #[inline]
     fn number(&self, name: &HeaderName) -> Option<Decimal> {
-        self.named(name).fold(None, |largest, value| largest.max(Decimal::read(value)))
+        self.named(name).fold(None, |largest, value| largest.max(Decimal::reported(value)))
     }
 }
 

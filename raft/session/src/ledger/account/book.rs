@@ -4,12 +4,12 @@
 use super::{Account, Holding, InFlight};
 use machine::{
     Feature,
-    bucket::{AllowanceId, BucketReport, Spent, UseReport},
+    bucket::{AllowanceId, BucketReport, Spent, UNCOVERED_TOKENS_MAX, UseReport},
 };
 
 /// A report on a share that is this close to its deadline may arrive in the next window, after an election.
 const ENDING_US: u64 = 3_000_000;
-/// The shortest interval between two reports of use beyond a shadow quota.
+/// The shortest interval between two reports of use beyond a shadow quota, unless the first one was full.
 const UNCOVERED_US: u64 = 1_000_000;
 
 /// The reports that are not acknowledged yet.
@@ -71,7 +71,8 @@ impl Account {
         let report = self.slot.uncovered.take(number).filter(|_| self.level.has(Feature::UsageLedger));
         let book = self.book.get_or_insert_default();
         book.pending.extend(report);
-        book.uncovered_us = now_us.saturating_add(UNCOVERED_US);
+        let is_full = matches!(report, Some(UseReport::Uncovered { tokens: UNCOVERED_TOKENS_MAX, .. }));
+        book.uncovered_us = if is_full { now_us } else { now_us.saturating_add(UNCOVERED_US) };
     }
 
     /// When more such use can be reported; `None` if there is none, or the last report is not acknowledged.
