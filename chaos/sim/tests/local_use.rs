@@ -5,13 +5,16 @@
 
 use machine::{
     Actor, At, Command, Entry, Feature, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
+    adjustment::{AdjustmentAction, LimitAdjustment},
     allowance::{Acquire, BucketId, Part, Want},
     bucket::{Limit, Terms},
+    isolation::LocalUse,
     limit::{Quota, Rate, Rule, Window},
     member::{Member, MemberStanding},
     operator::{Operator, Role},
+    resource::Change,
 };
-use session::local_use::{LocalLedger, LocalTokens, SavedLocalUse};
+use session::local_use::{LocalDenial, LocalLedger, LocalTokens, SavedLocalUse};
 use sim::{levels::RunLevels, random::Random};
 use std::sync::Arc;
 
@@ -74,14 +77,66 @@ fn each_broken_rule_is_noticed() {
     }
 }
 
+#[test]
+fn a_free_call_needs_no_local_tokens() {
+    let (state, mut ledger) = (first_state(30, machine::FEATURE_LEVEL_MAX), LocalLedger::default());
+    for limit in ["quota", "rate"] {
+        let overrun = reserve(&mut ledger, &state, (limit, 1), Wall(0)).unwrap();
+        ledger.settle(overrun, 50, 0);
+        let paid = reserve(&mut ledger, &state, (limit, 1), Wall(0));
+        assert!(matches!(paid, Err(LocalDenial::UsedUp { .. })), "{limit}: {paid:?}");
+        assert_eq!(reserve(&mut ledger, &state, (limit, 0), Wall(0)).map(|free| free.left), Ok(0), "{limit}");
+    }
+    assert_eq!(ledger.unbooked(), 50);
+}
+
+#[test]
+fn a_window_that_begins_in_an_outage_lacks_spent_credit_and_carried_debt() {
+    let (book, window_end) = (Feature::Accounts.level(), Window::Month.end(Wall(0)));
+    // The quota is 30, and so is the credit.
+    for (level, used, room) in [(book - 1, 45, 45), (book, 9, 60), (book, 45, 45), (book, 69, 21), (book, 99, 0)] {
+        let mut run = OutageRun::new(Random::new(0), 30, level);
+        // An order needs the limit's document.
+        let (name, root) = (bucket("quota").limit, || Actor::Operator(Name::new("root").unwrap()));
+        let rule = run.cluster.state.registry.limits.remove(&name).unwrap().rule;
+        let changes = vec![Change::PutLimit { name, bytes: b"{}".as_slice().into(), rule }];
+        run.write(root(), Command::ApplyResources { validated_against: 0, changes });
+        let action = AdjustmentAction::Credit { amount: 30, id: None };
+        let order = LimitAdjustment { bucket: bucket("quota"), subject: String::new(), consumer: None, action };
+        run.write(root(), Command::AdjustLimit(Box::new(order)));
+        run.grant(0);
+        let earlier = LocalUse { bucket: bucket("quota"), window_end, used, unconfirmed: 0 };
+        run.write(Actor::Node(2), Command::BookLocalUse(vec![earlier]));
+
+        let (state, mut ledger) = (&run.cluster.state, LocalLedger::default());
+        let held = state.buckets.peek(&state.registry, At { wall: window_end, ..state.at }, &bucket("quota")).unwrap();
+        assert_eq!(held.window_end(), window_end, "the allowance keeps the bucket in the old window");
+        let admitted = (0..99).filter(|_| reserve(&mut ledger, state, ("quota", 1), window_end).is_ok()).count();
+        assert_eq!(admitted as u64, room / NODES, "level {level}, after a use of {used}");
+    }
+}
+
+/// Reserves tokens of one limit, with a disk that saves at once.
+fn reserve(
+    ledger: &mut LocalLedger,
+    state: &State,
+    (limit, cost): (&str, u64),
+    wall: Wall,
+) -> Result<LocalTokens, LocalDenial> {
+    let id = bucket(limit);
+    let taken = ledger.reserve(state, [(&id, cost)], wall, 0).or_else(|_| {
+        ledger.saved(ledger.to_save().0);
+        ledger.reserve(state, [(&id, cost)], wall, 0)
+    });
+    taken.map(|mut tokens| tokens.remove(0))
+}
+
 /// Returns the quota tokens that were admitted locally.
 fn run(seed: u64, broken: Option<BrokenRule>) -> Result<u64, &'static str> {
     let mut random = Random::new(seed);
     let amount = random.between(30, 900);
     let levels = RunLevels::of(seed / 2, Feature::Isolation.level());
-    let cluster = BookedState { state: first_state(amount, levels.first), ..BookedState::default() };
-    let nodes = [(); 3].map(|()| LoneNode { known: cluster.clone(), ..LoneNode::default() });
-    let mut run = OutageRun { random, broken, cluster, nodes, now_us: 0, granted: 0 };
+    let mut run = OutageRun { broken, ..OutageRun::new(random, amount, levels.first) };
     for step in 0..1_500 {
         if step == 750 {
             run.finalize(levels.last);
@@ -113,6 +168,19 @@ fn run(seed: u64, broken: Option<BrokenRule>) -> Result<u64, &'static str> {
 }
 
 impl OutageRun {
+    fn new(random: Random, amount: u64, level: u32) -> Self {
+        let cluster = BookedState { state: first_state(amount, level), ..BookedState::default() };
+        let nodes = [(); 3].map(|()| LoneNode { known: cluster.clone(), ..LoneNode::default() });
+        Self { random, broken: None, cluster, nodes, now_us: 0, granted: 0 }
+    }
+
+    fn write(&mut self, actor: Actor, command: Command) {
+        let (at, index) = (self.at(), self.random.next());
+        let request = RequestId { issued: at.wall, random: index.into() };
+        let applied = self.cluster.state.apply(index, at, &Proposal { request, actor, command });
+        assert!(matches!(applied.outcome, Outcome::Done { .. }), "{applied:?}");
+    }
+
     fn step(&mut self, may_crash: bool) -> Result<(), &'static str> {
         self.now_us += self.random.between(1, 40_000);
         let (at, place) = (self.at(), *self.random.pick(&[0, 1, 2]).unwrap());

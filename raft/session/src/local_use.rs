@@ -380,8 +380,10 @@ fn remainder(state: &State, id: &BucketId, quota: Quota, wall: Wall) -> (Wall, u
     // Ticks stand still without a leader, so allowances can keep the bucket in a window that has ended.
     let bucket = state.buckets.peek(&state.registry, at, id).filter(|bucket| bucket.window_end() > at.wall);
     let room = || {
-        let next = state.buckets.outlook(&state.registry, at, id).and_then(|it| it.windows.into_iter().next());
-        next.map_or(quota.amount, |(_, room)| room.min(quota.amount))
+        // A book is in the new window already, so its outlook begins with the one after.
+        let of_book = state.buckets.subject_limit(&state.registry, at.wall, id).and_then(|subject| subject.room());
+        let next = || state.buckets.outlook(&state.registry, at, id)?.windows.first().map(|(_, room)| *room);
+        of_book.or_else(next).map_or(quota.amount, |room| room.min(quota.amount))
     };
     bucket.map_or_else(|| (window_end, room()), |bucket| (bucket.window_end(), bucket.available()))
 }

@@ -1,5 +1,6 @@
 //! How feature levels 17 to 20 count: the meter and the ledger each count a window, use is divided when its report
 //! arrives, and the functions here reconcile the two. An account that has a [book](super::book) uses none of this.
+//! `Bucket::reset`, `charge` and `excess` belong to it too, but stay beside the private fields that they use.
 //!
 //! INVARIANT: this behaviour never changes, because clusters that are not finalized run it beside older releases
 //! (`logs_of_older_levels_replay_unchanged`).

@@ -234,6 +234,12 @@ impl UsageAccount {
 }
 
 impl SubjectLimit {
+    /// The room in the subject's book, including the tokens that nodes hold. `None` if it has no book.
+    #[must_use]
+    pub fn room(&self) -> Option<u64> {
+        self.standing.as_ref().map(|it| it.rule.amount.saturating_sub(it.used).saturating_sub(it.carried))
+    }
+
     /// `included` for the window at `now`, which is short if the last month `ended` within it. Otherwise moving the
     /// billing day daily would give a month's quota daily.
     pub(super) fn prorated(&self, window: Window, ended: Wall, now: Wall) -> u64 {

@@ -55,12 +55,12 @@ impl RatePartBucket {
         }
         self.refill(cost, now_us);
         let after = self.level.saturating_sub(rule.units(cost));
-        if after < 0 {
+        if after < 0 && cost > 0 {
             return Err(u64::try_from(after.saturating_neg() / rule.refill() + 1).unwrap_or(u64::MAX));
         }
         self.level = after;
         self.reserved = self.reserved.saturating_add(cost);
-        Ok(u64::try_from(after / rule.units(1)).unwrap_or(u64::MAX))
+        Ok(u64::try_from(after.max(0) / rule.units(1)).unwrap_or(u64::MAX))
     }
 
     pub(super) fn settle(&mut self, tokens: u64, cost: u64, now_us: u64) {
