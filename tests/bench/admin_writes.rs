@@ -30,7 +30,7 @@ const MEASURED: Duration = Duration::from_secs(5);
 const VALUE_BYTES: usize = 256;
 
 fn main() {
-    println!("| what | clients | per second | p50 ms | p99 ms |\n| --- | ---: | ---: | ---: | ---: |");
+    println!("| what | clients | per second | p50 ms | p99 ms | failed |\n| --- | ---: | ---: | ---: | ---: | ---: |");
     if let Some(etcd) = std::env::var_os("ETCD") {
         measure_etcd(Path::new(&etcd));
     } else {
@@ -134,7 +134,7 @@ async fn connect(endpoint: &Endpoint) -> Channel {
     }
 }
 
-/// Runs closed-loop clients and prints one table row.
+/// Runs closed-loop clients and prints one table row. On a busy machine some writes can time out, so they are counted.
 fn measure<R>(
     what: &str,
     clients: usize,
@@ -145,22 +145,22 @@ fn measure<R>(
 {
     let start = Instant::now();
     let (warm, end) = (start + WARM_UP, start + WARM_UP + MEASURED);
-    let mut latencies: Vec<Duration> = runtime().block_on(async {
+    let outcomes: Vec<Result<Duration, String>> = runtime().block_on(async {
         let tasks: Vec<_> = (0..clients)
             .map(|client| {
                 let (channel, request) = (channels[client % channels.len()].clone(), request.clone());
                 tokio::spawn(async move {
-                    let mut latencies = Vec::new();
+                    let mut outcomes = Vec::new();
                     let mut number = client as u64 * 1_000_003;
-                    while Instant::now() < end {
+                    while Instant::now() < end || outcomes.is_empty() {
                         number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                         let sent = Instant::now();
-                        request(channel.clone(), number >> 33).await.unwrap_or_else(|error| panic!("{error}"));
+                        let outcome = request(channel.clone(), number >> 33).await;
                         if sent >= warm {
-                            latencies.push(sent.elapsed());
+                            outcomes.push(outcome.map(|()| sent.elapsed()));
                         }
                     }
-                    latencies
+                    outcomes
                 })
             })
             .collect();
@@ -170,8 +170,11 @@ fn measure<R>(
         }
         all
     });
+    let mut latencies: Vec<Duration> = outcomes.iter().flatten().copied().collect();
+    assert!(!latencies.is_empty(), "every write failed: {:?}", outcomes[0]);
+    let failed = outcomes.len() - latencies.len();
     latencies.sort_unstable();
     let at = |percent: usize| latencies[(latencies.len() * percent / 100).min(latencies.len() - 1)].as_secs_f64() * 1e3;
     let rate = latencies.len() as f64 / MEASURED.as_secs_f64();
-    println!("| {what} | {clients} | {rate:.0} | {:.2} | {:.2} |", at(50), at(99));
+    println!("| {what} | {clients} | {rate:.0} | {:.2} | {:.2} | {failed} |", at(50), at(99));
 }

@@ -41,7 +41,8 @@ fn main() {
     let upstream =
         Upstream::at(Ipv4Addr::LOCALHOST.into(), 0, |_| Reply { body: vec![b'a'; 1024].into(), ..Reply::default() });
     cluster.ctl().apply(&format!(
-        r#"upstreams: {{ api: {{ targets: ['{}'] }} }}
+        r#"defaults: {{ allowance_wait: 5s }}
+upstreams: {{ api: {{ targets: ['{}'] }} }}
 consumers: {{ acme: {{ roles: [reader] }} }}
 limits: {{ wide: {{ rate: 1000000/s, per: consumer }} }}
 policies: {{ readers: 'permit(principal in Role::"reader", action, resource);' }}

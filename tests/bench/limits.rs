@@ -47,6 +47,9 @@ const PARTS: [(&str, fn()); 11] = [
     ("flood", flood),
 ];
 
+/// The status under which a request is counted if its connection closes first, as it can on a busy machine.
+const CLOSED: u16 = 0;
+
 /// All load comes from one address.
 const ONE_ADDRESS: [(&str, &str); 2] =
     [("QUORATE_GATEWAY_CONNECTIONS_PER_ADDRESS_MAX", "10000"), ("QUORATE_GATEWAY_REQUESTS_PER_ADDRESS_MAX", "10000")];
@@ -200,8 +203,14 @@ fn ask(addresses: &[String], connections: usize, path: &str, key: &str, users: i
                             .body(Empty::<bytes::Bytes>::new())
                             .unwrap();
                         let sent = Instant::now();
-                        sender.ready().await.unwrap();
-                        let answer = sender.send_request(request).await.unwrap();
+                        let exchange = async {
+                            sender.ready().await?;
+                            sender.send_request(request).await
+                        };
+                        let Ok(answer) = exchange.await else {
+                            *run.statuses.entry(CLOSED).or_default() += 1;
+                            break;
+                        };
                         *run.statuses.entry(answer.status().as_u16()).or_default() += 1;
                         answer.into_body().collect().await.unwrap();
                         run.latencies.push(sent.elapsed());
@@ -283,8 +292,12 @@ fn fence() {
         let request =
             CreateKeyRequest { write: Some(write), consumer: "acme".to_owned(), ..CreateKeyRequest::default() };
         let began = Instant::now();
-        let made = runtime().block_on(KeysClient::new(channel.clone()).create(request)).expect("done");
-        drop(made);
+        // A busy machine can cause an election.
+        tests::eventually("a key is created", || {
+            runtime()
+                .block_on(KeysClient::new(channel.clone()).create(request.clone()))
+                .map_err(|status| status.to_string())
+        });
         began.elapsed()
     };
     let (mut committed, mut fenced) = (Run::default(), Run::default());
