@@ -13,9 +13,13 @@ use crate::{
     target::RequestTarget,
 };
 use reasons::Reason;
-use resources::{compile::CompiledRoute, route::guards::RouteGuard, table::RouteMatch};
+use resources::{
+    compile::CompiledRoute,
+    route::{guards::RouteGuard, stem::StemMatch},
+    table::RouteMatch,
+};
 use std::collections::BTreeSet;
-use strict_http::path::{PathError, ambiguity};
+use strict_http::path::{PathError, ambiguity, stem::PathStem};
 
 const ENCODED_PLUS: &str = "%2B";
 
@@ -96,7 +100,30 @@ fn ambiguous(lookup: RouteLookup<'_, '_>, index: usize) -> Result<Vec<PathReadin
         target.holds.check(permitted(route)).map_err(|_| PathError::OtherRoute)?;
         Ok(PathReading { path, route })
     };
-    ambiguity::readings(&target.path, spelled)?.into_iter().map(read).collect()
+    match ambiguity::readings(&target.path, spelled) {
+        Err(PathError::TooLong) => Ok(unlisted(lookup, index, PathStem::of(spelled.unwrap_or(&target.path))?)?),
+        listed => listed?.into_iter().map(read).collect(),
+    }
+}
+
+/// Stands in for readings that are too many to list: the request's own path, on every route that one of them could
+/// reach. That suffices only if these routes do not look at the path.
+#[cold]
+fn unlisted(lookup: RouteLookup<'_, '_>, own: usize, stem: PathStem<'_>) -> Result<Vec<PathReading>, PathError> {
+    let (routes, AccessRequest { target, method, .. }) = (&lookup.rules.compiled.routes, *lookup.request);
+    let matched = |route: &CompiledRoute| route.matches_stem(&target.host, stem);
+    // Of the routes that match every reading, the own one has already won.
+    let is_settled = routes.get(own).is_some_and(|route| matched(route) == StemMatch::Always);
+    let least = if is_settled { StemMatch::Depends } else { StemMatch::Always };
+    let mut readings = Vec::new();
+    for route in routes.iter().filter(|route| route.index == own || matched(route) >= least) {
+        let is_lenient = route.treats_paths_alike(method) && target.holds.check(route.paths_may_hold).is_ok();
+        if !is_lenient || readings.len() >= ambiguity::READINGS_MAX {
+            return Err(PathError::TooLong);
+        }
+        readings.push(PathReading { path: target.path.to_string(), route: route.index });
+    }
+    Ok(readings)
 }
 
 /// The route that authorizes a reading of a request whose route is `own`.

@@ -26,6 +26,7 @@ mod references;
 pub(crate) mod respond;
 pub(crate) mod rewrite;
 pub(crate) mod split;
+pub mod stem;
 pub(crate) mod translate;
 pub(crate) mod validate;
 pub(crate) mod variable;

@@ -17,6 +17,7 @@
 //! route decides whether to reject them. See [`ambiguity`].
 
 pub mod ambiguity;
+pub mod stem;
 
 use ambiguity::Ambiguities;
 use std::borrow::Cow;
@@ -48,8 +49,8 @@ pub enum PathError {
     /// Only another reading has `.` or `..`.
     #[error("the path has a dot segment once it is decoded or rewritten")]
     DotSegmentAsRead,
-    /// An ambiguous path is too long, or has too many readings.
-    #[error("the path is too long for what it holds")]
+    /// The readings of an ambiguous path are too many or too long to check one by one.
+    #[error("the path is too long or too ambiguous for the routes and policies that it could reach")]
     TooLong,
     /// A backslash, a control character, …
     #[error("the path has a character that is not allowed there, plain or encoded")]

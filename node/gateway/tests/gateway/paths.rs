@@ -200,6 +200,52 @@ policies:
     }
 }
 
+/// Each beginning gets the same result with few readings, with too many to list, and in a very long path.
+#[tokio::test]
+async fn the_number_of_readings_neither_opens_nor_closes_a_path() {
+    let upstream = Upstream::echo().await;
+    let lenient =
+        "upstream: u, allow_in_path: [encoded-slash, semicolon, empty-segment, encoded-backslash, encoded-percent]";
+    let text = format!(
+        r#"upstreams: {{ u: {{ targets: ['{}'] }} }}
+consumers: {{ acme: {{}} }}
+routes:
+  strict: {{ paths: ['/{{*r}}', '/f/admin/{{*r}}', '/f/pre{{*r}}', '/g/{{p}}/keys/{{*r}}'], upstream: u }}
+  files: {{ paths: ['/f/{{*r}}', '/g/{{*r}}', '/one/{{name}}'], {lenient} }}
+  alike: {{ paths: ['/f/like/{{*r}}'], {lenient} }}
+  masked: {{ paths: ['/f/masked/{{*r}}', '/f/c++/{{*r}}'], {lenient}, mask: [{{ fields: [pin] }}] }}
+  written: {{ paths: ['/f/written/{{*r}}'], methods: [PUT], {lenient} }}
+  judged: {{ paths: ['/j/{{*r}}'], {lenient} }}
+  own-host: {{ hosts: ['*.test'], paths: ['/f/host/{{*r}}'], upstream: u }}
+  other-host: {{ hosts: [other.test], paths: ['/f/a/{{*r}}'], upstream: u }}
+policies:
+  all: permit(principal, action, resource);
+  secret: forbid(principal, action, resource == Route::"judged") when {{ context.path like "/j/secret/*" }};
+"#,
+        upstream.url()
+    );
+    let mut cluster = Cluster::start(&text).await;
+    let key = cluster.create_key("acme", None, &[]).await.text().to_string();
+    let ends = [
+        "x".to_owned(),
+        "b%252Fb%255Cc%2Fd%5Ce//f;g%252541.txt".to_owned(),
+        format!("%{}", "25".repeat(99)),
+        "x".repeat(5000),
+    ];
+    for (passes, starts) in [
+        (true, "/f/a /f/admins /f/dir/admin /f/like /g/a/b /f/a%2F..b"),
+        (false, "/f/admin /f//admin /f/;/admin /f/ad%256Din /f/ad%2509min /f/c%2B+ /f/p%2572e /g/a%5Ckeys /one/a"),
+        (false, "/f/masked /f/written /f/host /j/secret /f/a%2F%252e. /f/a/%25c0%25ae. /f/a/..%2500b"),
+    ] {
+        for (start, slash) in starts.split(' ').flat_map(|start| ["%2F", "%255c", ";v/"].map(|slash| (start, slash))) {
+            for target in ends.iter().map(|end| format!("{start}{slash}{end}")) {
+                let (status, seen) = over_http1(&cluster, &key, &target).await;
+                assert_eq!(seen.as_ref(), passes.then_some(&target), "{status} for {target}");
+            }
+        }
+    }
+}
+
 #[tokio::test]
 async fn another_reading_needs_a_credential_that_its_route_accepts() {
     let upstream = Upstream::echo().await;

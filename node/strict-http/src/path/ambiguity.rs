@@ -11,7 +11,7 @@ use serde_saphyr::FlowSeq;
 use std::{fmt, ops::BitOr};
 
 /// Each reading costs a route lookup and a policy evaluation. A path with all five features has about 32.
-const READINGS_MAX: usize = 64;
+pub const READINGS_MAX: usize = 64;
 /// The maximum length of a path that has other readings, for the same reason.
 const PATH_BYTES_MAX: usize = 4096;
 
@@ -93,7 +93,7 @@ impl fmt::Display for Ambiguities {
 /// client's spelling, if an upstream gets that unchanged and may route before it decodes.
 ///
 /// # Errors
-/// If a reading has a dot segment, or the readings would cost too much.
+/// If a reading has a dot segment, or the readings would cost too much. [`super::stem`] describes those.
 pub fn readings(path: &str, spelled: Option<&str>) -> Result<Vec<String>, PathError> {
     if path.len() > PATH_BYTES_MAX {
         return Err(PathError::TooLong);
