@@ -17,6 +17,7 @@ use resources::{
     route::conditions::ConditionInputs,
     table::RouteMatch,
 };
+use std::borrow::Cow;
 use strict_http::path;
 
 /// The response headers that hold URLs.
@@ -26,7 +27,8 @@ const URLS_MAX: usize = 64;
 
 /// How a request's URL differs from the one that the upstream sees. Prefixes are canonical and have no final slash.
 pub(crate) struct PublicUrl {
-    /// The prefix that the route removes.
+    /// The prefix that the route removes. With `maps_cookies` it keeps the client's spelling, because a browser compares
+    /// a cookie's path with its URLs byte by byte.
     removed: String,
     /// The prefix that the route adds in its place.
     added: String,
@@ -49,12 +51,16 @@ impl PublicUrl {
         if !route.rewrite().map_or(!upstream.keeps_host, |rewrite| rewrite.reverse != Some(false)) {
             return None;
         }
-        let (removed, added) = route.rewrite().and_then(|_| route.replaced_prefix(&target.path)).unwrap_or_default();
+        let (mut removed, added) =
+            route.rewrite().and_then(|_| route.replaced_prefix(&target.path)).unwrap_or_default();
         let outer = of_proxy.into_iter().flat_map(|headers| headers.get_all(FORWARDED_PREFIX));
         let outer: Vec<&str> = outer.filter_map(|value| value.to_str().ok()).collect();
         let outer_prefix = outer.join(",").trim_end_matches('/').to_owned();
         let outer_host = of_proxy.and_then(|headers| headers.get(FORWARDED_HOST)).cloned();
         let maps_cookies = route.rewrite().is_some_and(|rewrite| rewrite.cookies);
+        if maps_cookies {
+            respell(&mut removed, target);
+        }
         Some(Box::new(Self { removed, added, outer_prefix, outer_host, maps_cookies }))
     }
 
@@ -130,24 +136,34 @@ impl PublicUrl {
 
     /// The public form of a cookie's path, or `None` if it stays as it is.
     fn cookie_path(&self, path: &str) -> Option<String> {
-        if !path.starts_with('/') || self.is_public(path) {
+        if !path.starts_with('/') {
             return None;
         }
+        let canonical = comparable(path);
+        if self.is_public(&canonical) {
+            return self.respelled(path);
+        }
         // A cookie for the whole application must also be sent to `/shop`, so it gets no final slash.
-        if is_below(&self.added, path.trim_end_matches('/')) {
+        if is_below(&self.added, canonical.trim_end_matches('/')) {
             return Some(if self.removed.is_empty() { "/" } else { &self.removed }.to_owned());
         }
-        let rest = path.strip_prefix(&self.added).filter(|rest| rest.starts_with('/'))?;
-        Some(format!("{}{rest}", self.removed))
+        is_below(&canonical, &self.added).then(|| format!("{}{}", self.removed, split_like(path, &self.added).1))
+    }
+
+    /// A path that has the public prefix, with the spelling of that prefix in cookies.
+    fn respelled(&self, path: &str) -> Option<String> {
+        (self.maps_cookies && is_below(&comparable(path), &comparable(&self.removed)))
+            .then(|| format!("{}{}", self.removed, split_like(path, &self.removed).1))
     }
 
     /// Whether the upstream has written the public prefix itself. If its own prefix fits too, the longer one decides.
     fn is_public(&self, path: &str) -> bool {
         let Self { removed, added, outer_prefix, .. } = self;
+        let removed = if self.maps_cookies { comparable(removed) } else { Cow::Borrowed(removed.as_str()) };
         let fits = |prefix: &str| {
             !prefix.is_empty() && is_below(path, prefix) && (!is_below(path, added) || prefix.len() > added.len())
         };
-        fits(removed) || fits(&format!("{outer_prefix}{removed}"))
+        fits(&removed) || fits(&format!("{outer_prefix}{removed}"))
     }
 
     /// The public form of a path that no route forwards to the same place.
@@ -216,12 +232,11 @@ impl UrlMapper<'_> {
         let canonical = path::canonical(spelled).ok()?.path;
         let is_inside = is_below(&canonical, added);
         let mapped = if self.public.is_public(&canonical) {
-            spelled.to_owned()
+            self.public.respelled(spelled).unwrap_or_else(|| spelled.to_owned())
         } else if added.is_empty() && !names_target && self.is_of_other_route(&canonical) {
             return None;
         } else {
-            let end = spelled.match_indices('/').nth(added.matches('/').count()).map_or(spelled.len(), |(at, _)| at);
-            let replaced = spelled.get(end..).filter(|_| is_inside).map(|rest| format!("{removed}{rest}"));
+            let replaced = is_inside.then(|| format!("{removed}{}", split_like(spelled, added).1));
             let replaced = replaced.map(|path| if path.is_empty() { "/".to_owned() } else { path });
             replaced.into_iter().chain([spelled.to_owned()]).find(|public| self.leads_to(public, &canonical))?
         };
@@ -265,6 +280,25 @@ impl UrlMapper<'_> {
         });
         found.into_iter().flatten()
     }
+}
+
+/// Gives a prefix of the request's path the client's spelling, unless that has characters that no browser sends.
+#[cold]
+fn respell(prefix: &mut String, target: &RequestTarget<'_>) {
+    let spelled = target.spelled.map(|path| split_like(path, prefix).0);
+    if let Some(spelled) = spelled.filter(|spelled| !spelled.contains(['"', '<', '>', '`', '{', '}'])) {
+        spelled.clone_into(prefix);
+    }
+}
+
+/// Splits a path after as many segments as `prefix` has.
+fn split_like<'p>(path: &'p str, prefix: &str) -> (&'p str, &'p str) {
+    path.split_at(path.match_indices('/').nth(prefix.matches('/').count()).map_or(path.len(), |(at, _)| at))
+}
+
+/// The canonical form of a path, if it has one.
+fn comparable(path: &str) -> Cow<'_, str> {
+    path::canonical(path).map_or(Cow::Borrowed(path), |canonical| canonical.path)
 }
 
 /// Whether a path begins with all segments of a prefix.

@@ -36,6 +36,7 @@ async fn scene(settings: GatewayOptions) -> (Cluster, Upstream) {
             "rewrite: { path: '/{rest}', cookies: true }, allow_in_path: [semicolon], ",
         ),
         route("jar", "/jar", "u", "rewrite: { path: '/in/v2/{rest}', cookies: true }, "),
+        route("home", "/h/{user}", "u", "rewrite: { path: '/users/{user}/in/{rest}', cookies: true }, "),
         route("site", "/site", "site", ""),
         route("swap", "/shop", "named", "rewrite: { path: '/inner/{rest}' }, cache: { ttl: 1h }, "),
         route("deeper", "/api", "u", "rewrite: { path: '/api/v2/{rest}' }, "),
@@ -158,5 +159,27 @@ async fn a_route_can_map_the_path_of_cookies() {
         ("/app/x", "s=1; Path=/b", "s=1; Path=/b"),
     ] {
         assert_eq!(said(&cluster, Request::get(path), "set-cookie", written).await.headers["set-cookie"], public);
+    }
+}
+
+/// A browser returns a cookie only to URLs that spell its path in the same way.
+#[tokio::test]
+async fn cookies_and_redirects_keep_the_clients_spelling_of_a_prefix() {
+    let (cluster, _upstream) = scene(settings()).await;
+    for spellings in [["a@b", "a%40b", "%61@b"], ["%C3%A9", "%c3%a9", "%c3%A9"], ["a|b", "a%7Cb", "a%7cb"]] {
+        for (sent, written) in spellings.into_iter().flat_map(|sent| spellings.map(|written| (sent, written))) {
+            for (route, inner) in
+                [("t", String::new()), ("t", format!("/t/{written}")), ("h", format!("/users/{written}/in"))]
+            {
+                let public = format!("/{route}/{sent}");
+                for (name, start, end) in [("set-cookie", "s=1; Path=", "/b%40"), ("location", "", "/b%40/c")] {
+                    let reply =
+                        said(&cluster, Request::get(format!("{public}/x")), name, &format!("{start}{inner}{end}"))
+                            .await;
+                    assert_eq!(reply.headers[name], format!("{start}{public}{end}"), "{inner}");
+                    assert_eq!(reply.received("x-forwarded-prefix").as_ref(), (route == "t").then_some(&public));
+                }
+            }
+        }
     }
 }
