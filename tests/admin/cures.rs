@@ -1,11 +1,13 @@
 //! Every line that `quoratectl requests` prints as a remedy: a trial causes the failure, adds the printed line where
 //! the remedy says, and repeats the request.
 
+mod capacity;
+
 use reasons::{Reason, ReasonCure};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    io::{BufRead, BufReader, Write},
+    io::{self, BufRead, BufReader, Write},
     net::{TcpListener, TcpStream},
     path::PathBuf,
     thread,
@@ -28,8 +30,13 @@ const RULES: &str = "SecRule ARGS \"@contains select\" \"id:10,phase:2,deny,t:no
 /// How long the slow upstream pauses. A trial is repeated until the gateway's shorter timeout has come first.
 const PAUSE: Duration = Duration::from_millis(300);
 const MIB: usize = 1 << 20;
+const HANDSHAKE: &str = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
+    sec-websocket-key: MDEyMzQ1Njc4OWFiY2RlZg==\r\n\r\n";
 
-/// One node. Each trial replaces its route, upstream, issuer and consumer, which are all named `it`.
+/// Sends a trial's requests, and says whether they were served.
+type CureAttempt<'a> = &'a dyn Fn(&CureBench) -> bool;
+
+/// One node. Each trial replaces its route, upstream, limit, issuer and consumer, which are all named `it`.
 struct CureBench {
     cluster: Cluster,
     upstream: Upstream,
@@ -50,8 +57,14 @@ fn the_printed_line_cures_each_reason_that_has_one() {
     bench.logins();
     bench.tokens();
     bench.other_options();
+    bench.limits();
+    bench.connections();
+    bench.streams();
     bench.node_settings();
-    let with_line = Reason::ALL.iter().filter(|reason| matches!(reason.cure(), ReasonCure::Line(..)));
+    bench.node_capacity();
+    bench.team_targets();
+    let with_line =
+        Reason::ALL.iter().filter(|reason| matches!(reason.cure(), ReasonCure::Line(..) | ReasonCure::Command));
     assert_eq!(BTreeSet::from_iter(with_line.filter(|reason| !bench.tried.contains(reason))), BTreeSet::new());
 }
 
@@ -66,8 +79,6 @@ fn token(issuer: &str, audience: &str, [from, to]: [u64; 2]) -> String {
 
 /// An HTTP/1 server that pauses before the end of each response or WebSocket.
 fn pausing_server() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
     let serve = |mut stream: TcpStream| {
         let head: String =
             BufReader::new(&stream).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
@@ -80,8 +91,31 @@ fn pausing_server() -> String {
         thread::sleep(PAUSE);
         stream.write_all(b"\x81\x07the end")
     };
-    thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(thread::spawn(move || serve(stream)))));
-    url
+    format!("http://{}", listen(serve))
+}
+
+/// The address of a relay that pauses before it connects.
+fn pausing_relay(to: String) -> String {
+    listen(move |mut client| {
+        thread::sleep(PAUSE);
+        let mut server = TcpStream::connect(&to)?;
+        let (mut from, mut back) = (server.try_clone()?, client.try_clone()?);
+        thread::spawn(move || io::copy(&mut from, &mut back));
+        io::copy(&mut client, &mut server).map(drop)
+    })
+}
+
+/// The address of a server with a thread for each connection.
+fn listen(serve: impl Fn(TcpStream) -> io::Result<()> + Clone + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let serve = serve.clone();
+            thread::spawn(move || serve(stream));
+        }
+    });
+    address
 }
 
 impl CureBench {
@@ -129,13 +163,15 @@ impl CureBench {
         self.with(&[pausing, "upstreams.protocol: http2"]).cure(Reason::ClosedAtOnce, &get("/a"));
         let impatient = [pausing, "upstreams.idle_timeout: 20ms"];
         self.with(&impatient).cure(Reason::AnswerStoodStill, &get("/a"));
-        let handshake = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
-            sec-websocket-key: MDEyMzQ1Njc4OWFiY2RlZg==\r\n\r\n";
-        self.with(&impatient).cure_by(Reason::Idle, &|bench| bench.raw("GET", handshake).contains("the end"));
+        self.with(&impatient).cure_by(Reason::Idle, &|bench| bench.raw("GET", HANDSHAKE).contains("the end"));
 
         // The node's own HTTPS listener stands for a target with a private certificate.
         let private = &format!("upstreams.targets: ['https://{}']", self.secure);
         self.with(&[private, "upstreams.host: target"]).cure(Reason::TlsNotAccepted, &get("/own"));
+        let distant = &format!("upstreams.targets: ['https://{}']", pausing_relay(self.secure.clone()));
+        let ca = &self.filled("upstreams.ca: PEM");
+        self.with(&[distant, ca, "upstreams.host: target", "upstreams.connect_timeout: 20ms"]);
+        self.cure(Reason::ConnectTimeout, &get("/own"));
     }
 
     fn logins(&mut self) {
@@ -170,12 +206,25 @@ impl CureBench {
             self.with(&["routes.authenticate: [token]", &format!("issuers.algorithms: [{algorithm}]")]);
             self.cure(reason, &get("/a").bearer(&token));
         }
+        let (by_token, valid) = ("routes.authenticate: [token]", token("app", "api", [0, 3600]));
+        self.with(&[by_token, "issuers.bound_tokens: true"]).cure(Reason::UnboundToken, &get("/a").bearer(&valid));
+        self.with(&[by_token]).cure(Reason::NoCredential, &get(&format!("/a?t={valid}")));
+        let url = self.upstream.url();
+        for (reason, token) in
+            [(Reason::SharedSecretAlgorithm, &*token(&url, "api", [0, 3600])), (Reason::MalformedToken, "opaque")]
+        {
+            self.with(&[by_token, &format!("issuers.issuer: '{url}'"), "issuers.shared_secret: "]);
+            self.cure(reason, &get("/a").bearer(token));
+        }
         let cookie = post(String::new()).header("cookie", &format!("t={}", token("app", "api", [0, 3600])));
         self.with(&["routes.authenticate: ['token in cookie:t']"]);
         self.cure(Reason::CrossSiteCookie, &cookie.header("origin", "https://app.test"));
     }
 
     fn other_options(&mut self) {
+        for elsewhere in ["routes.paths: [/b]", "routes.hosts: [b.test]"] {
+            self.with(&[elsewhere]).cure(Reason::NoMatch, &get("/a"));
+        }
         self.with(&["routes.methods: [PUT]"]).cure(Reason::OtherMethods, &get("/a"));
         self.with(&[]).cure(Reason::MethodOverride, &post(String::new()).header("x-http-method-override", "PATCH"));
         self.with(&["routes.limits: [it]", "routes.cost: { reserve: 1, prices: { small: 1 } }"]);
@@ -185,38 +234,60 @@ impl CureBench {
         };
         self.with(&["routes.mcp: {}"]).cure(Reason::McpOrigin, &rpc("ping").header("origin", "https://app.test"));
         self.with(&["routes.mcp: { tools: [other] }"]).cure(Reason::McpToolNotListed, &rpc("tools/call"));
+        self.with(&["routes.mcp: {}"]).cure(Reason::McpMaskedResult, &rpc("tasks/result"));
         self.with(&["routes.firewall: {}"]).cure(Reason::Firewall, &get("/a?q=select"));
         self.with(&["routes.firewall: { responses: true }"]).cure(Reason::AnswerFirewall, &get("/a"));
     }
 
-    /// These failures share two restarts.
+    fn team_targets(&mut self) {
+        let (url, targets) =
+            (self.upstream.url().replace("127.0.0.1", "localhost"), "targets: [localhost, 127.9.0.0/16]");
+        self.cluster.ctl().apply(&format!(
+            "teams: {{ it: {{ {targets} }} }}
+upstreams: {{ owned: {{ targets: ['{url}'] }} }}
+owners: {{ it: [upstream/owned] }}"
+        ));
+        self.with(&["routes.upstream: owned", &format!("teams.{targets}")]);
+        self.cure(Reason::OutsideTeamTargets, &get("/a"));
+    }
+
     fn node_settings(&mut self) {
         self.with(&["routes.firewall: {}"]).apply();
+        self.cluster.node_mut(1).environment.retain(|(name, _)| *name != "QUORATE_GATEWAY_FIREWALL_RULES");
+        let many = (0..30).fold(get("/a"), |call, n| call.header(&format!("x-{n}"), "1"));
+        self.cure_node(
+            &[("HEADERS_MAX", "20"), ("HEADER_BYTES_MAX", "8KiB")],
+            &[
+                (Reason::NoFirewallRules, &|bench| bench.passes(&get("/a"))),
+                (Reason::TooManyFields, &|bench| bench.passes(&many)),
+                (Reason::FieldsTooLong, &|bench| bench.passes(&get("/a").header("x-long", &"a".repeat(9000)))),
+                (Reason::TargetTooLong, &|bench| bench.passes(&get(&"/a".repeat(4500)))),
+            ],
+        );
+    }
+
+    /// Restarts the node with `tight` settings of its gateway, and again with the printed lines in their place.
+    fn cure_node(&mut self, tight: &[(&str, &str)], trials: &[(Reason, CureAttempt<'_>)]) {
         let node = self.cluster.node_mut(1);
-        node.environment.retain(|(name, _)| *name != "QUORATE_GATEWAY_FIREWALL_RULES");
         node.kill();
         node.run_with(|command| {
-            command.env("QUORATE_GATEWAY_HEADERS_MAX", "20").env("QUORATE_GATEWAY_HEADER_BYTES_MAX", "8KiB");
+            command.envs(tight.iter().map(|(name, value)| (format!("QUORATE_GATEWAY_{name}"), value)));
         });
         node.wait_ready();
-        let trials = [
-            (Reason::NoFirewallRules, get("/a")),
-            (Reason::TooManyFields, (0..30).fold(get("/a"), |call, n| call.header(&format!("x-{n}"), "1"))),
-            (Reason::FieldsTooLong, get("/a").header("x-long", &"a".repeat(9000))),
-            (Reason::TargetTooLong, get(&"/a".repeat(4500))),
-        ];
-        let failures = trials.iter().map(|(reason, call)| self.failure(*reason, &|bench| bench.passes(call)));
+        let failures = trials.iter().map(|(reason, passes)| self.failure(*reason, passes));
         let lines = BTreeSet::from_iter(failures.flat_map(|failure| self.lines(&failure)).map(|line| line + "\n"));
+        let is_printed = |name: &str| lines.iter().any(|line| line.to_uppercase().starts_with(name));
+        assert!(tight.iter().all(|(name, _)| is_printed(name)), "{lines:?}");
         let node = self.cluster.node_mut(1);
         let section = format!("[gateway]\n{}", String::from_iter(lines));
         fs::write(node.config(), fs::read_to_string(node.config()).unwrap().replace("[gateway]\n", &section)).unwrap();
         node.kill();
         node.run();
         node.wait_ready();
-        for (reason, call) in &trials {
-            eventually("the line cures it", || if self.passes(call) { Ok(()) } else { Err(reason) });
+        for (reason, passes) in trials {
+            eventually("the line cures it", || if passes(self) { Ok(()) } else { Err(reason) });
         }
-        self.tried.extend(trials.map(|(reason, _)| reason));
+        self.tried.extend(trials.iter().map(|(reason, _)| *reason));
     }
 
     fn start() -> Self {
@@ -228,10 +299,14 @@ impl CureBench {
                 "/login" if !seen.headers.contains_key("authorization") => 401,
                 _ => 200,
             };
+            let body = match seen.target.as_str() {
+                "/introspect" => json!({ "active": true, "token_type": "Bearer", "sub": "ann", "aud": "api" }),
+                _ => json!({ "text": "the end of a traceback, which is longer than forty bytes" }),
+            };
             Reply {
                 status,
                 headers: vec![("content-type", "application/json".to_owned())],
-                body: json!({ "text": "the end of a traceback, which is longer than forty bytes" }).to_string().into(),
+                body: body.to_string().into(),
                 after: if seen.target == "/slow" { PAUSE } else { Duration::ZERO },
             }
         });
@@ -251,6 +326,8 @@ impl CureBench {
             fs::write(file("crs/rules/a.conf"), RULES).unwrap();
             fs::write(file("crs/crs-setup.conf"), "").unwrap();
             let settings = [
+                // Each worker has its own connections to an upstream.
+                ("QUORATE_GATEWAY_WORKERS", "1".to_owned()),
                 ("QUORATE_GATEWAY_TLS_BIND", secure.clone()),
                 ("QUORATE_GATEWAY_TLS_CERTIFICATES", format!("{0}:{0}", file("server"))),
                 ("QUORATE_GATEWAY_TLS_CLIENT_CA", file("clients")),
@@ -265,7 +342,6 @@ impl CureBench {
 owners: { shop: [consumer/guest, issuer/guests] }
 consumers: { guest: { certificates: ['dns:guest'] } }
 issuers: { guests: { issuer: guests, shared_secret: 'secret:it', audiences: [api] } }
-limits: { it: { rate: 1000/s, per: route, scope: node } }
 routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end } } }",
         );
         let words = [
@@ -280,14 +356,24 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
             ("IDENTITY", "'dns:own'"),
             ("COUNT", "50"),
             ("SIZE", "32KiB"),
+            ("HOST", "localhost"),
+            ("PATH", "/a"),
+            ("CREDENTIAL", "'token in query:t'"),
+            ("CLIENT", "gateway"),
+            ("SECRET", "'secret:it'"),
+            ("QUOTA", "5000/month"),
+            ("RATE", "1000/s"),
+            ("MASKS", "{ fields: [pin] }"),
+            ("NETWORK", "localhost, 127.0.0.1"),
         ];
         let mut values = Vec::from(words.map(|(word, value)| (word, value.to_owned())));
+        values.push(("URL", format!("'{}/introspect'", upstream.url())));
         values.push(("FOLDER", cluster.node(1).directory.join("crs").display().to_string()));
         values.push(("PEM", json!(pairs[0].1).to_string()));
         Self { cluster, upstream, secure, fields: BTreeMap::new(), values, tried: Vec::new() }
     }
 
-    /// Begins a trial with these fields, each after the name of its section.
+    /// Begins a trial with these fields, each after the name of its section. An empty value omits a field.
     fn with(&mut self, own: &[&str]) -> &mut Self {
         let usual = [
             "routes.hosts: [localhost]",
@@ -299,6 +385,9 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
             "issuers.shared_secret: 'secret:it'",
             "issuers.audiences: [api]",
             "consumers.roles: []",
+            "limits.rate: 1000/s",
+            "limits.per: route",
+            "limits.scope: node",
             &format!("upstreams.targets: ['{}']", self.upstream.url()),
         ];
         self.fields.clear();
@@ -311,14 +400,18 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
 
     fn apply(&self) {
         let section = |(section, fields): (&String, &BTreeMap<String, String>)| {
-            let fields = Vec::from_iter(fields.iter().map(|(field, value)| format!("{field}: {value}")));
+            let fields = fields.iter().filter(|(_, value)| !value.is_empty());
+            let fields = Vec::from_iter(fields.map(|(field, value)| format!("{field}: {value}")));
             format!("{section}:\n  it: {{ {} }}\n", fields.join(", "))
         };
-        // A group of tools needs a base route, which no other trial must reach.
-        let has_tools = self.fields["routes"].get("mcp").is_some_and(|mcp| mcp.contains("tools"));
-        let host = if has_tools { "localhost" } else { "other.test" };
+        // A group of tools gets a base route and a base route a group, which no other trial must reach.
+        let (host, mcp) = match self.fields["routes"].get("mcp") {
+            Some(mcp) if mcp.contains("tools") => ("localhost", "{}"),
+            Some(_) => ("localhost", "{ tools: [secret] }, mask: [{ fields: [pin] }]"),
+            None => ("other.test", "{}"),
+        };
         let base = format!(
-            "routes:\n  base: {{ hosts: [{host}], paths: ['/{{*rest}}'], upstream: it, authenticate: [none], mcp: {{}} }}\n"
+            "routes:\n  twin: {{ hosts: [{host}], paths: ['/{{*rest}}'], upstream: it, authenticate: [none], mcp: {mcp} }}\n"
         );
         self.cluster.ctl().apply(&String::from_iter(self.fields.iter().map(section)).replace("routes:\n", &base));
     }
@@ -327,17 +420,21 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
         self.cure_by(reason, &|bench| bench.passes(call))
     }
 
-    fn cure_by(&mut self, reason: Reason, passes: &dyn Fn(&Self) -> bool) -> Value {
+    fn cure_by(&mut self, reason: Reason, passes: CureAttempt<'_>) -> Value {
         let failure = self.fail(reason, passes);
         let place = text(&failure, "remedy").split_once("` to the ").unwrap_or_else(|| panic!("no line: {failure}")).1;
         let section = format!("{}s", place.split([' ', '.']).next().unwrap());
         for line in self.lines(&failure) {
             let (field, value) = line.split_once(": ").unwrap();
-            let old = self.fields.get_mut(&section).unwrap().entry(field.to_owned()).or_default();
-            // A map keeps its first member, unless the line has that too.
-            let first = old.strip_prefix("{ ").and_then(|members| members.split([',', '}']).next());
-            let kept = first.filter(|member| !value.contains(member.split(':').next().unwrap()));
-            *old = kept.map_or(value.to_owned(), |member| value.replacen('{', &format!("{{ {member},"), 1));
+            let fields = self.fields.get_mut(&section).unwrap();
+            if text(&failure, "remedy").contains("` or `") && !fields.contains_key(field) {
+                continue;
+            }
+            let old = fields.entry(field.to_owned()).or_default();
+            // A map keeps the members that the line lacks.
+            let members = old.strip_prefix("{ ").and_then(|it| it.strip_suffix(" }")).unwrap_or_default().split(", ");
+            let kept = members.filter(|member| !value.contains(member.split(':').next().unwrap()));
+            *old = kept.fold(value.to_owned(), |map, member| map.replacen('{', &format!("{{ {member},"), 1));
         }
         self.apply();
         eventually("the line cures it", || {
@@ -347,31 +444,36 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
         failure
     }
 
-    fn fail(&self, reason: Reason, passes: &dyn Fn(&Self) -> bool) -> Value {
+    fn fail(&self, reason: Reason, passes: CureAttempt<'_>) -> Value {
         self.apply();
         self.failure(reason, passes)
     }
 
     /// Repeats a request until the record has it with this reason.
-    fn failure(&self, reason: Reason, passes: &dyn Fn(&Self) -> bool) -> Value {
+    fn failure(&self, reason: Reason, passes: CureAttempt<'_>) -> Value {
         let earlier = self.latest();
         eventually(&format!("a failure with {reason}"), || {
-            let (has_passed, failure) = (passes(self), self.latest());
-            let is_new = failure["request_id"] != earlier["request_id"] && failure["reason"] == reason.code();
-            if !has_passed && is_new { Ok(failure) } else { Err(failure) }
+            let (has_passed, latest) = (passes(self), self.latest());
+            let is_new =
+                |one: &Value| list(&earlier, "requests").iter().all(|old| old["request_id"] != one["request_id"]);
+            let found =
+                list(&latest, "requests").iter().find(|one| one["reason"] == reason.code() && is_new(one)).cloned();
+            found.filter(|_| !has_passed).ok_or(latest)
         })
     }
 
     fn latest(&self) -> Value {
-        self.cluster.ctl().json_soon(&["requests", "list", "--limit", "1"])["requests"][0].clone()
+        self.cluster.ctl().json_soon(&["requests", "list", "--limit", "8"])
     }
 
     fn lines(&self, failure: &Value) -> Vec<String> {
-        let filled = |line: &str| match self.values.iter().filter(|(word, _)| line.contains(word)) {
-            _ if line.contains("RULES") => line.replace("RULES", &list(failure, "firewall_rules")[0].to_string()),
-            values => values.fold(line.to_owned(), |line, (word, value)| line.replace(word, value)),
-        };
+        let filled = |line: &str| self.filled(&line.replace("RULES", &failure["firewall_rules"][0].to_string()));
         text(failure, "remedy").split('`').skip(1).step_by(2).map(filled).collect()
+    }
+
+    fn filled(&self, line: &str) -> String {
+        let values = self.values.iter().filter(|(word, _)| line.contains(word));
+        values.fold(line.to_owned(), |line, (word, value)| line.replace(word, value))
     }
 
     fn passes(&self, call: &Call) -> bool {

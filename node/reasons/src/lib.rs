@@ -54,8 +54,11 @@ pub use table::Reason;
 pub enum ReasonCure {
     /// The client, the upstream, a command or another resource must change, as the remedy says.
     NoSetting,
-    /// The remedy names a setting. No line is printed, because one request cannot show whether it is safe or enough.
+    /// The remedy names a setting. It has no general line, because no request is recorded, or because one request cannot
+    /// show whether the line is safe or enough.
     Judgement,
+    /// A printed command cures it for the request's subject alone. `tests/admin/cures.rs` runs each command.
+    Command,
     /// This line cures it. Words in capitals stand for values. `tests/admin/cures.rs` applies each line.
     Line(LineOwner, &'static str),
 }
@@ -73,6 +76,10 @@ pub enum LineOwner {
     Issuer,
     /// Its caller's consumer.
     Consumer,
+    /// The limit that rejected it.
+    Limit,
+    /// The team that owns its upstream.
+    Team,
     /// The section `[gateway]` of each node's settings.
     Node,
 }

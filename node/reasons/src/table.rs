@@ -2,8 +2,8 @@
 //! cures it, its cause and its remedy. Codes are stable across releases. The texts are Markdown.
 
 use crate::{
-    LineOwner::{Consumer, Issuer, Node, OtherRoute, Route, Upstream},
-    ReasonCure::{Judgement, Line, NoSetting},
+    LineOwner::{Consumer, Issuer, Limit, Node, OtherRoute, Route, Team, Upstream},
+    ReasonCure::{Command, Judgement, Line, NoSetting},
 };
 
 reasons! {
@@ -79,12 +79,12 @@ reasons! {
             "The declared length of the body exceeds `body_bytes_max`.", "Send less, or raise the route's limit.";
         BodyBrokeOff: "body-broke-off", "400", NoSetting,
             "The client did not send the whole body.", "Check the client and its network.";
-        ClientStalled: "client-stalled", "-", Judgement,
-            "The client stopped sending or reading.", "Check the client, `idle_timeout` and `body_rate_min`.";
+        ClientStalled: "client-stalled", "-", Line(Node, "idle_timeout = 'DURATION'"),
+            "The client stopped sending or reading.", "Check the client, and `body_rate_min`.";
     }
     "Routing" {
-        NoMatch: "no-match", "404", Judgement,
-            "No route matches the request.", "Check the route's `hosts`, `paths` and `match`.";
+        NoMatch: "no-match", "404", Line(OtherRoute, "hosts: [HOST]` or `paths: [PATH]"),
+            "No route matches the request.", "Check the URL, and the route's `match`.";
         AmbiguousMatch: "ambiguous-match", "400", NoSetting,
             "A header or query parameter that a route tests is [repeated or spelled differently](routes.md#ambiguous-values).",
             "Send it once, under its exact name.";
@@ -123,9 +123,9 @@ reasons! {
             "The node was removed from the cluster.", "Take it out of the load balancer.";
     }
     "Keys, passwords and certificates" {
-        NoCredential: "no-credential", "401", Judgement,
+        NoCredential: "no-credential", "401", Line(Route, "authenticate: [CREDENTIAL]"),
             "The request has no credential that the route accepts.",
-            "Send one that the route lists in `authenticate`.";
+            "Send a kind that the route lists.";
         SeveralCredentials: "several-credentials", "401", NoSetting,
             "The header, subprotocol, parameter or cookie with the credential is repeated.", "Send it once.";
         CrossSiteCookie: "cross-site-cookie", "401", Line(Route, "cors: { origins: [ORIGIN], credentials: true }"),
@@ -162,9 +162,9 @@ reasons! {
             "The client certificate was revoked.", "Issue a new certificate.";
         ExpiredCertificate: "expired-certificate", "401", NoSetting,
             "The client certificate has expired.", "Issue a new certificate.";
-        CredentialEnded: "credential-ended", "401, -", Judgement,
+        CredentialEnded: "credential-ended", "401, -", Line(Route, "on_revoke: finish"),
             "The credential became invalid while the request was in flight.",
-            "Use a valid one. `on_revoke: finish` lets requests complete.";
+            "Use a valid one.";
         PendingCredential: "pending-credential", "401", NoSetting,
             "The credential needs a password hash or an introspection that has not been done.",
             "Send the request again.";
@@ -172,9 +172,9 @@ reasons! {
     "Tokens" {
         TokenTooLong: "token-too-long", "401", NoSetting,
             "The token exceeds the maximum length.", "Have the issuer include fewer claims.";
-        MalformedToken: "malformed-token", "401", Judgement,
+        MalformedToken: "malformed-token", "401", Line(Issuer, "introspection: { url: URL, client_id: CLIENT, client_secret: SECRET }"),
             "The token is not three parts of base64url without padding.",
-            "Send a signed JWT, or configure [introspection](tokens.md#token-introspection).";
+            "Send a signed JWT.";
         EncryptedToken: "encrypted-token", "401", NoSetting,
             "The token is encrypted.", "Have the issuer sign it without encryption.";
         TokenHeader: "token-header", "401", NoSetting,
@@ -185,9 +185,9 @@ reasons! {
             "The token's header or claims repeat a member.", "Correct the issuer.";
         UnsignedToken: "unsigned-token", "401", NoSetting,
             "The token is not signed: its `alg` is `none`.", "Have the issuer sign its tokens.";
-        SharedSecretAlgorithm: "shared-secret-algorithm", "401", Judgement,
+        SharedSecretAlgorithm: "shared-secret-algorithm", "401", Line(Issuer, "shared_secret: SECRET"),
             "The token is signed with a shared secret, and names no issuer that has `shared_secret`.",
-            "Have the issuer sign with a private key, or set `shared_secret`.";
+            "Have the issuer sign with a private key.";
         UnknownAlgorithm: "unknown-algorithm", "401", NoSetting,
             "The token's `alg` is missing or unknown.", "Have the issuer sign with a supported algorithm.";
         SharedSecretUnavailable: "shared-secret-unavailable", "503", NoSetting,
@@ -232,7 +232,7 @@ reasons! {
         TokenNotBound: "token-not-bound", "401", NoSetting,
             "The token is bound to a key or certificate, and the client did not prove possession.",
             "Send the DPoP proof or client certificate.";
-        UnboundToken: "unbound-token", "401", Judgement,
+        UnboundToken: "unbound-token", "401", Line(Issuer, "bound_tokens: false"),
             "The issuer's `bound_tokens` requires a bound token.", "Request a bound token.";
         DpopProof: "dpop-proof", "401", NoSetting,
             "The DPoP proof is invalid.", "Sign a new proof for each request.";
@@ -276,14 +276,14 @@ reasons! {
         ForwardAuthUnreachable: "forward-auth-unreachable", "503", NoSetting,
             "The authorization service has no reachable target, or its response was broken.",
             "Check the service and its upstream's `targets`.";
-        UsedUp: "used-up", "429", Judgement,
+        UsedUp: "used-up", "429", Command,
             "The limit in the log's `limit` field is used up.", "Wait for `Retry-After`, or raise the limit.";
-        NoPlace: "no-place", "429", Judgement,
+        NoPlace: "no-place", "429", Command,
             "All places of the [limit on requests in flight](in-flight.md) in the log's `limit` field are in use.",
             "Send fewer requests at once, or raise `in_flight`.";
-        OverTheLimit: "over-the-limit", "429", Judgement,
+        OverTheLimit: "over-the-limit", "429", Line(Limit, "burst: COUNT` or `quota: QUOTA"),
             "The call reserves more than the limit's whole capacity.",
-            "Lower the call's maximum, or raise the burst or quota.";
+            "Lower the call's maximum.";
         NoAllowance: "no-allowance", "503", NoSetting,
             "The cluster granted the node no tokens or no place in time.",
             "Check the cluster, and see [outages](outages.md#short-faults).";
@@ -291,13 +291,13 @@ reasons! {
             "The node tracks its maximum number of buckets.", "Set `max_subjects` on limits with many subjects.";
         Admitted: "admitted", "503", NoSetting,
             "An internal error.", "Report it as a bug.";
-        MessagesLimited: "messages-limited", "-", Judgement,
+        MessagesLimited: "messages-limited", "-", Line(Route, "limit_messages: false"),
             "A WebSocket was closed because a message exceeded a limit.", "Send fewer messages, or raise the limit.";
         NoCost: "no-cost", "400", NoSetting,
             "The [cost](costs.md) of the call cannot be read from the request.", "See `detail` in the response.";
         NoPrice: "no-price", "400", Line(Route, "cost: { prices: { MODEL: PRICE } }"),
             "The route has no price for the model.", "Call a model that has a price.";
-        ReservationUsedUp: "reservation-used-up", "-", Judgement,
+        ReservationUsedUp: "reservation-used-up", "-", Line(Route, "cost: { on_overrun: finish }"),
             "A streamed response was cut off at its reservation.", "Reserve more.";
         SuspendedAddress: "suspended-address", "429", NoSetting,
             "The client's address is suspended, by an operator or after too many rejections.",
@@ -374,14 +374,14 @@ reasons! {
             "The route's `cors` does not list the request's `Origin`.", "Call from a listed origin.";
         McpToolNotListed: "mcp-tool-not-listed", "403", Line(OtherRoute, "mcp: { tools: [TOOL] }"),
             "No route serves the tool for this request.", "Call a listed tool.";
-        McpMaskedResult: "mcp-masked-result", "403", Judgement,
+        McpMaskedResult: "mcp-masked-result", "403", Line(Route, "mask: [MASKS]"),
             "A resumed stream or a task could deliver a tool's result [without its route's masks](mcp.md#masks).",
-            "Add the masks of the tools to the base route, and lift them there only for callers that every group exempts.";
+            "The base route needs the tools' masks, lifted only for callers that every group exempts.";
     }
     "Overload" {
-        RequestsInFlight: "requests-in-flight", "503", Judgement,
-            "`requests_max` requests are in flight.", "Look for a slow upstream, add nodes, or raise the setting.";
-        RequestsOfClient: "requests-of-client", "503", Judgement,
+        RequestsInFlight: "requests-in-flight", "503", Line(Node, "requests_max = COUNT"),
+            "`requests_max` requests are in flight.", "Look for a slow upstream, or add nodes.";
+        RequestsOfClient: "requests-of-client", "503", Line(Node, "requests_per_address_max = COUNT"),
             "One client has `requests_per_address_max` requests in flight.",
             "If that client is a proxy, list it in `trusted_proxies`.";
         WorkerLate: "worker-late", "503", NoSetting,
@@ -392,17 +392,17 @@ reasons! {
             "Check that upstream.";
         Memory: "memory", "503", NoSetting,
             "The process uses more than `memory_max`. New connections are closed too.", "Add memory or nodes.";
-        UpstreamSaturated: "upstream-saturated", "503", Judgement,
+        UpstreamSaturated: "upstream-saturated", "503", Line(Upstream, "requests_max: COUNT"),
             "The upstream is at its [concurrency limit](upstreams.md#concurrency-limits).",
-            "Scale the upstream, or raise its `requests_max`.";
-        ConnectionsBusy: "connections-busy", "503", Judgement,
-            "All of a worker's connections to the upstream are busy.", "Raise the upstream's `connections_max`.";
-        ConnectionsOfClient: "connections-of-client", "503", Judgement,
+            "Scale the upstream.";
+        ConnectionsBusy: "connections-busy", "503", Line(Upstream, "connections_max: COUNT"),
+            "All of a worker's connections to the upstream are busy.", "Add targets.";
+        ConnectionsOfClient: "connections-of-client", "503", Line(Upstream, "connections_max: COUNT"),
             "The client holds too many connections to the upstream.",
-            "Lower its concurrency, or raise `connections_max`.";
-        UploadsOfClient: "uploads-of-client", "503", Judgement,
+            "Lower its concurrency.";
+        UploadsOfClient: "uploads-of-client", "503", Line(Upstream, "connections_max: COUNT"),
             "The client's uploads hold too many connections to the upstream.",
-            "Lower its concurrency, or raise `connections_max`.";
+            "Lower its concurrency.";
         BodiesHeld: "bodies-held", "503, 502", NoSetting,
             "The node's budget for buffered bodies is full. 502 if the body is a response.",
             "Add nodes, or buffer smaller bodies.";
@@ -433,11 +433,11 @@ reasons! {
         ConnectRefused: "connect-refused", "503", NoSetting,
             "The target's name did not resolve, or the connection failed.",
             "Check the target. `log_level = \"debug\"` logs the error.";
-        ConnectTimeout: "connect-timeout", "504", Judgement,
+        ConnectTimeout: "connect-timeout", "504", Line(Upstream, "connect_timeout: DURATION"),
             "No connection was established within `connect_timeout`.", "Check the network and packet filters.";
-        OutsideTeamTargets: "outside-team-targets", "503", Judgement,
+        OutsideTeamTargets: "outside-team-targets", "503", Line(Team, "targets: [NETWORK]"),
             "The target of a team's upstream has no address inside the team's `targets`.",
-            "Correct the target or its DNS records, or have an admin extend `targets`.";
+            "Correct the target or its DNS records.";
         LinkLocalTarget: "link-local-target", "503", Judgement,
             "The target is a link-local or cloud metadata address.",
             "Correct the target, or set `gateway.link_local_upstreams`.";

@@ -106,6 +106,12 @@ fn placed(request: &FailedRequest, owner: LineOwner, line: &str) -> Option<Strin
         LineOwner::OtherRoute => "the route that should serve it".to_owned(),
         LineOwner::Issuer => "the issuer of the token".to_owned(),
         LineOwner::Consumer => "the consumer".to_owned(),
+        LineOwner::Limit => request
+            .limit
+            .as_ref()
+            .and_then(|limit| named("limit", &limit.name))
+            .unwrap_or_else(|| "the limit that the response names".to_owned()),
+        LineOwner::Team => format!("the team of {}", named("upstream", &request.upstream)?),
         LineOwner::Node => "the settings of each node, under [gateway]".to_owned(),
     };
     Some(format!("`{line}` to {place}."))
