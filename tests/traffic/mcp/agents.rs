@@ -79,9 +79,14 @@ fn ids_find_their_target_for_any_caller(rig: &McpRig, session: &str, task: &str)
         assert_eq!(send(tool("free").header("mcp-session-id", session)).ok().header("mcp-session-id"), Some(session));
         let update = request("tasks/update", json!({ "taskId": task })).header("mcp-name", task);
         assert_eq!(result(send(update))["taskId"], task);
-        let related = json!({ "name": "free", "_meta": { RELATED: { "taskId": task } } });
-        let method = if number < 3 { "tools/call" } else { "notifications/progress" };
-        assert_eq!(result(send(request(method, related)))["taskId"], task);
+        // Any method can name a task, whether or not it asks for another.
+        for method in ["tools/call", "notifications/progress", "resources/read", "ping", "tasks/cancel", "x/new"] {
+            let mut related = json!({ "name": "free", "_meta": { RELATED: { "taskId": task } } });
+            if number < 3 {
+                related["task"] = json!({});
+            }
+            assert_eq!(result(send(request(method, related)))["taskId"], task, "{method}");
+        }
     }
 }
 

@@ -25,6 +25,7 @@ const FIXED_SEEDS: &str = "0..150";
 /// From this many seeds on, a run must meet everything in `reach.rs`.
 const LONG_RUN: u64 = 6_000;
 const REPLAYS_MAX: usize = 200;
+const RAREST_SHOWN: usize = 60;
 /// Cases mostly wait.
 const THREADS: usize = 3;
 
@@ -52,6 +53,8 @@ fn seeds_keep_every_law() {
         reach.requests,
         reach.unseen_reasons().join(" ")
     );
+    let rarest = reach.rarest();
+    println!("Met least often: {:?}", &rarest[..RAREST_SHOWN]);
     for (law, seeds) in &failed {
         let (case, how) = shrunk(draw::case(seeds[0]), law);
         let file = files::file(&model::ModelState::new(&case), &Default::default());
@@ -64,7 +67,7 @@ fn seeds_keep_every_law() {
     }
     assert!(failed.is_empty(), "{failed:?}");
     assert!(end - first < 100 || reach.admitted * 10 >= reach.requests * 4, "too few requests are admitted");
-    assert!(end - first < LONG_RUN || reach.missing().is_empty(), "never met: {:?}", reach.missing());
+    assert!(end - first < LONG_RUN || rarest[0].0 > 0, "never met: {}", rarest[0].1);
 }
 
 /// Each line is a case as a failed run has printed it.

@@ -12,7 +12,7 @@ use std::{
 };
 
 /// A gateway with a target for each status, and the count of their requests. A target's body is its number, and one with
-/// the status 0 refuses connections.
+/// the status 0 refuses connections. One with the status 1 closes them without a response.
 async fn scene(statuses: &[u16], options: &str) -> (Cluster, Arc<AtomicUsize>) {
     let (mut targets, count) = (Vec::new(), Arc::new(AtomicUsize::new(0)));
     for (number, status) in statuses.iter().copied().enumerate() {
@@ -21,7 +21,11 @@ async fn scene(statuses: &[u16], options: &str) -> (Cluster, Arc<AtomicUsize>) {
             count.fetch_add(1, Ordering::SeqCst);
             std::future::ready(Response::builder().status(status).body(full(number.to_string())).unwrap())
         });
-        targets.push(if status == 0 { format!("http://{}", refusing_address()) } else { upstream.await.url() });
+        targets.push(match status {
+            0 => format!("http://{}", refusing_address()),
+            1 => closing_target().await,
+            _ => upstream.await.url(),
+        });
     }
     let text = format!(
         "upstreams: {{ u: {{ targets: {targets:?}, connect_timeout: 30s, {options} }} }}
@@ -31,6 +35,17 @@ routes:
   cached: {{ paths: [/cached], upstream: u, authenticate: [none], cache: {{ ttl: 1h }} }}"
     );
     (Cluster::start_with(GatewayOptions { workers: 1, ..settings() }, &text).await, count)
+}
+
+async fn closing_target() -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            stream.readable().await.unwrap();
+        }
+    });
+    url
 }
 
 #[tokio::test]
@@ -98,38 +113,29 @@ async fn a_browser_stays_on_its_first_target_when_its_session_cookie_appears_and
     assert_eq!((of_new.len(), of_named.len()), (2, 2));
 }
 
+/// Every mix of three targets that serve, decline, close or refuse. New browsers try them in random orders.
 #[tokio::test]
-async fn a_new_cookie_leads_to_the_target_that_responded_and_does_not_divide_the_cache() {
-    let (cluster, count) = scene(&[404, 200], "balance: 'hash:cookie:sid', retry_on: [404]").await;
-    let mut client = Client::connect(cluster.address()).await;
-    assert_eq!(client.get("/cached", "").await.status, 200);
-    for _ in 0..20 {
-        let first = client.get("/", "").await;
-        let own = first.headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
-        for (path, attempts) in [("/", 1), ("/cached", 0)] {
-            count.store(0, Ordering::SeqCst);
-            let later = client.ask(Request::get(path).header("cookie", own).body(full("")).unwrap()).await;
-            assert_eq!((&later.body, count.load(Ordering::SeqCst)), (&first.body, attempts), "{path}");
+async fn no_mix_of_targets_hides_a_response_misleads_a_cookie_or_divides_the_cache() {
+    let habits = [0, 1, 200, 404];
+    let mixes = (0..64).map(|mix: usize| [mix / 16, mix / 4 % 4, mix % 4].map(|habit| habits[habit]));
+    for (mix, retries) in mixes.filter(|mix| mix.is_sorted() && mix[2] > 1).flat_map(|mix| [(mix, 1), (mix, 2)]) {
+        let (cluster, count) =
+            scene(&mix, &format!("balance: 'hash:cookie:sid', retry_on: [404], retries: {retries}")).await;
+        let visit = async |path: &str, cookie: &str| {
+            let reply =
+                ask(cluster.address(), Request::get(path).header("cookie", cookie).body(full("")).unwrap()).await;
+            (reply, count.swap(0, Ordering::SeqCst))
+        };
+        let mut fetches = 1;
+        for _ in 0..6 {
+            let (first, responses) = visit("/", "a=1").await;
+            assert_eq!(first.body.len() == 1, responses > 0, "{mix:?}: {first:?}");
+            if first.status == 200 {
+                let own = first.headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
+                let (later, responses) = visit("/", own).await;
+                assert_eq!((&later.body, responses), (&first.body, 1), "{mix:?}");
+                assert_eq!(visit("/cached", own).await.1, std::mem::take(&mut fetches), "{mix:?}");
+            }
         }
-    }
-}
-
-#[tokio::test]
-async fn the_last_response_is_passed_on_if_the_last_retry_gets_none() {
-    let busy = Upstream::start(|_| std::future::ready(Response::builder().status(503).body(full("")).unwrap())).await;
-    let closing = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let targets = [busy.url(), format!("http://{}", closing.local_addr().unwrap())];
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = closing.accept().await {
-            stream.readable().await.unwrap();
-        }
-    });
-    let text = format!(
-        "upstreams: {{ u: {{ targets: {targets:?}, connect_timeout: 30s, retry_on: [503], retries: 1, balance: 'hash:cookie:s' }} }}
-routes: {{ r: {{ paths: [/], upstream: u, authenticate: [none] }} }}"
-    );
-    let cluster = Cluster::start(&text).await;
-    for _ in 0..8 {
-        assert_eq!(ask(cluster.address(), get("/", "")).await.status, 503);
     }
 }

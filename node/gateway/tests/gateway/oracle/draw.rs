@@ -14,7 +14,9 @@ struct CaseDice(u64);
 
 pub fn case(seed: u64) -> RequestCase {
     let mut dice = CaseDice(seed);
-    let options = Vec::from_iter(Opt::ALL.iter().copied().filter(|it| *it == Opt::Reveal || dice.chance(35)));
+    let options = Vec::from_iter(
+        Opt::ALL.iter().copied().filter(|it| matches!(it, Opt::Reveal | Opt::CookiePaths) || dice.chance(35)),
+    );
     let twists = Vec::from_iter(spelling::all().filter(|_| dice.chance(50)));
     let (decides, has_mcp) = dice.pick(&[(true, false), (false, true), (false, false), (false, false), (false, false)]);
     let mut case =
@@ -107,7 +109,8 @@ impl CaseDice {
     }
 
     fn step(&mut self, state: &ModelState, earlier: &[RequestStep], twists: &[(Mention, Twist)]) -> RequestStep {
-        let aim = self.pick(&state.routes);
+        let rare = Vec::from_iter(state.routes.iter().filter(|it| it.is_group || it.has(Opt::CookiePaths)));
+        let aim = self.maybe(30, &rare).cloned().unwrap_or_else(|| self.pick(&state.routes));
         let mut intent = self.intent(&aim);
         while state.decide(&intent).is_err() && self.chance(80) {
             intent = self.intent(&aim);
@@ -124,7 +127,15 @@ impl CaseDice {
         }
         let route = state.decide(&intent).map_or(&aim, |permitted| permitted.route);
         let read = Vec::from_iter(twists.iter().copied().filter(|(name, _)| route.has_any(spelling::readers(*name))));
-        let mut twists = Vec::from_iter(self.maybe(25, &read).into_iter().chain(self.maybe(25, twists)));
+        // Few requests are permitted calls of a tool, and each spelling must meet one.
+        let is_due = |one: &(Mention, Twist)| spelling::readers(one.0).is_empty() || one.1 == Twist::Connection;
+        let of_call = if route.is_group {
+            let fitting = Vec::from_iter(twists.iter().copied().filter(|one| spelling::applies(*one, &intent)));
+            self.maybe(35, &Vec::from_iter(fitting.iter().copied().filter(is_due))).or(self.maybe(30, &fitting))
+        } else {
+            None
+        };
+        let mut twists = Vec::from_iter(self.maybe(25, &read).into_iter().chain(of_call.or(self.maybe(25, twists))));
         twists.extend(self.maybe(15, &[(Mention::Framing, Twist::Chunks)]));
         twists.retain(|twist| spelling::applies(*twist, &intent));
         let pauses = Vec::from_iter(Pause::ALL.iter().copied().filter(|pause| pause.can_hold(route, &intent)));

@@ -6,7 +6,7 @@ use super::{
     model::{self, Permitted},
     reach::Reach,
     rig::{PIN, Seen, Sink},
-    spelling::{FORGED, Letter},
+    spelling::{FORGED, LAYERS, Letter},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -222,6 +222,18 @@ impl<'j> Judged<'j> {
             .map(|path| state.decide(&Intent { path, ..self.step.intent.clone() }).map(|it| it.route));
         if written == decoded && written.is_ok_and(|route| model::allows_syntax(route, &sent.path)) {
             reach.note(("passes", twist, self.step.intent.via.is_decision()));
+            let first = |path: &str| path.split(['/', '%']).nth(1).unwrap_or_default().to_owned();
+            let may_object = |it: &RouteSketch| match written == Ok(it) {
+                true => {
+                    it.is_mcp
+                        || it.has_any(&[Opt::Service, Opt::MaskUnlessPermitted])
+                        || matches!(it.permits, Permits::NotPath | Permits::Https)
+                }
+                false => it.path == "/{*rest}" || first(&it.path).starts_with(&first(&sent.path)),
+            };
+            if sent.path.contains(&"25".repeat(LAYERS)) && state.routes.iter().any(may_object) {
+                return Ok(());
+            }
             let reason = self.seen.logged["reason"].as_str().unwrap_or_default();
             require!("odd path: passes", reason != "path" && !reason.ends_with("-as-read"), "rejected with {reason}");
         }

@@ -1,41 +1,90 @@
 //! What a run has met, and what a long one must.
 
-use super::{case::*, model::Permitted, rig::Seen, spelling};
-use std::{collections::BTreeSet, fmt::Debug};
+use super::{
+    case::*,
+    draw,
+    files::quota,
+    model::{self, ModelState, Permitted},
+    rig::Seen,
+    spelling,
+};
+use std::{collections::BTreeMap, fmt::Debug};
 
 #[derive(Default)]
 pub struct Reach {
-    met: BTreeSet<String>,
+    met: BTreeMap<String, usize>,
     pub requests: usize,
     pub admitted: usize,
 }
 
 impl Reach {
     pub fn note(&mut self, what: impl Debug) {
-        self.met.insert(format!("{what:?}"));
+        *self.met.entry(format!("{what:?}")).or_default() += 1;
     }
 
     pub fn note_step(&mut self, step: &RequestStep, seen: &Seen, admitted: Option<&Permitted<'_>>) {
         self.requests += 1;
         self.note(seen.logged["reason"].as_str().unwrap_or_default());
+        self.note_routes(step, &seen.state, admitted);
+        if let (Some(pause), Some((edit, ..)), Some(_)) = (step.pause, &step.edit, &seen.released_into) {
+            self.note((pause, edit));
+        }
+    }
+
+    fn note_routes(&mut self, step: &RequestStep, state: &ModelState, admitted: Option<&Permitted<'_>>) {
         if let Some(Permitted { route, caller }) = admitted {
             self.admitted += 1;
             route.options.iter().for_each(|option| self.note(("admitted", option, step.intent.via)));
             route.options.iter().filter(|_| route.is_group).for_each(|option| self.note(("tool", option)));
             caller.iter().for_each(|caller| self.note(("login", caller.login, step.intent.via)));
         }
-        if let Ok(Permitted { route, .. }) = seen.state.decide(&step.intent) {
+        if let Ok(Permitted { route, .. }) = state.decide(&step.intent) {
             for twist in &step.twists {
                 route.options.iter().for_each(|option| self.note((twist, option)));
                 self.note((twist, route.is_group));
             }
         }
-        if let (Some(pause), Some((edit, ..)), Some(_)) = (step.pause, &step.edit, &seen.released_into) {
-            self.note((pause, edit));
+    }
+
+    /// Notes what the model alone expects a case to meet. It ignores edits, and trusts no other spelling to pass.
+    fn predict(&mut self, case: &RequestCase) {
+        let (state, mut used) = (ModelState::new(case), BTreeMap::new());
+        let texts = Proof::ALL.iter().map(|proof| (*proof, "secret".to_owned())).collect();
+        for step @ RequestStep { intent, twists, .. } in &case.steps {
+            let Ok(permitted) = state.decide(intent).map_err(|status| self.note(("rejected", status, intent.via)))
+            else {
+                continue;
+            };
+            let is_unread = intent.via == Via::Grpc && permitted.route.reads_body();
+            let mut passes = !is_unread && twists.iter().all(|(name, _)| *name == Mention::Framing);
+            let spent = permitted.charges(intent).into_iter().find_map(|(option, subject, cost)| {
+                let used = used.entry((option, subject)).or_insert(0);
+                *used += cost;
+                (*used > quota(option).1).then_some(option)
+            });
+            if let Some(guard) = spent.or(permitted.objection(intent).map(|(guard, _)| guard)).filter(|_| passes) {
+                self.note(("rejected", guard, intent.via));
+                passes = false;
+            }
+            self.note_routes(step, &state, passes.then_some(&permitted));
+            step.pause
+                .zip(step.edit.as_ref())
+                .filter(|_| passes)
+                .iter()
+                .for_each(|(pause, edit)| self.note((pause, edit.0)));
+            if let [(Mention::Path, twist)] = twists[..] {
+                let path = spelling::Letter::of(step, 0, &texts, "http").path;
+                if model::allows_syntax(permitted.route, &path)
+                    && state.decide(&Intent { path, ..intent.clone() }).is_ok_and(|it| it.route == permitted.route)
+                {
+                    self.note(("passes", twist, intent.via.is_decision()));
+                }
+            }
         }
     }
 
-    pub fn missing(&self) -> Vec<String> {
+    /// What a long run must meet, with how often this one has. The rarest comes first.
+    pub fn rarest(&self) -> Vec<(usize, String)> {
         let mut due = Self::default();
         for via in Via::ALL {
             for option in Opt::ALL.iter().filter(|option| option.decides() || !via.is_decision()) {
@@ -73,14 +122,28 @@ impl Reach {
                 .for_each(|is_decision| due.note(("passes", twist.1, is_decision)));
         }
         Pause::ALL.iter().for_each(|pause| Edit::ALL.iter().for_each(|edit| due.note((pause, edit))));
-        due.met.difference(&self.met).cloned().collect()
+        let mut counts =
+            Vec::from_iter(due.met.into_keys().map(|what| (self.met.get(&what).copied().unwrap_or(0), what)));
+        counts.sort();
+        counts
     }
 
     pub fn unseen_reasons(&self) -> Vec<&'static str> {
         reasons::Reason::ALL
             .iter()
             .map(|it| it.code())
-            .filter(|code| !self.met.contains(&format!("{code:?}")))
+            .filter(|code| !self.met.contains_key(&format!("{code:?}")))
             .collect()
     }
+}
+
+/// A combination that is expected only a few times would fail a long run by chance.
+#[test]
+#[ignore = "draws 8,000 cases: run it after a change of the tables"]
+fn a_long_run_expects_every_combination_several_times() {
+    let mut reach = Reach::default();
+    (0..8_000).for_each(|seed| reach.predict(&draw::case(seed)));
+    let rarest = reach.rarest();
+    println!("Expected least often: {:?}", &rarest[..super::RAREST_SHOWN]);
+    assert!(rarest[0].0 >= 5);
 }

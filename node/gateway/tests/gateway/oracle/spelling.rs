@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const FORGED: &str = "forged-marker";
 /// What a second spelling claims as its cost.
 const DEAR: &str = "500";
+/// A character that is encoded this often has more readings than the gateway lists.
+pub const LAYERS: usize = 70;
 
 /// A request, as it is sent or as it has arrived.
 #[derive(Clone, Debug, Default)]
@@ -159,13 +161,15 @@ impl Letter {
             }
             Mention::Path => {
                 let (start, last) = self.path.rsplit_once('/').unwrap();
+                let layers = "25".repeat(if intent.cost == 7 { LAYERS } else { 1 });
                 self.path = match twist {
                     Twist::Escaped => format!("{start}/%{:x}{}", last.as_bytes()[0], &last[1..]),
                     Twist::Semicolon => format!("{start}/{last};x=1"),
                     Twist::EncodedSlash if !start.is_empty() => format!("{start}%2F{last}"),
                     Twist::Backslash if !start.is_empty() => format!("{start}%5c{last}"),
-                    Twist::SlashTwice if !start.is_empty() => format!("{start}%252F{last}"),
-                    Twist::EscapedTwice => format!("{start}/%25{:x}{}", last.as_bytes()[0], &last[1..]),
+                    Twist::SlashTwice if !start.is_empty() && intent.cost == 2 => format!("{start}%25c0%25af{last}"),
+                    Twist::SlashTwice if !start.is_empty() => format!("{start}%{layers}2F{last}"),
+                    Twist::EscapedTwice => format!("{start}/%{layers}{:x}{}", last.as_bytes()[0], &last[1..]),
                     Twist::WithSecret => {
                         format!("{start}/{}", texts[if intent.forges { &Proof::WrongKey } else { &Proof::WrongToken }])
                     }
@@ -257,8 +261,9 @@ impl Letter {
 
     /// The path as the most lenient server reads it.
     pub fn normalized_path(&self) -> String {
-        let path = self.path.strip_prefix("/v2").unwrap_or(&self.path).to_owned();
-        let decoded = (0..4).fold(path, |path, _| percent_decode_str(&path).decode_utf8_lossy().into_owned());
+        let path = self.path.strip_prefix("/v2").unwrap_or(&self.path).replace("%25c0%25af", "/");
+        let decoded = (0..path.matches("25").count() + 4)
+            .fold(path, |path, _| percent_decode_str(&path).decode_utf8_lossy().into_owned());
         let segments = decoded.split(['/', '\\']).filter_map(|one| one.split(';').next()).filter(|one| !one.is_empty());
         segments.flat_map(|one| ["/", one]).collect()
     }
