@@ -210,7 +210,7 @@ async fn the_number_of_readings_neither_opens_nor_closes_a_path() {
         r#"upstreams: {{ u: {{ targets: ['{}'] }} }}
 consumers: {{ acme: {{}} }}
 routes:
-  strict: {{ paths: ['/{{*r}}', '/f/admin/{{*r}}', '/f/pre{{*r}}', '/g/{{p}}/keys/{{*r}}'], upstream: u }}
+  strict: {{ paths: ['/{{*r}}', '/f/admin/{{*r}}', '/f/a@b', '/f/pre{{*r}}', '/g/{{p}}/keys/{{*r}}'], upstream: u }}
   files: {{ paths: ['/f/{{*r}}', '/g/{{*r}}', '/one/{{name}}'], {lenient} }}
   alike: {{ paths: ['/f/like/{{*r}}'], {lenient} }}
   masked: {{ paths: ['/f/masked/{{*r}}', '/f/c++/{{*r}}'], {lenient}, mask: [{{ fields: [pin] }}] }}

@@ -59,7 +59,9 @@ fn of_shape(shape: &str, stem: PathStem<'_>) -> StemMatch {
         }
         if segments.peek().is_none() {
             let missing = before_rest.unwrap_or(wanted).strip_prefix(segment);
-            if wanted == "{p}" || missing.is_some_and(|it| !(stem.ends_word && it.starts_with(char::is_alphanumeric))) {
+            if wanted == "{p}"
+                || missing.is_some_and(|it| !stem.ends_word || it.is_empty() || it.starts_with(['%', ';']))
+            {
                 return StemMatch::Depends;
             }
         } else if wanted != "{p}" && wanted != segment {

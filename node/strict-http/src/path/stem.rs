@@ -1,6 +1,6 @@
 //! What holds for all readings of a path that has too many to list. It is found in one pass over the path.
 //!
-//! Every reading of `/files/a%252Fb%5Cc;d` begins with `/files/a`, and no letter or digit follows that. So none matches
+//! Every reading of `/files/a%252Fb%5Cc;d` begins with `/files/a`, and only `/`, `%` or `;` follows that. So none matches
 //! `/files/admin/{*rest}`, and all match `/files/{*rest}`.
 
 use super::{PathError, digit, escaped_byte, is_plain};
@@ -10,7 +10,7 @@ use super::{PathError, digit, escaped_byte, is_plain};
 pub struct PathStem<'p> {
     /// It begins with a slash, and may end inside a segment.
     pub text: &'p str,
-    /// Whether no reading continues it with a letter or a digit.
+    /// Whether a reading can continue it only with `/`, `%` or `;`.
     pub ends_word: bool,
 }
 
@@ -74,7 +74,7 @@ mod tests {
                 let listed = readings(&own.path, Some(&spelled));
                 prop_assert_ne!(&listed, &Err(PathError::DotSegmentAsRead));
                 for reading in listed.unwrap_or_default() {
-                    let goes_on = reading.strip_prefix(stem.text).map(|rest| rest.starts_with(char::is_alphanumeric));
+                    let goes_on = reading.strip_prefix(stem.text).map(|rest| rest.starts_with(|next| !"/%;".contains(next)));
                     prop_assert!(goes_on.is_some_and(|goes_on| !(goes_on && stem.ends_word)), "{}", reading);
                 }
             }
