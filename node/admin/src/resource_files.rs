@@ -2,6 +2,7 @@
 //! and applied as one command, which names the revision that it was planned against. If another write changed the
 //! resources first, the file is planned again.
 
+mod books;
 mod preview;
 mod watch;
 
@@ -295,6 +296,7 @@ impl Admin {
         validated_against: u64,
         changes: Vec<Change>,
     ) -> Result<CompletedWrite, Problem> {
+        books::wait(self.raft(), &changes).await?;
         let mut parts = divide(changes);
         if parts.len() <= 1 {
             let changes = parts.pop().unwrap_or_default();

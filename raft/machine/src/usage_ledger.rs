@@ -47,7 +47,7 @@ pub use spans::AccountSpans;
 pub use standing::QuotaOutlook;
 pub(crate) use standing::QuotaStanding;
 
-use crate::{allowance::BucketId, name::Name, time::Wall};
+use crate::{Feature, allowance::BucketId, name::Name, registry::Registry, time::Wall};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -117,6 +117,17 @@ impl UsageLedger {
     pub fn is_due(&self, now: Wall) -> bool {
         let has_ended = self.by_due.get_min().is_some_and(|(due, _)| *due <= now);
         has_ended || self.is_importing() || !self.counters.reviewing.is_empty()
+    }
+
+    /// Whether accounts of a limit still wait for their book after an upgrade. A book is opened under the limit's present
+    /// terms, so an edit of the limit must wait. Can iterate over all of its accounts, while they are being reviewed.
+    #[must_use]
+    pub fn is_opening_books(&self, registry: &Registry, limit: &Name) -> bool {
+        let next = self.counters.reviewing.iter().find(|next| next.limit == *limit && registry.has(Feature::Accounts));
+        next.is_some_and(|next| {
+            let mut unseen = self.accounts.range(next.clone()..).take_while(|(id, _)| id.limit == *limit);
+            unseen.any(|(_, account)| account.spans.is_none())
+        })
     }
 
     /// The number of records that are kept.

@@ -212,6 +212,13 @@ impl Seller for TrioSeller {
     }
 
     fn write(&mut self, write: Write) {
+        // As the admin API does.
+        while matches!(write, Write::PutLimit(_) | Write::DeleteLimit)
+            && self.trio.state.buckets.ledger.is_opening_books(&self.trio.state.registry, &name("bill"))
+        {
+            self.tick(1_000);
+        }
+
         match write {
             Write::PutLimit(offer) => self.trio.apply(vec![limit(offer)]),
             Write::DeleteLimit => {
