@@ -23,10 +23,16 @@ use machine::{
 use seller::{RunningCall, TrioSeller, quota};
 use shop::{Cycle, DAY_MS, SIDE_CALLS, Write};
 use sim::random::Random;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 use story::{Call, Move, OLD_LEVEL, Opening, Story, Teller, law, shrink};
 
 const SEEDS: u64 = 120;
+/// A take-back meets an edit of the unit or a restore, an edit meets an account without its book, or a plan an old debt.
+const RARE_SEEDS: [u64; 7] = [379, 840, 1_032, 1_113, 2_043, 7_654, 9_513];
+
 const MOVES: u64 = 50;
 
 #[test]
@@ -36,7 +42,7 @@ fn every_decision_and_bill_is_the_books() {
         first.parse().unwrap()..end.parse().unwrap()
     });
     let (mut rejections, mut failures, mut counts) = (0, Vec::new(), BTreeMap::<_, u32>::new());
-    for seed in seeds.clone() {
+    for seed in seeds.clone().chain(RARE_SEEDS.into_iter().filter(|_| seeds == (0..SEEDS))) {
         let opening = Opening::of(seed);
         let script = Script::new(seed, opening, if opening == Opening::Newest { FEATURE_LEVEL_MAX } else { OLD_LEVEL });
         let Err(failure) = script.run(&script.events).map(|judged| rejections += judged) else { continue };
@@ -153,7 +159,8 @@ impl Script {
 
         let judge = Judge::new(TrioSeller::new(trio), self.story.opening, self.story.offer, self.span_ms);
         let mut run = AccountRun { judge, running: Vec::new(), is_crowded: self.seed.is_multiple_of(3) };
-        let judged = events.iter().try_for_each(|event| run.take(event)).and_then(|()| run.finish());
+        let play = || events.iter().try_for_each(|event| run.take(event)).and_then(|()| run.finish());
+        let judged = catch_unwind(AssertUnwindSafe(play)).unwrap_or_else(|_| Err("Panic: see above".to_owned()));
         judged.map(|()| run.judge.rejections).map_err(|failure| run.judge.explain(&failure))
     }
 }
@@ -223,14 +230,16 @@ impl AccountRun {
 
     /// Ends the long calls that are due, and waits until the next event fits into one window.
     fn prepare(&mut self, needs_rest: bool) {
-        let Judge { seller, shop, transcript, withheld, unknown, .. } = &mut self.judge;
+        let Judge { seller, shop, transcript, withheld, unknown, has_late_use, .. } = &mut self.judge;
         self.running.iter_mut().for_each(|(events, _)| *events -= 1);
         for (_, call) in self.running.extract_if(.., |(events, _)| *events == 0 || needs_rest) {
             transcript.push(format!("End of {:?}", call.call));
+            *has_late_use |= call.call.costs > Some(call.call.reserves);
             seller.end(call);
             // Other nodes repeat a denial for half a second.
             seller.calm_us = seller.muted_us() + 700_000;
         }
+        *has_late_use |= seller.muted_us() > seller.trio.now_us;
         let calls = || self.running.iter().map(|(_, running)| running.call);
         *withheld = calls().map(|call| call.reserves).sum();
         *unknown = calls().map(|call| call.costs.unwrap_or(0).saturating_sub(call.reserves)).sum();
@@ -264,6 +273,8 @@ impl AccountRun {
     /// The use is billed once. Both windows may withhold it, until a reset.
     fn leap(&mut self) -> Judged {
         let Judge { seller, shop, withheld, .. } = &mut self.judge;
+        // An overrun that is reported after the leap is late use, which `ledger` checks.
+        seller.wait(seller.calm_us.saturating_sub(seller.trio.now_us));
         seller.jump_to(shop.end_ms);
         seller.wait(3 * SECOND_US);
         *withheld = shop.book().total().cast_unsigned() + 1;

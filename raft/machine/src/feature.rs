@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: Some("8ae5e62"), version: "0.9.0", level: 21 };
+const CURRENT: Release = Release { commit: None, version: "0.10.0", level: 22 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 15] = [
+pub const RELEASES: [Release; 16] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -37,6 +37,7 @@ pub const RELEASES: [Release; 15] = [
     Release { commit: Some("36aaf52"), version: "0.6.0", level: 18 },
     Release { commit: Some("c7c14c6"), version: "0.7.0", level: 19 },
     Release { commit: Some("1e71800"), version: "0.8.0", level: 20 },
+    Release { commit: Some("8ae5e62"), version: "0.9.0", level: 21 },
     CURRENT,
 ];
 
@@ -178,7 +179,11 @@ features! {
     PathForms: 21, "`encoded-backslash` and `encoded-percent` in [`allow_in_path`](http.md#ambiguous-paths), and that field with `decide_only`";
     ProxyOptions: 21, "[`retry_on`, `hash:cookie:NAME`](upstreams.md), `method_override`, `rewrite.cookies`, `forward_auth.use_errors` and `cost.on_disconnect`";
     McpOptions: 21, "`scopes` on [MCP groups](mcp.md#scopes), and ids of sessions and tasks that [name their target](mcp.md#sessions)",
-        "The target is chosen by the caller, so a login or a change of targets can lose a session or a task.";
+        "The target is chosen by the caller, so a login or a change of targets can lose a session or a task.";    LastingTakeBacks: 22, "The [take-back of a grant](billing.md#changes-of-terms) outlasts a restore, and an edit of the limit's `unit`",
+        "The spent part of the grant can become available again.";    IdleDebts: 22, "Windows without use withhold [carried debt](billing.md#changes-of-terms) under the terms that they had",
+        "A later change of plan also applies to those windows, so it can cancel or revive the debt.";
+
+
 }
 
 impl Feature {
@@ -216,8 +221,16 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 7] =
-        [("0.3.0", 15), ("0.4.0", 16), ("0.5.0", 17), ("0.6.0", 18), ("0.7.0", 19), ("0.8.0", 20), ("0.9.0", 21)];
+    const PUBLISHED: [(&str, u32); 8] = [
+        ("0.3.0", 15),
+        ("0.4.0", 16),
+        ("0.5.0", 17),
+        ("0.6.0", 18),
+        ("0.7.0", 19),
+        ("0.8.0", 20),
+        ("0.9.0", 21),
+        ("0.10.0", 22),
+    ];
 
     #[test]
     fn a_new_level_needs_a_new_version() {

@@ -65,6 +65,9 @@ pub struct Judge<S> {
     /// The tokens that running calls or a crashed node withhold, and the overruns that no node knows of yet.
     pub withheld: u64,
     pub unknown: u64,
+    /// Whether a long call's overrun or a muted node's use can have arrived after a denial, since the last write.
+    pub has_late_use: bool,
+
     pub transcript: Vec<String>,
     /// The rejections whose `Retry-After` was found right.
     pub rejections: u64,
@@ -78,8 +81,18 @@ impl<S: Seller> Judge<S> {
     pub fn new(seller: S, opening: Opening, offer: Offer, span_ms: u64) -> Self {
         let (shop, last_ms) = (Shop::new(offer, seller.now_ms()), seller.now_ms() + span_ms);
         let (transcript, records) = (vec![format!("{opening:?}")], Vec::new());
-        let mut judge =
-            Self { seller, shop, opening, withheld: 0, unknown: 0, transcript, rejections: 0, records, last_ms };
+        let mut judge = Self {
+            seller,
+            shop,
+            opening,
+            withheld: 0,
+            unknown: 0,
+            has_late_use: false,
+            transcript,
+            rejections: 0,
+            records,
+            last_ms,
+        };
         judge.write(Write::PutLimit(offer));
         judge.write(Write::PutConsumer { is_pro: false, day: judge.shop.day });
         judge
@@ -133,14 +146,8 @@ impl<S: Seller> Judge<S> {
             Move::Postpone(days) => {
                 self.write(Write::PutConsumer { is_pro, day: day_of_month(end_ms / DAY_MS + days) })
             }
-            Move::Window(cycle) => self.write(Write::PutLimit(Offer { cycle, ..offer })),
-            Move::SwitchUnit => {
-                self.write(Write::PutLimit(Offer { counts_cents: !offer.counts_cents, ..offer }));
-                // Level 20 shows the count in the old unit until the next call.
-                if self.opening == Opening::Wild {
-                    return self.probe(0, 0);
-                }
-            }
+            Move::Window(cycle) => return self.recount(Offer { cycle, ..offer }),
+            Move::SwitchUnit => return self.recount(Offer { counts_cents: !offer.counts_cents, ..offer }),
             Move::SwitchPer => {
                 self.write(Write::PutLimit(Offer { is_shared: !offer.is_shared, ..offer }));
                 // The manual does not say that this ends the period, as a change of plan does.
@@ -186,7 +193,19 @@ impl<S: Seller> Judge<S> {
     fn write(&mut self, write: Write) {
         self.transcript.push(format!("{write:?}"));
         self.shop.write(write);
+        self.has_late_use = false;
+        // Level 20 can delete the orders of a shared account with one of its consumers.
+        if self.opening == Opening::Wild && matches!(write, Write::DeleteConsumer) {
+            self.shop.orders.clear();
+        }
+
         self.seller.write(write);
+    }
+
+    fn recount(&mut self, offer: Offer) -> Judged {
+        self.write(Write::PutLimit(offer));
+        // Level 20 shows the count of the old window or unit until the next call.
+        if self.opening == Opening::Wild { self.probe(0, 0) } else { Ok(()) }
     }
 
     /// The `lost` writes, the calls and the `last` write come between the backup and the restore.
@@ -249,9 +268,11 @@ impl<S: Seller> Judge<S> {
     fn judge_one(&mut self, call: &Call, verdict: &Verdict, room: u64, is_alone: bool) -> Judged {
         let side_fits = !call.has_side || self.shop.side_left > 0;
         let fits = |room| side_fits && (self.shop.offer.is_shadow || call.reserves <= room);
+        // What a running call adds to the debt of an ended window is carried only once the call has ended.
+        let unknown = self.unknown + self.withheld.min(self.shop.book().carried);
         match verdict {
             Verdict::Undecided => Err("Decision: a call got none".to_owned()),
-            Verdict::Admitted if !fits(room + self.unknown) => Err("Admission: the call does not fit".to_owned()),
+            Verdict::Admitted if !fits(room + unknown) => Err("Admission: the call does not fit".to_owned()),
             Verdict::Rejected(_) if fits(room.saturating_sub(self.withheld)) => {
                 Err("Rejection: the call fits".to_owned())
             }
@@ -261,7 +282,7 @@ impl<S: Seller> Judge<S> {
                     [Shop::returned_ms, Shop::returns_ms].map(|of| of(&self.shop, call.reserves).unwrap_or(u64::MAX));
                 let (from, to) = told.clone().map_or((u64::MAX, u64::MAX), RangeInclusive::into_inner);
                 self.rejections += u64::from(first == last);
-                if first <= to && from <= last {
+                if (first <= to || self.has_late_use) && from <= last {
                     Ok(())
                 } else {
                     Err(format!("Retry-After: at {}, it must name {last}", self.seller.now_ms()))
@@ -302,7 +323,12 @@ impl<S: Seller> Judge<S> {
             same("Balance", &seen.balance, &book.balance)?;
             let bills = bills(&seen.records);
             for place in 0..bills.len().max(book.closed.len()) {
-                same("Bill", &bills.get(place).map(|record| &record.bill), &book.closed.get(place))?;
+                // Shrinking must not turn a fault of the book into a known one of level 20.
+                same(
+                    if opening == Opening::Newest { "Bill" } else { "Old bill" },
+                    &bills.get(place).map(|record| &record.bill),
+                    &book.closed.get(place),
+                )?;
             }
             if opening == Opening::Newest { same("Room", &seen.left, &book.room()) } else { Ok(()) }
         })?;

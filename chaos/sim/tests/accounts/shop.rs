@@ -192,7 +192,11 @@ impl Shop {
         }
         let to = self.count_key();
         if from != to {
-            self.step(|book| book.recount(from, to));
+            let granted = self.ordered(false, 0);
+            self.step(|book| {
+                book.recount(from, to);
+                book.granted = granted;
+            });
         }
     }
 

@@ -10,6 +10,7 @@ use super::{
     spans::AccountSpans,
 };
 use crate::{
+    Feature,
     allowance::{BucketId, Buckets},
     bucket::{AllowanceId, Bucket},
     cap::LIMIT_TOKENS_MAX,
@@ -162,21 +163,42 @@ impl AccountSight<'_> {
         }
         let terms = self.terms(account, self.running_window(account, &book, &spans.open.terms));
         if terms != spans.open.terms {
-            self.follow_terms(spans.to_mut(), terms);
+            self.follow_terms(account, spans.to_mut(), terms);
         }
         if granted != if matches!(spans, Cow::Owned(_)) { spans.book().granted } else { book.granted } {
-            spans.to_mut().step(BookStep::Granted(granted), next, now);
+            self.regrant(&book, granted).for_each(|step| spans.to_mut().step(step, next, now));
         }
         spans
     }
 
-    fn follow_terms(&self, spans: &mut AccountSpans, terms: BookTerms) {
+    /// The steps that give a book the registry's grants, after an edit or a restore. The registry's figure includes what
+    /// was spent of grants that were taken back, which must not become available again.
+    fn regrant(&self, before: &AccountBook, granted: u64) -> impl Iterator<Item = BookStep> {
+        let void = granted.min(before.granted).saturating_sub(before.renewable);
+        let (granted, then) = if void == 0 || !self.registry.has(Feature::LastingTakeBacks) {
+            (granted, None)
+        } else if granted == before.granted {
+            // The count begins again in another unit.
+            (before.renewable, None)
+        } else {
+            (granted, Some(BookStep::TakeGrant(void, u64::MAX)))
+        };
+        std::iter::once(BookStep::Granted(granted)).chain(then)
+    }
+
+    fn follow_terms(&self, account: &UsageAccount, spans: &mut AccountSpans, terms: BookTerms) {
         let (next, now, old) = (self.next, self.now, spans.open.terms.clone());
         if let Some(window) = old.window.filter(|_| old.end <= now) {
-            let later =
+            let mut later =
                 if old.is_like(&terms) { terms.clone() } else { BookTerms { end: window.end(now), ..old.clone() } };
             let ends = std::iter::successors(Some(old.end), |end| Some(later.window?.end(*end))).skip(1);
             let idle = (1..=IDLE_WINDOWS_MAX).zip(ends).take_while(|(_, end)| *end <= now).last().map_or(0, |it| it.0);
+            // Other terms would have brought the account here, so the idle windows had the old ones, unless prorated.
+            let last = Wall(old.end.0.saturating_sub(1));
+            let was_whole = |it: &SubjectLimit| it.prorated(window, account.month_ended(last), last) == it.included;
+            if idle > 0 && self.registry.has(Feature::IdleDebts) && self.subject.is_some_and(was_whole) {
+                (later.amount, later.overage) = (old.amount, old.overage);
+            }
             spans.step_to(later, BookStep::WindowEnd(idle), next, now);
         }
         if terms != spans.open.terms {
