@@ -84,7 +84,9 @@ impl Figures {
         let of = |row: &Value| {
             let [used, estimated, unconfirmed, forgiven, held] =
                 ["used", "estimated", "unconfirmed", "forgiven", "held"].map(|name| row[name].as_i64().unwrap_or(0));
-            Self { used, estimated, unconfirmed: unconfirmed + forgiven, held }
+            // A record's `unconfirmed` includes what was forgiven. A report's row has no id, and lists the two apart.
+            let unconfirmed = if row["id"].is_null() { unconfirmed + forgiven } else { unconfirmed };
+            Self { used, estimated, unconfirmed, held }
         };
         rows.into_iter().map(of).fold(Self::default(), Self::add)
     }
