@@ -131,6 +131,10 @@ impl NodeSeller {
 }
 
 impl Seller for NodeSeller {
+    fn runs_old_programs(&self) -> bool {
+        std::env::var_os("QUORATE_OLD_PROGRAMS").is_some()
+    }
+
     fn now_ms(&self) -> u64 {
         self.site.now_ms()
     }
