@@ -179,11 +179,11 @@ features! {
     PathForms: 21, "`encoded-backslash` and `encoded-percent` in [`allow_in_path`](http.md#ambiguous-paths), and that field with `decide_only`";
     ProxyOptions: 21, "[`retry_on`, `hash:cookie:NAME`](upstreams.md), `method_override`, `rewrite.cookies`, `forward_auth.use_errors` and `cost.on_disconnect`";
     McpOptions: 21, "`scopes` on [MCP groups](mcp.md#scopes), and ids of sessions and tasks that [name their target](mcp.md#sessions)",
-        "The target is chosen by the caller, so a login or a change of targets can lose a session or a task.";    LastingTakeBacks: 22, "The [take-back of a grant](billing.md#changes-of-terms) outlasts a restore, and an edit of the limit's `unit`",
-        "The spent part of the grant can become available again.";    IdleDebts: 22, "Windows without use withhold [carried debt](billing.md#changes-of-terms) under the terms that they had",
+        "The target is chosen by the caller, so a login or a change of targets can lose a session or a task.";
+    LastingTakeBacks: 22, "The [take-back of a grant](billing.md#changes-of-terms) outlasts a restore, and an edit of the limit's `unit`",
+        "The spent part of the grant can become available again.";
+    IdleDebts: 22, "Windows without use withhold [carried debt](billing.md#changes-of-terms) under the terms that they had",
         "A later change of plan also applies to those windows, so it can cancel or revive the debt.";
-
-
 }
 
 impl Feature {
