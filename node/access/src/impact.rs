@@ -40,6 +40,8 @@ const NOTES_MAX: usize = 100;
 const ANONYMOUS: &str = "anonymous";
 /// The methods that are tested on a route that accepts every method.
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
+/// Further methods that are tested because a policy names them.
+const NAMED_METHODS_MAX: usize = 16;
 
 /// The effect of a change on who may use which routes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,6 +75,7 @@ pub struct AccessDifference {
 pub(crate) struct RouteVersion {
     route: Arc<CompiledRoute>,
     document: Route,
+    methods: Vec<String>,
     outlook: Option<PolicyOutlook>,
     /// Tells the teams of consumers. `None` in a cluster without teams.
     teams: Option<Registry>,
@@ -166,8 +169,8 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         if compared.is_empty() && anonymous.is_none() {
             continue;
         }
-        let old_side = old_route.and_then(|route| RouteVersion::new(before, route));
-        let new_side = new_route.and_then(|route| RouteVersion::new(after, route));
+        let old_side = old_route.and_then(|route| RouteVersion::new(before, old, route));
+        let new_side = new_route.and_then(|route| RouteVersion::new(after, &new, route));
         pairs += compared.len();
         evaluations += compared.len() * old_side.iter().chain(&new_side).map(RouteVersion::evaluations).sum::<usize>();
         if pairs > PAIRS_MAX || evaluations > EVALUATIONS_MAX {
@@ -331,16 +334,41 @@ impl AccessDifference {
     }
 }
 
+/// The methods whose decisions describe who may call a route. If it lists none, these are the common ones and those that
+/// its policies name, such as `HEAD`.
+#[must_use]
+pub fn tested_methods(compiled: &Compiled, route: &CompiledRoute) -> Vec<String> {
+    let written = route.written();
+    if !written.tools().is_empty() {
+        return vec!["POST".to_owned()];
+    }
+    if !written.methods.is_empty() {
+        return written.methods.iter().map(ToString::to_string).collect();
+    }
+    let is_further = |action: &String| {
+        !METHODS.contains(&action.as_str())
+            && action.parse().is_ok_and(|method| !compiled.features.is_mask_action(route, &method))
+    };
+    let named = route.policies.iter().flat_map(|policies| policies.named_actions()).filter(is_further);
+    METHODS.map(str::to_owned).into_iter().chain(named.take(NAMED_METHODS_MAX)).collect()
+}
+
 impl RouteVersion {
     /// Returns `None` if the route is unavailable, so that no request passes.
-    pub(crate) fn new(registry: &Registry, route: &Arc<CompiledRoute>) -> Option<Self> {
+    pub(crate) fn new(registry: &Registry, compiled: &Compiled, route: &Arc<CompiledRoute>) -> Option<Self> {
         route.upstream.as_ref().ok()?;
         let outlook = match &route.policies {
             Some(policies) => Some(PolicyOutlook::new(policies).ok()?),
             None => None,
         };
         let teams = registry.has_teams().then(|| registry.clone());
-        Some(Self { route: Arc::clone(route), document: route.written().clone(), outlook, teams })
+        Some(Self {
+            route: Arc::clone(route),
+            document: route.written().clone(),
+            methods: tested_methods(compiled, route),
+            outlook,
+            teams,
+        })
     }
 
     pub(crate) fn authenticate(&self) -> &Authenticate {
@@ -348,11 +376,7 @@ impl RouteVersion {
     }
 
     pub(crate) fn methods(&self) -> Vec<&str> {
-        match self.document.methods.as_slice() {
-            _ if !self.document.tools().is_empty() => vec!["POST"],
-            [] => METHODS.to_vec(),
-            listed => listed.iter().map(http::Method::as_str).collect(),
-        }
+        self.methods.iter().map(String::as_str).collect()
     }
 
     /// The most evaluations of a statement that one consumer takes.
@@ -457,6 +481,10 @@ policies:
             (
                 r#"policies: { writers: 'permit(principal in Role::"writer", action, resource);' }"#,
                 vec!["beta billing +[DELETE, PATCH, POST, PUT] -[] ?[] [writers]"],
+            ),
+            (
+                r#"policies: { rare: 'permit(principal in Role::"writer", action in [Action::"HEAD", Action::"PROPFIND"], resource);' }"#,
+                vec!["beta billing +[HEAD, PROPFIND] -[] ?[] [rare]"],
             ),
             (
                 "consumers: { acme: { roles: [writer] } }",

@@ -38,7 +38,7 @@ pub use identify::{
     KnownToken, Presented, ProvenCaller, ProvenCredential, TokenCache, accepts_canary, is_caller_of,
     remove_subprotocol_token, take_credentials,
 };
-pub use impact::{AccessDifference, AccessImpact, RollbackStates, access_impact};
+pub use impact::{AccessDifference, AccessImpact, RollbackStates, access_impact, tested_methods};
 pub use limits::{LimitSelection, billed_consumer, select_limits};
 pub use lookup::RouteLookup;
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};

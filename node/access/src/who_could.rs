@@ -75,7 +75,8 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
     let compiled = Compiled::new(registry, &Compiled::default());
     let mut access = RouteAccess::default();
     let found = compiled.routes.iter().find(|compiled| compiled.name == *route);
-    let Some((found, side)) = found.and_then(|found| Some((found, RouteVersion::new(registry, found)?))) else {
+    let Some((found, side)) = found.and_then(|found| Some((found, RouteVersion::new(registry, &compiled, found)?)))
+    else {
         access.notes.push(format!(
             "the route {route} could not serve then: an upstream, or something else it needs, was missing"
         ));

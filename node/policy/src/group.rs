@@ -5,7 +5,7 @@ use super::{ContextUse, Policy, Statement, action_uid};
 use cedar_policy::{ActionConstraint, Effect, EntityUid, PolicySet};
 use machine::Name;
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::{Arc, LazyLock, OnceLock},
 };
 
@@ -32,11 +32,13 @@ pub(crate) struct StatementSet {
     pub(crate) cedar: PolicySet,
     /// The parts for a [`crate::PolicyOutlook`], made on first use.
     pub(crate) partition: OnceLock<Result<[Arc<Self>; 3], String>>,
+    /// The actions that the statements name, found on first use.
+    pub(crate) actions: OnceLock<BTreeSet<String>>,
 }
 
 impl StatementSet {
     pub(crate) fn shared(cedar: PolicySet) -> Arc<Self> {
-        Arc::new(Self { cedar, partition: OnceLock::new() })
+        Arc::new(Self { cedar, ..Self::default() })
     }
 }
 

@@ -108,8 +108,7 @@ impl RoutePolicies {
     /// The actions that the statements name, in their scopes or their conditions.
     #[must_use]
     pub fn named_actions(&self) -> BTreeSet<String> {
-        let named = self.statements().flat_map(Policy::entity_literals).map(|uid| mention(&uid));
-        named.filter_map(|one| if let PolicyReference::Action(action) = one { Some(action) } else { None }).collect()
+        self.sets.iter().flat_map(|set| set.actions.get_or_init(|| actions_of(&set.cedar))).cloned().collect()
     }
 
     /// Whether one of these documents has a statement that can apply to the route.
@@ -117,6 +116,11 @@ impl RoutePolicies {
     pub fn are_of_any(&self, documents: &BTreeSet<&str>) -> bool {
         self.statements().any(|policy| documents.contains(document_of(policy.id().as_ref())))
     }
+}
+
+fn actions_of(set: &PolicySet) -> BTreeSet<String> {
+    let named = set.policies().flat_map(Policy::entity_literals).map(|uid| mention(&uid));
+    named.filter_map(|one| if let PolicyReference::Action(action) = one { Some(action) } else { None }).collect()
 }
 
 /// The name of a statement's document. A statement's id is `NAME` or, for example, `NAME#2`.

@@ -196,7 +196,8 @@ impl RollbackStates {
             (&self.now, current),
             (&self.result, Some(restored)),
         ];
-        let [before, bystander, now, result] = sides.map(|(state, route)| RouteVersion::new(&state.registry, route?));
+        let [before, bystander, now, result] =
+            sides.map(|(state, route)| RouteVersion::new(&state.registry, &state.compiled, route?));
         let regains_requests = has_more_requests(restored, current);
         let callers = consumers.iter().map(|name| (self.before.consumer(name), self.now.consumer(name)));
         callers.chain([(None, None)]).any(|(old, new)| {

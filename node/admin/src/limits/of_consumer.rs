@@ -26,10 +26,6 @@ const ROUTES_EVALUATED_MAX: usize = 200;
 const COMPARED_MAX: usize = 1_000;
 /// Subjects returned for one limit.
 const SUBJECTS_MAX: usize = 5;
-/// Further methods that are tried because a policy names them.
-const NAMED_METHODS_MAX: usize = 16;
-/// The methods for which policies are evaluated on a route that lists none.
-const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
 /// A team gets only its own limits, as its own routes use them.
 pub(super) fn limits(
@@ -159,16 +155,7 @@ fn may_call(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> 
         roles: consumer.roles.iter().map(Name::as_str).collect(),
         attributes: consumer.attributes.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect(),
     };
-    let permits = |method: &str| outlook.of(&principal, method).0 != Outlook::Denied;
-    if !written.methods.is_empty() {
-        return written.methods.iter().any(|method| permits(method.as_str()));
-    }
-    METHODS.into_iter().any(permits) || {
-        let named = policies.named_actions().into_iter().filter_map(|action| action.parse::<http::Method>().ok());
-        let further = named
-            .filter(|method| !METHODS.contains(&method.as_str()) && !compiled.features.is_mask_action(route, method));
-        further.take(NAMED_METHODS_MAX).any(|method| permits(method.as_str()))
-    }
+    access::tested_methods(compiled, route).iter().any(|method| outlook.of(&principal, method).0 != Outlook::Denied)
 }
 
 /// The consumer's subjects that have a bucket or an adjustment, emptiest first, and whether there may be more.
