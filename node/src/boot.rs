@@ -199,8 +199,13 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
 
     let traces = telemetry.as_ref().and_then(Telemetry::traces);
     let beginning = begin_serving(&settings, &prepared, &registrar, &publishing, unknown_key, traces);
-    let locked_out =
-        locked_out::wait(raft.clone(), prepared.trust.clone(), &prepared.identity, prepared.directory.path());
+    let locked_out = locked_out::wait(
+        raft.clone(),
+        prepared.trust.clone(),
+        &prepared.identity,
+        prepared.directory.path(),
+        settings.peers.clone(),
+    );
     let mut locked_out = Box::pin(locked_out);
     let begun = tokio::select! {
         begun = beginning => Ok(begun),

@@ -110,3 +110,33 @@ fn a_copy_from_before_two_ca_rotations_and_a_damaged_log_stop_with_the_remedy() 
     fs::write(&segment, bytes).unwrap();
     stops(node, "damaged at byte");
 }
+
+#[test]
+fn only_a_known_voter_stops_an_outdated_copy_wherever_it_has_moved() {
+    let mut cluster = Cluster::first("");
+    cluster.add(&["--learner"]);
+    let copy = copy(cluster.node_mut(2));
+    rotate(&cluster.ctl());
+    restore(cluster.node_mut(2), &copy);
+    cluster.node_mut(1).stop();
+
+    let other = Cluster::first("");
+    let node = cluster.node_mut(2);
+    node.run_with(|command| _ = command.env("QUORATE_CLUSTER_PEERS", &other.node(1).cluster));
+    let process = node.process.as_mut().unwrap();
+    eventually("the remedy is logged", || {
+        if process.stderr().contains("older than a CA rotation. Remove the member") {
+            Ok(())
+        } else {
+            Err(process.tail())
+        }
+    });
+    assert!(process.ended().is_none());
+    node.kill();
+
+    cluster.node_mut(1).renumber();
+    cluster.node_mut(1).run();
+    let moved = cluster.node(1).cluster.clone();
+    cluster.node_mut(2).environment.push(("QUORATE_CLUSTER_PEERS", moved));
+    stops(cluster.node_mut(2), "the cluster has retired the CA");
+}

@@ -2,8 +2,8 @@
 //! missed a rotation, or that starts from an older copy of its data directory. No member accepts it any more, and after
 //! two rotations it cannot verify their certificates either.
 //!
-//! A member's key outlasts every rotation. So the handshake here authenticates a voter by its registered key alone, and
-//! reads the cluster's CAs from its chain. Nothing is sent, and nothing that it shows becomes trusted.
+//! A member's key outlasts every rotation. So the handshake here proves only which key the peer holds, and reads
+//! the cluster's CAs from its chain. Nothing is sent, and nothing that it shows becomes trusted.
 
 use crate::{
     ANY_NODE,
@@ -21,14 +21,13 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// Whether the voter with this address and public key has retired this node's CA. `false` if that cannot be determined.
-/// The caller limits the time.
-pub async fn has_retired_own_ca(trust: &Trust, address: &str, voter_key: &[u8]) -> bool {
-    let (tls, Ok(shown)) = (trust.tls(), trust.shown()) else { return false };
-    let Some(own) = tls.authorities.iter().find(|authority| authority.sha256 == shown.authority_sha256) else {
-        return false;
-    };
-    chain_of(address, voter_key).await.is_some_and(|chain| supersedes(&chain, &own.certificate))
+/// The public key of the peer at this address, if its chain says that this node's CA is retired. Anyone can present such
+/// a chain, so it is proof only if the key is a voter's. The caller limits the time.
+pub async fn witness_of_retirement(trust: &Trust, address: &str) -> Option<Vec<u8>> {
+    let (tls, shown) = (trust.tls(), trust.shown().ok()?);
+    let own = tls.authorities.iter().find(|authority| authority.sha256 == shown.authority_sha256)?;
+    let chain = chain_of(address).await.filter(|chain| supersedes(chain, &own.certificate))?;
+    public_key(chain.first()?).ok()
 }
 
 /// Whether a chain has only CAs that came after `own`. A voter with earlier ones is itself out of date.
@@ -39,33 +38,30 @@ fn supersedes(chain: &[CertificateDer<'_>], own: &CertificateDer<'_>) -> bool {
         && authorities.all(|other| other.as_ref() != own.as_ref() && created(other) >= created(own))
 }
 
-/// The certificates that the holder of `key` presents at this address.
-async fn chain_of(address: &str, key: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
+/// The certificates that are presented at this address. The peer holds the key of the first.
+async fn chain_of(address: &str) -> Option<Vec<CertificateDer<'static>>> {
     let config = ClientConfig::builder_with_details(provider(), clock()).with_protocol_versions(&[&TLS13]).ok()?;
-    let config = config.dangerous().with_custom_certificate_verifier(Arc::new(RegisteredKey(key.to_vec())));
+    let config = config.dangerous().with_custom_certificate_verifier(Arc::new(AnyKeyHolder));
     let connector = TlsConnector::from(Arc::new(config.with_no_client_auth()));
     let stream = TcpStream::connect(address).await.ok()?;
     let tls = connector.connect(ServerName::try_from(ANY_NODE).ok()?, stream).await.ok()?;
     tls.get_ref().1.peer_certificates().map(<[_]>::to_vec)
 }
 
-/// Trusts only the peer that holds this public key.
+/// Checks only that the peer holds its certificate's key.
 #[derive(Debug)]
-struct RegisteredKey(Vec<u8>);
+struct AnyKeyHolder;
 
-impl ServerCertVerifier for RegisteredKey {
+impl ServerCertVerifier for AnyKeyHolder {
     fn verify_server_cert(
         &self,
-        end_entity: &CertificateDer<'_>,
+        _: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        match public_key(end_entity) {
-            Ok(key) if key == self.0 => Ok(ServerCertVerified::assertion()),
-            _ => Err(rustls::Error::General("the peer does not have the registered key".to_owned())),
-        }
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

@@ -148,7 +148,7 @@ pub fn wrong_date(life: &mut Life) -> anyhow::Result<()> {
     })
 }
 
-/// Starts a follower from an earlier copy of its disk, or takes such a copy. The node must catch up, or stop with the
+/// Starts a follower from an earlier copy of its disk, or takes such a copy. The node must catch up, or name the
 /// remedy, which the operator then follows.
 pub fn old_disk(life: &mut Life) -> anyhow::Result<()> {
     heal(life)?;
@@ -183,6 +183,10 @@ pub fn old_disk(life: &mut Life) -> anyhow::Result<()> {
     let revoked = Credential::Key(life.revoked.first().cloned().unwrap_or_default());
     life.until(&format!("{name} catches up, or stops"), |life| {
         life.status_for(place, &revoked, &format!("revoked-at-{name}"));
+        // It cannot be certain if all voters that it knows have been replaced.
+        if life.log(place, 5).contains("is older than a CA rotation") {
+            life.site.machines[place].kill();
+        }
         if life.site.machines[place].process.is_none() { Ok(()) } else { life.serves(place) }
     })?;
     if life.site.machines[place].process.is_some() {
