@@ -32,6 +32,8 @@ pub struct Condition {
     gateway: OnceLock<gateway::GatewayHandle>,
     /// When a check first found the node with a lease.
     leased_since: OnceLock<Instant>,
+    /// Whether a check has found the node serving.
+    has_served: AtomicBool,
     draining: AtomicBool,
 }
 
@@ -87,6 +89,7 @@ impl Condition {
             trust: OnceLock::new(),
             gateway: OnceLock::new(),
             leased_since: OnceLock::new(),
+            has_served: AtomicBool::new(false),
             draining: AtomicBool::new(false),
         }
     }
@@ -136,13 +139,14 @@ impl Condition {
         if local.authority_ms == 0 {
             return Err(NotReady::Isolated);
         }
-        // Otherwise the next restart of a rolling change would cause an election, which prolongs the wait for places
-        // beyond a request's patience.
+        if self.awaits_places(raft) { Err(NotReady::CatchingUp) } else { Ok(()) }
+    }
+
+    /// Whether a node that has a lease cannot get places yet. The next restart of a rolling change would cause an
+    /// election, which prolongs that wait beyond a request's patience.
+    fn awaits_places(&self, raft: &raft::Handle) -> bool {
         let is_new = self.leased_since.get_or_init(Instant::now).elapsed() < raft.timing().lease * TENANCY_LEASES_MAX;
-        if is_new && raft.awaits_tenancy() {
-            return Err(NotReady::CatchingUp);
-        }
-        Ok(())
+        is_new && raft.awaits_tenancy()
     }
 
     /// Whether the node can serve at least one route.
@@ -150,7 +154,13 @@ impl Condition {
     pub fn is_serving(&self) -> bool {
         let (Some(raft), Some(gateway)) = (self.raft.get(), self.gateway.get()) else { return false };
         let local = raft.local();
-        local.failed.is_none() && (local.authority_ms > 0 || gateway.status().serves_isolated)
+        // A node that has served without a lease must not leave the rotation when it gets one.
+        let can_serve = match local.authority_ms {
+            0 => gateway.status().serves_isolated,
+            _ => self.has_served.load(Ordering::Relaxed) || !self.awaits_places(raft),
+        };
+        self.has_served.fetch_or(can_serve, Ordering::Relaxed);
+        can_serve && local.failed.is_none()
     }
 
     /// The metrics in Prometheus' text format.

@@ -149,10 +149,15 @@ fn a_restarted_node_is_ready_only_once_it_can_get_places() {
     rig.cluster.ctl().apply("defaults: { allowance_wait: 6s }");
     rig.limit("again", "in_flight: 2, per: consumer");
     rig.send(1, "again", "length").ok();
-    assert_eq!(rig.cluster.node_mut(1).stop(), Some(0));
-    rig.cluster.node_mut(1).run();
-    rig.cluster.node_mut(1).wait_ready();
-    rig.send(1, "again", "length").ok();
+    for probe in ["/readyz", "/serving"] {
+        assert_eq!(rig.cluster.node_mut(1).stop(), Some(0));
+        rig.cluster.node_mut(1).run();
+        eventually(probe, || {
+            let answer = rig.cluster.node(1).ops().try_send(tests::client::get(probe))?;
+            if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
+        });
+        rig.send(1, "again", "length").ok();
+    }
 }
 
 #[test]

@@ -15,8 +15,6 @@ spec:
   serviceName: {{ .Release.Name }}-nodes
   # One after the other, the first pod would wait for a majority that is not started.
   podManagementPolicy: Parallel
-  # Longer than any lease. `/serving` does not wait until a restarted node gets places of `in_flight` limits.
-  minReadySeconds: 12
   selector:
     matchLabels: {{- include "selector" . | nindent 6 }}
   template:
