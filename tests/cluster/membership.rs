@@ -183,6 +183,16 @@ fn the_only_holder_of_the_ca_key_is_removed_only_after_it_has_handed_the_key_ove
 }
 
 #[test]
+fn moving_the_only_vote_warns_that_contexts_must_trust_the_next_voter() {
+    let mut cluster = Cluster::first("");
+    cluster.ctl().json(["cluster", "settings", "set", "--voters", "1"]);
+    cluster.add(&[]);
+    cluster.add(&[]);
+    let demoted = cluster.ctl().run(["--no-wait", "--yes", "members", "demote", "n1"]);
+    assert!(demoted.code == 0 && demoted.to_string().contains("cluster trust"), "{demoted}");
+}
+
+#[test]
 fn removing_all_voters_at_once_keeps_the_ca_key() {
     let mut cluster = Cluster::start(3);
     cluster.add(&[]);

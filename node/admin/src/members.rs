@@ -103,8 +103,8 @@ impl Admin {
             }
             notices = self.after_removal(&view.registry, id);
         }
-        if standing != MemberStanding::Eligible && self.raft().voters().contains(&id) && eligible(&view, id).len() == 1
-        {
+        let voters_left = eligible(&view, id).len().min(view.registry.settings.voters.into());
+        if standing != MemberStanding::Eligible && self.raft().voters().contains(&id) && voters_left == 1 {
             notices.push(ONE_VOTER_LEFT.to_owned());
         }
         if standing != MemberStanding::Eligible
