@@ -321,7 +321,7 @@ fn sweep() {
 /// A subnet that no interface of this machine uses. Concurrent harnesses start their search far apart.
 fn free_subnet(process: u32) -> anyhow::Result<[u8; 3]> {
     let addresses = ip(&["-o", "-4", "addr", "show"])?;
-    let [high, low, ..] = process.wrapping_mul(40_503).to_be_bytes();
+    let [.., high, low] = process.to_be_bytes();
     for step in 0..=u8::MAX {
         let subnet = [10, 64 + high % 128, low.wrapping_add(step)];
         let [a, b, c] = subnet;
