@@ -30,8 +30,9 @@ use std::{
 use story::{Call, Move, OLD_LEVEL, Opening, Story, Teller, law, shrink};
 
 const SEEDS: u64 = 120;
-/// A take-back meets an edit of the unit or a restore, an edit meets an account without its book, or a plan an old debt.
-const RARE_SEEDS: [u64; 7] = [379, 840, 1_032, 1_113, 2_043, 7_654, 9_513];
+/// A take-back meets an edit of the unit or a restore, an edit or a deletion meets an account without its book, a plan
+/// meets an old debt, or a late report a recreated limit.
+const RARE_SEEDS: [u64; 9] = [379, 840, 1_032, 1_113, 2_043, 7_654, 9_513, 10_929, 12_429];
 
 const MOVES: u64 = 50;
 
@@ -178,10 +179,10 @@ impl AccountRun {
         );
         self.prepare(needs_rest || self.judge.shop.offer.is_shadow);
         let Judge { seller, shop, transcript, opening, last_ms, .. } = &mut self.judge;
-        // Two edits within one review are one step. That makes a difference to a debt, and to the count in another unit.
+        // Two edits within one review are one step. That makes a difference to a debt, and to a parked count.
         seller.trio.is_crowded = self.is_crowded && shop.book().owed + shop.book().carried == 0;
-        if matches!(event, Event::Told(Move::SwitchUnit)) {
-            seller.trio.is_crowded = false;
+        if let Event::Told(edit @ (Move::SwitchUnit | Move::Window(_))) = event {
+            seller.trio.is_crowded &= matches!(edit, Move::Window(_));
             seller.trio.enter(Vec::new(), Vec::new());
         }
         match event {

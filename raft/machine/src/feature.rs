@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.10.0", level: 22 };
+const CURRENT: Release = Release { commit: None, version: "0.11.0", level: 23 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 16] = [
+pub const RELEASES: [Release; 17] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -38,6 +38,7 @@ pub const RELEASES: [Release; 16] = [
     Release { commit: Some("c7c14c6"), version: "0.7.0", level: 19 },
     Release { commit: Some("1e71800"), version: "0.8.0", level: 20 },
     Release { commit: Some("8ae5e62"), version: "0.9.0", level: 21 },
+    Release { commit: Some("46cece3"), version: "0.10.0", level: 22 },
     CURRENT,
 ];
 
@@ -184,6 +185,8 @@ features! {
         "The spent part of the grant can become available again.";
     IdleDebts: 22, "Windows without use withhold [carried debt](billing.md#changes-of-terms) under the terms that they had",
         "A later change of plan also applies to those windows, so it can cancel or revive the debt.";
+    SettledDeletions: 23, "Use that is reported after the deletion of its consumer or limit counts under the deleted terms alone",
+        "A recreated limit can withhold it once more. During an upgrade from 0.8.0, overage can be recorded as credit.";
 }
 
 impl Feature {
@@ -221,7 +224,7 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 8] = [
+    const PUBLISHED: [(&str, u32); 9] = [
         ("0.3.0", 15),
         ("0.4.0", 16),
         ("0.5.0", 17),
@@ -230,6 +233,7 @@ mod tests {
         ("0.8.0", 20),
         ("0.9.0", 21),
         ("0.10.0", 22),
+        ("0.11.0", 23),
     ];
 
     #[test]

@@ -70,6 +70,14 @@ impl<'a> Bookkeeper<'a> {
 
     fn store(&mut self, id: &Arc<BucketId>, before: Option<&UsageAccount>, mut account: UsageAccount) {
         let now = self.at.wall;
+        // The bucket takes a report after the account. Without the book, it would count a deleted period's last use again.
+        let awaited_report = |period: &Period| period.is_deleted() && !period.allowances.is_empty();
+        if account.periods.is_empty()
+            && self.registry.has(Feature::SettledDeletions)
+            && before.is_some_and(|it| it.periods.iter().any(awaited_report))
+        {
+            account.kept_until = account.kept_until.max(now.plus_ms(1));
+        }
         // A new book without a period has only what the bucket keeps by itself.
         let stays = !account.periods.is_empty()
             || now < account.kept_until

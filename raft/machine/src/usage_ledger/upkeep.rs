@@ -95,11 +95,21 @@ impl Bookkeeper<'_> {
                 self.follow_plan(&id);
                 continue;
             }
+            self.open_book_under(&id, before);
             self.edit(&id, |keeper, account| {
                 account.end_with_consumer(keeper.at.wall);
                 keeper.step(account, BookStep::Deletion);
             });
             self.restart_bucket(&id);
+        }
+    }
+
+    /// Opens a book that an upgrade has not reached yet. Only `before` still has the deleted consumer's balance and plan.
+    fn open_book_under(&mut self, id: &BucketId, before: &Registry) {
+        let lacks_book = self.buckets.ledger.accounts.get(id).is_some_and(|account| account.spans.is_none());
+        if lacks_book && before.has(Feature::SettledDeletions) {
+            let (registry, buckets) = (&mut before.clone(), &mut *self.buckets);
+            Bookkeeper { registry, buckets, at: self.at, next: self.next }.edit(id, |_, _| ());
         }
     }
 
