@@ -31,13 +31,14 @@ build() {
     -p quorate -p quoratectl "${@:2}"
 }
 
-# The programs that make the load need no optimisation.
+# The programs that make the load are built as for docs/performance.md: only their own crate is optimised.
+clients=(--locked --profile test --config profile.test.package.tests.opt-level=2 -p tests -p quoratectl)
 train() {
-  QUORATE_BIN_DIR=$work LLVM_PROFILE_FILE=$work/counts/$1/%m.profraw cargo bench --locked --profile test -p tests -p quoratectl --bench "$1" -- "${@:2}"
+  QUORATE_BIN_DIR=$work LLVM_PROFILE_FILE=$work/counts/$1/%m.profraw cargo bench "${clients[@]}" --bench "$1" -- "${@:2}"
 }
 
 RUSTC_WRAPPER=$PWD/deploy/pgo/rustc build -Cprofile-generate --bin quorate
-cargo build --locked --profile test -p tests -p quoratectl --bin quoratectl --bench peers
+cargo build "${clients[@]}" --bin quoratectl --bench peers
 install "$built/quorate" "$target/debug/quoratectl" "$work/"
 
 # Code that no benchmark reaches is optimised for size, so a feature whose speed matters needs a benchmark here.
