@@ -32,7 +32,7 @@ use story::{Call, Move, OLD_LEVEL, Opening, Story, Teller, law, shrink};
 const SEEDS: u64 = 120;
 /// A take-back meets an edit of the unit or a restore, an edit or a deletion meets an account without its book, a plan
 /// meets an old debt, or a late report a recreated limit.
-const RARE_SEEDS: [u64; 9] = [379, 840, 1_032, 1_113, 2_043, 7_654, 9_513, 10_929, 12_429];
+const RARE_SEEDS: [u64; 12] = [379, 840, 1_032, 1_113, 2_043, 7_654, 9_513, 10_929, 12_429, 22_980, 25_362, 96_880_378];
 
 const MOVES: u64 = 50;
 
@@ -179,10 +179,12 @@ impl AccountRun {
         );
         self.prepare(needs_rest || self.judge.shop.offer.is_shadow);
         let Judge { seller, shop, transcript, opening, last_ms, .. } = &mut self.judge;
-        // Two edits within one review are one step. That makes a difference to a debt, and to a parked count.
+        // Two edits within one review are one step. That makes a difference to debts, estimates and parked counts.
         seller.trio.is_crowded = self.is_crowded && shop.book().owed + shop.book().carried == 0;
-        if let Event::Told(edit @ (Move::SwitchUnit | Move::Window(_))) = event {
-            seller.trio.is_crowded &= matches!(edit, Move::Window(_));
+        if let Event::Told(edit @ (Move::SwitchUnit | Move::Window(_) | Move::SwitchMode | Move::Amounts { .. })) =
+            event
+        {
+            seller.trio.is_crowded &= !matches!(edit, Move::SwitchUnit);
             seller.trio.enter(Vec::new(), Vec::new());
         }
         match event {
@@ -237,8 +239,9 @@ impl AccountRun {
             transcript.push(format!("End of {:?}", call.call));
             *has_late_use |= call.call.costs > Some(call.call.reserves);
             seller.end(call);
-            // Other nodes repeat a denial for half a second.
-            seller.calm_us = seller.muted_us() + 700_000;
+            // Other nodes repeat a denial for half a second. What a call within its reservation adds to a debt is known
+            // only at the next regular report.
+            seller.calm_us = seller.muted_us() + if shop.book().carried > 0 { 3 * SECOND_US } else { 700_000 };
         }
         *has_late_use |= seller.muted_us() > seller.trio.now_us;
         let calls = || self.running.iter().map(|(_, running)| running.call);
@@ -274,8 +277,8 @@ impl AccountRun {
     /// The use is billed once. Both windows may withhold it, until a reset.
     fn leap(&mut self) -> Judged {
         let Judge { seller, shop, withheld, .. } = &mut self.judge;
-        // An overrun that is reported after the leap is late use, which `ledger` checks.
-        seller.wait(seller.calm_us.saturating_sub(seller.trio.now_us));
+        // An overrun or an ended span that is reported after the leap is late use, which `ledger` checks.
+        seller.wait(seller.calm_us.max(seller.muted_us() + 50_000) - seller.trio.now_us);
         seller.jump_to(shop.end_ms);
         seller.wait(3 * SECOND_US);
         *withheld = shop.book().total().cast_unsigned() + 1;
@@ -296,7 +299,7 @@ impl AccountRun {
         self.judge.take(&Move::Calls(Vec::from_iter(call)))?;
         self.judge.seller.wait(5 * SECOND_US);
         self.judge.shop.overridden = None;
-        self.judge.shop.step(|_| ());
+        self.judge.shop.follow_terms();
         Ok(())
     }
 

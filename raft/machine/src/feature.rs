@@ -185,8 +185,12 @@ features! {
         "The spent part of the grant can become available again.";
     IdleDebts: 22, "Windows without use withhold [carried debt](billing.md#changes-of-terms) under the terms that they had",
         "A later change of plan also applies to those windows, so it can cancel or revive the debt.";
-    SettledDeletions: 23, "Use that is reported after the deletion of its consumer or limit counts under the deleted terms alone",
-        "A recreated limit can withhold it once more. During an upgrade from 0.8.0, overage can be recorded as credit.";
+    SettledDeletions: 23, "Use that is reported after the deletion of its limit counts under that limit alone",
+        "A recreated limit can withhold it once more.";
+    OrderedReviews: 23, "An upgrade or an edit of a quota reaches an account before any later change of its consumer",
+        "If the consumer is changed or deleted within seconds, a month can get the wrong end, or overage can be recorded as credit.";
+    SharedOpenings: 23, "The upgrade from 0.8.0 keeps the room of a shared account that has lost a member",
+        "Spent credit can become available again.";
 }
 
 impl Feature {

@@ -353,7 +353,9 @@ impl<S: Seller> Judge<S> {
             self.opening = Opening::Newest;
             return Ok(());
         };
-        let counts = |of: &Figures| Figures { records: Vec::new(), ..*of };
+        // Level 20 shows room that a shadow quota has counted as used.
+        let least = if self.shop.offer.is_shadow { before.left } else { 0 };
+        let counts = |of: &Figures| Figures { records: Vec::new(), left: of.left.max(least), ..*of };
         let is_unchanged = |seen: &Figures| {
             same("Upgrade", &counts(seen), &counts(&before))?;
             same("Upgrade", &seen.records.get(..before.records.len()), &Some(before.records.as_slice()))

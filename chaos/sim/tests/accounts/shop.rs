@@ -145,7 +145,8 @@ impl Shop {
             }
             Write::Override(amount, _) => {
                 self.overridden = amount;
-                self.command(|_| ());
+                self.follow_terms();
+                self.stepped.label();
             }
             Write::Grant(order) => {
                 self.orders.push(order);
@@ -163,6 +164,11 @@ impl Shop {
                 self.command(|book| book.reset(granted));
             }
         }
+        self.follow_terms();
+    }
+
+    /// A change that leaves the terms as they are is no step.
+    pub fn follow_terms(&mut self) {
         if self.terms() != self.stepped.terms {
             self.step(|_| ());
         }

@@ -13,6 +13,7 @@ use super::{
     spans::{AccountSpans, BookSpan, FoldedSpan},
 };
 use crate::{
+    Feature,
     allowance::BucketId,
     bucket::{AllowanceId, Bucket},
 };
@@ -35,7 +36,9 @@ impl Bookkeeper<'_> {
         // A meter keeps its count in another unit until the next use.
         let has_same_unit = account.periods.last().is_none_or(|last| last.terms.labels.unit == spans.open.terms.unit);
         if let Some(bucket) = bucket.filter(|_| has_same_unit) {
-            account.adopt_meter(&mut spans, &bucket);
+            let is_shared =
+                self.registry.terms_of(&id.limit).consumer_part.as_ref().is_some_and(|it| it.is_shared(&id.subject));
+            account.adopt_meter(&mut spans, &bucket, is_shared && self.registry.has(Feature::SharedOpenings));
         }
         spans.past.folded = (0..account.periods.len())
             .flat_map(|place| account.folded(place, &spans, self.has_lost_balance(id, account, place)))
@@ -108,8 +111,8 @@ impl UsageAccount {
         book
     }
 
-    /// Adds what only the meter has counted.
-    fn adopt_meter(&self, spans: &mut AccountSpans, bucket: &Bucket) {
+    /// Adds what only the meter has counted. A shared account has gone on counting in the period of a deleted member.
+    fn adopt_meter(&self, spans: &mut AccountSpans, bucket: &Bucket, is_shared: bool) {
         let (counts, terms, book) = (bucket.quota_use(), &spans.open.terms, &mut *spans.base);
         // After an edit of the window, the count has begun in an earlier period.
         let listed = bucket
@@ -131,7 +134,9 @@ impl UsageAccount {
         spans.past.forgiven.sort_unstable();
         book.apply(BookStep::Inherit(counts.used, lost), [terms; 2], 0);
         book.carried = counts.carried;
-        let is_counting = |last: &Period| last.window().is_same_window(terms) && !last.ends_row();
+        let is_counting = |last: &Period| {
+            last.window().is_same_window(terms) && (!last.ends_row() || (is_shared && last.is_deleted()))
+        };
         if self.periods.last().is_some_and(is_counting) && terms.amount.max(terms.overage) < u64::MAX {
             let remainder = bucket.rule().burst().saturating_sub(counts.used).saturating_sub(counts.carried);
             let beyond = book.absorb(terms, book.room(terms).saturating_sub(remainder));

@@ -46,7 +46,11 @@ impl Bookkeeper<'_> {
         }
         let consumers = self.registry.consumers.clone();
         let changed = before.consumers.diff(&consumers).filter(|_| !self.buckets.ledger.accounts.is_empty());
-        for difference in changed.collect::<Vec<_>>() {
+        let changed: Vec<_> = changed.collect();
+        for DiffItem::Add(name, _) | DiffItem::Update { old: (name, _), .. } | DiffItem::Remove(name, _) in &changed {
+            self.review_before_change(name, before);
+        }
+        for difference in changed {
             match difference {
                 DiffItem::Update { old: (name, old), new: (_, new) } if old.attributes != new.attributes => {
                     self.accounts_of(name, before).iter().for_each(|id| self.follow_plan(id));
@@ -95,7 +99,6 @@ impl Bookkeeper<'_> {
                 self.follow_plan(&id);
                 continue;
             }
-            self.open_book_under(&id, before);
             self.edit(&id, |keeper, account| {
                 account.end_with_consumer(keeper.at.wall);
                 keeper.step(account, BookStep::Deletion);
@@ -104,12 +107,26 @@ impl Bookkeeper<'_> {
         }
     }
 
-    /// Opens a book that an upgrade has not reached yet. Only `before` still has the deleted consumer's balance and plan.
-    fn open_book_under(&mut self, id: &BucketId, before: &Registry) {
-        let lacks_book = self.buckets.ledger.accounts.get(id).is_some_and(|account| account.spans.is_none());
-        if lacks_book && before.has(Feature::SettledDeletions) {
-            let (registry, buckets) = (&mut before.clone(), &mut *self.buckets);
-            Bookkeeper { registry, buckets, at: self.at, next: self.next }.edit(id, |_, _| ());
+    /// Reviews a consumer's accounts now, if an upgrade or an edit has not reached them yet. Only `before` still has the
+    /// balance, the plan and the billing day that applied to it.
+    fn review_before_change(&mut self, consumer: &Name, before: &Registry) {
+        if self.buckets.ledger.counters.reviewing.is_empty() || !before.has(Feature::OrderedReviews) {
+            return;
+        }
+        for id in self.accounts_of(consumer, before) {
+            let is_unseen =
+                self.buckets.ledger.counters.reviewing.iter().any(|next| next.limit == id.limit && *next <= id);
+            if !is_unseen || before.limits.get(&id.limit) != self.registry.limits.get(&id.limit) {
+                continue;
+            }
+            let adjustment = |of: &Registry| of.adjustments.get(&id.limit, &id.subject).cloned();
+            let mut earlier = before.clone();
+            adjustment(self.registry).into_iter().for_each(|it| _ = earlier.adjustments.put(&id, it));
+            Bookkeeper { registry: &mut earlier, buckets: self.buckets, at: self.at, next: self.next }
+                .edit(&id, |_, _| ());
+            if let Some(restated) = adjustment(self.registry).and(adjustment(&earlier)) {
+                self.registry.adjustments.put(&id, restated);
+            }
         }
     }
 
