@@ -79,8 +79,10 @@ fn compare(life: &mut Life, closed: &[&str]) -> Result<(), Mismatch> {
     let mut deficits = Vec::new();
     for (customer, account) in &life.billing.accounts {
         let is_own = |row: &&Value| row["subject"] == customer.as_str();
-        let rows: Vec<&Value> = list(&report).iter().filter(is_own).collect();
-        let open = Figures::open(&rows, Figures::sum(kept.iter().filter(is_own)), closed.contains(&customer.as_str()));
+        let is_compared = |row: &&Value| is_own(row) && !is_of_expired_window(row, &kept);
+        let rows: Vec<&Value> = list(&report).iter().filter(is_compared).collect();
+        let open =
+            Figures::open(&rows, Figures::sum(kept.iter().filter(is_compared)), closed.contains(&customer.as_str()));
         let billed = Figures::sum(life.billing.records.values().filter(is_own));
         let received = life.backend.received(&paid_path(customer)).cast_signed();
         let deficit = open.and_then(|open| account.check(billed + open, received)).map_err(|why| {
@@ -94,6 +96,15 @@ fn compare(life: &mut Life, closed: &[&str]) -> Result<(), Mismatch> {
         account.tighten(deficit);
     }
     Ok(())
+}
+
+/// Whether only an operator's late correction is left of the window of a row or a record. It can be negative, which no
+/// report can show.
+fn is_of_expired_window(row: &Value, kept: &[Value]) -> bool {
+    let corrections = kept.iter().filter(|it| !it["reason"].is_null() && it["subject"] == row["subject"]);
+    corrections
+        .filter(|it| (it["window_start"].as_str()..it["window_end"].as_str()).contains(&row["window_start"].as_str()))
+        .any(|it| kept.iter().all(|original| original["id"] != it["corrects"]))
 }
 
 /// Stores the records after the stored cursor. It may have expired only after a window of a minute.
@@ -304,6 +315,16 @@ mod tests {
 
     fn has(outcome: Result<(), Mismatch>, words: &str) -> bool {
         format!("{outcome:?}").contains(words)
+    }
+
+    #[test]
+    fn a_window_is_compared_until_its_corrected_record_expires() {
+        let (original, mut correction, mut later) = (record("a", 3), record("b", -1), record("c", 2));
+        (correction["corrects"], correction["reason"]) = ("a".into(), "ticket".into());
+        later["window_start"] = original["window_end"].clone();
+        let kept = [original, correction, later];
+        assert!(!is_of_expired_window(&kept[1], &kept));
+        assert!(is_of_expired_window(&kept[1], &kept[1..]) && !is_of_expired_window(&kept[2], &kept[1..]));
     }
 
     #[test]
