@@ -216,10 +216,14 @@ impl<'r> Recheck<'r> {
 /// Whether the decision of the route that matches now also holds for the route that the request was prepared for.
 fn can_stand_for(current: &CompiledRoute, access: &AuthorizedRequest<'_>, identity: Option<&Identity>) -> bool {
     let first = access.route;
-    // A route that looks in other places could find a credential in a request that was anonymous.
-    let is_read = !current.authenticate.identifies()
-        || current.identifies_like(first)
-        || identity.is_some_and(|it| it.is_read_at(current, access.credential));
+    let is_read = match identity {
+        Some(it) => {
+            current.authenticate.is_open()
+                || current.identifies_like(first)
+                || it.is_read_at(current, access.credential)
+        }
+        None => current.finds_no_more_than(first),
+    };
     let is_identified = is_read && access::is_caller_of(current, identity);
     let has_same_destination = current.destination() == first.destination();
     let is_equivalent = if current.name == first.name {

@@ -63,6 +63,15 @@ impl CompiledRoute {
             && (self.authenticate.places().next().is_none() || self.cors_settings() == other.cors_settings())
     }
 
+    /// Whether this route finds no credential in a request in which `other` has found none.
+    #[must_use]
+    pub fn finds_no_more_than(&self, other: &Self) -> bool {
+        !self.authenticate.identifies()
+            || (self.authenticate.methods().iter().all(|method| other.authenticate.methods().contains(method))
+                && self.key_headers.iter().all(|header| other.key_headers.contains(header))
+                && (self.authenticate.places().next().is_none() || self.cors_settings() == other.cors_settings()))
+    }
+
     fn has_options_of(&self, other: &Self) -> bool {
         let own = &*self.source.1;
         // Every field is named, so that a new one does not compile until it is classified here.
