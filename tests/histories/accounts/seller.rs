@@ -30,6 +30,7 @@ pub struct NodeSeller {
     key: Option<String>,
     saved_key: Option<String>,
     touches: u64,
+    is_finalized: bool,
 }
 
 impl NodeSeller {
@@ -48,7 +49,7 @@ impl NodeSeller {
             let cost = seen.headers.get("x-cost").map(|cost| ("x-cost", cost.to_str().unwrap().to_owned()));
             Reply { headers: Vec::from_iter(cost), ..Reply::default() }
         });
-        Self { site, upstream, key: None, saved_key: None, touches: 0 }
+        Self { site, upstream, key: None, saved_key: None, touches: 0, is_finalized: opening == Opening::Newest }
     }
 
     fn post(&mut self, method: &str, mut body: Value) -> Value {
@@ -97,7 +98,7 @@ impl NodeSeller {
     }
 
     /// The node may still be settling the last call. A rejection with a short wait is therefore repeated until it is
-    /// final, but it stays a rejection.
+    /// final, but it stays a rejection. Level 20's rejections are not judged, so there the last response counts.
     fn call_alone(&mut self, request: &str) -> Response {
         let is_final = |it: &Response| it.status != 429 || it.retry_after.is_none_or(|wait| wait > UNCERTAIN_S);
         let mut response = self.site.gateway.ask(request.to_owned());
@@ -108,7 +109,7 @@ impl NodeSeller {
             }
             is_final(&response)
         });
-        Response { status, ..response }
+        if self.is_finalized { Response { status, ..response } } else { response }
     }
 
     /// The use is read first, so that the other figures include all of it.
@@ -235,6 +236,7 @@ impl Seller for NodeSeller {
     }
 
     fn finalize(&mut self) {
+        self.is_finalized = true;
         if std::mem::replace(&mut self.site.node.program, programs::quorate().to_owned()) != programs::quorate() {
             self.site.restart();
         }
