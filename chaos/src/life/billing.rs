@@ -80,7 +80,7 @@ fn compare(life: &mut Life, closed: &[&str]) -> Result<(), Mismatch> {
     for (customer, account) in &life.billing.accounts {
         let is_own = |row: &&Value| row["subject"] == customer.as_str();
         let is_compared = |row: &&Value| is_own(row) && !is_of_expired_window(row, &kept);
-        let rows: Vec<&Value> = list(&report).iter().filter(is_compared).collect();
+        let rows: Vec<&Value> = list(&report).iter().filter(is_own).collect();
         let open =
             Figures::open(&rows, Figures::sum(kept.iter().filter(is_compared)), closed.contains(&customer.as_str()));
         let billed = Figures::sum(life.billing.records.values().filter(is_own));
@@ -98,8 +98,7 @@ fn compare(life: &mut Life, closed: &[&str]) -> Result<(), Mismatch> {
     Ok(())
 }
 
-/// Whether only an operator's late correction is left of the window of a row or a record. It can be negative, which no
-/// report can show.
+/// Whether only an operator's late correction is left of the window of a record. The report has no such window.
 fn is_of_expired_window(row: &Value, kept: &[Value]) -> bool {
     let corrections = kept.iter().filter(|it| !it["reason"].is_null() && it["subject"] == row["subject"]);
     corrections

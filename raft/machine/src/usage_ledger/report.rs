@@ -42,7 +42,10 @@ impl UsageLedger {
     pub(crate) fn rows(&self, id: &BucketId, bucket: Option<&Bucket>, now: Wall) -> Vec<WindowUsage> {
         let mut rows: BTreeMap<(Wall, Wall), ReportRow> = BTreeMap::new();
         for record in self.records.of(id) {
-            ReportRow::add(&mut rows, record);
+            // A late correction outlasts its record, and says nothing about the window by itself.
+            if record.corrects.is_none() || rows.contains_key(&(record.row, record.window_end)) {
+                ReportRow::add(&mut rows, record);
+            }
         }
         let marks = self.marks.get(&id.limit).cloned().unwrap_or_default();
         for period in self.accounts.get(id).iter().flat_map(|account| &account.periods) {

@@ -132,6 +132,7 @@ fn a_late_correction_is_kept_although_its_record_has_expired() {
     shop.report(close);
     shop.pass(HOUR_MS - 1);
     assert_eq!(shop.figures(), [(6, 0, 0)]);
+    assert_eq!(shop.rows(ReportedWindow::All), [], "a correction alone is not the use of its window");
     shop.pass(1);
     assert_eq!(shop.figures(), []);
 }
