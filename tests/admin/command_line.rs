@@ -59,6 +59,7 @@ fn the_version_of_a_release_build_includes_its_commit() {
         let (mut command, package) = (Command::new(&script), folder.path().join(package));
         std::fs::create_dir_all(&package).unwrap();
         command.current_dir(package).env("PROFILE", profile).env("CARGO_PKG_VERSION", "1.2.3");
+        command.env_remove("QUORATE_COMMIT_TIME");
         command.env_remove("QUORATE_COMMIT").envs(given.map(|commit| ("QUORATE_COMMIT", commit)));
         let said = String::from_utf8(command.output().unwrap().stdout).unwrap();
         let (_, version) = said.trim_end().split_once("cargo::rustc-env=QUORATE_VERSION=").expect("a version");
