@@ -22,6 +22,8 @@ const JOIN_SECRET_CHARS_MIN: usize = 32;
 const OPENING_CHARS: usize = 12;
 /// Characters of base64 in which they must be found. Keeps the search linear.
 const OPENING_ENCODED_MAX: usize = 96;
+/// Characters of the shortest signature of a token, which has 256 bits.
+const SIGNATURE_CHARS_MIN: usize = 43;
 /// A shorter text holds no more of a key than its id, and no token.
 const SECRET_TEXT_BYTES_MIN: usize = KEY_PREFIX.len() + ID_CHARS + 1;
 
@@ -113,7 +115,8 @@ fn found(text: &str) -> impl Iterator<Item = Range<usize>> {
                     let length = rest.iter().take_while(|byte| **byte == b'.' || is_base64(byte)).count();
                     // A later start among the same parts would have no more dots.
                     no_token_before = start + length;
-                    rest.get(..length).and_then(web_token_length)
+                    let follows_dot = bytes.get(..start).is_some_and(|before| before.ends_with(b"."));
+                    rest.get(..length).and_then(|parts| web_token_length(parts, follows_dot))
                 }
                 _ => None,
             };
@@ -143,10 +146,13 @@ fn join_token_length(text: &[u8]) -> Option<usize> {
 }
 
 /// A header and at least two further parts. All parts count, so that no signature remains if tokens follow each other.
-fn web_token_length(parts: &[u8]) -> Option<usize> {
+/// After a dot, claims and a signature are enough: a damaged or escaped header is easily restored.
+fn web_token_length(parts: &[u8], follows_dot: bool) -> Option<usize> {
     // A dot at the end may be that of a sentence.
     let last = parts.iter().rposition(is_base64)?;
-    (parts.split(|byte| *byte == b'.').count() > 2).then_some(last + 1)
+    let mut further = parts.split(|byte| *byte == b'.').skip(1);
+    let is_signed = further.next()?.len() >= SIGNATURE_CHARS_MIN;
+    (further.next().is_some() || (follows_dot && is_signed)).then_some(last + 1)
 }
 
 /// Whether a text begins with base64 that decodes to the start of a JSON object, with or without white space.
@@ -209,6 +215,11 @@ mod tests {
             (format!("QK_ABCDEFGHIJKLMNOP_{}", "S".repeat(50)), "qk_ABCDEFGHIJKLMNOP_…", false),
             (format!("qj_{}", "S".repeat(42)), "REDACTED", true),
             (format!("eyJa.{TOKEN}."), "eyJa.REDACTED.", true),
+            (
+                format!("%2565yJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhbm5hIn0.{}", "S".repeat(43)),
+                "%2565yJhbGciOiJIUzI1NiJ9.REDACTED",
+                true,
+            ),
             (format!("{TOKEN}-{TOKEN}"), "REDACTED", true),
             ("eyJhbGciOiJIUzI1NiJ9.eyJqk_aaaaaaaaaaaaaaaaaaaa.c2ln".to_owned(), "REDACTED", true),
             ("ewogICJhbGciOiAiSFMyNTYiCn0.e30.c2ln".to_owned(), "REDACTED", true),
