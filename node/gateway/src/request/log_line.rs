@@ -134,12 +134,8 @@ fn redacted<'p>(context: &RequestContext, whole: &'p str) -> Cow<'p, str> {
     let mut path = credential::without_secrets(whole);
     let is_lenient = || context.record.route().is_some_and(|route| !route.paths_may_hold.is_empty());
     if (context.record.stage == Stage::Route || is_lenient()) && whole.contains('%') {
-        // The request may have been rejected before its percent-escapes were normalized, or be encoded twice.
-        let once = percent_decode_str(whole).decode_utf8_lossy();
-        let decoded = percent_decode_str(&once).decode_utf8_lossy();
-        if let Cow::Owned(cut) = credential::without_secrets(&decoded) {
-            path = Cow::Owned(cut);
-        }
+        // The request may have been rejected before its percent-escapes were normalized, or be encoded repeatedly.
+        path = without_escaped_secrets(whole).map_or(path, Cow::Owned);
     }
     // All masks apply: readers of the log are exempt from none.
     let masks =
@@ -149,6 +145,19 @@ fn redacted<'p>(context: &RequestContext, whole: &'p str) -> Cow<'p, str> {
     let decoded = path.contains('%').then(|| percent_decode_str(&path).decode_utf8_lossy().into_owned());
     let masked = decoded.and_then(|decoded| masks.logged(&decoded)).or_else(|| masks.logged(&path));
     masked.map_or(path, Cow::Owned)
+}
+
+/// The decoded path without its secrets; `None` if it has none. Each further layer of encoding adds `25` after a `%`.
+fn without_escaped_secrets(path: &str) -> Option<String> {
+    let once = percent_decode_str(path).decode_utf8_lossy();
+    let twice = percent_decode_str(&once).decode_utf8_lossy();
+    let cut = credential::without_secrets(&twice);
+    let flattened = cut.split('%').map(|rest| rest.trim_start_matches("25")).collect::<Vec<_>>().join("%");
+    let innermost = percent_decode_str(&flattened).decode_utf8_lossy();
+    match (credential::without_secrets(&innermost), cut) {
+        (Cow::Owned(cut), _) | (_, Cow::Owned(cut)) => Some(cut),
+        _ => None,
+    }
 }
 
 /// Appends the method and the tool of an MCP message. The client chooses both, so they are scrubbed like the path.
@@ -274,5 +283,14 @@ mod tests {
             prop_assert_eq!(json["a"].as_str().unwrap(), text);
             prop_assert!(!line.contains('\n'));
         }
+    }
+
+    #[test]
+    fn a_key_is_cut_under_any_number_of_escapes() {
+        for layers in [0, 1, 2, 70] {
+            let path = format!("/%{}71k_abcdefghijklmnop_{}", "25".repeat(layers), "s".repeat(58));
+            assert_eq!(super::without_escaped_secrets(&path).as_deref(), Some("/qk_abcdefghijklmnop_…"), "{layers}");
+        }
+        assert_eq!(super::without_escaped_secrets("/a%252520b"), None);
     }
 }
