@@ -122,8 +122,10 @@ async fn percent_encoded_values_are_masked_in_the_recorded_path() {
     let text = resources(&upstream.url())
         .replace("authenticate: [none]", "authenticate: [none], mask: [{ find: [email, card] }]");
     let cluster = Cluster::start_with(with, &text).await;
-    for path in ["/open/ann%40example.com", "/open/4111%201111%201111%201111"] {
-        ask(cluster.address(), get(path, "")).await;
+    let once = ["/open/ann%40example.com", "/open/4111%201111%201111%201111"];
+    let encoded = |layers| once.map(|path| path.replace('%', &format!("%{}", "25".repeat(layers))));
+    for path in [0, 1, 2, 70].into_iter().flat_map(encoded) {
+        ask(cluster.address(), get(&path, "")).await;
         let trace = soon("a trace", traces.recv()).await.unwrap();
         let (_, traced) = trace.spans[0].attributes.iter().find(|(name, _)| *name == "url.path").unwrap();
         assert!(format!("{traced:?}").contains("\"/open/***\""), "{traced:?}");
