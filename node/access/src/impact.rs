@@ -171,6 +171,9 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         }
         let old_side = old_route.and_then(|route| RouteVersion::new(before, old, route));
         let new_side = new_route.and_then(|route| RouteVersion::new(after, &new, route));
+        if impact.notes.len() <= 2 * NOTES_MAX {
+            impact.notes.extend(new_side.iter().chain(&old_side).find_map(RouteVersion::untested_methods));
+        }
         pairs += compared.len();
         evaluations += compared.len() * old_side.iter().chain(&new_side).map(RouteVersion::evaluations).sum::<usize>();
         if pairs > PAIRS_MAX || evaluations > EVALUATIONS_MAX {
@@ -379,6 +382,16 @@ impl RouteVersion {
         self.methods.iter().map(String::as_str).collect()
     }
 
+    /// A note, if the route's policies may name methods that are not tested.
+    pub(crate) fn untested_methods(&self) -> Option<String> {
+        let last =
+            self.methods.get(METHODS.len() + NAMED_METHODS_MAX - 1).filter(|_| self.document.methods.is_empty())?;
+        let route = &self.route.name;
+        Some(format!(
+            "of the uncommon methods that policies name, only those up to {last} were tested, in name order: list the methods of the route {route}"
+        ))
+    }
+
     /// The most evaluations of a statement that one consumer takes.
     fn evaluations(&self) -> usize {
         self.methods().len() * self.outlook.as_ref().map_or(0, PolicyOutlook::statements)
@@ -468,6 +481,17 @@ policies:
             format!("{consumer} {route} +{gains:?} -{loses:?} ?{depends:?} {policies:?}").replace('"', "")
         });
         told.chain(impact.notes.iter().cloned()).collect()
+    }
+
+    #[test]
+    fn methods_beyond_the_maximum_get_a_note() {
+        for (last, expected) in [('O', 0), ('Z', 1)] {
+            let actions = Vec::from_iter(('A'..=last).map(|letter| format!(r#"Action::"X{letter}""#))).join(", ");
+            let told = told(&format!("policies: {{ many: 'permit(principal, action in [{actions}], resource);' }}"));
+            let notes = Vec::from_iter(told.iter().filter(|line| line.contains("were tested")));
+            assert_eq!(notes.len(), expected, "{told:?}");
+            assert!(notes.iter().all(|note| note.contains("up to XP") && note.ends_with("billing")), "{notes:?}");
+        }
     }
 
     #[test]

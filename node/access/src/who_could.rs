@@ -87,6 +87,7 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
         access.is_open = true;
         return Some(access);
     }
+    access.notes.extend(side.untested_methods());
     if authenticate.admits_anonymous() {
         let MethodsAllowed { always, depends } = methods(&side, &Principal::ANONYMOUS);
         for (methods, extent) in [(always, ""), (depends, " for some requests")] {
