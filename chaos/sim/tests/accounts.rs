@@ -32,7 +32,8 @@ use story::{Call, Move, OLD_LEVEL, Opening, Story, Teller, law, shrink};
 const SEEDS: u64 = 120;
 /// A take-back meets an edit of the unit or a restore, an edit or a deletion meets an account without its book, a plan
 /// meets an old debt, or a late report a recreated limit.
-const RARE_SEEDS: [u64; 12] = [379, 840, 1_032, 1_113, 2_043, 7_654, 9_513, 10_929, 12_429, 22_980, 25_362, 96_880_378];
+const RARE_SEEDS: [u64; 14] =
+    [379, 840, 1_032, 1_113, 2_043, 7_654, 9_513, 10_929, 12_429, 22_980, 25_362, 44_723, 45_835, 96_880_378];
 
 const MOVES: u64 = 50;
 

@@ -116,6 +116,12 @@ impl Adjustment {
         spent.collect()
     }
 
+    /// The ids of the grants for the window of `now` that were taken back.
+    pub(crate) fn void_grants(&self, now: Wall) -> Vec<&str> {
+        let is_void = |order: &&GrantOrder| order.is_void && order.until.is_some_and(|until| now < until);
+        self.orders.list.iter().filter(is_void).map(|order| order.id.as_str()).collect()
+    }
+
     fn size_of(&self, order: &GrantOrder) -> Option<u64> {
         self.receipts.iter().find(|(id, ..)| *id == order.id).map(|(_, amount, _)| *amount)
     }

@@ -80,6 +80,7 @@ impl State {
         let clusters = theirs.counters.earlier_clusters.iter().copied();
         let last = (later.registry.cluster, theirs.counters.next_record);
         let clusters: Vec<_> = clusters.chain((last.0 != self.registry.cluster).then_some(last)).collect();
+        self.take_late_use_of_grants(later, deleted);
         self.buckets.ledger = theirs.clone();
         self.buckets.ledger.counters.earlier_clusters = clusters;
         self.buckets.usage.histories.clear();
@@ -87,6 +88,31 @@ impl State {
         self.note_lost_orders(lost, later.at.wall);
         self.take_teams_of_records(&later.registry);
         true
+    }
+
+    /// A take-back leaves what was spent of a grant. Reports that arrived after the backup can show that this was more.
+    fn take_late_use_of_grants(&mut self, later: &Self, deleted: &BTreeMap<Name, Wall>) {
+        let now = later.at.wall;
+        for (id, theirs) in later.registry.adjustments.iter() {
+            let Some(own) = self.registry.adjustments.get(&id.limit, &id.subject) else { continue };
+            let void = own.void_grants(now);
+            let is_namesake = own.consumer.as_ref().is_some_and(|name| deleted.contains_key(name));
+            if is_namesake || void.is_empty() || void != theirs.void_grants(now) {
+                continue;
+            }
+            let spent = |state: &Self| {
+                let spans = state.buckets.ledger.accounts.get(&id)?.spans.as_ref()?;
+                let book = spans.book();
+                Some((book.granted.saturating_sub(book.renewable), spans.open.terms.end))
+            };
+            if let (Some((known, end)), Some((all, their_end))) = (spent(self), spent(later))
+                && end == their_end
+                && known < all
+            {
+                let (credit, granted) = (own.credit, own.granted_at(now).saturating_add(all - known));
+                self.registry.adjustments.restate(&id, credit, (granted, end), self.at.wall);
+            }
+        }
     }
 
     /// Ends the accounts of namesakes. With books, a consumer that this state lacks keeps its counts, because its
