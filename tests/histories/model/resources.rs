@@ -102,7 +102,7 @@ impl Model {
         skip_if(self.revision(undone).is_none())?;
         let seen = self.seen_by(actor.team);
         let revision = seen.revision(undone).ok_or(Not::Accepted("the revision is outside the team"))?;
-        let (mut edits, mut stays_deleted) = (Edits::new(), false);
+        let (mut edits, mut stay_deleted) = (Edits::new(), 0);
         for (id, [before, after]) in &revision.changes {
             // An erasure has removed the difference.
             skip_if(before == after)?;
@@ -113,14 +113,18 @@ impl Model {
             require(now == after.as_ref(), "the resource has changed since")?;
             let mut deletions = seen.changes_of(*id, undone).filter(|it| it.changes[id][1].is_none());
             if now.is_none() && matches!(id, Id::Consumer(name) if deletions.any(|it| it.disabled.contains(name))) {
-                stays_deleted = true;
+                stay_deleted += 1;
                 continue;
             }
             let is_first_life = before.is_none() && deletions.next().is_none();
             require(is_first_life || !seen.is_decided_later(*id, undone), "a later revision made the change again")?;
             edits.insert(*id, before.clone());
         }
-        require(!stays_deleted || !edits.is_empty(), "a disabled consumer is not created again")?;
+        // With other changes, even ones that are undone already, it is a warning: a rollback can be repeated.
+        require(
+            stay_deleted == 0 || stay_deleted < revision.changes.len(),
+            "a disabled consumer is not created again",
+        )?;
         for (name, (_, team)) in &revision.secrets {
             if team.is_some_and(|team| edits.contains_key(&Id::Team(team))) {
                 self.secrets.entry(*name).and_modify(|secret| secret.1 = secret.1.or(*team));
