@@ -196,6 +196,11 @@ impl Engine {
         self.followers.last_accepted(peer).is_some_and(|at| at.elapsed() <= within)
     }
 
+    /// Whether this node's vote in the current term is for itself.
+    pub(crate) fn has_voted_for_itself(&self) -> bool {
+        self.raft.metrics().borrow_watched().vote.leader_id().node_id == self.node
+    }
+
     /// Sets whether this node starts elections. It votes in any case.
     pub(crate) fn allow_elections(&self, is_allowed: bool) {
         self.raft.runtime_config().elect(is_allowed);

@@ -5,7 +5,10 @@
 //! Voters count before other members. Each handover raises that count, so the handovers end.
 
 use super::{Reached, UNCONFIRMED, is_unknown_method, search::check_new_addresses};
-use crate::{environment::SimulatedBug, forward::millis, node::Node, session::leader_state::LeaderState};
+use crate::{
+    adapt::engine::RaftStatus, environment::SimulatedBug, forward::millis, node::Node,
+    session::leader_state::LeaderState,
+};
 use futures::future::join_all;
 use machine::member::NodeId;
 use proto::peer::{ReachRequest, contact_client::ContactClient};
@@ -22,6 +25,8 @@ use tokio::time::{Instant, sleep, timeout};
 const REST: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
 /// After a handover, this node starts no election for this many election timeouts. It has the longest log, and would win.
 const ABSTAIN_ELECTIONS: u32 = 5;
+/// Every follower starts an election within this many election timeouts after its leader's last heartbeat.
+const YIELD_ELECTIONS: u32 = 2;
 
 /// How many members a voter would serve as the leader, itself included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +38,7 @@ struct Following {
 
 /// Watches the contacts and addresses whenever this node leads. Runs until Raft stops.
 pub(crate) async fn follow(node: Arc<Node>) {
+    yield_after_restart(&node).await;
     let mut leader_states = node.watch_leader_state();
     let (mut rest, mut rests_until) = (REST.0, Instant::now());
     loop {
@@ -66,6 +72,20 @@ pub(crate) async fn follow(node: Arc<Node>) {
             // A node that cannot be dialed never hears of its successor.
             let _: Result<_, _> = timeout(node.timing.election_max * ABSTAIN_ELECTIONS, is_followed).await.map(drop);
         }
+        node.engine.allow_elections(true);
+    }
+}
+
+/// Lets the other voters hold the first election if this node led before its restart. They wait for its lease to end and
+/// it does not, so in a crash loop it would win every election, and never lead long enough to complete a fence.
+async fn yield_after_restart(node: &Node) {
+    let mut statuses = node.engine.watch();
+    let has_rivals = |status: &RaftStatus| status.voters.iter().any(|voter| *voter != node.id);
+    let is_contested = statuses.wait_for(|status| status.term > 0).await.is_ok_and(|status| has_rivals(&status));
+    if is_contested && node.engine.has_voted_for_itself() {
+        node.engine.allow_elections(false);
+        let is_led = statuses.wait_for(|status| status.leader.is_some());
+        let _: Result<_, _> = timeout(node.timing.election_max * YIELD_ELECTIONS, is_led).await.map(drop);
         node.engine.allow_elections(true);
     }
 }
