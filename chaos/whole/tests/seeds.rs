@@ -24,10 +24,10 @@ fn every_promise_holds_over_the_fixed_seeds() {
 /// snapshot. Seed 1163: a call was denied for the tokens that its own node got in advance. Seed 2687: the heartbeats of a
 /// leader that heard no response kept a voter from voting. Seed 3493: so did those of one that never committed.
 /// Seed 4376: a leader with a wrong date took its successor's clock for the wrong one. Seed 10248656: a leader in a crash
-/// loop won every election.
+/// loop won every election. Seed 6: an upgrade from level 7 forgot the use of a share.
 #[test]
 fn the_seeds_that_found_defects_are_green() {
-    for seed in ["740", "1163", "2687", "3493", "4376", "10248656"] {
+    for seed in ["6", "740", "1163", "2687", "3493", "4376", "10248656"] {
         let (held, said) = whole(&["--first", seed, "--seeds", "1", "--jobs", "1"]);
         assert!(held, "{said}");
     }

@@ -124,6 +124,8 @@ pub struct Ledger {
     level: EnforcedLevel,
     /// The limits that are quotas; `None` until the cluster keeps tallies.
     quotas: Option<BTreeSet<Name>>,
+    /// The quotas until then. They get no shares, because an upgrade would leave the use of such a share out of the book.
+    untallied: BTreeSet<Name>,
     check_requests: Arc<CheckRequests>,
     /// The last request whose reply was accepted.
     accepted: u64,
@@ -212,6 +214,7 @@ impl Ledger {
             early_recalls: Vec::new(),
             level: EnforcedLevel::default(),
             quotas: None,
+            untallied: BTreeSet::new(),
             check_requests: Arc::default(),
             accepted: 0,
             enforced: Default::default(),
@@ -437,6 +440,9 @@ impl Ledger {
     /// Whether to accept a standing share instead of an allowance. A burst of one token cannot be divided.
     fn wants_share(&self, number: u64) -> bool {
         let Some(account) = self.accounts.get(&number) else { return false };
+        if self.untallied.contains(&account.slot.id().limit) {
+            return false;
+        }
         let has_room = self.tenancy.is_some() && self.accounts.len() <= SLOTS_WITH_SHARES_MAX;
         has_room && !account.slot.has_share() && account.slot.burst.load(Ordering::Relaxed) > 1
     }

@@ -65,8 +65,12 @@ impl Ledger {
         now_us: u64,
     ) {
         self.adopt_level(level);
+        self.untallied.clear();
         if Feature::Tallies.is_at(level) {
             self.enable_tallies(limits, now_us);
+        } else {
+            let quotas = limits.into_iter().filter(|(_, limit)| limit.rule.window().is_some());
+            self.untallied.extend(quotas.map(|(name, _)| name.clone()));
         }
         if Feature::Shares.is_at(level) {
             self.enforce_tenancy(tenancy, now_us);
