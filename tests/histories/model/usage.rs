@@ -77,7 +77,10 @@ impl Model {
     pub(super) fn adjusted(&mut self, actor: Rights, bucket: Bucket) -> Result<&mut Account, Not> {
         self.manage(actor, Id::Consumer(self.member(bucket).ok_or(Not::Sent)?))?;
         require(actor.team.is_none(), "the limit is outside the team")?;
-        require(actor.role != Role::Provisioner || bucket.0 != SHARED_LIMIT, "it counts by organisation")?;
+        require(
+            actor.role != Role::Provisioner || matches!(bucket.1, Payer::Consumer(_)),
+            "it counts by organisation",
+        )?;
         Ok(self.account(bucket))
     }
 
