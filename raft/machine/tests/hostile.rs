@@ -42,6 +42,11 @@ fn config() -> ProptestConfig {
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
 
+#[test]
+fn the_length_of_a_map_allocates_nothing() {
+    assert_eq!(decode::<machine::allowance::PlaceUpkeep>(&encode(&(u64::MAX / 2))), None);
+}
+
 proptest! {
     #![proptest_config(config())]
 

@@ -42,7 +42,7 @@ pub struct Places {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlaceUpkeep {
     /// When a tenancy of each node last ended. An end is forgotten once no holder's grace can reach back to it.
-    pub ended: OrdMap<NodeId, Tick>,
+    pub ended: BTreeMap<NodeId, Tick>,
     /// The last bucket swept. The next sweep resumes after it.
     pub swept: Option<BucketId>,
 }

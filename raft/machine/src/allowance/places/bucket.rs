@@ -12,8 +12,8 @@ use crate::{
     plan::TokenPlan,
     time::Tick,
 };
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A grant in advance is at most the free places divided by the members and by this, so most places stay free.
 const ADVANCE_DIVISOR: u64 = 4;
@@ -69,7 +69,7 @@ impl PlaceBucket {
 
     /// Step 1. Frees the places whose holder has certainly aborted its requests. That takes the holder's grace from the
     /// end of its tenancy, because requests continue for a while without a lease.
-    pub(super) fn expire(&mut self, now: Tick, tenancies: &Tenancies, ended: &OrdMap<NodeId, Tick>) {
+    pub(super) fn expire(&mut self, now: Tick, tenancies: &Tenancies, ended: &BTreeMap<NodeId, Tick>) {
         for holder in self.holders.iter_mut().filter(|holder| holder.is_orphaned(tenancies)) {
             let ends = ended.get(&holder.node).map_or(now, |ended| Tick(ended.0.saturating_add(holder.grace_us)));
             holder.ends.get_or_insert(ends);
