@@ -147,17 +147,31 @@ fn redacted<'p>(context: &RequestContext, whole: &'p str) -> Cow<'p, str> {
     masked.map_or(path, Cow::Owned)
 }
 
-/// The decoded path without its secrets; `None` if it has none. Each further layer of encoding adds `25` after a `%`.
+/// The decoded path without its secrets; `None` if it has none.
 fn without_escaped_secrets(path: &str) -> Option<String> {
     let once = percent_decode_str(path).decode_utf8_lossy();
     let twice = percent_decode_str(&once).decode_utf8_lossy();
     let cut = credential::without_secrets(&twice);
-    let flattened = cut.split('%').map(|rest| rest.trim_start_matches("25")).collect::<Vec<_>>().join("%");
-    let innermost = percent_decode_str(&flattened).decode_utf8_lossy();
+    let innermost = fully_decoded(&cut);
     match (credential::without_secrets(&innermost), cut) {
         (Cow::Owned(cut), _) | (_, Cow::Owned(cut)) => Some(cut),
         _ => None,
     }
+}
+
+/// Decodes every layer of percent-escapes in linear time: a decoded byte may complete an earlier escape.
+fn fully_decoded(text: &str) -> String {
+    let mut bytes = Vec::with_capacity(text.len());
+    for mut byte in text.bytes() {
+        while let [.., b'%', high] = *bytes.as_slice()
+            && let Ok([decoded]) = <[u8; 1] as hex::FromHex>::from_hex([high, byte])
+        {
+            bytes.truncate(bytes.len() - 2);
+            byte = decoded;
+        }
+        bytes.push(byte);
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Appends the method and the tool of an MCP message. The client chooses both, so they are scrubbed like the path.
@@ -292,5 +306,22 @@ mod tests {
             assert_eq!(super::without_escaped_secrets(&path).as_deref(), Some("/qk_abcdefghijklmnop_…"), "{layers}");
         }
         assert_eq!(super::without_escaped_secrets("/a%252520b"), None);
+    }
+
+    #[test]
+    fn a_key_is_cut_whichever_characters_each_layer_escapes() {
+        // Each of five layers has two bits, for the digits at even and at odd positions.
+        for choices in 0..1_u32 << 10 {
+            let mut letter = "%71".to_owned();
+            for layer in 0..5 {
+                let escape = |(at, byte): (usize, u8)| match (byte, (choices >> (2 * layer + at % 2)) & 1) {
+                    (b'%', _) | (_, 1) => format!("%{byte:02x}"),
+                    _ => char::from(byte).to_string(),
+                };
+                letter = letter.bytes().enumerate().map(escape).collect();
+                let path = format!("/{letter}k_abcdefghijklmnop_{}", "s".repeat(58));
+                assert_eq!(super::without_escaped_secrets(&path).as_deref(), Some("/qk_abcdefghijklmnop_…"), "{path}");
+            }
+        }
     }
 }
