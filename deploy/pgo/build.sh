@@ -4,6 +4,7 @@
 # It builds `quorate` with counters, runs the benchmarks and train.mjs on it, and builds it again with their counts.
 # Needs two cores, what the benchmarks need (docs/install.md), and `rustup component add llvm-tools`.
 # Without rustup, set LLVM_PROFDATA to the llvm-profdata of the LLVM version that `rustc -vV` prints.
+# Further arguments are a command that runs the cargo of the benchmarks: `.ci/warm` reuses the build of the tests.
 set -euo pipefail
 mkdir -p "${1:?name the folder in which to put the programs, such as target/dist}"
 programs=$(realpath "$1")
@@ -32,14 +33,17 @@ build() {
 }
 
 # The programs that make the load are built as for docs/performance.md: only their own crate is optimised.
-clients=(--locked --profile test --config profile.test.package.tests.opt-level=2 -p tests -p quoratectl)
+clients=(--locked --profile test --config profile.test.package.tests.opt-level=2 --workspace)
+within=("${@:2}")
 train() {
-  QUORATE_BIN_DIR=$work LLVM_PROFILE_FILE=$work/counts/$1/%m.profraw cargo bench "${clients[@]}" --bench "$1" -- "${@:2}"
+  QUORATE_BIN_DIR=$work LLVM_PROFILE_FILE=$work/counts/$1/%m.profraw "${within[@]}" cargo bench "${clients[@]}" --bench "$1" -- "${@:2}"
 }
 
 RUSTC_WRAPPER=$PWD/deploy/pgo/rustc build -Cprofile-generate --bin quorate
-cargo build "${clients[@]}" --bin quoratectl --bench peers
-install "$built/quorate" "$target/debug/quoratectl" "$work/"
+install "$built/quorate" "$work/"
+# shellcheck disable=SC2016 # The inner shell may have another build folder.
+"${within[@]}" sh -c 'cargo build "$@" && install "${CARGO_TARGET_DIR:-target}/debug/quoratectl" "$0"' "$work/" \
+  "${clients[@]}" --bin quoratectl --bench peers
 
 # Code that no benchmark reaches is optimised for size, so a feature whose speed matters needs a benchmark here.
 # The rows of `peers` cover HTTP/1.1, small HTTP/2 requests and unary gRPC calls. train.mjs adds the other shapes.
