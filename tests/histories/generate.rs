@@ -69,6 +69,7 @@ pub fn history(seed: u64) -> Vec<Step> {
         return it.steps;
     }
     it.add_steps(first + STEPS);
+    it.add_namesake();
     it.steps
 }
 
@@ -154,6 +155,22 @@ impl Generator {
                 self.add(by, action);
             }
         }
+    }
+
+    /// Replaces a consumer that has a grant with a new one of its name, which spends all that it has. Random steps
+    /// rarely form so long a chain.
+    fn add_namesake(&mut self) -> Option<()> {
+        let pairs = Name::ALL.iter().flat_map(|limit| Name::ALL.iter().map(|consumer| (*limit, *consumer)));
+        let buckets = pairs.filter_map(|(limit, consumer)| Some((self.model.bucket_of(limit, consumer)?, consumer)));
+        let (bucket, consumer) = self.any(buckets.collect())?;
+        let (order, spec) = (self.name(), self.model.consumer(consumer)?);
+        self.add(None, Action::Grant { bucket, order, amount: 45 });
+        self.add(None, Action::Delete(Id::Consumer(consumer)));
+        self.add(None, Action::SignUp(consumer, spec));
+        self.add(None, Action::CreateKey { consumer, is_scoped: false, is_brief: false });
+        let credential = self.steps.last()?.number;
+        self.add(None, Action::Drain { credential, limit: bucket.0, costs: vec![COSTS[2], COSTS[1]] });
+        Some(())
     }
 
     fn action(&mut self) -> Option<Action> {

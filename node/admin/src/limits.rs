@@ -156,11 +156,9 @@ impl Admin {
             check_counted(&name, &limit)?;
         }
         let subject = subject_of(&name, &limit, asked, registry)?;
-        // An organisation's adjustments must outlast each of its consumers.
-        let part = limit.consumer_part().filter(|part| !part.is_shared(&subject.bytes));
-        let consumer = part.and_then(|part| registry.consumer_of(&name, &part, &subject.bytes));
         Ok(Command::AdjustLimit(Box::new(LimitAdjustment {
-            consumer: consumer.map(|consumer| consumer.name.clone()),
+            // An organisation's adjustments must outlast each of its consumers.
+            consumer: registry.sole_consumer(&name, &subject.bytes).cloned(),
             bucket: BucketId { limit: name, subject: subject.bytes.into() },
             subject: subject.text,
             action,

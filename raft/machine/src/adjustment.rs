@@ -377,8 +377,7 @@ impl Registry {
     pub(crate) fn payer_or<'a>(&'a self, limit: &Name, subject: &[u8], last: Option<&'a Name>) -> Option<&'a Name> {
         match &self.terms_of(limit).consumer_part {
             Some(part) if part.is_shared(subject) => None,
-            Some(part) if last.is_none() => self.consumer_of(limit, part, subject).map(|consumer| &consumer.name),
-            _ => last,
+            _ => last.or_else(|| self.sole_consumer(limit, subject)),
         }
     }
 }

@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.11.0", level: 23 };
+const CURRENT: Release = Release { commit: None, version: "0.12.0", level: 24 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 17] = [
+pub const RELEASES: [Release; 18] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -39,6 +39,7 @@ pub const RELEASES: [Release; 17] = [
     Release { commit: Some("1e71800"), version: "0.8.0", level: 20 },
     Release { commit: Some("8ae5e62"), version: "0.9.0", level: 21 },
     Release { commit: Some("46cece3"), version: "0.10.0", level: 22 },
+    Release { commit: Some("55192f4"), version: "0.11.0", level: 23 },
     CURRENT,
 ];
 
@@ -191,6 +192,8 @@ features! {
         "If the consumer is changed or deleted within seconds, a month can get the wrong end, or overage can be recorded as credit.";
     SharedOpenings: 23, "The upgrade from 0.8.0 keeps the room of a shared account that has lost a member",
         "Spent credit can become available again.";
+    TeamPayers: 24, "A team's consumer without an [organisation](limits.md#organisations) has its own account in a limit of others",
+        "Its use, overrides, grants and credit outlast its deletion, and a new consumer of its name gets them.";
 }
 
 impl Feature {
@@ -228,7 +231,7 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 9] = [
+    const PUBLISHED: [(&str, u32); 10] = [
         ("0.3.0", 15),
         ("0.4.0", 16),
         ("0.5.0", 17),
@@ -238,6 +241,7 @@ mod tests {
         ("0.9.0", 21),
         ("0.10.0", 22),
         ("0.11.0", 23),
+        ("0.12.0", 24),
     ];
 
     #[test]

@@ -79,7 +79,7 @@ impl LimitTerms {
         }
     }
 
-    fn attribute(&self) -> Option<&Name> {
+    pub(crate) fn attribute(&self) -> Option<&Name> {
         match &self.consumer_part {
             Some(ConsumerPart::Attribute(_, attribute)) => Some(attribute),
             _ => None,

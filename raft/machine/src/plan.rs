@@ -357,7 +357,18 @@ impl Registry {
         names.collect()
     }
 
-    /// The consumer that a subject belongs to; `None` if it is deleted, or the subject is that of a token. Of the
+    /// The consumer that has a subject to itself, and so pays for it, whether or not it decides the subject's plan.
+    #[must_use]
+    pub fn sole_consumer(&self, limit: &Name, subject: &[u8]) -> Option<&Name> {
+        let part = self.terms_of(limit).consumer_part.as_ref().filter(|part| !part.is_shared(subject))?;
+        let consumer = match part.named(subject) {
+            Some(name) if self.has(Feature::TeamPayers) => self.consumers.get(name),
+            _ => self.consumer_of(limit, part, subject),
+        };
+        consumer.map(|consumer| &consumer.name)
+    }
+
+    /// The consumer whose plan a subject has; `None` if it is deleted, or the subject is that of a token. Of the
     /// consumers that share a bucket, it is the first by name that [may share](Self::may_share_in) in the limit.
     #[must_use]
     pub fn consumer_of(&self, limit: &Name, part: &ConsumerPart, subject: &[u8]) -> Option<&Arc<Consumer>> {

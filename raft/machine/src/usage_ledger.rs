@@ -32,6 +32,7 @@ mod standing;
 mod steps;
 mod store;
 mod stored;
+mod team_payers;
 mod uncovered;
 mod upkeep;
 

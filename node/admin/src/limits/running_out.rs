@@ -265,10 +265,11 @@ fn left(bucket: &Bucket) -> u64 {
 fn described(state: &State, at: At, limit: &LimitDocument, id: &BucketId) -> Option<LowSubject> {
     let registry = &state.registry;
     let (bucket, own) = (state.buckets.peek(registry, at, id)?, state.buckets.subject_limit(registry, at.wall, id)?);
-    let consumer = limit.consumer_part().and_then(|part| registry.consumer_of(&id.limit, &part, &id.subject));
+    let first_sharer = || Some(&registry.consumer_of(&id.limit, &limit.consumer_part()?, &id.subject)?.name);
+    let consumer = registry.sole_consumer(&id.limit, &id.subject).or_else(first_sharer);
     Some(LowSubject {
         subject: subject::text(&id.subject),
-        consumer: consumer.map(|consumer| consumer.name.to_string()).unwrap_or_default(),
+        consumer: consumer.map(ToString::to_string).unwrap_or_default(),
         plan: own.plan.map(String::from).unwrap_or_default(),
         limit_value: bucket.rule().burst(),
         left: left(&bucket),

@@ -51,6 +51,7 @@ impl<'a> Bookkeeper<'a> {
         let (id, before) = stored.map_or_else(|| (new_id(), None), |(id, it)| (id, Some(it)));
         let mut account = before.as_deref().cloned().unwrap_or_else(|| self.import(&id));
         self.end_periods(&id, &mut account);
+        self.name_team_payer(&id, &mut account);
         if self.keeps_books() && account.spans.is_none() {
             self.open_book(&id, &mut account);
         }
@@ -198,9 +199,7 @@ impl<'a> Bookkeeper<'a> {
         let now = self.at.wall;
         let (window, subject) = self.window_and_amount(id, account)?;
         let of_limit = self.registry.terms_of(&id.limit);
-        let part = of_limit.consumer_part.as_ref().filter(|part| !part.is_shared(&id.subject));
-        let consumer =
-            part.and_then(|part| self.registry.consumer_of(&id.limit, part, &id.subject)).map(|it| it.name.clone());
+        let consumer = self.registry.sole_consumer(&id.limit, &id.subject).cloned();
         let last_plan = || account.open().and_then(|open| open.terms.labels.plan.clone());
         let labels = PeriodLabels {
             unit: of_limit.unit.clone(),

@@ -250,7 +250,7 @@ impl UsageAccount {
     pub(super) fn lacks_payer(&self, registry: &Registry, id: &BucketId) -> bool {
         self.periods.last().is_some_and(|last| last.is_deleted() && last.terms.labels.consumer.is_some())
             && registry.terms_of(&id.limit).consumer_part.as_ref().is_some_and(|part| {
-                !part.is_shared(&id.subject) && registry.consumer_of(&id.limit, part, &id.subject).is_none()
+                !part.is_shared(&id.subject) && registry.sole_consumer(&id.limit, &id.subject).is_none()
             })
     }
 }

@@ -34,6 +34,9 @@ impl Bookkeeper<'_> {
         if self.keeps_books() && !before.has(Feature::Accounts) {
             limits.keys().for_each(|name| self.review(name));
         }
+        if self.registry.has(Feature::TeamPayers) && !before.has(Feature::TeamPayers) {
+            self.name_team_payers();
+        }
         for difference in before.limits.diff(&limits) {
             if let DiffItem::Update { new: (name, _), .. } | DiffItem::Remove(name, _) = difference {
                 self.follow_limit(name, before);
@@ -131,7 +134,7 @@ impl Bookkeeper<'_> {
     }
 
     /// Lets the next entries bring all accounts of a limit up to date.
-    fn review(&mut self, name: &Name) {
+    pub(super) fn review(&mut self, name: &Name) {
         let ledger = &mut self.buckets.ledger;
         if !ledger.knows(name) {
             return;

@@ -118,6 +118,63 @@ fn a_restore_charges_a_consumer_only_the_credit_that_it_spent_itself() {
 }
 
 #[test]
+fn an_account_ends_with_its_consumer_in_any_team_and_form_of_subject() {
+    let level = Feature::TeamPayers.level();
+    let subjects = [
+        (r#""consumer""#, "acme"),
+        (r#""attribute:org""#, "consumer:acme"),
+        (r#""attribute:org","route""#, "consumer:acme\x1forders"),
+        (r#""route","attribute:org""#, "orders\x1fconsumer:acme"),
+    ];
+    let levels = [(level, level), (level - 1, level), (Feature::Teams.level(), level), (level - 1, level - 1)];
+    for ((per, subject), (first, last)) in subjects.into_iter().flat_map(|it| levels.map(|levels| (it, levels))) {
+        for (is_in_team, gets_org) in [(false, false), (false, true), (true, false), (true, true)] {
+            let case = format!("{per}, levels {first} and {last}, team {is_in_team}, organisation {gets_org}");
+            let id = BucketId { limit: name("bill"), subject: subject.as_bytes().into() };
+            let spend = |shop: &mut Shop, waiting| {
+                let want = Want { parts: vec![Part { bucket: id.clone(), cost: 1 }], waiting, ahead: 0 };
+                let grant = shop.ask(Vec::new(), vec![want]).answers.remove(0).grants.remove(0);
+                let close = Spent { allowance: grant.allowance, spent: grant.amount, close: true };
+                shop.ask(vec![(id.clone(), close)], Vec::new());
+                shop.pass(1_000);
+                grant.amount
+            };
+            let mut shop = Shop::at_level(first, 10, Window::Day, "");
+            let bytes = format!(r#"{{"per":[{per}]}}"#).as_bytes().into();
+            shop.change(Change::PutLimit { name: name("bill"), bytes, rule: QUOTA });
+            if is_in_team {
+                let joins = Change::SetOwner { resource: Ownable::Consumer(name("acme")), owner: Some(name("shop")) };
+                assert_eq!(file(&mut shop, vec![team(), joins]), None);
+            }
+            shop.write(Command::AdjustLimit(Box::new(LimitAdjustment {
+                bucket: id.clone(),
+                subject: String::new(),
+                consumer: shop.state.registry.sole_consumer(&id.limit, &id.subject).cloned(),
+                action: AdjustmentAction::Credit { amount: 50, id: None },
+            })));
+            assert_eq!(spend(&mut shop, 4), 4, "{case}");
+            shop.write(Command::RaiseFeatureLevel { level: last });
+            shop.pass(1_000);
+            let payer = shop.state.registry.adjustments.get(&id.limit, &id.subject).unwrap().consumer.clone();
+            if gets_org {
+                shop.put_consumer("acme", &[("org", "corp")]);
+            }
+            shop.change(Change::DeleteConsumer { name: name("acme") });
+            shop.put_consumer("acme", &[]);
+            shop.pass(1_000);
+
+            let inherits = last < level && is_in_team && subject != "acme";
+            let left = if inherits { 56 } else { 10 };
+            assert_eq!(spend(&mut shop, 99), left, "{case}");
+            shop.pass(DAY_MS);
+            assert_eq!(shop.figures(), [(4, 0, 0), if inherits { (56, 50, 0) } else { (10, 0, 0) }], "{case}");
+            let expected = (!inherits).then(|| name("acme"));
+            assert_eq!([&payer, &shop.records()[0].labels.consumer], [&expected; 2], "{case}");
+        }
+    }
+}
+
+#[test]
 fn the_records_of_a_deleted_team_return_only_with_a_rollback() {
     for is_one_change in [false, true] {
         let mut shop = Shop::at_level(LEVEL, 10, Window::Day, "");
