@@ -51,7 +51,7 @@ impl<'a> Bookkeeper<'a> {
         let (id, before) = stored.map_or_else(|| (new_id(), None), |(id, it)| (id, Some(it)));
         let mut account = before.as_deref().cloned().unwrap_or_else(|| self.import(&id));
         self.end_periods(&id, &mut account);
-        self.name_team_payer(&id, &mut account);
+        account.name_team_payer(self.registry, &id);
         if self.keeps_books() && account.spans.is_none() {
             self.open_book(&id, &mut account);
         }

@@ -38,6 +38,9 @@ impl State {
         if !has_ledger(self) || !has_ledger(later) || !continues || theirs.is_importing() {
             return false;
         }
+        if later.registry.has(Feature::TeamPayers) {
+            self.registry.name_team_payers();
+        }
         let first = own.counters.next_record;
         let with_credit = self.registry.adjustments.iter().filter(|(_, it)| it.credit > 0).map(|(id, _)| id);
         let mut with_credit: BTreeSet<BucketId> = with_credit.collect();
@@ -136,6 +139,7 @@ impl State {
                     .for_each(|period| period.counts.credit = 0);
                 account.post(|spans| spans.step(BookStep::Deletion, later.buckets.next_allowance, later.at.wall));
             }
+            account.forget_team_payer(&self.registry, id);
             if account != **before {
                 self.buckets.ledger.put(id, Some(before), Some(account.into()));
             }

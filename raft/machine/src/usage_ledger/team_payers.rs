@@ -1,38 +1,48 @@
-//! The upgrade to [`Feature::TeamPayers`]. Below its level, a team's consumer was not recorded as the payer of its own
-//! subject in a limit of others that counts by an attribute.
+//! The upgrade to [`Feature::TeamPayers`], and a restore across it. Below its level, a team's consumer is not recorded as
+//! the payer of its own subject in a limit of others that counts by an attribute.
 
-use super::{Bookkeeper, period::UsageAccount};
-use crate::{Feature, allowance::BucketId, name::Name, registry::Registry};
+use super::period::UsageAccount;
+use crate::{Feature, allowance::BucketId, name::Name, plan::ConsumerPart, registry::Registry};
 use std::sync::Arc;
 
-impl Bookkeeper<'_> {
-    /// Names these payers in all adjustments, and lets the next entries do so in the accounts.
+impl Registry {
+    /// Names these payers in all adjustments.
     pub(super) fn name_team_payers(&mut self) {
-        let registry = self.registry.clone();
-        for (id, adjustment) in registry.adjustments.iter().filter(|(_, it)| it.consumer.is_none()) {
-            if let Some(payer) = team_payer(&registry, &id) {
+        let adjustments = self.adjustments.clone();
+        for (id, adjustment) in adjustments.iter().filter(|(_, it)| it.consumer.is_none()) {
+            if let Some(payer) = self.team_payer(&id) {
                 let mut named = Arc::clone(adjustment);
                 Arc::make_mut(&mut named).consumer = Some(payer.clone());
-                self.registry.adjustments.put(&id, named);
+                self.adjustments.put(&id, named);
             }
-        }
-        for limit in registry.limits.keys().filter(|limit| registry.terms_of(limit).attribute().is_some()) {
-            self.review(limit);
         }
     }
 
-    /// Names such a payer in the open period of an account.
-    pub(super) fn name_team_payer(&self, id: &BucketId, account: &mut UsageAccount) {
-        if self.registry.has(Feature::TeamPayers)
-            && let Some(open) = account.open_mut().filter(|open| open.terms.labels.consumer.is_none())
-            && let Some(payer) = team_payer(self.registry, id)
+    fn team_payer(&self, id: &BucketId) -> Option<&Name> {
+        let Some(part @ ConsumerPart::Attribute(..)) = &self.terms_of(&id.limit).consumer_part else { return None };
+        let name = &self.consumers.get(part.named(&id.subject)?)?.name;
+        (!self.may_share_in(&id.limit, name)).then_some(name)
+    }
+}
+
+impl UsageAccount {
+    /// Names such a payer in the open period.
+    pub(super) fn name_team_payer(&mut self, registry: &Registry, id: &BucketId) {
+        if registry.has(Feature::TeamPayers)
+            && let Some(open) = self.open_mut().filter(|open| open.terms.labels.consumer.is_none())
+            && let Some(payer) = registry.team_payer(id)
         {
             Arc::make_mut(&mut open.terms.labels).consumer = Some(payer.clone());
         }
     }
-}
 
-fn team_payer<'a>(registry: &'a Registry, id: &BucketId) -> Option<&'a Name> {
-    registry.terms_of(&id.limit).attribute()?;
-    registry.sole_consumer(&id.limit, &id.subject).filter(|name| !registry.may_share_in(&id.limit, name))
+    /// A restored registry below the level does not see that such a payer is back, so the account must not wait for it.
+    pub(super) fn forget_team_payer(&mut self, restored: &Registry, id: &BucketId) {
+        if !restored.has(Feature::TeamPayers)
+            && let Some(last) = self.periods.last_mut().filter(|last| last.is_deleted())
+            && restored.team_payer(id).is_some()
+        {
+            Arc::make_mut(&mut last.terms.labels).consumer = None;
+        }
+    }
 }

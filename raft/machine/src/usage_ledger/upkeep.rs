@@ -35,7 +35,8 @@ impl Bookkeeper<'_> {
             limits.keys().for_each(|name| self.review(name));
         }
         if self.registry.has(Feature::TeamPayers) && !before.has(Feature::TeamPayers) {
-            self.name_team_payers();
+            self.registry.name_team_payers();
+            limits.keys().filter(|name| before.terms_of(name).attribute().is_some()).for_each(|name| self.review(name));
         }
         for difference in before.limits.diff(&limits) {
             if let DiffItem::Update { new: (name, _), .. } | DiffItem::Remove(name, _) = difference {
@@ -134,7 +135,7 @@ impl Bookkeeper<'_> {
     }
 
     /// Lets the next entries bring all accounts of a limit up to date.
-    pub(super) fn review(&mut self, name: &Name) {
+    fn review(&mut self, name: &Name) {
         let ledger = &mut self.buckets.ledger;
         if !ledger.knows(name) {
             return;

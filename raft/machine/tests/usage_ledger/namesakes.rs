@@ -131,6 +131,14 @@ fn an_account_ends_with_its_consumer_in_any_team_and_form_of_subject() {
         for (is_in_team, gets_org) in [(false, false), (false, true), (true, false), (true, true)] {
             let case = format!("{per}, levels {first} and {last}, team {is_in_team}, organisation {gets_org}");
             let id = BucketId { limit: name("bill"), subject: subject.as_bytes().into() };
+            let credit = |shop: &mut Shop, amount| {
+                shop.write(Command::AdjustLimit(Box::new(LimitAdjustment {
+                    bucket: id.clone(),
+                    subject: String::new(),
+                    consumer: shop.state.registry.sole_consumer(&id.limit, &id.subject).cloned(),
+                    action: AdjustmentAction::Credit { amount, id: None },
+                })));
+            };
             let spend = |shop: &mut Shop, waiting| {
                 let want = Want { parts: vec![Part { bucket: id.clone(), cost: 1 }], waiting, ahead: 0 };
                 let grant = shop.ask(Vec::new(), vec![want]).answers.remove(0).grants.remove(0);
@@ -146,12 +154,8 @@ fn an_account_ends_with_its_consumer_in_any_team_and_form_of_subject() {
                 let joins = Change::SetOwner { resource: Ownable::Consumer(name("acme")), owner: Some(name("shop")) };
                 assert_eq!(file(&mut shop, vec![team(), joins]), None);
             }
-            shop.write(Command::AdjustLimit(Box::new(LimitAdjustment {
-                bucket: id.clone(),
-                subject: String::new(),
-                consumer: shop.state.registry.sole_consumer(&id.limit, &id.subject).cloned(),
-                action: AdjustmentAction::Credit { amount: 50, id: None },
-            })));
+            credit(&mut shop, 50);
+            let mut backup = shop.clone();
             assert_eq!(spend(&mut shop, 4), 4, "{case}");
             shop.write(Command::RaiseFeatureLevel { level: last });
             shop.pass(1_000);
@@ -160,8 +164,19 @@ fn an_account_ends_with_its_consumer_in_any_team_and_form_of_subject() {
                 shop.put_consumer("acme", &[("org", "corp")]);
             }
             shop.change(Change::DeleteConsumer { name: name("acme") });
+            let deleted = [(name("acme"), shop.at.wall)].into();
             shop.put_consumer("acme", &[]);
             shop.pass(1_000);
+
+            if last == level && Feature::Accounts.is_at(first) {
+                let mut survivor = shop.clone();
+                credit(&mut survivor, 30);
+                assert_eq!(spend(&mut survivor, 99), 40, "{case}");
+                backup.at = survivor.at;
+                assert!(backup.state.take_ledger(&survivor.state, &deleted));
+                backup.restore(9);
+                assert_eq!((backup.state.credit_left(&id), spend(&mut backup, 99)), (50, 60), "restored: {case}");
+            }
 
             let inherits = last < level && is_in_team && subject != "acme";
             let left = if inherits { 56 } else { 10 };
