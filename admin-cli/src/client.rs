@@ -432,8 +432,9 @@ impl AdminClient {
     }
 
     fn options(&self, request: WriteId) -> WriteOptions {
-        // The cluster must respond before the client's deadline, or a completed write would look lost.
-        let fence = (self.remaining() * 2 / 3).min(FENCE_MAX);
+        // A third of the timeout is left to reach a node. If that took longer, the outcome may stay unknown: with a
+        // shorter fence, the command would succeed while a node still holds a lease from before the write.
+        let fence = (self.timeout.saturating_mul(2) / 3).min(FENCE_MAX);
         let mut options = WriteOptions {
             if_revision: self.wishes.if_revision,
             no_wait: self.wishes.no_wait,

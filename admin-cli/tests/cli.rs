@@ -297,9 +297,9 @@ async fn write_options_are_sent_with_the_request() {
     let (first, second) = (calls[0].write.clone().unwrap(), calls[1].write.clone().unwrap());
     assert_eq!([calls[0].method, calls[1].method], ["keys.create"; 2]);
     assert_eq!((first.if_revision, first.no_wait), (Some(7), true));
-    assert!(first.fence_timeout_ms <= 2_000, "the answer must come before the deadline");
+    assert_eq!(first.fence_timeout_ms, 2_000, "the answer must come before the deadline");
     assert_eq!((second.if_revision, second.no_wait), (None, false));
-    assert!(second.fence_timeout_ms <= 10_000 && second.fence_timeout_ms > 5_000);
+    assert_eq!(second.fence_timeout_ms, 10_000, "the time to connect must not shorten the fence");
     assert_ne!(first.request_random, second.request_random);
 }
 

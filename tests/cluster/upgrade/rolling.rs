@@ -184,7 +184,8 @@ fn change(cluster: &mut Cluster, place: usize, program: &Path, loads: &[Load]) {
     let made = cluster.ctl().json_soon(&["keys", "create", "--consumer", "acme"]);
     let call = || get("/guarded/x").key(text(&made, "key"));
     cluster.nodes.iter().for_each(|node| drop(node.client().send(call()).ok()));
-    cluster.ctl().json(["keys", "revoke", text(&made, "id")]);
+    let revoked = cluster.ctl().json(["keys", "revoke", text(&made, "id")]);
+    assert!(list(&revoked, "fence").iter().all(|node| text(node, "state") != "pending"), "{revoked}");
     cluster.nodes.iter().for_each(|node| drop(node.client().send(call()).problem(401, "unauthenticated")));
     loads.iter().for_each(|load| load.wait_for_more(10));
 }
