@@ -25,9 +25,7 @@ use tower::Service;
 /// How long a page waits for a service. Without a majority, the services return their own error within two elections.
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a write may take: two elections plus its fence.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a write waits for nodes to enforce it. Longer than a lease.
-const FENCE_TIMEOUT_MS: u32 = 8_000;
+const WRITE_TIMEOUT: Duration = Duration::from_secs(17);
 /// Large, because a response may list every resource.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Concurrent calls of one page for an operator of a team. Its reads run as jobs, of which a node admits 8 for each
@@ -142,8 +140,7 @@ pub(crate) fn write_options(random: &str, issued_ms: u64, if_revision: Option<u6
         request_random: hex::decode(random).unwrap_or_default(),
         request_issued_ms: issued_ms,
         if_revision,
-        no_wait: false,
-        fence_timeout_ms: FENCE_TIMEOUT_MS,
+        ..WriteOptions::default()
     }
 }
 
