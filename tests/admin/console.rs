@@ -10,9 +10,11 @@ use std::{
     process::Command,
 };
 use tests::{
-    Answer, Client, Ctl, Dev, DevOptions, Upstream,
+    Answer, Client, Cluster, Ctl, Dev, DevOptions, Upstream,
     client::{Call, call, get},
+    cluster::PATIENT,
     eventually,
+    free_port::free_port,
     json::text,
     programs,
 };
@@ -40,10 +42,15 @@ impl Browser {
 
     /// Signs in at node 1 of a cluster of the test's own.
     fn of(dev: &Dev, ctl: &Ctl) -> Self {
-        let host = dev.node(1).console.clone().expect("dev serves a console");
+        Self::following(&ctl.at(&[&dev.node(1).cluster]))
+    }
+
+    /// Signs in at the address that `quoratectl console` prints.
+    fn following(ctl: &Ctl) -> Self {
+        let printed = ctl.json(["console"]);
+        let (address, code) = text(&printed, "address").split_once("/sign-in#").expect("a code");
+        let host = address.trim_start_matches("http://").to_owned();
         let mut browser = Self { client: Client::new(&host), host, cookie: String::new() };
-        let printed = ctl.at(&[&dev.node(1).cluster]).json(["console"]);
-        let (_, code) = text(&printed, "address").split_once('#').expect("a code");
         assert_eq!(browser.sign_in(code).status, 303);
         browser
     }
@@ -213,6 +220,24 @@ fn a_session_has_its_operators_role_and_ends_when_the_operator_is_revoked() {
         let answer = browser.get("/keys");
         assert!(answer.status == 401 && answer.text().contains("revoked"), "{answer}");
     }
+}
+
+#[test]
+fn a_revocation_outlasts_the_longest_lease_of_a_silent_node() {
+    let mut cluster = Cluster::start_changed(3, |node| {
+        node.environment.push((PATIENT.0, PATIENT.1.to_owned()));
+        node.environment.push(("QUORATE_CONSOLE_BIND", format!("127.0.0.1:{}", free_port())));
+    });
+    let leader = cluster.leader();
+    let ctl = cluster.ctl().at(&[&cluster.nodes[leader - 1].cluster]);
+    ctl.apply("consumers: { acme: {} }");
+    let browser = Browser::following(&ctl);
+    let key = ctl.json(["keys", "create", "--consumer", "acme"]);
+    let form = form(&browser.get(&format!("/change?do=revoke&id={}", text(&key, "id"))));
+
+    cluster.nodes[leader % 3].kill();
+    let answer = browser.post("/change", &form);
+    assert!(answer.text().contains("Done: it applies to every new request"), "{answer}");
 }
 
 #[test]
