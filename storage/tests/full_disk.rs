@@ -44,7 +44,12 @@ fn checkpoint_snapshot_and_log_report_and_survive_a_full_disk() {
     let state = |records: u32| (0..records).map(|n| (n.to_be_bytes().to_vec(), vec![n as u8; 1000]));
     let error = checkpoint.replace(state(40_000), Bytes::from_static(b"full")).unwrap_err();
     assert!(error.is_full(), "{error}");
-    checkpoint.replace(state(1000), Bytes::from_static(b"fits")).unwrap();
+    // The space of the deleted files can return a moment later.
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while let Err(error) = checkpoint.replace(state(1000), Bytes::from_static(b"fits")) {
+        assert!(error.is_full() && Instant::now() < deadline, "{error}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
     assert_eq!(checkpoint.load(|loading| loading.count).unwrap(), Some(1000));
 
     // So does a snapshot.
