@@ -2,14 +2,14 @@
 //! subject, and something after an upgrade, a restore or a time as a rate.
 //!
 //! INVARIANT: opening a book changes no balance, use or record, and frees no token
-//! (`finalizing_changes_no_balance_count_or_record`).
+//! that the meter withholds (`finalizing_changes_no_balance_count_or_record`).
 
 use super::{
     Bookkeeper,
     before_accounts::WindowCounts,
     book::{AccountBook, BookCount, BookStep, BookTerms, PARKED_MAX, add},
     period::{Period, UsageAccount},
-    record::tokens,
+    record::{UsageFigures, tokens},
     spans::{AccountSpans, BookSpan, FoldedSpan},
 };
 use crate::{
@@ -27,6 +27,13 @@ impl Bookkeeper<'_> {
         let mut book = account.counted_book(&terms, self.next);
         book.credit = account.credit_taken().min(credit);
         (book.balance, book.granted, book.renewable) = (credit - book.credit, granted, granted);
+        if let Some(own) = self.use_without_inheritance(id, account, &terms) {
+            let used = own.max(bucket.as_ref().map_or(0, |it| it.quota_use().used));
+            if used < book.count.used {
+                let quota = [book.credit, book.count.overage, book.owed].into_iter().fold(used, u64::saturating_sub);
+                (book.count.used, book.count.quota) = (used, book.count.quota.min(quota));
+            }
+        }
 
         let of_open = account.open().into_iter().flat_map(|open| &open.allowances).map(|it| it.id);
         let first = of_open.filter(|id| *id >= book.count.first).min().unwrap_or(self.next);
@@ -69,6 +76,21 @@ impl Bookkeeper<'_> {
                 spans.step(step, overtaken.taken_back_below, now);
             });
         }
+    }
+
+    /// The use of a window that began after the limit's last edit. Its counts can be higher: after a jump of the date,
+    /// [`Self::continue_counts`] inherits from a meter that is still in the window before.
+    fn use_without_inheritance(&self, id: &BucketId, account: &UsageAccount, terms: &BookTerms) -> Option<u64> {
+        let ledger = &self.buckets.ledger;
+        let last = account.periods.last().filter(|it| it.window().is_same_window(terms))?;
+        let marks = ledger.marks.get(&id.limit).filter(|it| it.edits > 0)?;
+        if !self.registry.has(Feature::OwnOpenings) || last.terms.window_start <= marks.edited_at {
+            return None;
+        }
+        let unwritten = account.periods.iter().filter(|it| it.shares_counts(&last.terms)).map(|it| it.unwritten);
+        let written = ledger.records.of(id).filter(|it| it.note.is_none() && last.terms.window_start <= it.from);
+        let all = written.map(|it| it.figures).chain(unwritten).reduce(UsageFigures::plus)?;
+        Some(tokens(all.used.saturating_add(all.estimated)))
     }
 }
 

@@ -87,6 +87,25 @@ fn finalizing_changes_no_balance_count_or_record() {
 }
 
 #[test]
+fn finalizing_after_a_jump_of_the_date_keeps_the_new_days_quota() {
+    let fixed = Feature::OwnOpenings.level();
+    for (level, today, expected) in [(fixed - 1, 0, (50, 9)), (fixed, 0, (0, 59)), (fixed, 2, (2, 57))] {
+        let mut shop = Shop::at_level(LEVEL - 1, 50, Window::Month, "");
+        shop.credit(9, "order");
+        shop.spend(50);
+        shop.put_limit(50, Window::Day, "");
+        let held = Spent { spent: 0, ..shop.hold(1).unwrap() };
+        shop.at.wall = shop.at.wall.plus_ms(DAY_MS);
+        shop.hold(0);
+        shop.report(held);
+        shop.spend(today);
+        shop.write(Command::RaiseFeatureLevel { level });
+        let (counts, left) = shop.counts();
+        assert_eq!((counts.used, left), expected, "level {level}");
+    }
+}
+
+#[test]
 fn a_downgrade_makes_no_debt_and_an_overrun_does() {
     let mut shop = Shop::with_limit(5, Window::Day, "");
     shop.put_consumer("acme", &[("plan", "pro")]);
