@@ -349,10 +349,13 @@ impl<S: Seller> Judge<S> {
         let before = (self.opening == Opening::Wild).then(|| self.audit()).transpose()?;
         self.transcript.push("Finalize".to_owned());
         self.seller.finalize();
-        let Some(before) = before else {
+        let Some(mut before) = before else {
             self.opening = Opening::Newest;
             return Ok(());
         };
+        // After an edit of the window, level 20 can show more room than was sold. The upgrade must correct that.
+        let book = self.shop.book();
+        before.left = before.left.min(book.terms.amount + book.granted + before.balance + book.terms.overage);
         // Level 20 shows room that a shadow quota has counted as used.
         let least = if self.shop.offer.is_shadow { before.left } else { 0 };
         let counts = |of: &Figures| Figures { records: Vec::new(), left: of.left.max(least), ..*of };

@@ -93,9 +93,11 @@ fn finalizing_after_a_jump_of_the_date_keeps_the_new_days_quota() {
         let mut shop = Shop::at_level(LEVEL - 1, 50, Window::Month, "");
         shop.credit(9, "order");
         shop.spend(50);
-        shop.put_limit(50, Window::Day, "");
         let held = Spent { spent: 0, ..shop.hold(1).unwrap() };
+        shop.put_limit(50, Window::Day, "");
+        shop.hold(0);
         shop.at.wall = shop.at.wall.plus_ms(DAY_MS);
+        shop.pass(0);
         shop.hold(0);
         shop.report(held);
         shop.spend(today);

@@ -15,7 +15,7 @@ type FrozenLog = (Vec<(RecordKey, Record)>, Vec<(Entry, [u8; 4])>);
 
 #[test]
 fn logs_of_older_levels_replay_unchanged() {
-    for (level, raised) in [(14, 15), (16, 17), (18, 19), (20, 20), (21, 21), (22, 22), (23, 23)] {
+    for (level, raised) in [(14, 15), (16, 17), (18, 19), (20, 20), (21, 21), (22, 22), (23, 23), (24, 24)] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/logs/level-{level}.bin"));
         if !path.exists() && std::env::var_os("UPDATE_GOLDEN").is_some() {
             fs::write(&path, encode_to_vec(generated(level, raised), standard()).unwrap()).unwrap();
