@@ -32,6 +32,11 @@ impl Bookkeeper<'_> {
             if used < book.count.used {
                 let quota = [book.credit, book.count.overage, book.owed].into_iter().fold(used, u64::saturating_sub);
                 (book.count.used, book.count.quota) = (used, book.count.quota.min(quota));
+                // The freed quota first covers what is owed. Late reports on earlier periods can take the rest.
+                book.apply(BookStep::Terms, [&terms; 2], 0);
+                if let Some(last) = account.periods.last_mut() {
+                    (last.counts.quota, last.counts.overage) = (book.count.quota, book.count.overage);
+                }
             }
         }
 
