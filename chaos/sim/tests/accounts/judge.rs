@@ -75,6 +75,8 @@ pub struct Judge<S> {
     /// The rejections whose `Retry-After` was found right.
     pub rejections: u64,
     records: Vec<Record>,
+    /// The earliest end of a window that an edit of the window or unit began.
+    edited_until_ms: Option<u64>,
     /// No window after this date is ended.
     pub last_ms: u64,
 }
@@ -94,6 +96,7 @@ impl<S: Seller> Judge<S> {
             transcript,
             rejections: 0,
             records,
+            edited_until_ms: None,
             last_ms,
         };
         judge.write(Write::PutLimit(offer));
@@ -212,6 +215,7 @@ impl<S: Seller> Judge<S> {
 
     fn recount(&mut self, offer: Offer) -> Judged {
         self.write(Write::PutLimit(offer));
+        self.edited_until_ms = self.edited_until_ms.into_iter().chain([self.shop.end_ms]).min();
         // Level 20 shows the count of the old window or unit until the next call.
         if self.opening == Opening::Wild { self.probe(0, 0) } else { Ok(()) }
     }
@@ -353,9 +357,11 @@ impl<S: Seller> Judge<S> {
             self.opening = Opening::Newest;
             return Ok(());
         };
-        // After an edit of the window, level 20 can show more room than was sold. The upgrade must correct that.
-        let book = self.shop.book();
-        before.left = before.left.min(book.terms.amount + book.granted + before.balance + book.terms.overage);
+        // Once an edited window has ended, level 20 can show more room than was sold. The upgrade must correct that.
+        if self.edited_until_ms.is_some_and(|end| end <= self.seller.now_ms()) {
+            let book = self.shop.book();
+            before.left = before.left.min(book.terms.amount + book.granted + before.balance + book.terms.overage);
+        }
         // Level 20 shows room that a shadow quota has counted as used.
         let least = if self.shop.offer.is_shadow { before.left } else { 0 };
         let counts = |of: &Figures| Figures { records: Vec::new(), left: of.left.max(least), ..*of };

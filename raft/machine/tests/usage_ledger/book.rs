@@ -86,19 +86,52 @@ fn finalizing_changes_no_balance_count_or_record() {
     }
 }
 
+/// A day of 50 tokens and 9 of credit that counts the use of the day before, and the allowance that keeps the meter there.
+fn with_inherited_day() -> (Shop, Spent) {
+    let mut shop = Shop::at_level(LEVEL - 1, 50, Window::Month, "");
+    shop.credit(9, "order");
+    shop.spend(50);
+    let held = Spent { spent: 0, ..shop.hold(1).unwrap() };
+    shop.put_limit(50, Window::Day, "");
+    shop.hold(0);
+    shop.at.wall = shop.at.wall.plus_ms(DAY_MS);
+    shop.pass(0);
+    shop.hold(0);
+    (shop, held)
+}
+
+#[test]
+fn a_corrected_day_withholds_all_of_its_own_use() {
+    for (used, is_returned_first) in (0..60).flat_map(|used| [(used, false), (used, true)]) {
+        let (mut shop, held) = with_inherited_day();
+        let minute = shop.at.wall.0 / 60_000;
+        let report = machine::bucket::UseReport::Uncovered { number: 1, minute, tokens: used };
+        shop.report(machine::bucket::BucketReport::Use(report).into());
+        if is_returned_first {
+            shop.report(held);
+        }
+        shop.write(Command::RaiseFeatureLevel { level: Feature::OwnOpenings.level() });
+        shop.report(held);
+        assert_eq!(shop.spend(99), 59 - used, "{used} used, returned first: {is_returned_first}");
+    }
+}
+
+#[test]
+fn a_late_report_takes_the_quota_of_a_corrected_day() {
+    let (mut shop, held) = with_inherited_day();
+    shop.report(held);
+    let late = shop.hold(5).unwrap();
+    shop.put_consumer("acme", &[("plan", "pro")]);
+    shop.write(Command::RaiseFeatureLevel { level: Feature::OwnOpenings.level() });
+    shop.report(late);
+    assert_eq!((shop.counts().0.used, shop.state.credit_left(&acme())), (5, 9));
+}
+
 #[test]
 fn finalizing_after_a_jump_of_the_date_keeps_the_new_days_quota() {
     let fixed = Feature::OwnOpenings.level();
     for (level, today, expected) in [(fixed - 1, 0, (50, 9)), (fixed, 0, (0, 59)), (fixed, 2, (2, 57))] {
-        let mut shop = Shop::at_level(LEVEL - 1, 50, Window::Month, "");
-        shop.credit(9, "order");
-        shop.spend(50);
-        let held = Spent { spent: 0, ..shop.hold(1).unwrap() };
-        shop.put_limit(50, Window::Day, "");
-        shop.hold(0);
-        shop.at.wall = shop.at.wall.plus_ms(DAY_MS);
-        shop.pass(0);
-        shop.hold(0);
+        let (mut shop, held) = with_inherited_day();
         shop.report(held);
         shop.spend(today);
         shop.write(Command::RaiseFeatureLevel { level });
