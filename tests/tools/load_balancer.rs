@@ -106,15 +106,25 @@ fn haproxy_repeats_the_requests_of_a_vanished_machine_and_keeps_those_of_a_drain
     let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };
     cluster.apply_example(&upstream.url());
     let client = Client::new(&balancer.address);
+    let mut answered = 0;
     eventually("HAProxy uses every node", || {
         client.try_send(get("/open/x"))?;
+        answered += 1;
         let unused = cluster.nodes.iter().find(|node| node.access_log().is_empty());
         unused.map_or(Ok(()), |node| Err(node.name.clone()))
     });
+    // `leastconn` gives each node one request only if all are idle, and no two threads of HAProxy choose at once.
+    eventually("HAProxy has ended those requests", || {
+        let log = balancer.process.stdout();
+        if log.matches("/open/x").count() >= answered { Ok(()) } else { Err(log) }
+    });
     thread::scope(|scope| {
-        let requests = [(); 3].map(|()| scope.spawn(|| client.try_send(get("/open/slow"))));
         let arrived = || upstream.seen().iter().filter(|seen| seen.target.ends_with("/slow")).count();
-        eventually("each node has a request", || if arrived() == 3 { Ok(()) } else { Err(arrived()) });
+        let requests = [1, 2, 3].map(|sent| {
+            let request = scope.spawn(|| client.try_send(get("/open/slow")));
+            eventually("the request has arrived", || if arrived() == sent { Ok(()) } else { Err(arrived()) });
+            request
+        });
         for address in [&cluster.node(2).gateway, &cluster.node(2).ops] {
             let port = address.rsplit(':').next().unwrap();
             let rule = Command::new("ip").args(["rule", "add", "pref", "10", "sport", port, "blackhole"]).status();
