@@ -100,6 +100,35 @@ fn with_inherited_day() -> (Shop, Spent) {
     (shop, held)
 }
 
+/// The upgrade comes anywhere among calls, reports and changes of plan. Every plan has the same quota.
+#[test]
+fn a_corrected_day_admits_and_charges_what_was_sold() {
+    for seed in seeds().flat_map(|seed| 5 * seed..5 * seed + 5) {
+        let ((mut shop, held), mut dice) = (with_inherited_day(), Dice::new(seed));
+        let (mut mail, mut used, mut balance, upgrade) = (vec![held], 0, 0, dice.below(6));
+        for step in 0..8 {
+            if step == upgrade {
+                balance = shop.state.credit_left(&acme());
+                shop.write(Command::RaiseFeatureLevel { level: machine::FEATURE_LEVEL_MAX });
+            }
+            match dice.below(4) {
+                0 => mail.extend(shop.hold(1 + dice.below(6)).inspect(|close| used += close.spent)),
+                1 => mail.extract_if(.., |_| dice.below(2) == 0).for_each(|close| shop.report(close)),
+                2 => shop.put_consumer("acme", &[("plan", ["free", "basic"][usize::from(step % 2 == 0)])]),
+                _ => {
+                    let (minute, tokens) = (shop.at.wall.0 / 60_000, dice.below(14));
+                    shop.report(BucketReport::Use(UseReport::Uncovered { number: step + 1, minute, tokens }).into());
+                    used += tokens;
+                }
+            }
+        }
+        mail.into_iter().for_each(|close| shop.report(close));
+        let left = 59_u64.saturating_sub(used);
+        let seen = (shop.counts().0.used, shop.state.credit_left(&acme()), shop.spend(99));
+        assert_eq!(seen, (used, balance.min(left), left), "seed {seed}");
+    }
+}
+
 #[test]
 fn a_corrected_day_withholds_all_of_its_own_use() {
     for (used, is_returned_first) in (0..60).flat_map(|used| [(used, false), (used, true)]) {
