@@ -189,6 +189,39 @@ fn an_account_ends_with_its_consumer_in_any_team_and_form_of_subject() {
     }
 }
 
+/// The remedy in the upgrade notes of 0.12.0.
+#[test]
+fn a_second_deletion_ends_the_credit_that_a_teams_consumer_left_before_the_upgrade() {
+    let (level, id) = (Feature::TeamPayers.level(), BucketId { subject: b"consumer:acme".as_slice().into(), ..acme() });
+    let joins = || Change::SetOwner { resource: Ownable::Consumer(name("acme")), owner: Some(name("shop")) };
+    for (first, rejoins) in (Feature::Teams.level()..level).flat_map(|first| [(first, false), (first, true)]) {
+        let mut shop = Shop::at_level(first, 10, Window::Day, "");
+        let bytes = br#"{"per":"attribute:org"}"#.as_slice().into();
+        shop.change(Change::PutLimit { name: name("bill"), bytes, rule: QUOTA });
+        assert_eq!(file(&mut shop, vec![team(), joins()]), None);
+        for action in [
+            AdjustmentAction::Credit { amount: 50, id: None },
+            AdjustmentAction::Override { rule: QUOTA.unlimited(), text: String::new(), lasts_ms: None },
+        ] {
+            let adjustment = LimitAdjustment { bucket: id.clone(), subject: String::new(), consumer: None, action };
+            shop.write(Command::AdjustLimit(Box::new(adjustment)));
+        }
+        shop.change(Change::DeleteConsumer { name: name("acme") });
+        shop.write(Command::RaiseFeatureLevel { level });
+        assert_eq!(shop.state.credit_left(&id), 50, "level {first}");
+
+        shop.put_consumer("acme", &[]);
+        if rejoins {
+            assert_eq!(file(&mut shop, vec![joins()]), None);
+        }
+        shop.change(Change::DeleteConsumer { name: name("acme") });
+        shop.put_consumer("acme", &[]);
+        let want = Want { parts: vec![Part { bucket: id.clone(), cost: 1 }], waiting: 99, ahead: 0 };
+        let room = shop.ask(Vec::new(), vec![want]).answers[0].grants[0].amount;
+        assert_eq!((shop.state.credit_left(&id), room), (0, 10), "level {first}, rejoins: {rejoins}");
+    }
+}
+
 #[test]
 fn the_records_of_a_deleted_team_return_only_with_a_rollback() {
     for is_one_change in [false, true] {
