@@ -66,7 +66,7 @@ fn the_page_of_health_problems_is_current() {
 fn the_lists_of_releases_and_features_are_current() {
     assert_eq!(RELEASES.last().unwrap().version, env!("CARGO_PKG_VERSION"), "a new version needs a row in RELEASES");
     let releases = RELEASES.iter().map(|release| {
-        let commit = release.commit.map_or_else(|| "later commits".to_owned(), |commit| format!("`{commit}`"));
+        let commit = release.commit.map_or_else(|| "in development".to_owned(), |commit| format!("`{commit}`"));
         ("Compatibility", row(&[&commit, release.version, &release.level.to_string()]))
     });
     let features = Feature::ALL.iter().map(|feature| {

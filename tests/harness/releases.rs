@@ -21,7 +21,7 @@ static BUILDING: Mutex<()> = Mutex::new(());
 impl Release {
     /// The newest release that is frozen in `tests/releases`, or the one whose commit is in `QUORATE_RELEASE`.
     pub fn last() -> Self {
-        Self::of(&std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| "192e8d8".to_owned()))
+        Self::of(&std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| "218d570".to_owned()))
     }
 
     /// The release of a commit.

@@ -6,7 +6,7 @@
 
 use crate::{ProposalRejection, Registry};
 
-/// A release that raised the feature level. Later commits of the same version keep that level.
+/// A release that raised the feature level. The level of the current one can change until it has a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release {
     /// Its commit. `None` for the current release, until its files are frozen in `tests/releases`.
@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.13.0", level: 25 };
+const CURRENT: Release = Release { commit: None, version: "0.14.0", level: 26 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 19] = [
+pub const RELEASES: [Release; 20] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -41,6 +41,7 @@ pub const RELEASES: [Release; 19] = [
     Release { commit: Some("46cece3"), version: "0.10.0", level: 22 },
     Release { commit: Some("55192f4"), version: "0.11.0", level: 23 },
     Release { commit: Some("192e8d8"), version: "0.12.0", level: 24 },
+    Release { commit: Some("218d570"), version: "0.13.0", level: 25 },
     CURRENT,
 ];
 
@@ -197,6 +198,7 @@ features! {
         "Its use, overrides, grants and credit outlast its deletion, and a new consumer of its name gets them.";
     OwnOpenings: 25, "The upgrade from 0.8.0 counts only the current window's use after a jump of the date",
         "If the limit's window was edited, a subject with credit can lose the quota of one window.";
+    LeaderZones: 26, "[Zones for the leader](operate.md#leader-zones)";
 }
 
 impl Feature {
@@ -234,7 +236,7 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 11] = [
+    const PUBLISHED: [(&str, u32); 12] = [
         ("0.3.0", 15),
         ("0.4.0", 16),
         ("0.5.0", 17),
@@ -246,6 +248,7 @@ mod tests {
         ("0.11.0", 23),
         ("0.12.0", 24),
         ("0.13.0", 25),
+        ("0.14.0", 26),
     ];
 
     #[test]
