@@ -89,4 +89,4 @@ pub use start::{
     Dial, DialError, Endorsed, Folders, Identify, PeerIdentity, Publish, ShownCertificate, Start, StartError, start,
 };
 pub use status::{FenceState, LocalStatus, Observation, Observed, RaftRole, SessionStatus};
-pub use timing::{Maintenance, Profile, Timing};
+pub use timing::{Delays, Maintenance, Profile, Room, Timing};

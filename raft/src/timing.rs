@@ -84,6 +84,15 @@ impl Timing {
         Ok(())
     }
 
+    /// The delays that a majority may have.
+    ///
+    /// A renewal takes up to three round trips, and a lease must outlast two renewals. An allowance takes three round
+    /// trips and four syncs. These bounds leave a quarter of the lease for both.
+    #[must_use]
+    pub fn room(&self) -> Room {
+        Room { round_trip: self.lease / 8, sync: self.lease * 3 / 16 }
+    }
+
     /// Minimum interval between the quorum rounds that renew leases, while the log stands still.
     pub(crate) fn round_gap(&self) -> Duration {
         self.report / 40
@@ -118,7 +127,35 @@ impl Timing {
     }
 }
 
-fn micros(duration: Duration) -> u64 {
+/// The longest round trip and the longest sync with which a majority serves. They share the room: half of one leaves
+/// half of the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Room {
+    /// The longest round trip, if syncs take no time.
+    pub round_trip: Duration,
+    /// The longest sync, if round trips take no time.
+    pub sync: Duration,
+}
+
+/// How long a node's link and disk take, as far as that is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Delays {
+    /// The round trip to the leader.
+    pub round_trip: Option<Duration>,
+    /// A sync of the log.
+    pub sync: Option<Duration>,
+}
+
+impl Room {
+    /// How much of the room these delays take.
+    #[must_use]
+    pub fn percent_used(self, delays: Delays) -> u64 {
+        let part = |delay: Option<Duration>, most| delay.map_or(0, micros).saturating_mul(100) / micros(most).max(1);
+        part(delays.round_trip, self.round_trip).saturating_add(part(delays.sync, self.sync))
+    }
+}
+
+pub(crate) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 

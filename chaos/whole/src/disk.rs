@@ -5,6 +5,7 @@ use raft::{DiskPause, Environment, SimulatedEnvironment as Stands};
 use sim::random::Random;
 use std::{
     io,
+    ops::RangeInclusive,
     path::Path,
     sync::{
         Arc, Mutex,
@@ -21,7 +22,7 @@ pub struct Disk {
     /// An older image of the disk.
     image: Mutex<Option<SimulatedDisk>>,
     is_restored: AtomicBool,
-    slowest_us: Arc<AtomicU64>,
+    latency_us: Arc<Mutex<RangeInclusive<u64>>>,
     free_bytes: Arc<AtomicU64>,
     random: Arc<Mutex<Random>>,
     mutation: Option<Mutation>,
@@ -33,7 +34,7 @@ impl Disk {
             files: Mutex::default(),
             image: Mutex::default(),
             is_restored: AtomicBool::new(false),
-            slowest_us: Arc::new(AtomicU64::new(slowest_us)),
+            latency_us: Arc::new(Mutex::new(slowest_us / 10..=slowest_us)),
             free_bytes: Arc::new(AtomicU64::new(u64::MAX)),
             random: Arc::new(Mutex::new(Random::new(seed))),
             mutation,
@@ -59,17 +60,17 @@ impl Disk {
             Some(Mutation::RecalledAllowanceKept) => Some(raft::SimulatedBug::KeepsRecalledAllowances),
             _ => None,
         };
-        let (random, slowest_us) = (Arc::clone(&self.random), Arc::clone(&self.slowest_us));
+        let (random, latency_us) = (Arc::clone(&self.random), Arc::clone(&self.latency_us));
         let pause: DiskPause = Arc::new(move || {
-            let most = slowest_us.load(Ordering::Relaxed);
-            Duration::from_micros(lock(&random).between(most / 10, most))
+            let (least, most) = lock(&latency_us).clone().into_inner();
+            Duration::from_micros(lock(&random).between(least, most))
         });
         Environment::Simulated(Stands { bug, files, pause, free_bytes: Arc::clone(&self.free_bytes) })
     }
 
-    /// Sets the maximum write latency from now on.
-    pub(super) fn slow(&self, slowest_us: u64) {
-        self.slowest_us.store(slowest_us, Ordering::Relaxed);
+    /// Sets how long writes take from now on, in microseconds.
+    pub(super) fn take(&self, latency_us: RangeInclusive<u64>) {
+        *lock(&self.latency_us) = latency_us;
     }
 
     /// Makes the disk report no free space, or plenty. Writes still succeed.

@@ -2,7 +2,7 @@
 //! any two steps.
 
 use super::{
-    Mutation,
+    Mutation, admin,
     clock::now_us,
     record::Admit,
     seat::{Phase, Seat, lock},
@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 use machine::{Name, View, allowance::BucketId};
 use raft::{Endorsed, Handle, Publish};
 use std::{
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, Mutex, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
@@ -265,5 +265,18 @@ impl Gateway {
             *left -= 1;
             true
         })
+    }
+}
+
+/// Asks for a token for a caller that uses only this node, waits as the product does, and records a failure.
+pub(super) async fn take_token(seat: &Seat, handle: &Handle) {
+    let (allowances, limit) = (handle.allowances(), admin::name("rate"));
+    let burst = handle.view().registry.limits.get(&limit).map(|limit| limit.rule.burst());
+    let id = BucketId { limit, subject: seat.name().as_bytes().into() };
+    let parts: Vec<_> = burst.and_then(|burst| allowances.slot(&id, burst)).map(|slot| (slot, 1)).into_iter().collect();
+    let patience = allowances.outage().patience_left(&handle.lease());
+    let is_dry = admit(&parts, seat.clock.boot_us()) == TokenResult::Dry;
+    if parts.is_empty() || (is_dry && allowances.wait(&parts, patience).await == TokenResult::Dry) {
+        seat.lacked_a_token.store(true, Ordering::Relaxed);
     }
 }

@@ -5,7 +5,7 @@ use super::{
     address, admin, charged,
     clock::now_us,
     customer,
-    gateway::Gateway,
+    gateway::{self, Gateway},
     network, old_disk,
     seat::{Order, Phase, Seat, lock},
     streams::{ProcessStreams, Streams},
@@ -135,6 +135,7 @@ async fn carry_out(seat: &Arc<Seat>, handle: &Handle, order: Order) {
                 .await;
         }
         Order::Revoke => admin::revoke(seat, handle).await,
+        Order::TakeToken => gateway::take_token(seat, handle).await,
         Order::Sell(sale) => customer::sell(seat, handle, &sale).await,
         Order::Enter(places, leave) => customer::enter(seat, handle, places, &leave).await,
         Order::Call(call) => customer::call(seat, handle, call).await,

@@ -69,6 +69,8 @@ pub(super) struct Plan {
     pub(super) clocks: Vec<(i64, i64)>,
     /// Per node: the timing of its first process.
     pub(super) profiles: Vec<Profile>,
+    /// Whether the nodes' timings differ.
+    pub(super) is_mixed: bool,
     /// The longest timing that any node can have.
     pub(super) timing: Timing,
     pub(super) work_ms: u64,
@@ -87,6 +89,10 @@ pub(super) enum Action {
     Join(Vec<(usize, usize)>),
     /// Sets the maximum latency of these links in milliseconds, on top of the distance between regions.
     Latency(Vec<(usize, usize)>, u64),
+    /// Gives the link between two nodes a steady round trip, in milliseconds.
+    SlowLink(usize, usize, u64),
+    /// Makes every sync of the node take about this many milliseconds.
+    SlowDisk(usize, u64),
     /// Sets or removes the rule against the node's incoming connections.
     Firewall(usize, Option<Firewall>),
     /// Kills the process, changes its address, and starts it after this many milliseconds.
@@ -148,6 +154,8 @@ impl Action {
             Self::Cut(_) => |figures| &mut figures.cuts,
             Self::CutOneWay(_) => |figures| &mut figures.one_way_cuts,
             Self::Latency(_, most_ms) if *most_ms >= SLOW_MS => |figures| &mut figures.slow_links,
+            Self::SlowLink(.., round_trip_ms) if *round_trip_ms >= 2 * SLOW_MS => |figures| &mut figures.slow_links,
+            Self::SlowDisk(_, sync_ms) if *sync_ms * 1_000 >= SLOW_DISK_US => |figures| &mut figures.slow_disks,
             Self::Kill(_) | Self::KillLeader => |figures| &mut figures.kills,
             Self::Firewall(_, Some(_)) => |figures| &mut figures.firewalls,
             Self::Move(..) => |figures| &mut figures.moves,
@@ -177,6 +185,8 @@ impl Action {
             | Self::ShortenVoterTimeout
             | Self::ExpectWriteWithin(_)
             | Self::Latency(..)
+            | Self::SlowLink(..)
+            | Self::SlowDisk(..)
             | Self::Disk(..)
             | Self::Date(..)
             | Self::FinalizeUpgrade => return None,
@@ -216,6 +226,7 @@ impl Plan {
             old_nodes: if seed % 13 == 7 { seed / 13 % 3 + 1 } else { 0 },
             clocks,
             profiles: (0..founders + spares).map(|_| profile.unwrap_or_default()).collect(),
+            is_mixed: profile.is_none(),
             timing: Timing::of(profile.unwrap_or(Profile::Wan)),
             work_ms: random.between(WORK_MS_MIN, WORK_MS_MAX),
             actions: Vec::new(),

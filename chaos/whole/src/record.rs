@@ -107,6 +107,8 @@ figures! {
     crash_loops,
     /// Voters that kept their faults while a majority had to serve.
     left_faulty,
+    /// Majorities that had to serve under lasting delays.
+    slow_majorities,
     /// Rejections of the customer that were found to be right.
     judged_rejections,
     /// Links made slow.

@@ -59,6 +59,8 @@ pub(super) enum Order {
     Voters(u8),
     /// Revokes a key, and retries until that is acknowledged.
     Revoke,
+    /// Asks for a token of a rate, as a request does.
+    TakeToken,
     /// Changes what the customer is sold.
     Sell(Sale),
     /// Takes one of so many places of the customer, and holds it until it is told to leave.
@@ -175,6 +177,8 @@ pub(super) struct Seat {
     pub(super) leads: AtomicBool,
     /// Whether its lease was valid at its last status.
     pub(super) has_lease: AtomicBool,
+    /// Whether an [`Order::TakeToken`] has failed, until the harness takes note.
+    pub(super) lacked_a_token: AtomicBool,
     /// The sets of voters in its log.
     pub(super) voter_sets: Mutex<Vec<BTreeSet<u64>>>,
     pub(super) port: Mutex<Port>,

@@ -3,6 +3,7 @@
 mod contact;
 mod customer;
 mod liveness;
+mod slowness;
 
 use super::{
     Mutation,
@@ -68,6 +69,8 @@ pub(super) struct World<'a> {
     /// Whether a node has left its first address.
     has_moved: bool,
     random: Random,
+    /// Draws the lasting delays.
+    slow_random: Random,
     now_ms: u64,
     tick_ms: u64,
 }
@@ -132,6 +135,7 @@ impl World<'_> {
                 applied: AtomicU64::new(0),
                 leads: AtomicBool::new(false),
                 has_lease: AtomicBool::new(false),
+                lacked_a_token: AtomicBool::new(false),
                 voter_sets: Mutex::default(),
                 port: Mutex::new(Port::of(id)),
                 sent: Arc::default(),
@@ -155,6 +159,7 @@ impl World<'_> {
             crashing: BTreeMap::new(),
             has_moved: false,
             random,
+            slow_random: Random::new(seed ^ 0x510e),
             now_ms: 0,
             tick_ms,
         }
@@ -210,6 +215,9 @@ impl World<'_> {
         }
         if self.plan.checks_liveness {
             self.check_liveness()?;
+        }
+        if self.draws_delays() {
+            self.check_slowness()?;
         }
         self.heal(&(0..self.seats.len()).collect::<Vec<_>>());
         self.phase(Phase::Recover);
@@ -448,6 +456,13 @@ impl World<'_> {
                 }
                 !pairs.is_empty()
             }
+            Action::SlowLink(a, b, round_trip_ms) => self.links(&[(a, b)], |sim, a, b, _| {
+                // A message also waits for the end of a step.
+                let most = (Duration::from_millis(round_trip_ms) / 2).saturating_sub(Duration::from_millis(TICK_MS));
+                sim.set_link_latency(a.as_str(), b.as_str(), most * 9 / 10);
+                sim.set_link_max_message_latency(a, b, most);
+            }),
+            Action::SlowDisk(at, sync_ms) => self.to(at, |seat| seat.disk.take(sync_ms * 900..=sync_ms * 1_000)),
             Action::Firewall(at, rule) => self.to(at, |seat| lock(&seat.port).firewall = rule),
             Action::Move(at, kind, down_ms) => self.relocate(at, kind, down_ms),
             Action::Readdress(at) => self.readdress(at),
@@ -466,7 +481,7 @@ impl World<'_> {
                 self.start(at);
                 true
             }
-            Action::Disk(at, slowest_us) => self.to(at, |seat| seat.disk.slow(slowest_us)),
+            Action::Disk(at, slowest_us) => self.to(at, |seat| seat.disk.take(slowest_us / 10..=slowest_us)),
             Action::Rate(at, ppm) => self.to(at, |seat| seat.clock.run_at(ppm)),
             Action::Date(at, error_ms) => self.to(at, |seat| seat.clock.date_wrong_by(error_ms)),
             Action::Retime(at, profile) => self.to(at, |seat| *lock(&seat.profile) = profile),

@@ -16,7 +16,7 @@ use std::{
 };
 
 /// The majority must serve, and acknowledge a revocation, within this many leases: 10 s with `lan`.
-const LEASES_MAX: u64 = 5;
+pub(super) const LEASES_MAX: u64 = 5;
 /// The same for members without a vote, for which leadership moves less often.
 const FOLLOWER_LEASES_MAX: u64 = 15;
 /// How much longer than a lease the nodes must serve without a break: usually, and beside a crash loop.
@@ -38,6 +38,9 @@ impl World<'_> {
         if self.plan.old_nodes > 0 {
             self.heal(&(0..self.seats.len()).collect::<Vec<_>>());
         }
+        if self.draws_delays() && self.slow_random.chance(300) {
+            self.slow_down_beside_faults(&left);
+        }
         for at in left {
             if self.random.chance(800) {
                 let fault = self.plan.lasting_fault(&mut self.random, at);
@@ -54,7 +57,7 @@ impl World<'_> {
     }
 
     /// Every set of voters that a member has in its log, or that a demotion may still bring about.
-    fn voter_sets(&self) -> BTreeSet<BTreeSet<u64>> {
+    pub(super) fn voter_sets(&self) -> BTreeSet<BTreeSet<u64>> {
         let mut sets: BTreeSet<_> = self.members().flat_map(|seat| lock(&seat.voter_sets).clone()).collect();
         let view = self.cluster.record.note(|known| Arc::clone(&known.latest));
         let demoted = view.registry.members.values().filter(|member| member.standing != MemberStanding::Eligible);
@@ -82,7 +85,7 @@ impl World<'_> {
     }
 
     /// Ends the processes that are stopping, or whose disk is about to fail. They would be a later fault.
-    fn replace_failing(&mut self, nodes: &[usize]) {
+    pub(super) fn replace_failing(&mut self, nodes: &[usize]) {
         for at in nodes {
             if self.seats.get(*at).is_some_and(|seat| seat.may_end.load(Ordering::Relaxed)) {
                 self.act(Action::Kill(*at));
