@@ -13,10 +13,10 @@ use crate::session::Session;
 use crate::whatif;
 use crate::written::Written;
 use proto::admin::{
-    ClockRequest, FinalizeUpgradeRequest, GetSettingsRequest, HealthProblem, NodeStatus, PutSettingsRequest,
-    StatusRequest, TransferLeaderRequest,
+    ClockRequest, FinalizeUpgradeRequest, GetSettingsRequest, HealthProblem, LeaderZones, NodeStatus,
+    PutSettingsRequest, StatusRequest, TransferLeaderRequest,
 };
-use proto::{TEAMS_LEVEL, UPKEEP_LEVEL, admin::cluster_client::ClusterClient, health::HealthCode};
+use proto::{LEADER_ZONES_LEVEL, TEAMS_LEVEL, UPKEEP_LEVEL, admin::cluster_client::ClusterClient, health::HealthCode};
 use serde::Serialize;
 
 /// Larger than the cluster's limit, so that users see the cluster's error message.
@@ -140,6 +140,11 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         columns.push("ZONE");
         rows.iter_mut().zip(&reply.nodes).for_each(|(row, node)| row.push(node.zone.clone()));
     }
+    if reply.nodes.iter().any(|node| node.round_trip_us.or(node.sync_us).is_some()) {
+        columns.extend(["RTT", "SYNC"]);
+        let delays = |node: &NodeStatus| [node.round_trip_us, node.sync_us].map(|us| us.map_or("-".into(), delay_text));
+        rows.iter_mut().zip(&reply.nodes).for_each(|(row, node)| row.extend(delays(node)));
+    }
     notices.extend(members::zone_with_most_votes(reply.nodes.iter().map(|node| (&*node.role, &*node.zone))));
     let mut problems = health.as_ref().map(|health| health.problems.clone()).unwrap_or_default();
     if problems.iter().any(|problem| problem.kind() == Some(HealthCode::NoLeader)) {
@@ -186,6 +191,10 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         problems: health.map(|health| health.problems),
     };
     Ok(CommandOutput::new(data, blocks).with_notices(notices))
+}
+
+fn delay_text(us: u64) -> String {
+    if us < 10_000 { format!("{}.{}ms", us / 1_000, us % 1_000 / 100) } else { format!("{}ms", us / 1_000) }
 }
 
 /// Names the nodes that run an older release than the others. New features are unavailable until these nodes are
@@ -244,6 +253,8 @@ async fn settings(session: &Session) -> Result<CommandOutput, Failure> {
         name: String,
         #[serde(skip_serializing_if = "String::is_empty")]
         enforced_rules: String,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        leader_zones: Vec<String>,
         revision: u64,
     }
     let call = async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await;
@@ -259,11 +270,13 @@ async fn settings(session: &Session) -> Result<CommandOutput, Failure> {
         ("revision", reply.revision.to_string()),
     ];
     pairs.extend((!reply.name.is_empty()).then(|| ("name", reply.name.clone())));
+    pairs.extend((!reply.leader_zones.is_empty()).then(|| ("leader zones", reply.leader_zones.join(", "))));
     let rules = format!("{} lines: -o json prints them", reply.enforced_rules.lines().count());
     pairs.extend((!reply.enforced_rules.is_empty()).then_some(("enforced rules", rules)));
     let data = Data {
         name: reply.name,
         enforced_rules: reply.enforced_rules,
+        leader_zones: reply.leader_zones,
         voters: reply.voters,
         learner_expiry_ms: reply.learner_expiry_ms,
         voter_timeout_ms: reply.voter_timeout_ms,
@@ -278,8 +291,13 @@ async fn put_settings(session: &Session, set: SettingsSet) -> Result<CommandOutp
         Some(path) => Some(rules(path)?),
         None => set.no_enforce_rules.then(String::new),
     };
+    let leader_zones = set.leader_zones.as_deref().map(|text| LeaderZones {
+        zones: text.split(',').map(str::trim).filter(|zone| !zone.is_empty()).map(str::to_owned).collect(),
+    });
     session.client.restart();
-    if set.name.is_some() || enforced_rules.is_some() {
+    if leader_zones.as_ref().is_some_and(|wanted| !wanted.zones.is_empty()) {
+        check_level(session, LEADER_ZONES_LEVEL).await?;
+    } else if set.name.is_some() || enforced_rules.is_some() {
         check_level(session, TEAMS_LEVEL).await?;
     } else if set.voter_timeout.is_some_and(|timeout| !timeout.is_zero()) {
         check_level(session, UPKEEP_LEVEL).await?;
@@ -295,6 +313,7 @@ async fn put_settings(session: &Session, set: SettingsSet) -> Result<CommandOutp
                 voter_timeout_ms: set.voter_timeout.map(duration::millis),
                 name: set.name.clone(),
                 enforced_rules: enforced_rules.clone(),
+                leader_zones: leader_zones.clone(),
             };
             ClusterClient::new(channel).put_settings(request).await
         })

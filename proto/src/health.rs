@@ -93,6 +93,9 @@ problems! {
     NodeBehind: "node_behind", Warning, "A node is behind",
         "A running node has no lease, or does not enforce a log entry within 2 s (4 s with `wan`).",
         "wait if the node has just started; otherwise check its log, its disk and its network";
+    NodeSlow: "node_slow", Warning, "A node is slow",
+        "A node that may vote uses more than half of [the room](operate.md#timing) that `timing` leaves for its round trip to the leader and its syncs.",
+        "give the node a faster disk or network; for nodes in several regions, set `timing` to `wan` on every node";
     NoFailureTolerance: "no_failure_tolerance", Warning, "No failure tolerance",
         "A voter is down or behind, and one more failure would stop the cluster.",
         "bring the voter back, or replace it";

@@ -34,6 +34,9 @@ pub const LEDGER_LEVEL: u32 = 17;
 /// The feature level of teams. Older nodes would create an operator that is not confined to its team.
 pub const TEAMS_LEVEL: u32 = 20;
 
+/// The feature level of the leader zones, which older nodes would ignore.
+pub const LEADER_ZONES_LEVEL: u32 = 26;
+
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
 impl Method {

@@ -3,6 +3,7 @@
 pub(crate) mod append;
 #[cfg(test)]
 mod conformance;
+pub(crate) mod election_pace;
 pub(crate) mod engine;
 pub(crate) mod followers;
 mod heartbeat;

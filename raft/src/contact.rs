@@ -3,26 +3,29 @@
 //! A member needs two connections with its leader: the leader dials it to send the log, and it dials the leader to get
 //! leases. Raft needs only the first, so an election does not prove that a leader can serve. The *greeting* tests both:
 //! a node dials another and names its own address, and the other dials back. Each side keeps the connection that worked.
+//! It also measures the round trip, and only a member that is *near*, within the room of the timing, counts as reached.
 //!
-//! [`search`] greets when this node has no lease, [`handover`] moves leadership to a voter that more members can use, and
-//! [`server`] responds. A healthy cluster sends no greeting.
+//! [`search`] greets when this node has no lease, [`challenge`] replaces a leader that does not keep a majority leased,
+//! [`handover`] moves leadership to a better voter, and [`server`] responds. A healthy cluster sends no greeting.
 //!
 //! A dial authenticates the peer, so a member can influence no address but its own. Nothing here grants a lease or a
 //! vote: a mistake can cost time, but not safety.
 
+pub(crate) mod challenge;
 pub(crate) mod handover;
+pub(crate) mod merits;
 pub(crate) mod search;
 pub(crate) mod server;
 
-use crate::{forward::millis, node::Node, session::leader_state::LeaderState};
-use futures::future::join_all;
+use crate::{forward::millis, node::Node, session::leader_state::LeaderState, timing::Timing};
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use machine::{bucket::Incarnation, member::NodeId};
 use proto::peer::{GreetReply, GreetRequest, contact_client::ContactClient};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
 /// The members with which a node has connections in both directions, and their processes.
@@ -31,22 +34,52 @@ type Reached = BTreeMap<NodeId, Incarnation>;
 /// Stands for the process of a member whose release has no greetings. It can be dialed, but may be unable to dial back.
 const UNCONFIRMED: Incarnation = 0;
 
+/// A member's response to a greeting.
+struct Greeting {
+    node: NodeId,
+    reply: GreetReply,
+    /// The duration of the call, without the dial.
+    took: Duration,
+}
+
+impl Greeting {
+    /// Whether the member could dial back, and the round trip leaves room for leases. An older release does not say how
+    /// long it held the call, and counts as near.
+    fn is_near(&self, timing: &Timing) -> bool {
+        let round_trip = self.reply.held_us.map(|held_us| self.took.saturating_sub(Duration::from_micros(held_us)));
+        !self.reply.reached_at.is_empty() && round_trip.is_none_or(|round_trip| round_trip <= timing.room().round_trip)
+    }
+}
+
 impl Node {
-    /// Greets these members at once, and returns the responses. Each direction may take `within`.
-    async fn greet(&self, nodes: &BTreeSet<NodeId>, within: Duration) -> BTreeMap<NodeId, GreetReply> {
-        let request = &GreetRequest { address: self.spec().address, timeout_ms: millis(within) };
-        let greet = |node: NodeId| async move {
+    /// Greets these members at once, and yields their responses as they arrive. Each dial may take `within`.
+    fn greetings(
+        &self,
+        nodes: &BTreeSet<NodeId>,
+        within: Duration,
+    ) -> FuturesUnordered<impl Future<Output = Option<Greeting>>> {
+        let greet = move |node: NodeId| async move {
+            let request = GreetRequest { address: self.spec().address, timeout_ms: millis(within) };
             // A new connection: an open one may be stuck, or may predate a firewall's rule.
             let channel = self.peers.verify(node, &self.peers.address(node)?).await?;
-            match ContactClient::new(channel).greet(request.clone()).await {
-                Ok(reply) => Some((node, reply.into_inner())),
-                Err(status) => is_unknown_method(&status)
-                    .then(|| (node, GreetReply { process: UNCONFIRMED, ..GreetReply::default() })),
-            }
+            let began = Instant::now();
+            let reply = match ContactClient::new(channel).greet(request).await {
+                Ok(reply) => reply.into_inner(),
+                Err(status) if is_unknown_method(&status) => {
+                    GreetReply { process: UNCONFIRMED, ..GreetReply::default() }
+                }
+                Err(_) => return None,
+            };
+            Some(Greeting { node, reply, took: began.elapsed() })
         };
-        let greetings: Vec<_> =
-            nodes.iter().filter(|node| **node != self.id).map(|node| timeout(within * 2, greet(*node))).collect();
-        join_all(greetings).await.into_iter().flatten().flatten().collect()
+        let patience = within * 2 + self.timing.room().round_trip;
+        let others = nodes.iter().copied().filter(|node| *node != self.id);
+        others.map(|node| async move { timeout(patience, greet(node)).await.ok().flatten() }).collect()
+    }
+
+    /// Greets these members, and waits for all responses.
+    async fn greet(&self, nodes: &BTreeSet<NodeId>, within: Duration) -> Vec<Greeting> {
+        self.greetings(nodes, within).collect::<Vec<_>>().await.into_iter().flatten().collect()
     }
 
     /// Those of these members that this node cannot dial.
@@ -72,12 +105,12 @@ impl Node {
         holds.then_some(address)
     }
 
-    /// Those of these members that respond, and are not known to be unable to dial back.
+    /// Those of these members that are near, or whose release cannot tell.
     async fn reach(&self, nodes: &BTreeSet<NodeId>, within: Duration) -> Reached {
-        let replies = self.greet(nodes, within).await.into_iter();
-        replies
-            .filter(|(_, reply)| !reply.reached_at.is_empty() || reply.process == UNCONFIRMED)
-            .map(|(node, reply)| (node, reply.process))
+        let greetings = self.greet(nodes, within).await.into_iter();
+        greetings
+            .filter(|greeting| greeting.is_near(&self.timing) || greeting.reply.process == UNCONFIRMED)
+            .map(|greeting| (greeting.node, greeting.reply.process))
             .collect()
     }
 }

@@ -131,6 +131,7 @@ pub fn reports(reports: Vec<Report>) {
             disk_full: report.disk_full,
             has_just_restarted: report.has_just_restarted,
             leaving: report.leaving,
+            delays: crate::Delays::from_micros(report.round_trip_us, report.sync_us),
         };
         table.report(node, now_us, said);
         table.utc_ms([node, 1, 2].into_iter(), u64::MAX);

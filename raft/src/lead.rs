@@ -6,6 +6,7 @@ use crate::{
     node::Node,
     session::leader_state::{LeaderState, SessionId},
     status::{FenceState, Observation, Observed},
+    timing::Delays,
 };
 use allowances::inject_bug;
 use machine::{
@@ -23,9 +24,8 @@ use std::{
 /// A voter may receive leadership if it lags by at most this many log entries.
 pub(crate) const CAUGHT_UP_LAG_MAX: u64 = 256;
 
-/// A node whose UTC is off by more than this does not lead while another node can. Otherwise the cluster's wall clock
-/// would depend entirely on the other nodes' reports.
-const OFF_MS_MAX: u64 = 1_000;
+/// A handover may take this many election timeouts, and this many syncs on top.
+const TRANSFER_STEPS: (u32, u32) = (4, 8);
 
 /// A proposal that was committed and applied.
 #[derive(Clone, Debug)]
@@ -262,17 +262,27 @@ impl Node {
             return Ok(to);
         }
         tracing::info!(to, name = self.name_of(to), "handing over leadership");
+        self.hand_over(to, self.timing.election_max).await
+    }
+
+    /// Hands leadership to a voter, and waits until another node is the leader. This node has the longest log and would
+    /// win, so it does not campaign for `abstention`, and for as long as the disks may need on top.
+    pub(crate) async fn hand_over(&self, to: NodeId, abstention: Duration) -> Result<NodeId, TransferFailure> {
+        let its_sync = self.leader_state().and_then(|leader_state| leader_state.heard(to)?.said.delays.sync);
+        let sync = its_sync.max(self.delays().sync).unwrap_or_default().min(self.timing.room().sync);
+        let syncs = sync * TRANSFER_STEPS.1;
+        self.pace.abstain(abstention + syncs);
         self.engine.transfer(to).await.map_err(|_| TransferFailure::NotLeader)?;
         let mut standing = self.watch_raft_status();
         let led_by_another = standing.wait_for(|now| now.leader.is_some_and(|leader| leader != self.id));
-        match tokio::time::timeout(self.timing.election_max * 4, led_by_another).await {
+        match tokio::time::timeout(self.timing.election_max * TRANSFER_STEPS.0 + syncs, led_by_another).await {
             Ok(Ok(now)) => Ok(now.leader.unwrap_or(to)),
             _ => Err(TransferFailure::TimedOut),
         }
     }
 
     /// Checks that leadership can be transferred to `to`. The error gives the reason if not.
-    fn fit(&self, leader_state: &LeaderState, to: NodeId) -> Result<(), String> {
+    pub(crate) fn fit(&self, leader_state: &LeaderState, to: NodeId) -> Result<(), String> {
         let standing = self.raft_status();
         if to == self.id {
             return Ok(());
@@ -310,40 +320,17 @@ impl Node {
         Ok(!matches!(committed.outcome, Outcome::Refused(_)))
     }
 
-    /// Whether a member's UTC is too far from the median that a majority of the voters reports.
-    fn is_off(&self, leader_state: &LeaderState, node: NodeId) -> bool {
-        let off_by_ms = leader_state.off_by_ms(node, &self.raft_status().voters);
-        off_by_ms.is_some_and(|off_by_ms| off_by_ms.unsigned_abs() > OFF_MS_MAX)
-    }
-
-    /// Transfers leadership if this leader's UTC is wrong and another voter's is right.
-    pub(crate) async fn step_down_if_clock_off(&self) {
-        let Some(leader_state) = self.leader_state().filter(|leader_state| self.is_off(leader_state, self.id)) else {
-            return;
-        };
-        let Some(heir) = self.heir(&leader_state) else { return };
-        tracing::error!(
-            "this node's clock differs from the other voters' by more than a second: handing over leadership"
-        );
-        if let Err(kept) = self.lead_transfer(Some(heir)).await {
-            tracing::warn!(?kept, "leadership could not be handed over");
-        }
-    }
-
-    /// Transfers leadership if this leader's disk is nearly full and another voter's is not. Returns whether it did.
-    pub(crate) async fn step_down_if_disk_low(&self) -> bool {
+    /// Transfers leadership if this leader's disk is nearly full and another voter's is not. Returns whether it did. A
+    /// write cannot wait for the periodic handover.
+    async fn step_down_if_disk_low(&self) -> bool {
         let Some(leader_state) = self.leader_state().filter(|_| self.disk.check()) else { return false };
-        let Some(heir) = self.heir(&leader_state).filter(|heir| !has_low_disk(&leader_state, *heir)) else {
+        let Some(heir) = self.heir(&leader_state).filter(|heir| self.merits(&leader_state, *heir).has_disk_space)
+        else {
             return false;
         };
         tracing::warn!("this node's disk is nearly full: handing over leadership");
         let handed = self.lead_transfer(Some(heir)).await;
         handed.inspect_err(|kept| tracing::warn!(?kept, "leadership could not be handed over")).is_ok()
-    }
-
-    /// Whether a voter would keep the leadership, and not hand it over because of its disk or its clock.
-    pub(crate) fn would_stay(&self, leader_state: &LeaderState, node: NodeId) -> bool {
-        !has_low_disk(leader_state, node) && !self.is_off(leader_state, node)
     }
 
     /// The best voter to take over leadership.
@@ -359,13 +346,8 @@ impl Node {
             .iter()
             .copied()
             .filter(|node| *node != self.id && stays(node) && self.fit(leader_state, *node).is_ok())
-            .filter(|node| !self.is_off(leader_state, *node))
-            .max_by_key(|node| (!has_low_disk(leader_state, *node), self.engine.matched(*node)))
+            .max_by_key(|node| (self.merits(leader_state, *node), self.engine.matched(*node)))
     }
-}
-
-fn has_low_disk(leader_state: &LeaderState, node: NodeId) -> bool {
-    leader_state.heard(node).is_some_and(|heard| heard.said.disk_low)
 }
 
 fn observe(leader_state: &Arc<LeaderState>, node: NodeId, voter: bool, at: At) -> Observed {
@@ -388,5 +370,6 @@ fn observe(leader_state: &Arc<LeaderState>, node: NodeId, voter: bool, at: At) -
         authority_ms,
         disk_low: heard.said.disk_low,
         unreachable_address: String::new(),
+        delays: if reachable { heard.said.delays } else { Delays::default() },
     }
 }

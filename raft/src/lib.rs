@@ -22,7 +22,7 @@
 //! remembers.
 //!
 //! **Membership** is decided by commands in the replicated state. `membership` makes Raft's own membership follow.
-//! `contact` finds members that have moved, and keeps leadership on a voter that the others can dial.
+//! `contact` finds members that have moved, and keeps leadership on a voter that can keep a majority leased.
 //!
 //! **Time** is always passed in. The caller supplies the clocks ([`Clock`]). The cluster's shared time is part of the
 //! leader's state, which ends with its leadership.

@@ -3,7 +3,12 @@
 
 mod quota_gauges;
 
-use crate::{node::Node, state_store::StateStoreError, status::RaftRole, timing::Maintenance};
+use crate::{
+    node::Node,
+    state_store::StateStoreError,
+    status::RaftRole,
+    timing::{Delays, Maintenance},
+};
 use machine::At;
 use quota_gauges::QuotaGauges;
 use std::{sync::Arc, time::Duration};
@@ -17,9 +22,6 @@ const LIMIT_GAUGES_PAUSE_PER_SLOT: Duration = Duration::from_micros(50);
 
 /// Interval between checks of free disk space.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Interval at which a leader checks its own UTC against the other voters'.
-const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The log's byte count at the last checkpoint and the last snapshot, and the time of the last checkpoint.
 struct UnsavedChanges {
@@ -35,7 +37,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
     let mut stopping = node.watch_stopping();
     let mut gathered =
         UnsavedChanges { checkpoint_bytes: 0, checkpoint_at: Instant::now(), snapshot_bytes: 0, checkpoint_index: 0 };
-    let (mut disk_at, mut clock_at) = (Instant::now(), Instant::now());
+    let mut disk_at = Instant::now();
     let mut limit_gauges_at = Instant::now();
     let mut quotas = QuotaGauges::default();
     node.disk.check();
@@ -45,9 +47,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
             changed = stopping.changed() => if changed.is_err() { return },
         }
         if disk_at.elapsed() >= DISK_CHECK_INTERVAL {
-            if node.disk.check() {
-                node.step_down_if_disk_low().await;
-            }
+            node.disk.check();
             disk_at = Instant::now();
         }
         if !node.disk_low() {
@@ -59,10 +59,6 @@ pub(crate) async fn keep(node: Arc<Node>) {
             limit_gauges_at = Instant::now() + gauge_limits(&node);
         }
         quotas.step(&node.applied().state, node.time());
-        if clock_at.elapsed() >= CLOCK_CHECK_INTERVAL {
-            node.step_down_if_clock_off().await;
-            clock_at = Instant::now();
-        }
     }
 }
 
@@ -142,6 +138,9 @@ fn gauge(node: &Node) {
     metrics::gauge!(metric_names::RAFT_APPLIED_INDEX).set(local.applied as f64);
     metrics::gauge!(metric_names::RAFT_ENFORCED_INDEX).set(local.enforced as f64);
     metrics::gauge!(metric_names::RAFT_LAG).set(local.last_index.saturating_sub(local.enforced) as f64);
+    let Delays { round_trip, sync } = node.delays();
+    metrics::gauge!(metric_names::RAFT_ROUND_TRIP_SECONDS).set(round_trip.unwrap_or_default().as_secs_f64());
+    metrics::gauge!(metric_names::RAFT_SYNC_SECONDS).set(sync.unwrap_or_default().as_secs_f64());
     metrics::gauge!(metric_names::FEATURE_LEVEL).set(node.applied().state.registry.feature_level);
     metrics::gauge!(metric_names::RAFT_FAILED).set(if local.failed.is_some() { 1.0 } else { 0.0 });
     metrics::gauge!(metric_names::LEASE_REMAINING_SECONDS).set(local.authority_ms as f64 / 1000.0);

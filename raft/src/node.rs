@@ -1,11 +1,13 @@
 //! A running member: its state, its tasks, startup and shutdown. Requests are served in `forward` (through any node),
 //! `lead` (on the leader) and here (about this node).
 
+mod delays;
 mod opened;
 pub(crate) mod remedy;
 
 use crate::{
     adapt::{
+        election_pace::ElectionPace,
         engine::{Engine, RaftStatus, WriteError},
         followers::Followers,
         log::RaftLog,
@@ -17,7 +19,7 @@ use crate::{
     },
     applied::AppliedState,
     batch::{self, Batcher},
-    contact::{handover, server::ContactService},
+    contact::{challenge, handover, server::ContactService},
     digest::{Digest, Marks},
     disk::Disk,
     electorate::Electorate,
@@ -35,6 +37,7 @@ use crate::{
         refresher::{self, RequestQueue},
         report,
         server::LeaderService,
+        service::LeaseService,
     },
     start::{ShownCertificate, Start, StartError},
     state_store::StateStore,
@@ -98,6 +101,8 @@ pub(crate) struct Node {
     lease_keeper: Arc<Mutex<LeaseKeeper>>,
     pub(crate) horizon: Arc<LeaseHorizon>,
     vote_guard: Arc<VoteGuard>,
+    pub(crate) pace: Arc<ElectionPace>,
+    service: Mutex<LeaseService>,
     lost_entries: Arc<LostEntries>,
     /// How to replace this node's data.
     remedy: String,
@@ -168,6 +173,7 @@ impl Node {
         let electorate = Arc::new(Electorate::new(applied.clone()));
         let vote_guard =
             Arc::new(VoteGuard::new(node, Arc::clone(&peers), Arc::clone(&electorate), told, timing.election_max));
+        let election_pace = Arc::new(ElectionPace::new(timing.clone(), environment.bug()));
         let network = Network {
             node,
             peers: Arc::clone(&peers),
@@ -177,11 +183,18 @@ impl Node {
             followers: Followers::default(),
             horizon: Arc::clone(&horizon),
             vote_guard: Arc::clone(&vote_guard),
+            pace: Arc::clone(&election_pace),
             stall: timing.election_max,
         };
         let disk =
             Arc::new(Disk::new(folders.log.clone(), environment.clone(), maintenance.disk_low_bytes, log.shortage()));
-        let engine = Engine::open(node, &timing, &maintenance, network, log.clone(), machine).await?;
+        // Its followers wait for its lease to end and it does not. In a crash loop it would win every election, and never
+        // lead long enough to complete a fence.
+        if log.voted_for() == Some(node) {
+            election_pace.abstain(timing.election_max * 2);
+        }
+        let paced_log = log.pacing(Arc::clone(&election_pace));
+        let engine = Engine::open(node, &timing, &maintenance, network, paced_log, machine).await?;
         electorate.follow(engine.watch());
         let (batcher, intake) = Batcher::new();
         let (pace, caps) = (timing.pace(), AllowanceCaps::default());
@@ -217,6 +230,8 @@ impl Node {
             lease_keeper: Arc::default(),
             horizon,
             vote_guard,
+            pace: election_pace,
+            service: Mutex::default(),
             lost_entries: Arc::new(LostEntries::new(&folders, &environment)),
             remedy,
             allowances,
@@ -279,6 +294,8 @@ impl Node {
         tasks.spawn(refresher::ask(Arc::clone(self)));
         tasks.spawn(membership::follow(Arc::clone(self)));
         tasks.spawn(handover::follow(Arc::clone(self)));
+        tasks.spawn(challenge::follow(Arc::clone(self)));
+        tasks.spawn(delays::remeasure_slow_disk(Arc::clone(self)));
         tasks.spawn(tenancies::follow(Arc::clone(self)));
         tasks.spawn(date::follow(Arc::clone(self)));
         tasks.spawn(maintenance::keep(Arc::clone(self)));
@@ -383,6 +400,8 @@ impl Node {
     pub(crate) fn granted(&self, sent_us: u64, grant: LeaseGrant) {
         let LeaseGrant { mut ttl_us, mut read_index } = grant;
         self.horizon.granted(ttl_us);
+        self.pace.leased();
+        self.service().granted(sent_us.saturating_add(ttl_us));
         inject_bug!(ShortLeases, ttl_us /= 8);
         inject_bug!(LeaseBeforeTheState, read_index = 0);
         lock(&self.lease_keeper).granted(&self.lease, sent_us, ttl_us, read_index);
@@ -550,10 +569,9 @@ impl Node {
     pub(crate) fn services(self: &Arc<Self>) -> Services {
         let (state_store, disk, electorate) =
             (Arc::clone(&self.state_store), Arc::clone(&self.disk), Arc::clone(&self.electorate));
-        let (horizon, vote_guard, lost_entries) =
-            (Arc::clone(&self.horizon), Arc::clone(&self.vote_guard), Arc::clone(&self.lost_entries));
-        let raft =
-            RaftService::new(self.engine.raft(), state_store, disk, electorate, horizon, vote_guard, lost_entries);
+        let (horizon, lost_entries) = (Arc::clone(&self.horizon), Arc::clone(&self.lost_entries));
+        let voting = (Arc::clone(&self.vote_guard), Arc::clone(&self.pace));
+        let raft = RaftService::new(self.engine.raft(), state_store, disk, electorate, horizon, voting, lost_entries);
         Services {
             raft: raft.server(),
             leader: LeaderService::new(self).server(),

@@ -4,7 +4,7 @@
 //! [`report`] is the node's side. [`server`] and [`leader_state`] are the leader's side: the member table, the lease
 //! table and the clocks, which all last for one leadership. [`table`] and the clocks are plain values. [`refresher`]
 //! decides which allowances the node requests. [`schedule`], [`rounds`] and [`progress`] keep an idle member cheap.
-//! [`date`] records and accepts large steps of the date.
+//! [`date`] records and accepts large steps of the date. [`service`] measures how well the leader serves this node.
 
 pub(crate) mod clock;
 pub(crate) mod date;
@@ -16,4 +16,5 @@ pub(crate) mod report;
 pub(crate) mod rounds;
 pub(crate) mod schedule;
 pub(crate) mod server;
+pub(crate) mod service;
 pub(crate) mod table;

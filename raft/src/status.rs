@@ -1,5 +1,6 @@
 //! Status types: a node's own status, and the leader's status of every member.
 
+use crate::timing::Delays;
 use machine::{At, member::NodeId};
 
 /// A node's role in Raft.
@@ -111,6 +112,8 @@ pub struct Observed {
     pub disk_low: bool,
     /// The address that it advertises, if it runs and cannot be dialed there; otherwise empty.
     pub unreachable_address: String,
+    /// Its delays, if it is reachable.
+    pub delays: Delays,
 }
 
 /// Whether a node enforces a write.

@@ -93,6 +93,17 @@ impl Timing {
         Room { round_trip: self.lease / 8, sync: self.lease * 3 / 16 }
     }
 
+    /// Whether a round trip that was measured is beyond the room. The margin keeps leadership from moving between
+    /// voters whose delays are all at its edge.
+    pub(crate) fn is_too_far(&self, round_trip: Duration) -> bool {
+        round_trip > self.room().round_trip * 11 / 10
+    }
+
+    /// The same for a sync.
+    pub(crate) fn is_too_slow(&self, sync: Duration) -> bool {
+        sync > self.room().sync * 11 / 10
+    }
+
     /// Minimum interval between the quorum rounds that renew leases, while the log stands still.
     pub(crate) fn round_gap(&self) -> Duration {
         self.report / 40
@@ -144,6 +155,24 @@ pub struct Delays {
     pub round_trip: Option<Duration>,
     /// A sync of the log.
     pub sync: Option<Duration>,
+}
+
+impl Delays {
+    pub(crate) fn from_micros(round_trip_us: Option<u64>, sync_us: Option<u64>) -> Self {
+        Self { round_trip: round_trip_us.map(Duration::from_micros), sync: sync_us.map(Duration::from_micros) }
+    }
+
+    /// The round trip in microseconds.
+    #[must_use]
+    pub fn round_trip_us(self) -> Option<u64> {
+        self.round_trip.map(micros)
+    }
+
+    /// The sync in microseconds.
+    #[must_use]
+    pub fn sync_us(self) -> Option<u64> {
+        self.sync.map(micros)
+    }
 }
 
 impl Room {

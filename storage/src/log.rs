@@ -46,7 +46,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
@@ -56,12 +56,14 @@ use contents::{EntryLocation, LogContents};
 use segment::{EntryRun, Segment};
 
 mod contents;
+mod durations;
 mod format;
 mod replay;
 mod segment;
 mod stepper;
 mod writer;
 
+pub use durations::RecentDurations;
 pub use stepper::Stepper;
 
 /// One entry.
@@ -186,6 +188,9 @@ struct LogState {
     queued_bytes: usize,
     /// The next ticket. Tickets distinguish successive entries that had the same index.
     tickets: u64,
+    syncs: RecentDurations,
+    /// When the sync in progress began.
+    syncing_since: Option<Instant>,
     failure: Option<Error>,
     closing: bool,
 }
@@ -377,6 +382,12 @@ impl Log {
             inner.contents.purge_to(index, marker.clone());
         }
         self.queue(inner, Job::Purge { index, marker, done: Box::new(done) });
+    }
+
+    /// How long the last syncs took, and how long the one in progress has taken so far.
+    pub fn sync_times(&self) -> (RecentDurations, Duration) {
+        let inner = self.lock();
+        (inner.syncs.clone(), inner.syncing_since.map(|since| since.elapsed()).unwrap_or_default())
     }
 
     /// The last purge: its index and marker.

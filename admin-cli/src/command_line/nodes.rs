@@ -100,6 +100,9 @@ pub struct SettingsSet {
     /// How long a voter may be unreachable before a spare takes over its vote: at least 30s, or 0s for never.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
     pub voter_timeout: Option<Duration>,
+    /// Zones in which the leader should be, separated by commas. An empty text allows any zone.
+    #[arg(long, value_name = "ZONES")]
+    pub leader_zones: Option<String>,
     /// Number of audit log entries to keep.
     #[arg(long, value_name = "N")]
     pub audit_entries: Option<u64>,

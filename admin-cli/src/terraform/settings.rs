@@ -4,8 +4,8 @@ use crate::duration;
 use crate::exit::Failure;
 use crate::session::Session;
 use proto::admin::cluster_client::ClusterClient;
-use proto::admin::{GetSettingsRequest, PutSettingsRequest, Settings};
-use terraform::value::{get, object, text, unknown, with};
+use proto::admin::{GetSettingsRequest, LeaderZones, PutSettingsRequest, Settings};
+use terraform::value::{get, object, text, texts, unknown, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// The description in the provider's schema.
@@ -35,6 +35,13 @@ pub const ATTRIBUTES: &[Attribute] = &[
         is_sensitive: false,
     },
     Attribute {
+        name: "leader_zones",
+        kind: "[\"set\",\"string\"]",
+        description: "The zones in which the leader should be, or `[]` for any.",
+        value_source: AttributeSource::Both,
+        is_sensitive: false,
+    },
+    Attribute {
         name: "audit_entries_max",
         kind: "\"number\"",
         description: "How many entries the audit log keeps.",
@@ -55,13 +62,14 @@ fn duration_ms(state: &Value, attribute: &str) -> Result<Option<u64>, Failure> {
 
 async fn with_settings(session: &Session, mut state: Value) -> Result<ProviderResponse, Failure> {
     let call = async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await;
-    let Settings { voters, learner_expiry_ms, audit_entries_max, voter_timeout_ms, .. } =
+    let Settings { voters, learner_expiry_ms, audit_entries_max, voter_timeout_ms, leader_zones, .. } =
         session.client.read(call).await?;
     for (attribute, ms) in [("learner_expiry", learner_expiry_ms), ("voter_timeout", voter_timeout_ms)] {
         if duration_ms(&state, attribute)? != Some(ms) {
             state = with(state, attribute, duration::text(ms).into());
         }
     }
+    let state = with(state, "leader_zones", Value::Array(leader_zones.into_iter().map(Value::from).collect()));
     Ok(ProviderResponse::state(with(
         with(state, "voters", voters.into()),
         "audit_entries_max",
@@ -87,9 +95,14 @@ pub async fn put(session: &Session, planned: Value) -> Result<ProviderResponse, 
         learner_expiry_ms: duration_ms(&planned, "learner_expiry")?,
         voter_timeout_ms: duration_ms(&planned, "voter_timeout")?,
         audit_entries_max: get(&planned, "audit_entries_max").as_u64(),
+        leader_zones: get(&planned, "leader_zones")
+            .is_array()
+            .then(|| LeaderZones { zones: texts(&planned, "leader_zones") }),
         ..PutSettingsRequest::default()
     };
-    if request.voter_timeout_ms.is_some_and(|ms| ms != 0) {
+    if request.leader_zones.as_ref().is_some_and(|wanted| !wanted.zones.is_empty()) {
+        crate::cluster::check_level(session, proto::LEADER_ZONES_LEVEL).await?;
+    } else if request.voter_timeout_ms.is_some_and(|ms| ms != 0) {
         crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
     }
     let call = async |channel, write| {
@@ -101,6 +114,7 @@ pub async fn put(session: &Session, planned: Value) -> Result<ProviderResponse, 
 
 /// Imports the settings. They are a singleton, so the import id is ignored.
 pub async fn import(session: &Session) -> Result<ProviderResponse, Failure> {
-    let nothing = ["voters", "learner_expiry", "voter_timeout", "audit_entries_max"].map(|name| (name, Value::Nil));
+    let nothing = ["voters", "learner_expiry", "voter_timeout", "leader_zones", "audit_entries_max"]
+        .map(|name| (name, Value::Nil));
     with_settings(session, object(nothing)).await
 }

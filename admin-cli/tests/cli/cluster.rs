@@ -22,6 +22,8 @@ impl Cluster for Node {
             version: if id == 3 { "0.1.0" } else { "0.2.0" }.into(),
             address: format!("10.0.0.{id}:7400"),
             clock_offset_ms: (id != 3).then_some(-3),
+            round_trip_us: (id == 2).then_some(140_000),
+            sync_us: (id != 3).then_some(1_250),
             zone: String::new(),
             feature_level_max: if id == 3 { 1 } else { 2 },
             spare: false,

@@ -24,12 +24,14 @@ use proto::admin::{
     WriteResult, cluster_server::Cluster,
 };
 use raft::{Observation, Observed};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 use tonic::{Request, Response, Status};
 
 const _: () = assert!(proto::OWNERS_LEVEL == Feature::Owners.level(), "quoratectl cannot read the table of features");
 const _: () =
     assert!(proto::UPKEEP_LEVEL == Feature::Spares.level() && proto::UPKEEP_LEVEL == Feature::Reissue.level());
+
+const _: () = assert!(proto::LEADER_ZONES_LEVEL == Feature::LeaderZones.level());
 
 /// A member that is further behind is not listed as a spare. Reports are a fraction of a second old.
 const SPARE_LAG_MAX: u64 = 1_000;
@@ -187,6 +189,7 @@ impl Cluster for Admin {
             voter_timeout_ms,
             name: cluster_name(&view.registry),
             enforced_rules: view.registry.profile.rules.as_deref().unwrap_or_default().to_owned(),
+            leader_zones: view.registry.leader_zones.iter().cloned().collect(),
         }))
     }
 
@@ -203,10 +206,14 @@ impl Cluster for Admin {
         if let Some(Some(text)) = &rules {
             self.check_rules_text(&caller, text).await?;
         }
-        let voter_notices = match request.voters {
+        let mut notices = match request.voters {
             Some(voters) => self.voter_notices(voters).await?,
             None => Vec::new(),
         };
+        let zones = request.leader_zones.map(|wanted| BTreeSet::from_iter(wanted.zones));
+        if let Some(zones) = &zones {
+            notices.extend(check_leader_zones(&self.read().await?.registry, &self.raft().voters(), zones)?);
+        }
         for attempt in 0..ATTEMPTS_MAX {
             let view = self.read().await?;
             let present = &view.registry.settings;
@@ -227,14 +234,20 @@ impl Cluster for Admin {
                 name: name.clone().unwrap_or_else(|| profile.name.clone()),
                 rules: rules.clone().unwrap_or_else(|| profile.rules.clone()),
             };
-            let command = match request.voter_timeout_ms.filter(|ms| *ms != timeout_ms) {
-                changed if profile != view.registry.profile => {
+            let new_zones = zones.clone().filter(|zones| *zones != view.registry.leader_zones);
+            let command = match (request.voter_timeout_ms.filter(|ms| *ms != timeout_ms), new_zones) {
+                (changed, Some(leader_zones)) => {
+                    view.registry.require(Feature::LeaderZones).map_err(Problem::from)?;
+                    let voter_timeout_ms = changed.unwrap_or(timeout_ms);
+                    Command::PutSettingsWithZones { settings, voter_timeout_ms, profile, leader_zones, precondition }
+                }
+                (changed, None) if profile != view.registry.profile => {
                     view.registry.require(Feature::ClusterProfile).map_err(Problem::from)?;
                     let voter_timeout_ms = changed.unwrap_or(timeout_ms);
                     Command::PutSettingsWithProfile { settings, voter_timeout_ms, profile, precondition }
                 }
-                None => Command::PutSettings { settings, precondition },
-                Some(voter_timeout_ms) => {
+                (None, None) => Command::PutSettings { settings, precondition },
+                (Some(voter_timeout_ms), None) => {
                     // Members of an older release could not read the entry.
                     view.registry.require(Feature::Spares).map_err(Problem::from)?;
                     Command::PutSettingsWithTimeout { settings, voter_timeout_ms, precondition }
@@ -246,7 +259,7 @@ impl Cluster for Admin {
                 }
                 written => {
                     let mut result = written?.result();
-                    result.notices.extend(voter_notices);
+                    result.notices.extend(notices);
                     return Ok(Response::new(result));
                 }
             }
@@ -318,11 +331,36 @@ fn observed_status(member: &Arc<Member>, observation: &Observation) -> NodeStatu
         version: member.version.clone(),
         address: member.address.clone(),
         clock_offset_ms: observed.clock_offset_ms,
+        round_trip_us: observed.delays.round_trip_us(),
+        sync_us: observed.delays.sync_us(),
         zone: member.zone.clone().unwrap_or_default(),
         feature_level_max: member.feature_level_max,
         spare: false,
         standing: super::members::standing(member.standing).to_owned(),
     }
+}
+
+/// Rejects a new leader zone in which no member may vote, which is likely to be mistyped. Returns a notice if none of the
+/// zones has a voter now.
+fn check_leader_zones(
+    registry: &Registry,
+    voters: &BTreeSet<NodeId>,
+    zones: &BTreeSet<String>,
+) -> Result<Option<String>, Problem> {
+    let eligible = || registry.members.values().filter(|member| member.standing == MemberStanding::Eligible);
+    let known: BTreeSet<&str> = eligible().filter_map(|member| member.zone.as_deref()).collect();
+    if let Some(zone) = zones.difference(&registry.leader_zones).find(|zone| !known.contains(zone.as_str())) {
+        let remedy = match Vec::from_iter(known).as_slice() {
+            [] => "set `zone` in the nodes' settings first".to_owned(),
+            known => format!("name one of {known:?}"),
+        };
+        return Err(Problem::invalid(format!("leader_zones: no node that may vote is in the zone {zone:?}: {remedy}")));
+    }
+    let has_voter =
+        eligible().any(|it| voters.contains(&it.id) && it.zone.as_ref().is_some_and(|it| zones.contains(it)));
+    Ok((!zones.is_empty() && !has_voter).then(|| {
+        "no voter is in these zones, so the leader stays outside them until a node there gets a vote".to_owned()
+    }))
 }
 
 /// A member's status as seen by a node that cannot reach a leader.
@@ -339,6 +377,8 @@ fn leaderless_status(member: &Arc<Member>, local: &raft::LocalStatus, voter: boo
         version: member.version.clone(),
         address: member.address.clone(),
         clock_offset_ms: None,
+        round_trip_us: None,
+        sync_us: None,
         zone: member.zone.clone().unwrap_or_default(),
         feature_level_max: member.feature_level_max,
         spare: false,

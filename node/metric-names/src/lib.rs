@@ -208,6 +208,10 @@ metrics! {
             "The last entry that every worker of the node enforces.";
         RAFT_LAG: "quorate_raft_lag", [],
             "Entries in the log that are not enforced yet.";
+        RAFT_ROUND_TRIP_SECONDS: "quorate_raft_round_trip_seconds", [],
+            "The median of this node's last five round trips to the leader; 0 on the leader, and while it is unknown. See [Timing](operate.md#timing).";
+        RAFT_SYNC_SECONDS: "quorate_raft_sync_seconds", [],
+            "The median of the last five syncs of this node's log, or the age of a sync that has outlasted a lease; 0 while it is unknown.";
         RAFT_PROPOSALS_TOTAL: "quorate_raft_proposals_total", ["action", "result"],
             "Admin commands that this node decided as leader.";
         RAFT_ENTRY_PROPOSALS: "quorate_raft_entry_proposals", [],

@@ -259,13 +259,17 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::RemoveMember { id, key_holders } => member::remove(registry, *id, key_holders),
         Command::ForgetMember { id } => member::forget(registry, *id),
         Command::PutSettings { settings, precondition } => {
-            settings::put(registry, settings, (None, None), *precondition)
+            settings::put(registry, settings, (None, None, None), *precondition)
         }
         Command::PutSettingsWithTimeout { settings, voter_timeout_ms, precondition } => {
-            settings::put(registry, settings, (Some(*voter_timeout_ms), None), *precondition)
+            settings::put(registry, settings, (Some(*voter_timeout_ms), None, None), *precondition)
         }
         Command::PutSettingsWithProfile { settings, voter_timeout_ms, profile, precondition } => {
-            settings::put(registry, settings, (Some(*voter_timeout_ms), Some(profile)), *precondition)
+            settings::put(registry, settings, (Some(*voter_timeout_ms), Some(profile), None), *precondition)
+        }
+        Command::PutSettingsWithZones { settings, voter_timeout_ms, profile, leader_zones, precondition } => {
+            let added = (Some(*voter_timeout_ms), Some(profile), Some(leader_zones));
+            settings::put(registry, settings, added, *precondition)
         }
         Command::CreateTeamOperator(new) => team::add_operator(registry, now, new, false),
         Command::LogInTeamOperator(new) => team::add_operator(registry, now, new, true),

@@ -27,6 +27,8 @@ pub const KEYS_PER_IMPORT_MAX: usize = 10_000;
 pub const OPERATORS_MAX: usize = 10_000;
 /// Certificates of one operator: one for each copy of a CLI context that renews independently.
 pub const CERTIFICATES_PER_OPERATOR_MAX: usize = 8;
+/// Zones in which the leader should be. A cluster has at most this many voters.
+pub const LEADER_ZONES_MAX: usize = 7;
 /// Members. With more, the leader's sessions would crowd out its other work.
 pub const MEMBERS_MAX: usize = 100;
 /// Join tokens. They are created one at a time, by hand.

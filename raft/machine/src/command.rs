@@ -529,6 +529,19 @@ pub enum Command {
     /// Like [`Command::BookLocalUse`], with the revision under which each use was admitted. It tells a deleted consumer or
     /// limit from its namesake. Only with [`crate::Feature::Accounts`].
     BookLocalUseSince(Vec<(crate::isolation::LocalUse, u64)>),
+    /// Like [`Command::PutSettingsWithProfile`], with the leader zones. Only with [`crate::Feature::LeaderZones`].
+    PutSettingsWithZones {
+        /// The complete new settings.
+        settings: Settings,
+        /// See [`crate::spare::Takeover::voter_timeout_ms`].
+        voter_timeout_ms: u64,
+        /// The cluster's name and rules.
+        profile: crate::profile::ClusterProfile,
+        /// See [`crate::Registry::leader_zones`].
+        leader_zones: std::collections::BTreeSet<String>,
+        /// The expected revision of the settings.
+        precondition: Precondition,
+    },
 }
 
 /// The initial state of a cluster.

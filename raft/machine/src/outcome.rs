@@ -305,6 +305,8 @@ pub enum Field {
     NoteBytes,
     /// The voter timeout.
     VoterTimeout,
+    /// The number of zones in which the leader should be.
+    LeaderZones,
 }
 
 impl std::fmt::Display for ObjectKind {
@@ -354,6 +356,7 @@ impl std::fmt::Display for Field {
             Self::SecretBytes => "the size of a sealed secret in bytes",
             Self::SuspensionMs => "the length of a suspension in milliseconds (at least 1)",
             Self::NoteBytes => "the size of a note in bytes",
+            Self::LeaderZones => "the number of leader zones",
             Self::VoterTimeout => "the voter timeout in milliseconds (0, or at least 30000)",
         })
     }

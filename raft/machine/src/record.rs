@@ -122,6 +122,8 @@ pub enum RecordKey {
     Created(Kind, Name),
     /// The [`Record::Revision`] that deleted a consumer.
     DeletedConsumer(u64, Name),
+    /// The [`Record::LeaderZones`], if there are any.
+    LeaderZones,
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -215,6 +217,8 @@ pub enum Record {
     Day(u32),
     /// A revision of the cluster.
     Revision(u64),
+    /// The zones in which the leader should be.
+    LeaderZones(BTreeSet<String>),
 }
 
 /// The scalars of the state.
@@ -304,6 +308,7 @@ impl State {
             .chain(self.audit_notes.iter().map(crate::audit::note::record))
             .chain(self.key_uses.records())
             .chain(registry.lifetimes.records())
+            .chain(registry.leader_zones_record().map(|record| (RecordKey::LeaderZones, record)))
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -375,6 +380,9 @@ impl State {
         add_differences(each, &earlier.audit_notes, &self.audit_notes, crate::audit::note::record);
         self.key_uses.changes_since(&earlier.key_uses, each);
         now.lifetimes.changes_since(&then.lifetimes, each);
+        if then.leader_zones != now.leader_zones {
+            each(RecordKey::LeaderZones, now.leader_zones_record());
+        }
     }
 
     /// The first phase of [`State::from_records`].
@@ -501,6 +509,9 @@ impl State {
                 }
                 (RecordKey::KeyUse(id), Record::Day(day)) => state.key_uses.days.insert(id, day).is_none(),
                 (RecordKey::KeyUsesSince, Record::Day(day)) => state.key_uses.since.replace(day).is_none(),
+                (RecordKey::LeaderZones, Record::LeaderZones(zones)) if !zones.is_empty() => {
+                    std::mem::replace(&mut state.registry.leader_zones, zones).is_empty()
+                }
                 (key, Record::Revision(it)) => state.registry.lifetimes.add(key, it).ok_or(MISFILED)?,
                 _ => return Err(MISFILED),
             };

@@ -115,6 +115,8 @@ pub struct Registry {
     pub profile: crate::profile::ClusterProfile,
     /// The revision of the last change of the enforced rules.
     pub rules_revision: u64,
+    /// The zones in which the leader should be, which is a setting. Empty for any.
+    pub leader_zones: std::collections::BTreeSet<String>,
     /// What tells a resource from an earlier one of its name.
     pub lifetimes: crate::lifetime::ResourceLifetimes,
 }

@@ -1,15 +1,18 @@
 //! Settings of the whole cluster.
 
 use crate::{
+    Feature,
     apply::Effect,
-    cap::AUDIT_ENTRIES_MAX,
+    cap::{AUDIT_ENTRIES_MAX, LEADER_ZONES_MAX, MEMBER_TEXT_BYTES_MAX},
     command::Precondition,
     outcome::{Field, ObjectKind, ProposalRejection},
     profile::{self, ClusterProfile},
+    record::Record,
     registry::Registry,
     spare,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Settings that apply to every node and can change at run time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,11 +44,17 @@ impl Settings {
     }
 }
 
-/// Replaces all settings, and the voter timeout and the profile if they are given.
+impl Registry {
+    pub(crate) fn leader_zones_record(&self) -> Option<Record> {
+        (!self.leader_zones.is_empty()).then(|| Record::LeaderZones(self.leader_zones.clone()))
+    }
+}
+
+/// Replaces all settings, and the voter timeout, the profile and the leader zones if they are given.
 pub(crate) fn put(
     registry: &mut Registry,
     settings: &Settings,
-    (voter_timeout_ms, profile): (Option<u64>, Option<&ClusterProfile>),
+    (voter_timeout_ms, profile, zones): (Option<u64>, Option<&ClusterProfile>, Option<&BTreeSet<String>>),
     precondition: Precondition,
 ) -> Result<Effect, ProposalRejection> {
     settings.check()?;
@@ -53,10 +62,21 @@ pub(crate) fn put(
     precondition.check(ObjectKind::Settings, from)?;
     let has_new_timeout = voter_timeout_ms.map_or(Ok(false), |timeout_ms| spare::set_timeout(registry, timeout_ms))?;
     let has_new_profile = profile.map_or(Ok(false), |wanted| profile::set(registry, wanted))?;
-    if registry.settings == *settings && !has_new_timeout && !has_new_profile {
+    let has_new_zones = zones.map_or(Ok(false), |zones| set_leader_zones(registry, zones))?;
+    if registry.settings == *settings && !has_new_timeout && !has_new_profile && !has_new_zones {
         return Ok(Effect::Unchanged);
     }
     registry.settings = settings.clone();
     registry.settings_revision = registry.revision;
     Ok(Effect::changed("settings", Some(from)))
+}
+
+/// Replaces the leader zones. Returns whether they changed.
+fn set_leader_zones(registry: &mut Registry, zones: &BTreeSet<String>) -> Result<bool, ProposalRejection> {
+    registry.require(Feature::LeaderZones)?;
+    ProposalRejection::check_at_most(Field::LeaderZones, zones.len(), LEADER_ZONES_MAX)?;
+    for zone in zones {
+        ProposalRejection::check_at_most(Field::MemberText, zone.len(), MEMBER_TEXT_BYTES_MAX)?;
+    }
+    Ok(std::mem::replace(&mut registry.leader_zones, zones.clone()) != *zones)
 }

@@ -15,6 +15,7 @@ mod teams;
 mod upkeep;
 mod usage_ledger;
 mod values;
+mod zones;
 
 use bincode::config::standard;
 use serde::{Serialize, de::DeserializeOwned};
@@ -85,6 +86,7 @@ fn encodings_match_the_frozen_files() {
             teams::commands(),
             packed::commands(),
             accounts::commands(),
+            vec![zones::command()],
         ]
         .concat(),
     );
@@ -100,7 +102,7 @@ fn encodings_match_the_frozen_files() {
         &[values::refusals(), vec![billing::rejections().remove(0).into()], teams::rejections()].concat(),
     );
     frozen.check_variants("object", &values::nouns());
-    frozen.check_variants("field", &[values::fields(), upkeep::fields()].concat());
+    frozen.check_variants("field", &[values::fields(), upkeep::fields(), vec![zones::FIELD]].concat());
     frozen.check_variants("kind", &[values::kinds(), vec![machine::resource::Kind::Team]].concat());
     frozen.check_variants("team_item", &teams::items());
     frozen.check_variants("suspension_target", &teams::targets());
@@ -117,6 +119,7 @@ fn encodings_match_the_frozen_files() {
             upkeep::record_keys(),
             places::record_keys(),
             teams::record_keys(),
+            vec![zones::RECORD_KEY],
         ]
         .concat(),
     );
@@ -129,6 +132,7 @@ fn encodings_match_the_frozen_files() {
             upkeep::records(),
             places::records(),
             teams::records(),
+            vec![zones::record()],
         ]
         .concat(),
     );

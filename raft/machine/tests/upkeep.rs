@@ -72,6 +72,25 @@ fn the_timeout_is_bounded_and_outlasts_other_settings() {
 }
 
 #[test]
+fn leader_zones_need_their_level_are_bounded_and_outlast_other_settings() {
+    let zones = |count: usize| Command::PutSettingsWithZones {
+        settings: first().settings,
+        voter_timeout_ms: 0,
+        profile: <_>::default(),
+        leader_zones: (0..count).map(|zone| zone.to_string()).collect(),
+        precondition: Precondition::Any,
+    };
+    let needed = Feature::LeaderZones.level();
+    assert_eq!(run(&mut at_level(needed - 1), "root", zones(1)), Err(ProposalRejection::NeedsFeatureLevel { needed }));
+    let mut state = at_level(needed);
+    let refused = run(&mut state, "root", zones(8));
+    assert!(matches!(refused, Err(ProposalRejection::OutOfBounds { what: Field::LeaderZones, max: 7 })));
+    run(&mut state, "root", zones(2)).unwrap();
+    run(&mut state, "root", timeout(30_000)).unwrap();
+    assert_eq!(State::from_records(state.records()).unwrap().registry.leader_zones, ["0".into(), "1".into()].into());
+}
+
+#[test]
 fn a_former_voter_is_marked_until_it_is_forgotten_or_the_cluster_is_restored() {
     let mut state = at_level(LEVEL);
     let spec = MemberSpec { name: name("n2"), feature_level_max: LEVEL, ..first().member };

@@ -17,6 +17,7 @@ use openraft::{
     errors::{ClientWriteError, Fatal, InitializeError, RaftError},
     impls::ProgressResponder,
     metrics::RaftMetrics,
+    raft::TransferLeaderRequest,
     vote::RaftLeaderId,
 };
 use std::{
@@ -78,6 +79,11 @@ pub(crate) struct RaftStatus {
 }
 
 impl RaftStatus {
+    /// Whether these nodes are a majority of each set of voters.
+    pub(crate) fn is_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        self.voter_sets.iter().all(|voters| voters.intersection(nodes).count() * 2 > voters.len())
+    }
+
     /// The status in these metrics. It shares the peers of `previous` while the membership is the same.
     fn of(metrics: &RaftMetrics<TypeConfig>, previous: Option<&Self>) -> Self {
         let leads = metrics.state == ServerState::Leader && metrics.vote.is_committed();
@@ -196,16 +202,6 @@ impl Engine {
         self.followers.last_accepted(peer).is_some_and(|at| at.elapsed() <= within)
     }
 
-    /// Whether this node's vote in the current term is for itself.
-    pub(crate) fn has_voted_for_itself(&self) -> bool {
-        self.raft.metrics().borrow_watched().vote.leader_id().node_id == self.node
-    }
-
-    /// Sets whether this node starts elections. It votes in any case.
-    pub(crate) fn allow_elections(&self, is_allowed: bool) {
-        self.raft.runtime_config().elect(is_allowed);
-    }
-
     /// The learners whose heartbeats are held back.
     pub(crate) const fn quiet(&self) -> &QuietLearners {
         &self.followers.quiet
@@ -296,6 +292,16 @@ impl Engine {
     /// leader.
     pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), WriteError> {
         self.raft.trigger().transfer_leader(to).await.map_err(|_| WriteError::Stopped)
+    }
+
+    /// Campaigns as if `leader` had handed over to this node, so that its heartbeats do not keep the others from voting.
+    /// Does nothing if this node follows another leader by now. Leases and reads never rely on that refusal.
+    pub(crate) async fn challenge(&self, leader: NodeId) {
+        let vote = self.raft.metrics().borrow_watched().vote;
+        if vote.is_committed() && vote.leader_id().node_id == leader {
+            let result = self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, self.node, None)).await;
+            tracing::debug!(?result, "challenge");
+        }
     }
 
     /// Triggers a snapshot, after which the log up to it is purged.

@@ -7,6 +7,7 @@
 //! error, which stops openraft and then the node.
 
 use crate::{
+    adapt::election_pace::ElectionPace,
     codec::{
         self,
         form::{EntryForm, LogIdForm, VoteForm},
@@ -15,7 +16,8 @@ use crate::{
     types::{LogEntry, LogId, TypeConfig, Vote},
 };
 use bytes::Bytes;
-use futures::{Stream, stream};
+use futures::{FutureExt, Stream, stream};
+use machine::member::NodeId;
 use openraft::{
     OptionalSend, RaftLogReader,
     storage::{IOFlushed, LogState, RaftLogStorage},
@@ -31,7 +33,7 @@ use std::{
     },
     time::Duration,
 };
-use storage::log::Stepper;
+use storage::log::{RecentDurations, Stepper};
 use tokio::{
     sync::{Notify, oneshot},
     time::Instant,
@@ -61,6 +63,8 @@ pub(crate) struct RaftLog {
     blocking: Blocking,
     /// Wakes the stepping task when a write is queued. `None` if the store has its own I/O thread.
     work: Option<Arc<WriteSignal>>,
+    /// Learns of every vote. `None` if the log takes part in no election.
+    pace: Option<Arc<ElectionPace>>,
 }
 
 /// Signals that a write is queued. Dropping it signals that no more will follow.
@@ -134,7 +138,12 @@ impl RecentEntries {
 impl RaftLog {
     pub(crate) fn new(store: storage::Log) -> Self {
         let blocking = Blocking::Threads;
-        Self { store, recent: Arc::default(), appended_bytes: Arc::default(), blocking, work: None }
+        Self { store, recent: Arc::default(), appended_bytes: Arc::default(), blocking, work: None, pace: None }
+    }
+
+    /// The same log, which tells `pace` how long each vote takes.
+    pub(crate) fn pacing(&self, pace: Arc<ElectionPace>) -> Self {
+        Self { pace: Some(pace), ..self.clone() }
     }
 
     /// A log whose store has no I/O thread. The returned future writes the queue with the simulated disk latency, and
@@ -152,7 +161,9 @@ impl RaftLog {
                     stepper.rest();
                     news.notified().await;
                 }
-                tokio::time::sleep(pause()).await;
+                let latency = pause();
+                tokio::time::sleep(latency).await;
+                stepper.set_sync_time(latency);
                 while stepper.step() {}
             }
             stepper.rest();
@@ -172,6 +183,11 @@ impl RaftLog {
         self.store.sync_then(done);
         self.wake();
         wait
+    }
+
+    /// See [`storage::Log::sync_times`].
+    pub(crate) fn sync_times(&self) -> (RecentDurations, Duration) {
+        self.store.sync_times()
     }
 
     /// Bytes appended since the log was opened.
@@ -204,6 +220,11 @@ impl RaftLog {
     /// Whether a vote was ever saved. A node without one has never participated in a cluster.
     pub(crate) fn has_vote(&self) -> bool {
         self.store.vote().is_some()
+    }
+
+    /// The node that got this node's last vote.
+    pub(crate) fn voted_for(&self) -> Option<NodeId> {
+        Some(codec::decode::<VoteForm>(&self.store.vote()?).ok()?.node)
     }
 
     fn recent(&self) -> MutexGuard<'_, RecentEntries> {
@@ -353,11 +374,16 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let vote = codec::encode(&VoteForm::from(vote))?;
+        let (form, began) = (VoteForm::from(vote), Instant::now());
         let (done, wait) = completion();
-        self.store.save_vote(vote, done);
+        self.store.save_vote(codec::encode(&form)?, done);
         self.wake();
-        wait.await
+        wait.await?;
+        // openraft checks its election timer as soon as this returns.
+        if let Some(pace) = &self.pace {
+            pace.voted(form.term, form.committed, began.elapsed());
+        }
+        Ok(())
     }
 
     /// Not synced here. openraft saves it before it applies, and [`crate::publish`] syncs it before a write is reported.
@@ -410,12 +436,14 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         wait.await
     }
 
+    /// Does not wait for the disk, because openraft sends no heartbeat meanwhile. A purge that is lost only leaves more
+    /// entries, and a failed one fails the next write.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.recent().purge_to(upto.index());
         let marker = codec::encode(&LogIdForm::from(&upto))?;
         let (done, wait) = completion();
         self.store.purge_to(upto.index(), marker, done);
         self.wake();
-        wait.await
+        wait.now_or_never().unwrap_or(Ok(()))
     }
 }

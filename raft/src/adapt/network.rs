@@ -5,6 +5,7 @@
 
 use super::{
     append::{Appends, StreamFailure},
+    election_pace::ElectionPace,
     followers::Followers,
     heartbeat::HeartbeatStream,
     vote_guard::VoteGuard,
@@ -84,6 +85,8 @@ pub(crate) struct Network {
     pub(crate) horizon: Arc<LeaseHorizon>,
     /// Decides whether this node may campaign.
     pub(crate) vote_guard: Arc<VoteGuard>,
+    /// Decides when it may campaign.
+    pub(crate) pace: Arc<ElectionPace>,
     /// An append stream fails if a request gets no response for this long.
     pub(crate) stall: Duration,
 }
@@ -102,6 +105,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             followers: self.followers.clone(),
             horizon: Arc::clone(&self.horizon),
             vote_guard: Arc::clone(&self.vote_guard),
+            pace: Arc::clone(&self.pace),
             stall: self.stall,
             is_for_heartbeats: false,
             heartbeats: Mutex::new(None),
@@ -125,6 +129,7 @@ pub(crate) struct PeerClient {
     followers: Followers,
     horizon: Arc<LeaseHorizon>,
     vote_guard: Arc<VoteGuard>,
+    pace: Arc<ElectionPace>,
     stall: Duration,
     /// Whether openraft sends only heartbeats through this client, one at a time.
     is_for_heartbeats: bool,
@@ -158,23 +163,19 @@ impl PeerClient {
         RPCError::Timeout(Timeout { action, id: self.node, target: self.target, timeout })
     }
 
-    /// A unary call, with the timeout that openraft sets.
+    /// A unary call, which may take `within` once the peer is dialed. openraft accepts a late response.
     async fn ask<F>(
         &self,
         action: RPCTypes,
-        option: &RPCOption,
+        within: Duration,
         call: impl FnOnce(RaftClient<Channel>) -> F,
     ) -> Result<Response<Message>, RpcFailure>
     where
         F: Future<Output = Result<Response<Message>, Status>>,
     {
-        let within = option.soft_ttl();
-        let exchange = async {
-            let (client, link) = self.link().await?;
-            call(client).await.map_err(|status| failure(&self.peers, &link, &status))
-        };
-        match tokio::time::timeout(within, exchange).await {
-            Ok(answer) => answer,
+        let (client, link) = self.link().await?;
+        match tokio::time::timeout(within, call(client)).await {
+            Ok(answer) => answer.map_err(|status| failure(&self.peers, &link, &status)),
             Err(_) => Err(self.timed_out(action, within)),
         }
     }
@@ -183,11 +184,14 @@ impl PeerClient {
         &self,
         request: &VoteRequest<TypeConfig>,
         preliminary: bool,
-        option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
+        if preliminary && !self.pace.may_campaign() {
+            return Err(Unreachable::from_string("this node waits for the outcome of the last election").into());
+        }
+        let within = if preliminary { self.pace.pre_vote_patience() } else { self.pace.vote_patience() };
         self.vote_guard.check(request.last_log_id).await.map_err(Unreachable::from_string)?;
         let body = codec::encode(&VoteRequestForm::new(request, preliminary)).map_err(garbled)?;
-        let answer = self.ask(RPCTypes::Vote, option, |mut client| async move { client.vote(Message { body }).await });
+        let answer = self.ask(RPCTypes::Vote, within, |mut client| async move { client.vote(Message { body }).await });
         let answer = answer.await?;
         let form: VoteReplyForm = codec::decode(&answer.get_ref().body).map_err(garbled)?;
         self.check_answer(form.vote)?;
@@ -429,17 +433,17 @@ impl NetVote<TypeConfig> for PeerClient {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
-        self.request_vote(&request, false, &option).await
+        self.request_vote(&request, false).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
-        self.request_vote(&request, true, &option).await
+        self.request_vote(&request, true).await
     }
 }
 
@@ -474,10 +478,10 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcFailure> {
         let body = codec::encode(&TransferForm::from(&request)).map_err(garbled)?;
-        let answer = self.ask(RPCTypes::TransferLeader, &option, |mut client| async move {
+        let answer = self.ask(RPCTypes::TransferLeader, self.pace.vote_patience(), |mut client| async move {
             client.transfer_leader(Message { body }).await
         });
         let form: TransferredForm = codec::decode(&answer.await?.get_ref().body).map_err(garbled)?;

@@ -2,6 +2,7 @@
 
 use crate::{
     adapt::{
+        election_pace::ElectionPace,
         engine::LeaderTerm,
         lost_entries::{Acknowledgement, LostEntries},
         network::MESSAGE_BYTES_MAX,
@@ -28,13 +29,14 @@ use futures::{
 use openraft::{
     Snapshot,
     async_runtime::watch::WatchReceiver,
-    raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest},
+    raft::{AppendEntriesRequest, AppendResult, TransferLeaderError, TransferLeaderRequest},
 };
 use proto::peer::{Message, SnapshotPiece, raft_server};
 use std::sync::{
     Arc, Mutex, PoisonError,
     atomic::{AtomicU64, Ordering},
 };
+use tokio::time::Instant;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 
 /// The gRPC service for Raft calls from peers.
@@ -46,6 +48,7 @@ pub struct RaftService {
     electorate: Arc<Electorate>,
     horizon: Arc<LeaseHorizon>,
     vote_guard: Arc<VoteGuard>,
+    pace: Arc<ElectionPace>,
     lost_entries: Arc<LostEntries>,
 }
 
@@ -56,10 +59,10 @@ impl RaftService {
         disk: Arc<Disk>,
         electorate: Arc<Electorate>,
         horizon: Arc<LeaseHorizon>,
-        vote_guard: Arc<VoteGuard>,
+        (vote_guard, pace): (Arc<VoteGuard>, Arc<ElectionPace>),
         lost_entries: Arc<LostEntries>,
     ) -> Self {
-        Self { raft, state_store, disk, electorate, horizon, vote_guard, lost_entries }
+        Self { raft, state_store, disk, electorate, horizon, vote_guard, pace, lost_entries }
     }
 
     pub(crate) fn server(self) -> raft_server::RaftServer<Self> {
@@ -71,6 +74,7 @@ impl RaftService {
     /// Learns from the result of an append whether this node's log is complete. `acknowledged` is what the leader named
     /// when it opened the stream.
     fn review(&self, leader: LeaderTerm, acknowledged: Option<Acknowledgement>, result: &AppendResult<TypeConfig>) {
+        self.pace.heard_leader();
         if let Some(lost) = acknowledged.filter(|acknowledged| acknowledged.is_contradicted_by(leader.term, result)) {
             self.lost_entries.stop(&self.raft, lost.index);
         } else if matches!(result, Ok(Some(matched)) if leader.made(matched.into())) {
@@ -170,7 +174,14 @@ impl raft_server::Raft for RaftService {
         let form: TransferForm = codec::decode(&request.into_inner().body).map_err(garbled)?;
         self.electorate.check_call(caller, form.from)?;
         let request: TransferLeaderRequest<_> = form.into();
-        let answer = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
+        // openraft waits one election timeout for the last entries to be synced, which a slow disk exceeds.
+        let deadline = Instant::now() + self.pace.vote_patience();
+        let answer = loop {
+            match self.raft.handle_transfer_leader(request.clone()).await.map_err(stopped)? {
+                Err(TransferLeaderError::LogNotFlushed { .. }) if Instant::now() < deadline => {}
+                answer => break answer,
+            }
+        };
         Ok(Response::new(message(&TransferredForm::from(&answer))?))
     }
 

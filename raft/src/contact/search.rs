@@ -110,7 +110,8 @@ fn acquaintances(node: &Node) -> BTreeSet<NodeId> {
 
 /// Greets these members, and records whether any could dial this node's advertised address.
 async fn introduce(node: &Node, members: &BTreeSet<NodeId>, within: Duration) -> BTreeMap<NodeId, GreetReply> {
-    let (advertised, replies) = (node.spec().address, node.greet(members, within).await);
+    let (advertised, greetings) = (node.spec().address, node.greet(members, within).await);
+    let replies: BTreeMap<_, _> = greetings.into_iter().map(|greeting| (greeting.node, greeting.reply)).collect();
     if replies.values().any(|reply| reply.process != UNCONFIRMED) {
         node.peers.judge(node.id, &advertised, replies.values().any(|reply| reply.reached_at == advertised));
     }

@@ -1,6 +1,6 @@
 //! Responds to greetings, and greets on behalf of the leader.
 
-use crate::{electorate::AuthenticatedNode, node::Node, types::lock};
+use crate::{electorate::AuthenticatedNode, node::Node, timing::micros, types::lock};
 use futures::{FutureExt, future::pending};
 use machine::{
     cap::{MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX},
@@ -15,7 +15,10 @@ use std::{
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout},
+};
 use tonic::{Request, Response, Status};
 
 /// Maximum greetings of one member at a time. Each makes this node open up to two connections.
@@ -52,6 +55,7 @@ impl ContactService {
 impl Contact for ContactService {
     async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetReply>, Status> {
         let (node, caller) = (self.node()?, AuthenticatedNode::of(&request)?.node);
+        let arrived = Instant::now();
         let GreetRequest { address, timeout_ms } = request.into_inner();
         if address.len() > MEMBER_TEXT_BYTES_MAX {
             return Err(Status::invalid_argument("the address is too long"));
@@ -63,8 +67,16 @@ impl Contact for ContactService {
         let reached_at = dial_back(&node, caller, address, patience(timeout_ms)).await.unwrap_or_default();
         let at =
             |id: &NodeId| Some(PeerAddress { node: *id, address: node.peers.address(*id)?, ..PeerAddress::default() });
-        let voters = node.raft_status().voters.iter().filter_map(at).collect();
-        Ok(Response::new(GreetReply { reached_at, process: node.incarnation, voters }))
+        let status = node.raft_status();
+        Ok(Response::new(GreetReply {
+            reached_at,
+            process: node.incarnation,
+            voters: status.voters.iter().filter_map(at).collect(),
+            wants_another_leader: node.wants_another_leader(),
+            leader: status.leader.unwrap_or(0),
+            last_index: status.last_index,
+            held_us: Some(micros(arrived.elapsed())),
+        }))
     }
 
     async fn reach(&self, request: Request<ReachRequest>) -> Result<Response<ReachReply>, Status> {

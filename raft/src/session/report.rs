@@ -55,6 +55,7 @@ pub(crate) async fn report(node: Arc<Node>) {
         let leader = *leaders.borrow_and_update();
         if leader != led_by {
             node.set_session_status(status::SessionStatus::Seeking);
+            node.service().forget_leader();
             led_by = leader;
         }
         let pause = match leader {
@@ -277,6 +278,11 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
                     if ttl_us > 0 {
                         node.granted(sent_us, LeaseGrant { ttl_us, read_index });
                     }
+                    if let Some(held_us) = said.held_us {
+                        let now_us = node.clock.boot_us();
+                        let round_trip = Duration::from_micros(now_us.saturating_sub(sent_us).saturating_sub(held_us));
+                        node.service().measured(round_trip, &node.timing, now_us);
+                    }
                     let committed = *began_at.get_or_insert(committed);
                     node.hear(date_of(&said), sent_us, committed);
                     node.set_session_status(status::SessionStatus::Open);
@@ -362,6 +368,7 @@ fn said(node: &Node) -> MemberReport {
         disk_full: node.disk.is_short(),
         has_just_restarted: node.has_just_restarted(),
         leaving: node.is_stopping(),
+        delays: node.delays(),
     }
 }
 
@@ -385,6 +392,8 @@ fn message(node: &Node, sequence: u64, with_spec: bool) -> Report {
         disk_full: said.disk_full,
         has_just_restarted: said.has_just_restarted,
         leaving: said.leaving,
+        round_trip_us: said.delays.round_trip_us(),
+        sync_us: said.delays.sync_us(),
         sequence,
         process: node.incarnation,
         ..Report::default()

@@ -16,6 +16,7 @@ use crate::{
         table::MemberReport,
     },
     status::{FenceState, Observed},
+    timing::{Delays, micros},
 };
 use ::session::date::ClusterDate;
 use bytes::Bytes;
@@ -328,6 +329,7 @@ impl MemberSession {
             return Err(Status::invalid_argument("the digest of the certificate's CA is too long"));
         }
         let (member, process, sequence) = (report.node, report.process, report.sequence);
+        let arrived = Instant::now();
         let spec: Option<MemberSpec> = (!report.spec.is_empty()).then(|| decode(&report.spec)).transpose()?;
         let said = MemberReport {
             enforced: report.enforced,
@@ -340,6 +342,7 @@ impl MemberSession {
             disk_full: report.disk_full,
             has_just_restarted: report.has_just_restarted,
             leaving: report.leaving,
+            delays: Delays::from_micros(report.round_trip_us, report.sync_us),
         };
         let renews = !said.leaving && self.renewals.is_due(node.timing.report);
         if self.progress.keeps_up(said.enforced, node.raft_status().committed) {
@@ -366,6 +369,7 @@ impl MemberSession {
                 lease_ttl_us: grant.map_or(0, |grant| grant.ttl_us),
                 read_index: grant.map_or(0, |grant| grant.read_index),
                 sequence,
+                held_us: Some(micros(arrived.elapsed())),
                 ..Advice::default()
             })
         }))
@@ -437,6 +441,8 @@ impl From<Observed> for peer::Observed {
             authority_ms: observed.authority_ms,
             disk_low: observed.disk_low,
             unreachable_address: observed.unreachable_address,
+            round_trip_us: observed.delays.round_trip_us(),
+            sync_us: observed.delays.sync_us(),
         }
     }
 }
@@ -455,6 +461,7 @@ impl From<peer::Observed> for Observed {
             authority_ms: observed.authority_ms,
             disk_low: observed.disk_low,
             unreachable_address: observed.unreachable_address,
+            delays: Delays::from_micros(observed.round_trip_us, observed.sync_us),
         }
     }
 }

@@ -5,6 +5,7 @@
 //! report, or from when this leader first knew of the member if that is later. Otherwise a new leader would declare all
 //! members silent before they could find it, and an established leader would do the same to a new member.
 
+use crate::timing::Delays;
 use machine::member::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,6 +35,7 @@ pub(crate) struct MemberReport {
     pub(crate) has_just_restarted: bool,
     /// Whether it is stopping and has given up its lease, so that fences need not wait for it.
     pub(crate) leaving: bool,
+    pub(crate) delays: Delays,
 }
 
 /// A member's last report.

@@ -2,7 +2,7 @@
 //! the same as with the thread.
 
 use super::writer::{IoThread, WriterExitGuard};
-use std::fmt;
+use std::{fmt, time::Duration};
 
 /// Writes the queue on demand. Once it is dropped, nothing more is written, and waiting callers get an error that the
 /// log is closed. Queued writes are then lost as in a crash, whereas closing a log with its own thread would write
@@ -21,6 +21,11 @@ impl Stepper {
     /// Writes one batch from the queue, syncs it and runs its completions. Returns `false` if nothing is queued.
     pub fn step(&mut self) -> bool {
         self.writer.step()
+    }
+
+    /// Sets the time that later syncs are reported to have taken. The caller lets that time pass.
+    pub fn set_sync_time(&mut self, took: Duration) {
+        self.writer.simulated_sync = Some(took);
     }
 
     /// Writes the mark that a log writes after being idle for

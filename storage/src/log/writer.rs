@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::contents::{EntryLocation, Markers};
 use super::format::{self, RecordKind, Stamp};
@@ -54,6 +54,8 @@ pub(super) struct IoThread {
     buffer: Vec<u8>,
     /// The entries in the buffer: index, ticket, location.
     placed: Vec<(u64, u64, EntryLocation)>,
+    /// The time that a sync of a simulated disk stands for.
+    pub(super) simulated_sync: Option<Duration>,
 }
 
 impl IoThread {
@@ -105,6 +107,7 @@ impl IoThread {
             markers,
             buffer: Vec::new(),
             placed: Vec::new(),
+            simulated_sync: None,
         };
         writer.top_up_reserve();
         Ok((writer, shared))
@@ -285,11 +288,21 @@ impl IoThread {
             inner.contents.shrink_recent(self.cache_bytes);
         }
         if durable && self.synced < self.end {
-            self.segment.sync()?;
+            self.timed_sync()?;
             self.synced = self.end;
             self.marked = false;
         }
         Ok(())
+    }
+
+    fn timed_sync(&self) -> Result<(), Error> {
+        let began = Instant::now();
+        self.shared.lock().syncing_since = Some(began);
+        let result = self.segment.sync();
+        let mut inner = self.shared.lock();
+        inner.syncing_since = None;
+        inner.syncs.record(self.simulated_sync.unwrap_or_else(|| began.elapsed()));
+        result
     }
 
     /// Whether a segment of this size is full and must be rotated.

@@ -16,6 +16,10 @@ options:
   voter_timeout:
     description: How long a voter may be unreachable before a spare takes over its vote, such as C(5min). C(0s) means never.
     type: str
+  leader_zones:
+    description: The zones in which the leader should be. An empty list allows any zone.
+    type: list
+    elements: str
   audit_entries:
     description: How many entries the audit log keeps.
     type: int
@@ -48,7 +52,7 @@ def milliseconds(text):
 
 
 def main():
-    types = {"voters": "int", "learner_expiry": "str", "voter_timeout": "str", "audit_entries": "int"}
+    types = {"voters": "int", "learner_expiry": "str", "voter_timeout": "str", "leader_zones": "list", "audit_entries": "int"}
     cluster = Cluster(**{name: {"type": kind} for name, kind in types.items()})
     wants = {name: cluster.wants[name] for name in types if cluster.wants[name] is not None}
     present = cluster.ask("cluster", "settings")
@@ -56,11 +60,13 @@ def main():
         "voters": lambda value: value == present["voters"],
         "learner_expiry": lambda value: milliseconds(value) == present["learner_expiry_ms"],
         "voter_timeout": lambda value: milliseconds(value) == present.get("voter_timeout_ms", 0),
+        "leader_zones": lambda value: set(map(str, value)) == set(present.get("leader_zones", [])),
         "audit_entries": lambda value: value == present["audit_entries_max"],
     }
     others = {name: value for name, value in wants.items() if not is_so[name](value)}
     if others and not cluster.only_looks:
-        options = [part for name, value in others.items() for part in ("--" + name.replace("_", "-"), str(value))]
+        texts = {name: ",".join(map(str, value)) if isinstance(value, list) else str(value) for name, value in others.items()}
+        options = [part for name, text in texts.items() for part in ("--" + name.replace("_", "-"), text)]
         cluster.ask("cluster", "settings", "set", *options)
     cluster.done(bool(others), "".join("+ %s: %s\n" % change for change in others.items()))
 

@@ -28,6 +28,8 @@ pub(super) struct HealthFacts {
     /// The members, and leaving ones that still vote.
     pub nodes: Vec<NodeFacts>,
     pub has_leader: bool,
+    /// The timing of the node that was asked.
+    pub timing: raft::Timing,
     pub voters_wanted: usize,
     /// The number of members that may vote.
     pub eligible: usize,
@@ -70,6 +72,7 @@ pub(super) struct NodeFacts {
     /// The log entries that it did not enforce in time.
     pub entries_behind: u64,
     pub clock_offset_ms: Option<i64>,
+    pub delays: raft::Delays,
     /// When its certificate for the cluster port expires.
     pub certificate_end_ms: Option<u64>,
     /// Whether that certificate is not known to be from the active CA.
@@ -149,6 +152,7 @@ impl HealthFacts {
                 .map_or_else(|| "this node".to_owned(), |it| it.name.to_string()),
             nodes: nodes.filter(|node| !node.is_leaving || node.role >= NodeRole::Voter).collect(),
             has_leader: settled.is_some(),
+            timing: raft.timing().clone(),
             voters_wanted: usize::from(registry.settings.voters),
             eligible: registry.members.values().filter(|member| member.standing == MemberStanding::Eligible).count(),
             has_grown: registry.next_member > 2,
@@ -197,6 +201,7 @@ impl NodeFacts {
             release: (member.version.clone(), member.feature_level_max),
             entries_behind: both.map_or(0, |(settled, one)| settled.expected_index.saturating_sub(one.enforced)),
             clock_offset_ms: observed.and_then(|observed| observed.clock_offset_ms),
+            delays: observed.map(|observed| observed.delays).unwrap_or_default(),
             certificate_end_ms: observed.map(|observed| observed.certificate_not_after_ms).filter(|end| *end > 0),
             has_other_authority: authority
                 .is_some_and(|(one, active)| one.certificate_authority_sha256 != active.sha256),

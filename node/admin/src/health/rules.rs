@@ -21,6 +21,8 @@ const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// A node whose clock is off by more than this does not lead while another one can.
 const CLOCK_OFFSET_MS_MAX: u64 = 1_000;
+/// A node is slow once its delays take this much of the room.
+const ROOM_PERCENT_MAX: u64 = 50;
 /// How long after a join the voters may still be changing.
 const JOIN_MS: u64 = MINUTE_MS;
 /// How long a CA rotation may take until it can be finished. Nodes renew within a minute.
@@ -35,7 +37,9 @@ const PER_CODE_MAX: usize = MEMBERS_MAX;
 /// All problems, in no defined order.
 pub(super) fn problems(facts: &HealthFacts) -> Vec<HealthProblem> {
     let mut found = FoundProblems::default();
-    for rule in [consensus, membership, nodes, disks, settings, authority, operators, certificates, jobs, traffic] {
+    for rule in
+        [consensus, membership, nodes, delays, disks, settings, authority, operators, certificates, jobs, traffic]
+    {
         rule(facts, &mut found);
     }
     found.0.into_values().flatten().collect()
@@ -175,6 +179,26 @@ fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
         }
         if resources > 0 {
             found.add(Code::ResourcesUnreadable, name, format!("{name} cannot read {resources} of the resources"));
+        }
+    }
+}
+
+fn delays(facts: &HealthFacts, found: &mut FoundProblems) {
+    let room = facts.timing.room();
+    let leader = facts.nodes.iter().find(|node| node.role == NodeRole::Leader).map_or("", |node| &node.name);
+    for NodeFacts { name, delays, .. } in facts.nodes.iter().filter(|node| node.role >= NodeRole::Eligible) {
+        let percent = room.percent_used(*delays);
+        if percent > ROOM_PERCENT_MAX {
+            let parts = [
+                delays.round_trip.map(|took| format!("a round trip of {} ms to {leader}", took.as_millis())),
+                delays.sync.map(|took| format!("syncs of {} ms", took.as_millis())),
+            ];
+            let parts = Vec::from_iter(parts.into_iter().flatten()).join(" and ");
+            found.add(
+                Code::NodeSlow,
+                name,
+                format!("{name} has {parts}, which is {percent} % of what `timing` allows"),
+            );
         }
     }
 }

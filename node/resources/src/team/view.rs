@@ -76,6 +76,7 @@ fn scalars_of(registry: &Registry) -> Registry {
         settings: _,
         settings_revision: _,
         takeover: _,
+        leader_zones: _,
         operators_by_certificate: _,
         members: _,
         join_tokens: _,

@@ -116,6 +116,7 @@ impl Comparison<'_> {
             split_returns: _,
             settings: _,
             takeover: _,
+            leader_zones: _,
             // Kept by `revocations`.
             keys: _,
             revocations: _,
@@ -318,7 +319,8 @@ impl Comparison<'_> {
     }
 
     fn settings(&self) -> Option<String> {
-        let [old, new] = [self.backup, self.later].map(|of| (&of.settings, of.takeover.voter_timeout_ms, &of.profile));
+        let [old, new] = [self.backup, self.later]
+            .map(|of| (&of.settings, of.takeover.voter_timeout_ms, &of.profile, &of.leader_zones));
         let is_changed = self.survivor.is_news(self.later.settings_revision) && old != new;
         is_changed.then(|| "settings/cluster".to_owned())
     }

@@ -65,6 +65,7 @@ impl Command {
             | Self::LogInTeamOperator(_)
             | Self::MoveOperator { .. }
             | Self::PutSettingsWithProfile { .. }
+            | Self::PutSettingsWithZones { .. }
             | Self::RecordKeyUses(_)
             | Self::Nothing => Role::Admin,
             // This role exists with [`crate::Feature::Logins`]. Before that, only admins qualify.
@@ -198,9 +199,10 @@ impl Command {
             Self::SetStanding { standing: MemberStanding::Leaving, .. } | Self::RemoveMember { .. } => "member.remove",
             Self::ForgetMember { .. } => "member.forget",
             Self::MoveVote { .. } => "member.vote_moved",
-            Self::PutSettings { .. } | Self::PutSettingsWithTimeout { .. } | Self::PutSettingsWithProfile { .. } => {
-                "settings.put"
-            }
+            Self::PutSettings { .. }
+            | Self::PutSettingsWithTimeout { .. }
+            | Self::PutSettingsWithProfile { .. }
+            | Self::PutSettingsWithZones { .. } => "settings.put",
             Self::RaiseFeatureLevel { .. } => "cluster.finalize_upgrade",
             Self::AddAuthority { .. } => "authority.add",
             Self::SetAuthorityPhase { .. } => "authority.set_phase",

@@ -138,6 +138,7 @@ pub(crate) fn concerned(before: &Registry, state: &State, proposal: &Proposal, c
         | Command::PutSettings { .. }
         | Command::PutSettingsWithTimeout { .. }
         | Command::PutSettingsWithProfile { .. }
+        | Command::PutSettingsWithZones { .. }
         | Command::AddAuthority { .. }
         | Command::SetAuthorityPhase { .. }
         | Command::RemoveAuthority { .. }

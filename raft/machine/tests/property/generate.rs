@@ -245,6 +245,13 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
         2 => (select(vec![0, 29_999, 30_000, u64::MAX]), preconditions()).prop_map(|(voter_timeout_ms, precondition)| {
             Command::PutSettingsWithTimeout { settings: Settings::default(), voter_timeout_ms, precondition }
         }),
+        1 => (0..9_u8, preconditions()).prop_map(|(zones, precondition)| Command::PutSettingsWithZones {
+            settings: Settings::default(),
+            voter_timeout_ms: 0,
+            profile: <_>::default(),
+            leader_zones: (0..zones).map(|zone| zone.to_string()).collect(),
+            precondition,
+        }),
         2 => (0..6_u64, 0..6_u64).prop_map(|(from, to)| Command::MoveVote { from, to }),
         3 => (prop_oneof![names(), Just(name("root"))], hashes(), walls(), any::<bool>(), preconditions()).prop_map(
             |(name, sha256, not_after, revoke_earlier, precondition)| {

@@ -89,6 +89,7 @@ fn every_code_has_facts_that_cause_it() {
             Code::ResourcesUnreadable => ("n2", |it| report(it, 2).resources_unreadable = 1),
             Code::NodeDown | Code::NoFailureTolerance => ("n3", |it| stop(it, 3)),
             Code::NodeBehind => ("n3", |it| it.nodes[2].entries_behind = 1),
+            Code::NodeSlow => ("n3", |it| it.nodes[2].delays.round_trip = Some(std::time::Duration::from_millis(140))),
             Code::TooFewVoters => ("", |it| it.voters_wanted = 5),
             Code::AddressUnreachable => ("n3", |it| it.nodes[2].unreachable_address = Some("typo:7400".into())),
             Code::NoReport => ("n3", |it| it.nodes[2].report = None),
