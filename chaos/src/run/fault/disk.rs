@@ -9,6 +9,7 @@ pub(super) mod full;
 pub(super) mod power;
 pub(super) mod read_only;
 pub(super) mod sync;
+pub(super) mod throttled;
 
 use super::{Fault, Healing, Took, Whom};
 use crate::run::cluster::Cluster;

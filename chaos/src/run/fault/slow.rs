@@ -1,7 +1,7 @@
 //! Slow links: delays all traffic between one node and the others, in both directions, by redirecting their connections
 //! through relays in the harness. Proved by the number of bytes relayed.
 
-use super::{Fault, Healing, Took, counted, shuffled};
+use super::{Fault, Healing, Took, Whom, counted};
 use crate::run::{cluster::Cluster, network::Bridge, relay::Relay};
 use sim::random::Random;
 use std::{
@@ -13,7 +13,12 @@ use std::{
 /// Timeout for the nodes to reconnect through the relays.
 const SOON: Duration = Duration::from_secs(8);
 
+/// A slow leader must outlast a lease and the wait for the next one, or it fails no request even if it stays.
+const LEADER_LASTS_MIN: Duration = Duration::from_secs(7);
+
 struct Slow {
+    whom: Whom,
+    since: Option<Instant>,
     delay: Duration,
     table: String,
     random: Random,
@@ -24,11 +29,20 @@ struct Slow {
 /// Adds 5 to 400 ms each way, so a round trip can exceed the election timeout.
 pub(super) fn links(random: &mut Random) -> Box<dyn Fault> {
     let delay = Duration::from_millis(if random.chance(700) { random.between(5, 80) } else { random.between(80, 400) });
-    let table = format!("slow{}", random.between(0, u64::from(u32::MAX)));
-    Box::new(Slow { delay, table, random: random.clone(), relays: Vec::new(), turned: Vec::new() })
+    Box::new(Slow::new(Whom::Any, delay, random))
+}
+
+/// Gives the leader a round trip that is too long for leases, and too short for an election timeout.
+pub(super) fn leader(random: &mut Random) -> Box<dyn Fault> {
+    Box::new(Slow::new(Whom::Leader, Duration::from_millis(random.between(170, 350)), random))
 }
 
 impl Slow {
+    fn new(whom: Whom, delay: Duration, random: &mut Random) -> Self {
+        let table = format!("slow{}", random.between(0, u64::from(u32::MAX)));
+        Self { whom, since: None, delay, table, random: random.clone(), relays: Vec::new(), turned: Vec::new() }
+    }
+
     fn turn(&mut self, bridge: &Bridge, cluster: &Cluster, place: usize) -> anyhow::Result<u64> {
         let mut rules: BTreeMap<usize, Vec<String>> = BTreeMap::new();
         for other in cluster.members().into_iter().filter(|other| *other != place) {
@@ -62,7 +76,8 @@ impl Slow {
 
 impl Fault for Slow {
     fn about(&self) -> String {
-        format!("everything between a node and the others takes {} ms longer", self.delay.as_millis())
+        let whom = if self.whom == Whom::Leader { "the leader" } else { "a node" };
+        format!("everything between {whom} and the others takes {} ms longer", self.delay.as_millis())
     }
 
     fn install(&mut self, cluster: &mut Cluster) -> Took {
@@ -70,13 +85,19 @@ impl Fault for Slow {
             Ok(bridge) => bridge,
             Err(why) => return Took::Skipped(why),
         };
-        let places = shuffled(cluster.free(), &mut self.random);
-        let Some(place) = places.first().copied() else { return Took::NotNow("every node is taken".to_owned()) };
+        let place = match self.whom.find(cluster, &mut self.random) {
+            Ok(place) => place,
+            Err(why) => return Took::NotNow(why),
+        };
         let carried = self.turn(bridge, cluster, place);
+        self.since = matches!((self.whom, &carried), (Whom::Leader, Ok(1..))).then(Instant::now);
         counted(self, cluster, place, carried, "bytes carried by the relays")
     }
 
     fn heal(&mut self, cluster: &mut Cluster) -> Healing {
+        if self.since.is_some_and(|since| since.elapsed() < LEADER_LASTS_MIN) {
+            return Healing::NotYet("it has not outlasted a lease".to_owned());
+        }
         if let Ok(bridge) = cluster.network.bridge() {
             while let Some(place) = self.turned.last() {
                 if let Err(error) = bridge.unfilter(*place, &self.table) {
@@ -87,5 +108,9 @@ impl Fault for Slow {
         }
         self.relays.clear();
         Healing::Healed
+    }
+
+    fn spares_others(&self) -> bool {
+        self.whom == Whom::Leader
     }
 }
