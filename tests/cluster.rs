@@ -15,6 +15,7 @@ mod remedies;
 mod restart;
 mod rotations;
 mod scale;
+mod slowness;
 mod spares;
 mod upgrade;
 mod wrong_date;

@@ -35,6 +35,7 @@ remedies! {
         AddressUnreachable => nodes::address_unreachable,
         NodeDown => nodes::node_down,
         NodeBehind => nodes::node_behind,
+        NodeSlow => nodes::node_slow,
         NoFailureTolerance => nodes::no_failure_tolerance,
         TooFewVoters => nodes::too_few_voters,
         NoReport => nodes::no_report,

@@ -1,12 +1,17 @@
-//! Partitions on loopback, without root. Each node advertises a relay instead of its cluster port. The relays stop
-//! carrying the connections to one node and those from its process. Clients still reach that node.
+//! Partitions on loopback, without root. Each node advertises a relay instead of its cluster port. The relays stop or
+//! delay the connections to one node and those from its process. Clients still reach that node.
 
 use crate::{cluster::Node, runtime::runtime};
-use std::{fs, io, sync::Mutex};
+use std::{fs, io, sync::Mutex, time::Duration};
 use tokio::{
-    net::{TcpListener, TcpStream},
-    sync::watch,
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{
+        TcpListener, TcpStream,
+        tcp::{ReadHalf, WriteHalf},
+    },
+    sync::{mpsc, watch},
     task::{JoinSet, spawn_blocking},
+    time::{Instant, sleep_until},
 };
 
 /// The relays of one cluster, stopped when dropped.
@@ -23,6 +28,8 @@ struct CutNode {
     process: Option<u32>,
     /// Whether only new connections are cut.
     spares_open: bool,
+    /// The delay in each direction, if the connections are slow instead.
+    delay: Option<Duration>,
 }
 
 impl Links {
@@ -43,17 +50,27 @@ impl Links {
 
     /// Cuts a running node off from the others. Its connections stay open and silent.
     pub fn cut(&self, node: &Node) {
+        self.disturb(node, None);
+    }
+
+    /// Delays all traffic between a running node and the others, by this much in each direction.
+    pub fn delay(&self, node: &Node, delay: Duration) {
+        self.disturb(node, Some(delay));
+    }
+
+    fn disturb(&self, node: &Node, delay: Option<Duration>) {
         let process = node.process.as_ref().expect("it runs").pid();
         self.cut.send_replace(Some(CutNode {
             cluster: node.cluster.clone(),
             process: Some(process),
             spares_open: false,
+            delay,
         }));
     }
 
     /// Closes a node's port, as a firewall does. The node still connects to the others.
     pub fn close(&self, node: &Node, spares_open: bool) {
-        self.cut.send_replace(Some(CutNode { cluster: node.cluster.clone(), process: None, spares_open }));
+        self.cut.send_replace(Some(CutNode { cluster: node.cluster.clone(), process: None, spares_open, delay: None }));
     }
 
     /// Ends the partition, and closes the connections that it has silenced.
@@ -67,23 +84,50 @@ async fn carry(mut near: TcpStream, target: String, mut cut: watch::Receiver<Opt
     let mut far = TcpStream::connect(&target).await?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
-    let copy = tokio::io::copy_bidirectional(&mut near, &mut far);
+    let ((from_near, to_near), (from_far, to_far), delay) = (near.split(), far.split(), watch::Sender::default());
+    let copy = async { tokio::try_join!(forward(from_near, to_far, &delay), forward(from_far, to_near, &delay)) };
     tokio::pin!(copy);
     let mut is_open = false;
     loop {
         let node = cut.borrow_and_update().clone().filter(|node| !(is_open && node.spares_open));
         is_open = true;
-        if let Some(node) = node
-            && (node.cluster == target
-                || spawn_blocking(move || node.process.is_some_and(|process| has_connection(process, ports))).await?)
+        delay.send_replace(Duration::ZERO);
+        if let Some(CutNode { cluster, process, delay: wanted, .. }) = node
+            && (cluster == target
+                || spawn_blocking(move || process.is_some_and(|process| has_connection(process, ports))).await?)
         {
-            return cut.changed().await.map_err(io::Error::other);
+            let Some(wanted) = wanted else { return cut.changed().await.map_err(io::Error::other) };
+            delay.send_replace(wanted);
         }
         tokio::select! {
             copied = &mut copy => return copied.map(drop),
             changed = cut.changed() => changed.map_err(io::Error::other)?,
         }
     }
+}
+
+/// Copies one direction of a connection. Each piece arrives `delay` after it was read.
+async fn forward(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, delay: &watch::Sender<Duration>) -> io::Result<()> {
+    let (send, mut pieces) = mpsc::channel(256);
+    let read = async move {
+        let mut buffer = vec![0; 16 * 1024];
+        while let length @ 1.. = from.read(&mut buffer).await? {
+            let delay = *delay.borrow();
+            let due = (!delay.is_zero()).then(|| Instant::now() + delay);
+            send.send((due, buffer[..length].to_vec())).await.map_err(io::Error::other)?;
+        }
+        Ok(())
+    };
+    let write = async {
+        while let Some((due, piece)) = pieces.recv().await {
+            if let Some(due) = due {
+                sleep_until(due).await;
+            }
+            to.write_all(&piece).await?;
+        }
+        to.shutdown().await
+    };
+    tokio::try_join!(read, write).map(drop)
 }
 
 /// Whether a process has the loopback connection with this source and destination port.

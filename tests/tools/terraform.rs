@@ -116,6 +116,7 @@ resource "quorate_operator" "ann" {
 resource "quorate_settings" "cluster" {
   learner_expiry = "36h"
   voter_timeout  = "0s"
+  leader_zones   = []
 }
 resource "quorate_resources" "internal" {
   files = [yamlencode({

@@ -6,7 +6,7 @@ use crate::cluster::{
     health::restart,
     wrong_date::{restart_all, run, tell, tell_all},
 };
-use std::fs;
+use std::{fs, time::Duration};
 use tests::{Cluster, free_port::free_port, json::text, partition::Links, programs::skip};
 
 const MINUTE_MS: u64 = 60_000;
@@ -104,6 +104,13 @@ pub(super) fn node_behind(row: Row) -> Option<Cured> {
         cluster.ctl().json_soon(&["consumers", "create", name, "--no-wait"]);
     }
     row.cure(&cluster.ctl(), "its disk", || tell(cluster.node(3), 0))
+}
+
+pub(super) fn node_slow(row: Row) -> Option<Cured> {
+    let links = Links::default();
+    let cluster = Cluster::start_changed(3, |node| links.attach(node));
+    links.delay(cluster.node(3), Duration::from_millis(70));
+    row.cure(&cluster.ctl(), "a faster disk or network", || links.heal())
 }
 
 pub(super) fn disk_low(row: Row) -> Option<Cured> {
