@@ -1,4 +1,4 @@
-//! `quoratectl cluster accept-date`: confirms a large forward step of the voters' clocks.
+//! `quoratectl cluster accept-date`: confirms a forward step of the voters' clocks.
 
 use crate::exit::Failure;
 use crate::moment;

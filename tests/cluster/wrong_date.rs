@@ -15,7 +15,8 @@ use tests::{
     runtime::runtime,
 };
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+const MINUTE_MS: u64 = 60 * 1000;
+const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 const SECRET: &str = "a_secret_of_more_than_thirty_two_bytes";
 
 /// Five years.
@@ -23,6 +24,10 @@ const AHEAD_MS: u64 = 5 * 365 * 24 * 60 * 60 * 1000;
 
 /// Sets the clock offset in the node's fault injection file.
 pub(super) fn tell(node: &Node, utc_offset_ms: u64) {
+    tell_signed(node, utc_offset_ms.cast_signed());
+}
+
+fn tell_signed(node: &Node, utc_offset_ms: i64) {
     let file = node.directory.join("faults.toml");
     fs::write(file.with_extension("new"), format!("utc_offset_ms = {utc_offset_ms}\n")).unwrap();
     fs::rename(file.with_extension("new"), file).unwrap();
@@ -190,6 +195,60 @@ fn a_step_of_all_clocks_that_is_corrected_loses_nothing() {
     assert_eq!([&spent, &with_token(0)].map(|call| status(&cluster, 1, call)), [429, 200]);
     wait_for_ends(&cluster, 29..31);
     assert_eq!(days_ahead(&cluster), 0);
+}
+
+/// How far the cluster's date is ahead of this machine's, at least and at most.
+fn ahead_ms(cluster: &Cluster) -> (i64, i64) {
+    let before_ms = now_ms();
+    let wall_ms = number(&cluster.ctl().json_soon(&["cluster", "clock"]), "wall_ms").cast_signed();
+    (wall_ms - now_ms().cast_signed(), wall_ms - before_ms.cast_signed())
+}
+
+#[test]
+fn a_short_excursion_of_all_clocks_leaves_no_trace() {
+    let upstream = Upstream::echo();
+    let (cluster, _) = with_spent_quota(&upstream, "month");
+    let ctl = cluster.ctl();
+    let key = |life| {
+        let created = ctl.json_soon(&["keys", "create", "--consumer", "acme", "--expires", life]);
+        get("/free").key(text(&created, "key"))
+    };
+    let (expired, expiring) = (key("1s"), key("30s"));
+    for (step_ms, call) in [(40_000, expiring), (50 * MINUTE_MS, with_token(0))] {
+        tell_all(&cluster, step_ms);
+        wait_for_status(&cluster, &call, 401);
+        assert!(ahead_ms(&cluster).0 < 1_000, "the date has followed a step of {step_ms} ms");
+        tell_all(&cluster, 0);
+        wait_for_status(&cluster, &call, 200);
+    }
+
+    // Clocks that go back revive no credential.
+    wait_for_status(&cluster, &expired, 401);
+    cluster.nodes.iter().for_each(|node| tell_signed(node, -120_000));
+    eventually("all clocks are behind", || {
+        let health = ctl.run_json(["cluster", "health"]);
+        if health.stdout.matches("behind the cluster's").count() == 3 { Ok(()) } else { Err(health) }
+    });
+    assert_eq!([1, 2, 3].map(|place| status(&cluster, place, &expired)), [401; 3]);
+    tell_all(&cluster, 0);
+    super::health::becomes(&ctl, "ok", &[]);
+}
+
+#[test]
+fn one_slow_clock_does_not_steer_the_date_while_a_voter_is_down() {
+    let mut cluster = Cluster::start_changed(3, crate::dated::obey_faults);
+    let leader = cluster.leader();
+    let (slow, down) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.node_mut(down).stop();
+    tell_signed(cluster.node(slow), -120_000);
+    // The leader checks its clock every 2 s. A date that slews would lose half a second.
+    let end_ms = now_ms() + 5_000;
+    eventually("the date has stayed right for 5 s", || {
+        let (_, most_ms) = ahead_ms(&cluster);
+        assert!(most_ms > -300, "the date is {most_ms} ms off");
+        if now_ms() < end_ms { Err("not yet") } else { Ok(()) }
+    });
+    assert_eq!(cluster.leader(), leader);
 }
 
 #[test]

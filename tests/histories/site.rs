@@ -60,7 +60,7 @@ impl Site {
         let gateway = Wire::new(&node.gateway, None);
         let mut site =
             Self { node, gateway, certificates: BTreeMap::new(), operators: BTreeMap::new(), offset_ms: 0, folder };
-        // No day ends by itself. The cluster follows a step of less than an hour at once.
+        // No day ends by itself. The node has not run yet, so it follows the step at once.
         site.move_clock(if admin::now_ms() % DAY_MS > DAY_MS - HOUR_MS / 4 { HOUR_MS / 2 } else { 0 });
         site
     }

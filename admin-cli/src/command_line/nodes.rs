@@ -36,7 +36,7 @@ pub enum ClusterVerb {
     },
     /// Show the cluster's clocks and each node's offset from them.
     Clock,
-    /// Confirm a forward step of the voters' clocks of more than an hour, instead of waiting 15 minutes. It cannot be undone.
+    /// Confirm a forward step of the voters' clocks, instead of waiting 15 minutes. It cannot be undone.
     AcceptDate,
     /// Show or change cluster-wide settings.
     Settings {

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod crowd;
+mod dates;
 mod figures;
 mod ledger;
 mod local_use;

@@ -286,6 +286,9 @@ async fn observe(seat: Arc<Seat>, handle: Handle, incarnation: u64) {
         seat.applied.store(applied, Ordering::Relaxed);
         seat.leads.store(local.role == RaftRole::Leader, Ordering::Relaxed);
         seat.has_lease.store(local.authority_ms > 0, Ordering::Relaxed);
+        if let Some(wall) = seat.cluster.shape.date_step.then(|| handle.heard_wall()).flatten() {
+            crate::plan::date_step::check_date(&seat, wall);
+        }
         if let voter_sets @ [_, ..] = handle.voter_sets().as_slice() {
             *lock(&seat.voter_sets) = voter_sets.to_vec();
         }

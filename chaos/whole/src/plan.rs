@@ -1,7 +1,7 @@
 //! The plan derived from a seed: the number of nodes, network and disk behaviour, and the fault schedule.
 
 mod contact;
-mod date_step;
+pub(super) mod date_step;
 mod low_disk;
 mod mixed;
 mod old_disk;

@@ -31,7 +31,7 @@ pub(super) struct Shape {
     /// Inject no faults, and use fast disks and links.
     #[arg(long)]
     pub(super) calm: bool,
-    /// Inject no faults but these: all clocks jump 20 days ahead for some seconds, and all nodes restart meanwhile.
+    /// Inject no faults but these: all clocks jump ahead for some seconds, and all nodes restart meanwhile.
     #[arg(long, conflicts_with_all = ["calm", "failover"])]
     pub(super) date_step: bool,
     /// Inject no faults but one: kill the leader after a third of the work.

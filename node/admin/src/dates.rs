@@ -86,7 +86,8 @@ pub(super) fn revoked_in_part(step: DateStep) -> Problem {
     )
 }
 
-/// A step's size, rounded to minutes.
+/// A step's size, rounded to minutes, or to seconds below two minutes.
 fn size(ms: u64) -> Span {
-    Span::from_ms(ms.saturating_add(30_000) / 60_000 * 60_000)
+    let unit_ms = if ms < 120_000 { 1_000 } else { 60_000 };
+    Span::from_ms(ms.saturating_add(unit_ms / 2) / unit_ms * unit_ms)
 }

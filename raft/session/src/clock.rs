@@ -5,10 +5,10 @@
 //! assumed clock drift. A jump forward would expire allowances that nodes are still spending, and an unscaled tick on a
 //! fast clock would grant more than `rate·d`.
 //!
-//! `wall` never goes back and never stops. It follows the median of the UTC reported by a majority of the voters. When
-//! ahead of the median it runs slower, and when behind it jumps forward. A jump needs that majority, so one machine
-//! with a wrong date can neither expire every key nor reset every quota. A jump of more than an hour must also
-//! last 15 minutes or be accepted: see [`crate::date`].
+//! `wall` never goes back and never stops. It follows the UTC that the voters report, but only as far as a majority of
+//! all voters confirms: see [`MajorityUtc`]. When a majority is behind it, it runs slower, and when a majority is ahead,
+//! it jumps forward. One machine with a wrong date can therefore neither expire every key nor reset every quota. A jump
+//! of more than 5 s must also last 15 minutes or be accepted: see [`crate::date`].
 
 use crate::{
     DRIFT_PERCENT,
@@ -16,24 +16,62 @@ use crate::{
 };
 use machine::{At, Tick, Wall};
 
-/// The wall clock's speed, in percent, while it is ahead of UTC.
-const SLEWED_PERCENT: u64 = 90;
+/// How much slower the wall clock runs while it is ahead of UTC.
+pub const SLEW_PERCENT: u64 = 10;
 /// The wall clock does not jump when it is behind by at most this much, because network delay makes reports inexact.
 const JUMP_MS: u64 = 20;
+/// The most that the wall clock regains at once of what it lost while the voters' clocks were set back. Clocks that were
+/// back for longer than a step waits were probably right.
+const REGAINED_MAX_US: u64 = STEP_WAIT_MS * 1_000 * SLEW_PERCENT / 100;
+
+/// The bounds that a majority of all voters puts on UTC. While a majority of the clocks is right, so is a time between
+/// the bounds, whatever the other clocks show and whichever voters are down.
+///
+/// If all of three voters report, both bounds are the median. If only two do, they are those two reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MajorityUtc {
+    /// The latest time that a majority of the clocks has reached.
+    earliest_ms: u64,
+    /// The earliest time that a majority of the clocks has not passed.
+    latest_ms: u64,
+}
+
+impl MajorityUtc {
+    /// `reported` has the current UTC, in milliseconds, of each voter heard from recently. `None` without a majority.
+    #[must_use]
+    pub fn of(voters: usize, reported: &[u64]) -> Option<Self> {
+        let mut sorted = reported.to_vec();
+        sorted.sort_unstable();
+        Some(Self { earliest_ms: *sorted.iter().nth_back(voters / 2)?, latest_ms: *sorted.get(voters / 2)? })
+    }
+
+    /// How far a clock is ahead of the majority. `None` if the voters differ so much that they cannot tell.
+    #[must_use]
+    pub fn offset_ms(self, utc_ms: u64) -> Option<i64> {
+        let nearest_ms = utc_ms.max(self.earliest_ms).min(self.latest_ms);
+        let agrees = self.latest_ms.saturating_sub(self.earliest_ms) <= STEP_FOLLOWED_MAX_MS;
+        i64::try_from(i128::from(utc_ms) - i128::from(nearest_ms)).ok().filter(|_| agrees)
+    }
+}
 
 /// The cluster's clocks, as the leader keeps them. Created again in each term.
 #[derive(Clone, Debug)]
 pub struct ClusterClock {
     drift_percent: u64,
-    /// Cluster time at the anchor, in microseconds.
+    /// The tick at the anchor, in microseconds.
     tick_us: u64,
-    /// The wall clock at the anchor, in microseconds so that slewing loses no precision.
-    wall_us: u64,
     /// Local time at the anchor.
     anchored_us: u64,
-    slewing: bool,
-    /// See [`ClusterDate::is_continuous`].
-    is_continuous: bool,
+    /// The wall clock when it was last steered, in microseconds so that slewing loses no precision.
+    wall_us: u64,
+    /// Local time when the wall clock was last steered.
+    steered_us: u64,
+    /// How far the wall clock was then ahead of a majority. It slews by no more, even if the leader is paused.
+    excess_us: u64,
+    /// How far the wall clock may be behind although no clock steps forward: it has slewed towards clocks that were set
+    /// back, or the first majority disagreed. It regains this much at once. `None` until the clock is
+    /// [continuous](ClusterDate::is_continuous).
+    lag_us: Option<u64>,
     held: Option<HeldStep>,
 }
 
@@ -61,10 +99,11 @@ impl ClusterClock {
         Self {
             drift_percent,
             tick_us: last.tick.0,
-            wall_us: last.wall.0.saturating_mul(1_000),
             anchored_us: now_us,
-            slewing: false,
-            is_continuous: false,
+            wall_us: last.wall.0.saturating_mul(1_000),
+            steered_us: now_us,
+            excess_us: 0,
+            lag_us: None,
             held: None,
         }
     }
@@ -73,7 +112,7 @@ impl ClusterClock {
     /// date freely, as it must after all nodes were down. A step to `presumed` begins its wait again.
     pub fn resume(&mut self, now_us: u64, wall: Wall, presumed: Wall) {
         self.jump(wall.0.saturating_sub(self.now(now_us).wall.0));
-        self.is_continuous = true;
+        self.lag_us = Some(0);
         self.hold(now_us, presumed.0.saturating_sub(self.now(now_us).wall.0));
     }
 
@@ -81,7 +120,7 @@ impl ClusterClock {
     #[must_use]
     pub fn date(&self, now_us: u64) -> ClusterDate {
         let step = self.held.map(|held| DateStep { ahead_ms: held.ahead_ms, ..held.first });
-        ClusterDate { at: self.now(now_us), step, is_continuous: self.is_continuous }
+        ClusterDate { at: self.now(now_us), step, is_continuous: self.lag_us.is_some() }
     }
 
     /// Follows the pending step without further waiting, and returns its size; 0 if there is none.
@@ -94,35 +133,23 @@ impl ClusterClock {
     /// The current cluster time.
     #[must_use]
     pub fn now(&self, now_us: u64) -> At {
-        let elapsed_us = now_us.saturating_sub(self.anchored_us);
-        let scaled = |percent: u64| {
-            let product = u128::from(elapsed_us) * u128::from(percent) / 100;
-            u64::try_from(product).unwrap_or(u64::MAX)
-        };
-        let tick = self.tick_us.saturating_add(scaled(100 - self.drift_percent));
-        let wall = self.wall_us.saturating_add(if self.slewing { scaled(SLEWED_PERCENT) } else { elapsed_us });
-        At { tick: Tick(tick), wall: Wall(wall / 1_000) }
+        let elapsed_us = u128::from(now_us.saturating_sub(self.anchored_us));
+        let scaled_us = u64::try_from(elapsed_us * u128::from(100 - self.drift_percent) / 100).unwrap_or(u64::MAX);
+        At { tick: Tick(self.tick_us.saturating_add(scaled_us)), wall: Wall(self.wall_us_at(now_us) / 1_000) }
     }
 
     /// Steers the wall clock towards the voters' UTC. `reported` has the current UTC, in milliseconds, of each voter
     /// heard from recently. Without a majority the clock runs on at normal speed.
     pub fn steer(&mut self, now_us: u64, voters: usize, reported: &[u64]) {
-        if reported.len() * 2 <= voters {
-            self.move_anchor(now_us, false);
-            return;
-        }
-        let mut sorted = reported.to_vec();
-        sorted.sort_unstable();
-        // Take the lower median, so that with an even number of reports a jump never goes beyond what half of them
-        // report.
-        let Some(median) = sorted.get((sorted.len() - 1) / 2).copied() else { return };
-        let wall = self.now(now_us).wall.0;
-        self.move_anchor(now_us, wall > median);
-        let ahead_ms = median.saturating_sub(wall);
-        if std::mem::replace(&mut self.is_continuous, true) {
-            self.hold(now_us, ahead_ms);
-        }
-        // INVARIANT: the wall clock follows a step only after it has lasted (`only_a_step_that_has_lasted_is_followed`).
+        let slewed_us = self.slewed_us(now_us);
+        (self.wall_us, self.steered_us, self.excess_us) = (self.wall_us_at(now_us), now_us.max(self.steered_us), 0);
+        let Some(utc) = MajorityUtc::of(voters, reported) else { return };
+        let lag_us = self.lag_us.map_or(u64::MAX, |lag_us| lag_us.saturating_add(slewed_us));
+        let ahead_ms = utc.earliest_ms.saturating_sub(self.wall_us / 1_000);
+        let is_regained = ahead_ms.saturating_sub(lag_us / 1_000) <= STEP_FOLLOWED_MAX_MS;
+        self.hold(now_us, if is_regained { 0 } else { ahead_ms });
+        // INVARIANT: the wall clock follows a step only after it has lasted (`only_a_step_that_has_lasted_is_followed`,
+        // `excursions_of_all_clocks_leave_no_trace`).
         match self.held {
             Some(held) if now_us.saturating_sub(held.since_us) / 1_000 >= STEP_WAIT_MS => {
                 self.accept();
@@ -130,13 +157,26 @@ impl ClusterClock {
             None if ahead_ms > JUMP_MS => self.jump(ahead_ms),
             _ => {}
         }
+
+        let wall_ms = self.wall_us / 1_000;
+        self.excess_us = wall_ms.saturating_sub(utc.latest_ms).saturating_mul(1_000);
+        let is_set_back = self.excess_us > STEP_FOLLOWED_MAX_MS * 1_000;
+        self.lag_us = Some(match self.lag_us {
+            Some(_) if is_set_back => lag_us.min(REGAINED_MAX_US),
+            _ => lag_us.min(utc.latest_ms.saturating_sub(wall_ms).saturating_mul(1_000)),
+        });
     }
 
     /// Begins, continues or ends the wait, given how far the voters are ahead.
     fn hold(&mut self, now_us: u64, ahead_ms: u64) {
+        // The step is measured against this machine's monotonic clock, so its size drifts.
+        let is_same = |held: &HeldStep| {
+            let drift_ms = now_us.saturating_sub(held.since_us) / 1_000 * DRIFT_PERCENT / 100;
+            held.first.ahead_ms.abs_diff(ahead_ms) <= STEP_FOLLOWED_MAX_MS + drift_ms
+        };
         self.held = match self.held {
             _ if ahead_ms <= STEP_FOLLOWED_MAX_MS => None,
-            Some(held) if held.first.is_about(ahead_ms) => Some(HeldStep { ahead_ms, ..held }),
+            Some(held) if is_same(&held) => Some(HeldStep { ahead_ms, ..held }),
             _ => Some(HeldStep {
                 first: DateStep { ahead_ms, since: self.now(now_us).wall },
                 since_us: now_us,
@@ -145,25 +185,18 @@ impl ClusterClock {
         };
     }
 
-    /// Shifts the wall clock by a difference, because the anchor may lie in the past.
+    /// Shifts the wall clock by a difference, because it may have been steered some time ago.
     const fn jump(&mut self, by_ms: u64) {
         self.wall_us = self.wall_us.saturating_add(by_ms.saturating_mul(1_000));
     }
 
-    fn move_anchor(&mut self, now_us: u64, slewing: bool) {
-        if self.slewing != slewing {
-            let now = self.now(now_us);
-            // Moving the anchor keeps only whole units, which loses less than a millisecond.
-            self.tick_us = now.tick.0;
-            self.wall_us = now.wall.0.saturating_mul(1_000);
-            self.anchored_us = now_us.max(self.anchored_us);
-            self.slewing = slewing;
-        } else if self.slewing || now_us.saturating_sub(self.anchored_us) > 1_000_000 {
-            let now = self.now(now_us);
-            self.tick_us = now.tick.0;
-            self.wall_us = now.wall.0.saturating_mul(1_000).max(self.wall_us);
-            self.anchored_us = now_us.max(self.anchored_us);
-        }
+    fn wall_us_at(&self, now_us: u64) -> u64 {
+        self.wall_us.saturating_add(now_us.saturating_sub(self.steered_us) - self.slewed_us(now_us))
+    }
+
+    /// What the wall clock has lost since it was last steered.
+    fn slewed_us(&self, now_us: u64) -> u64 {
+        (now_us.saturating_sub(self.steered_us) / (100 / SLEW_PERCENT)).min(self.excess_us)
     }
 }
 
@@ -191,6 +224,14 @@ mod tests {
         assert_eq!(clock.now(0).wall, Wall(2_000_100), "the median, whatever one of them says");
         clock.steer(0, 3, &[1_000_000, 1_000_000, 1_000_000]);
         assert_eq!(clock.now(1_000_000).wall, Wall(2_001_000), "ahead: slower, never back");
+    }
+
+    #[test]
+    fn two_of_three_voters_tell_which_clock_is_wrong_only_if_they_agree() {
+        let offset = |reported: &[u64], utc_ms| MajorityUtc::of(3, reported)?.offset_ms(utc_ms);
+        assert_eq!([1_000, 90_000].map(|utc_ms| offset(&[1_000, 90_000, 90_010], utc_ms)), [Some(-89_000), Some(0)]);
+        assert_eq!([1_000, 90_000].map(|utc_ms| offset(&[1_000, 90_000], utc_ms)), [None, None]);
+        assert_eq!([offset(&[90_000, 90_010], 99_010), offset(&[90_000], 90_000)], [Some(9_000), None]);
     }
 
     #[test]
@@ -229,7 +270,23 @@ mod tests {
         clock.steer(16 * MINUTE_MS * 1_000, 3, &[START_MS + DAY_MS]);
         assert!(clock.date(0).step.is_some(), "only a majority can show that the step has lasted");
         assert_eq!(report(&mut clock, 16, DAY_MS), (DAY_MS, DAY_MS));
-        assert_eq!(report(&mut running(), 1, 60 * MINUTE_MS), (60 * MINUTE_MS, 60 * MINUTE_MS));
+        assert_eq!([5_000, 5_001].map(|error_ms| report(&mut running(), 1, error_ms)), [(5_000, 5_000), (0, 5_001)]);
+    }
+
+    #[test]
+    fn a_paused_leader_slews_only_as_far_as_it_was_ahead() {
+        let mut clock = running();
+        clock.steer(0, 1, &[START_MS - 30]);
+        assert_eq!(clock.now(60_000_000).wall, Wall(START_MS + MINUTE_MS - 30));
+    }
+
+    #[test]
+    fn a_slow_clock_in_the_first_majority_leaves_no_step_pending() {
+        let mut clock = ClusterClock::anchor(at(0, START_MS - DAY_MS), 0);
+        clock.steer(0, 3, &[START_MS - 60 * MINUTE_MS, START_MS]);
+        clock.steer(0, 3, &[START_MS - 60 * MINUTE_MS, START_MS, START_MS]);
+        assert_eq!((clock.now(0).wall, clock.date(0).step), (Wall(START_MS), None));
+        assert_eq!(report(&mut clock, 1, MINUTE_MS), (0, MINUTE_MS));
     }
 
     #[test]
@@ -273,10 +330,9 @@ mod tests {
                 clock.steer(now_us, 1, &[true_ms + error_ms]);
                 let after = clock.date(now_us);
                 assert!(after.at.wall >= before.at.wall && after.presumed().0 >= true_ms + error_ms, "{sequence}");
-                if after.at.wall > before.at.wall.plus_ms(STEP_FOLLOWED_MAX_MS) {
-                    // All reports of the last 16 minutes were within an hour of the one that began the wait.
+                if after.at.wall > before.at.wall.plus_ms(STEP_FOLLOWED_MAX_MS + REGAINED_MAX_US / 1_000) {
                     let lasted = &reported[reported.len() - 3..];
-                    assert!(lasted.iter().all(|ms| ms + 2 * STEP_FOLLOWED_MAX_MS >= error_ms), "{sequence}");
+                    assert!(lasted.iter().all(|ms| *ms == error_ms), "{sequence}");
                     followed += 1;
                 }
             }

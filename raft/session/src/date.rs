@@ -1,11 +1,11 @@
 //! Steps of the date: the voters' UTC jumps forward, although no monotonic clock saw that much time pass.
 //!
 //! The cluster's wall clock never goes back, and it closes windows and deletes what has expired. It therefore does not
-//! follow a large step at once. While the step is *pending* there are two dates:
+//! follow a step at once. While the step is *pending* there are two dates:
 //!
 //! - The *wall clock* runs on from before the step. It stamps log entries, so it decides all that cannot be undone.
 //! - The *presumed* date is the wall clock plus the step. Credentials are checked against it, because the step may be
-//!   right, as after a paused virtual machine. It goes back if the clocks do.
+//!   right, as after a paused virtual machine. It goes back if the clocks do, but never behind the wall clock.
 //!
 //! For example, at noon on Monday all clocks jump to Wednesday. Monday's quotas stay spent. A key that expires on
 //! Tuesday is rejected, but not deleted. If the clocks return within 15 minutes, the key works again. Otherwise the
@@ -13,8 +13,12 @@
 
 use machine::{At, Wall};
 
-/// The largest step that the wall clock follows at once. Time synchronization corrects far less.
-pub const STEP_FOLLOWED_MAX_MS: u64 = 60 * 60 * 1_000;
+/// The largest step that the wall clock follows at once. It exceeds the delay of a report, which looks like a step. If
+/// the clocks return, slewing undoes it within a minute.
+pub const STEP_FOLLOWED_MAX_MS: u64 = 5_000;
+
+/// The most by which an accepted step differs from the one that the admin has confirmed.
+const CONFIRMED_ERROR_MAX_MS: u64 = 60 * 60 * 1_000;
 
 /// How long a larger step must last before the wall clock follows it.
 pub const STEP_WAIT_MS: u64 = 15 * 60 * 1_000;
@@ -22,7 +26,7 @@ pub const STEP_WAIT_MS: u64 = 15 * 60 * 1_000;
 /// A step of the date that the cluster's wall clock has not followed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DateStep {
-    /// How far the voters' median UTC is ahead of the wall clock.
+    /// How far the UTC of a majority of the voters is ahead of the wall clock.
     pub ahead_ms: u64,
     /// When the wait began, by the wall clock. It begins again with another step, and under a new leader.
     pub since: Wall,
@@ -35,10 +39,10 @@ impl DateStep {
         self.since.plus_ms(STEP_WAIT_MS)
     }
 
-    /// Whether a step of `ahead_ms` is this one, apart from a correction that would be followed at once.
+    /// Whether an admin who confirms a step of `ahead_ms` means this one. The admin may have rounded it by a tenth.
     #[must_use]
-    pub const fn is_about(self, ahead_ms: u64) -> bool {
-        self.ahead_ms.abs_diff(ahead_ms) <= STEP_FOLLOWED_MAX_MS
+    pub fn is_about(self, ahead_ms: u64) -> bool {
+        self.ahead_ms.abs_diff(ahead_ms) <= (self.ahead_ms / 10).clamp(STEP_FOLLOWED_MAX_MS, CONFIRMED_ERROR_MAX_MS)
     }
 }
 

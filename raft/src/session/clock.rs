@@ -1,6 +1,6 @@
 //! The cluster's time on a follower. The leader's own clocks are [`::session::clock`].
 
-use ::session::date::ClusterDate;
+use ::session::{clock::SLEW_PERCENT, date::ClusterDate};
 use machine::{At, Tick};
 
 /// A follower's estimate of the cluster's time: the leader's last value plus the local time elapsed since.
@@ -8,6 +8,9 @@ use machine::{At, Tick};
 pub(crate) struct FollowerClock {
     date: ClusterDate,
     heard_us: u64,
+    /// How far the wall clock was ahead of the leader's. It slews by this much, or it would stay ahead of a leader that
+    /// has slewed.
+    excess_ms: u64,
 }
 
 impl FollowerClock {
@@ -15,19 +18,19 @@ impl FollowerClock {
     pub(crate) fn hear(&mut self, date: ClusterDate, now_us: u64) {
         let before = self.date(now_us);
         // A new leader that has not heard a majority yet knows nothing about a step.
-        let date = if before.is_continuous && !date.is_continuous {
-            before.at_least(date.at)
+        let (date, excess_ms) = if before.is_continuous && !date.is_continuous {
+            (before.at_least(date.at), 0)
         } else {
-            date.at_least(before.at)
+            (date.at_least(before.at), before.at.wall.0.saturating_sub(date.at.wall.0))
         };
-        *self = Self { date, heard_us: now_us };
+        *self = Self { date, heard_us: now_us, excess_ms };
     }
 
     /// Records the time of an applied entry. A node that reports an entry as enforced then has its date.
     pub(crate) fn applied(&mut self, at: At, now_us: u64) {
         let date = self.date(now_us);
         if self.is_heard() && at.wall > date.at.wall {
-            *self = Self { date: date.at_least(At { wall: at.wall, ..date.at }), heard_us: now_us };
+            *self = Self { date: date.at_least(At { wall: at.wall, ..date.at }), heard_us: now_us, excess_ms: 0 };
         }
     }
 
@@ -43,9 +46,11 @@ impl FollowerClock {
         }
         let passed_us = now_us.saturating_sub(self.heard_us);
         let slowed_us = passed_us / 100 * (100 - ::session::DRIFT_PERCENT);
+        let passed_ms = passed_us / 1000;
+        let slewed_ms = (passed_ms * SLEW_PERCENT / 100).min(self.excess_ms);
         let At { tick, wall } = self.date.at;
         ClusterDate {
-            at: At { tick: Tick(tick.0.saturating_add(slowed_us)), wall: wall.plus_ms(passed_us / 1000) },
+            at: At { tick: Tick(tick.0.saturating_add(slowed_us)), wall: wall.plus_ms(passed_ms - slewed_ms) },
             ..self.date
         }
     }
@@ -78,6 +83,18 @@ mod tests {
         assert_eq!(withdrawn.date(0), date(1, 70));
         time.applied(at(1, 40 + DAY_MS), 0);
         assert_eq!(time.date(0), date(1, 40 + DAY_MS));
+    }
+
+    #[test]
+    fn a_follower_slews_with_its_leader() {
+        let mut time = FollowerClock::default();
+        // The leader loses 4 s in 40 s, and then runs at normal speed.
+        let leader_ms = |ms: u64| 50_000 + ms - (ms / 10).min(4_000);
+        for ms in (0..=41_000).step_by(200) {
+            time.hear(date(1, leader_ms(ms)), ms * 1_000);
+            assert!(time.date(ms * 1_000).at.wall.0 - leader_ms(ms) <= 20, "after {ms} ms");
+        }
+        assert_eq!(time.date(99_000_000).at.wall, Wall(leader_ms(99_000)));
     }
 
     #[test]

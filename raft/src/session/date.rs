@@ -86,16 +86,21 @@ fn log_change(before: &ClusterDate, now: &ClusterDate) {
     match (before.step, now.step) {
         (earlier, Some(step)) if earlier.is_none_or(|earlier| earlier.since != step.since) => tracing::error!(
             ahead_s = step.ahead_ms / 1000,
-            "the voters' clocks have jumped forward by more than an hour, and the cluster's date follows in 15 minutes, \
-             which cannot be undone: correct the clocks if the new date is wrong, or run `quoratectl cluster \
-             accept-date` if it is right"
+            "the voters' clocks have jumped forward, and the cluster's date follows in 15 minutes, which cannot be \
+             undone: correct the clocks if the new date is wrong, or run `quoratectl cluster accept-date` if it is right"
         ),
-        (Some(_), None) if now.at.wall.plus_ms(STEP_FOLLOWED_MAX_MS / 2) >= before.presumed() => {
+        (Some(_), None) if has_jumped(before.at, now.at) => {
             tracing::warn!("the cluster has accepted the new date");
         }
         (Some(_), None) => tracing::info!("the voters' clocks have returned to the cluster's date"),
         _ => {}
     }
+}
+
+/// Whether the wall clock has gained more on the tick than it follows at once.
+fn has_jumped(before: At, now: At) -> bool {
+    let passed_ms = now.tick.0.saturating_sub(before.tick.0) / 10 / (100 - ::session::DRIFT_PERCENT);
+    now.wall > before.wall.plus_ms(passed_ms + STEP_FOLLOWED_MAX_MS)
 }
 
 impl Node {

@@ -16,7 +16,7 @@ use crate::{
     types::lock,
 };
 use ::session::{
-    clock::ClusterClock,
+    clock::{ClusterClock, MajorityUtc},
     date::ClusterDate,
     denials::{DenialReview, ReviewedEntry},
     lease_table::{Fenced, LeaseTable},
@@ -182,14 +182,15 @@ impl LeaderState {
 
     /// Like [`LeaderState::time`], with the pending step of the date.
     pub(crate) fn date(&self, voters: &BTreeSet<NodeId>) -> ClusterDate {
-        let now_us = self.clock.boot_us();
-        self.steer(&mut lock(&self.inner), voters, now_us)
+        // Read under the lock: a report that is newer than this time would look like a step.
+        let mut inner = lock(&self.inner);
+        self.steer(&mut inner, voters, self.clock.boot_us())
     }
 
     /// Makes the wall clock follow the pending step, unless that differs from `expected_ms`.
     pub(crate) fn accept_date(&self, voters: &BTreeSet<NodeId>, expected_ms: Option<u64>) -> DateAcceptance {
-        let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
+        let now_us = self.clock.boot_us();
         let step = self.steer(&mut inner, voters, now_us).step;
         let unexpected = step.filter(|step| expected_ms.is_some_and(|expected_ms| !step.is_about(expected_ms)));
         let accepted_ms = if unexpected.is_none() { inner.clock.accept() } else { 0 };
@@ -218,20 +219,13 @@ impl LeaderState {
         date
     }
 
-    /// How many milliseconds a member's UTC is ahead of the voters' median. `None` unless the member and a majority of
-    /// the voters have reported recently.
+    /// How many milliseconds a member's UTC is ahead of the voters'. `None` unless the member has reported recently, and
+    /// so has a majority of the voters whose clocks agree.
     pub(crate) fn off_by_ms(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> Option<i64> {
-        let now_us = self.clock.boot_us();
         let inner = lock(&self.inner);
-        let mut reported = inner.table.utc_ms(voters.iter().copied(), now_us);
+        let now_us = self.clock.boot_us();
         let own = inner.table.utc_ms(std::iter::once(node), now_us).first().copied()?;
-        drop(inner);
-        if reported.len() <= voters.len() / 2 {
-            return None;
-        }
-        reported.sort_unstable();
-        let median = reported.get((reported.len() - 1) / 2).copied()?;
-        i64::try_from(i128::from(own) - i128::from(median)).ok()
+        MajorityUtc::of(voters.len(), &inner.table.utc_ms(voters.iter().copied(), now_us))?.offset_ms(own)
     }
 
     /// Whether proposals may be stamped with [`LeaderState::time`].

@@ -90,6 +90,10 @@ pub(super) fn ca_rotation_stuck(row: Row) -> Option<Cured> {
     cluster.node_mut(3).kill();
     cluster.ctl().json_soon(&["ca", "rotate"]);
     tell_all(&cluster, HOUR_MS / 20);
+    eventually("the step is accepted", || {
+        let accepted = cluster.ctl().json_soon(&["cluster", "accept-date", "--yes"]);
+        if accepted["step_ms"] == 0 { Err(accepted) } else { Ok(()) }
+    });
     row.cure(&cluster.ctl(), "start or remove the nodes that are down", || run(cluster.node_mut(3)))
 }
 
