@@ -273,7 +273,7 @@ const cluster = {
 
     'Machines',
     graph('Free disk', 'bytes',
-      'Free space in the data directory. Below disk_free_min (256 MiB) admin writes are rejected.',
+      'Free space in the data directory. Below disk_free_min (256 MiB) large admin writes are rejected.',
       { '{{instance}}': one('quorate_disk_free_bytes') }),
     graph('CPU', 'short', 'Cores in use, by node.', { '{{instance}}': rate('process_cpu_seconds_total') }),
     graph('Resident memory', 'bytes',

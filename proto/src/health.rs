@@ -64,7 +64,7 @@ problems! {
         "The node that was asked reaches no leader.",
         "start the missing voters, or repair the network between them; if their addresses have changed, list the new ones in `cluster.peers`";
     WritesBlocked: "writes_blocked", Critical, "Admin writes are rejected",
-        "The disk of the leader, or of half of the voters, is low. Only [revocations and changes of members](operate.md#data-directory-and-disk-space) are accepted.",
+        "The disk of the leader, or of half of the voters, is low. Only [small writes](operate.md#data-directory-and-disk-space) are accepted, until their reserve is spent.",
         "free up space on these disks, or enlarge them";
     StatesDiffer: "states_differ", Critical, "A node's state differs",
         "A node holds another state than the others after the same log entry.",
@@ -122,10 +122,10 @@ problems! {
         "repair or remove the former voter, and keep a spare";
     DatePending: "date_pending", Warning, "A step of the date is pending",
         "The clocks have stepped forward, and the cluster has not accepted the new date yet.",
-        "run `quoratectl cluster accept-date` if the new date is right; otherwise correct the clocks";
+        "run `quoratectl cluster accept-date` or wait 15 minutes if the new date is right; otherwise correct the clocks";
     ClockOff: "clock_off", Warning, "A clock is wrong",
         "A node's clock differs from the cluster's by more than a second.",
-        "restore time synchronization on the node";
+        "restore time synchronization on the node; if all clocks are right and the cluster's date is ahead, wait: it loses 6 s a minute";
     SettingsDiffer: "settings_differ", Warning, "Settings differ between nodes",
         "Nodes differ in `timing` or in their firewall rules, or nodes that may vote differ in `[backup]`, `[key_notices]` or `[operator_login]`.",
         "give the nodes the same settings, and restart them one at a time";
@@ -167,7 +167,7 @@ problems! {
         "repair the webhook, or configure it under `[key_notices]` on every node that may vote";
     StatesNotCompared: "states_not_compared", Warning, "States are not compared",
         "The leader's comparison of states is three minutes late, or a running node has missed three of them.",
-        "first repair low disks and nodes that do not respond; otherwise check the node's load and log, and restart it";
+        "first repair full disks and nodes that do not respond; otherwise check the node's load and log, and restart it";
 }
 
 impl HealthSeverity {

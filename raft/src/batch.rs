@@ -13,7 +13,7 @@ pub(crate) use acquires::ACQUIRE_BYTES_MAX;
 use crate::{
     adapt::engine::{Engine, RaftStatus, WriteError, WriteOutcome},
     applied::AppliedState,
-    disk::{Disk, is_urgent},
+    disk::Disk,
     session::leader_state::{LeaderState, Recalls},
 };
 use acquires::{AcquireQueue, QueuedAcquire};
@@ -60,7 +60,7 @@ pub(crate) enum BatchError {
     NotLeader,
     /// Too many proposals are queued. Not applied.
     Overloaded,
-    /// This node's free disk space is below the watermark. Not applied.
+    /// This node's disk is full. Not applied.
     DiskFull,
     /// The proposal may have been applied.
     Unknown,
@@ -182,13 +182,9 @@ pub(crate) async fn run(
             decline(asked.take().into_iter().map(|asking| asking.answer), BatchError::NotLeader);
             continue;
         };
-        // Checked for every entry, because the disk can fill up between any two. Acquires, which traffic depends on,
-        // and urgent commands continue until the disk is completely full.
-        let low = disk.check();
-        let fits = |pending: &PendingProposal| !low || (is_urgent(&pending.proposal.command) && !disk.is_short());
-        let (gathered, declined): (Vec<_>, Vec<_>) = gathered.into_iter().partition(fits);
-        decline(declined.into_iter().map(|pending| pending.answer), BatchError::DiskFull);
-        if low && disk.is_short() {
+        // Checked for every entry, because the disk can fill up between any two.
+        if disk.is_short() {
+            decline(gathered.into_iter().map(|pending| pending.answer), BatchError::DiskFull);
             decline(asked.take().into_iter().map(|asking| asking.answer), BatchError::DiskFull);
             continue;
         }

@@ -1,55 +1,24 @@
 //! Monitors the free space on this node's disk. Freeing space is left to the operator.
 //!
-//! There are two thresholds. Below the *watermark*, a setting, only [urgent](is_urgent) admin writes are accepted, and the
-//! node postpones writes that can wait. When the disk is completely full, the log continues in its reserve
-//! (`storage::log`). The node then rejects everything it can, including entries from its leader, and keeps the rest of
-//! the reserve for its vote. Both conditions clear automatically once there is space.
+//! There are two thresholds. Below the *watermark*, a setting, the leader accepts commands only from a small [`reserve`],
+//! and the node writes only the files that let it compact its log. When the disk is completely full, the log continues in
+//! space that it has preallocated (`storage::log`). The node then rejects everything it can, including entries from its
+//! leader, and keeps the rest of that space for its vote. Both conditions clear automatically once there is space.
 
-use crate::{
-    environment::Environment,
-    session::date::{ACCEPTED_NOTE, PENDING_NOTE},
-};
-use machine::Command;
+mod reserve;
+
+use crate::{environment::Environment, types::lock};
+use machine::Proposal;
+use reserve::{CommandReserve, RESERVE_BYTES, WritePriority};
 use std::{
     path::PathBuf,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
 };
 use storage::log::Shortage;
-
-/// What a leader writes for urgent commands while disks are low. The rest of the space is for allowances, on which
-/// traffic depends.
-const URGENT_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// What a command takes in the log beside its own bytes, rounded up.
-const ENTRY_OVERHEAD_BYTES: usize = 256;
-
-/// Whether a command cannot wait for disk space: it withdraws access, lets an operator do so, or moves votes and
-/// addresses, which can end the shortage.
-pub(crate) fn is_urgent(command: &Command) -> bool {
-    match command {
-        // An empty import asks for the outcome of an earlier attempt.
-        Command::ImportKeys(keys) => keys.is_empty(),
-        // No token can be revoked until a step of the date is accepted.
-        Command::PutNote { name, .. } => [PENDING_NOTE, ACCEPTED_NOTE].contains(&name.as_str()),
-        Command::SetConsumerEnabled { enabled, .. } => !enabled,
-        Command::RotateKey { overlap_ms, .. } => *overlap_ms == 0,
-        Command::RevokeKey { .. }
-        | Command::Revoke { .. }
-        | Command::RevokeOperator { .. }
-        | Command::RevokeJoinToken { .. }
-        | Command::Suspend(_)
-        | Command::LogInOperator { .. }
-        | Command::LogInTeamOperator(_)
-        | Command::CreateJoinToken(_)
-        | Command::CreatePoolToken { .. }
-        | Command::AdmitMember { .. }
-        | Command::SetStanding { .. }
-        | Command::RemoveMember { .. }
-        | Command::ForgetMember { .. }
-        | Command::UpdateMember { .. }
-        | Command::MoveVote { .. } => true,
-        _ => false,
-    }
-}
+use tokio::time::Instant;
 
 /// The disk of the data directory.
 pub(crate) struct Disk {
@@ -57,14 +26,17 @@ pub(crate) struct Disk {
     environment: Environment,
     low_bytes: u64,
     low: AtomicBool,
-    /// The bytes of urgent commands since disks last had room.
-    urgent_bytes: AtomicUsize,
+    /// The free space at the last check.
+    free_bytes: AtomicU64,
+    /// `None` while disks have room.
+    reserve: Mutex<Option<CommandReserve>>,
     shortage: Shortage,
 }
 
 impl Disk {
     pub(crate) fn new(dir: PathBuf, environment: Environment, low_bytes: u64, shortage: Shortage) -> Self {
-        Self { dir, environment, low_bytes, low: AtomicBool::new(false), urgent_bytes: AtomicUsize::new(0), shortage }
+        let (low, free_bytes) = (AtomicBool::new(false), AtomicU64::new(u64::MAX));
+        Self { dir, environment, low_bytes, low, free_bytes, reserve: Mutex::new(None), shortage }
     }
 
     /// Measures the free space now and returns whether it is low. This takes about a microsecond, and a disk can fill
@@ -83,11 +55,12 @@ impl Disk {
         };
         #[expect(clippy::cast_precision_loss, reason = "a gauge")]
         metrics::gauge!(metric_names::DISK_FREE_BYTES).set(free as f64);
+        self.free_bytes.store(free, Ordering::Relaxed);
         let low = free < self.low_bytes || self.is_short();
         if self.low.swap(low, Ordering::Relaxed) != low {
             if low {
                 let (dir, watermark) = (self.dir.display(), self.low_bytes);
-                tracing::error!(%dir, free, watermark, "this disk is nearly full: as the leader, this node accepts only revocations and changes of members until space is freed");
+                tracing::error!(%dir, free, watermark, "this disk is nearly full: as the leader, this node accepts only small writes until space is freed");
             } else {
                 tracing::info!(free, "this disk has enough free space again");
             }
@@ -95,20 +68,21 @@ impl Disk {
         low
     }
 
-    /// Whether the leader may write a command, and counts it if disks are low.
-    pub(crate) fn admits(&self, are_disks_low: bool, command: &Command, bytes: usize) -> bool {
+    /// Whether the leader may write a proposal of this size, and counts it if disks are low.
+    pub(crate) fn admits(&self, are_disks_low: bool, proposal: &Proposal, bytes: usize) -> bool {
         if !are_disks_low {
-            self.urgent_bytes.store(0, Ordering::Relaxed);
+            *lock(&self.reserve) = None;
             return true;
         }
-        // Clients can cause these, and must not use up what revocations need.
-        let is_routine =
-            matches!(command, Command::Suspend(_) | Command::LogInOperator { .. } | Command::LogInTeamOperator(_));
-        let most = if is_routine { URGENT_BYTES_MAX / 2 } else { URGENT_BYTES_MAX };
-        let add = |used: usize| {
-            Some(used.saturating_add(bytes).saturating_add(ENTRY_OVERHEAD_BYTES)).filter(|sum| *sum <= most)
-        };
-        is_urgent(command) && self.urgent_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        let (priority, bytes, now) = (WritePriority::of(proposal), bytes as u64, Instant::now());
+        // A full disk rejects revocations too, so routine writes must not take its last bytes.
+        (priority != WritePriority::Routine || self.fits(bytes))
+            && lock(&self.reserve).get_or_insert_with(|| CommandReserve::new(now)).spend(priority, bytes, now)
+    }
+
+    /// Whether so many bytes can be written. On a low disk, they must leave room for the reserve.
+    pub(crate) fn fits(&self, bytes: u64) -> bool {
+        !self.check() || self.free_bytes.load(Ordering::Relaxed) >= bytes.saturating_add(RESERVE_BYTES)
     }
 
     /// Whether free space was low at the last check.
@@ -119,21 +93,5 @@ impl Disk {
     /// Whether the disk is full and the log is writing into its reserve.
     pub(crate) fn is_short(&self) -> bool {
         self.shortage.is_now()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use machine::{command::Precondition, key::KeyId};
-
-    #[test]
-    fn urgent_commands_share_a_bounded_reserve_until_there_is_room() {
-        let disk = Disk::new(PathBuf::new(), Environment::System, 0, Shortage::default());
-        let revoke = Command::RevokeKey { id: KeyId([1; 10]), precondition: Precondition::Any };
-        assert!(!disk.admits(true, &Command::Nothing, 1));
-        let accepted = (0..100_000).take_while(|_| disk.admits(true, &revoke, 100)).count();
-        assert!((20_000..30_000).contains(&accepted), "{accepted}");
-        assert!(disk.admits(false, &Command::Nothing, 1) && disk.admits(true, &revoke, 100));
     }
 }

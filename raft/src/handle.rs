@@ -71,7 +71,7 @@ pub enum ProposeError {
     #[error("the leader is overloaded: try again later")]
     Overloaded,
     /// A disk's free space is below the low watermark. The proposal was not applied.
-    #[error("a disk is nearly full: admin writes are rejected until space is freed")]
+    #[error("a disk is nearly full, and has no room for this write")]
     DiskFull,
     /// The proposal is too large for a log entry. It was not applied.
     #[error("the request is too large for a log entry: {bytes} bytes (maximum {max})")]

@@ -97,7 +97,7 @@ impl Node {
         if self.step_down_if_disk_low().await {
             return Err(LeaderError::NotLeader);
         }
-        if !self.has_room(&leader_state, &proposal.command, bytes) {
+        if !self.has_room(&leader_state, &proposal, bytes) {
             return Err(LeaderError::DiskFull);
         }
         if self.ends_own_vote(&proposal.command)
@@ -207,12 +207,12 @@ impl Node {
     }
 
     /// Whether this node and a majority of the voters have disk space for a command.
-    fn has_room(&self, leader_state: &LeaderState, command: &Command, bytes: usize) -> bool {
+    fn has_room(&self, leader_state: &LeaderState, proposal: &Proposal, bytes: usize) -> bool {
         let status = self.raft_status();
         let said: Vec<_> = status.voters.iter().filter_map(|voter| Some(leader_state.heard(*voter)?.said)).collect();
         let is_half = |count: usize| count * 2 >= status.voters.len().max(1);
         let is_low = self.disk_low() || is_half(said.iter().filter(|said| said.disk_low).count());
-        !is_half(said.iter().filter(|said| said.disk_full).count()) && self.disk.admits(is_low, command, bytes)
+        !is_half(said.iter().filter(|said| said.disk_full).count()) && self.disk.admits(is_low, proposal, bytes)
     }
 
     /// The index that a read must have applied; `None` if no majority confirms this node's leadership.

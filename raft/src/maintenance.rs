@@ -23,6 +23,10 @@ const LIMIT_GAUGES_PAUSE_PER_SLOT: Duration = Duration::from_micros(50);
 /// Interval between checks of free disk space.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The pause after a snapshot did not fit on the disk, because measuring one reads the whole state. It ends early once
+/// the disk is no longer low.
+const NO_ROOM_PAUSE: Duration = Duration::from_secs(60);
+
 /// The log's byte count at the last checkpoint and the last snapshot, and the time of the last checkpoint.
 struct UnsavedChanges {
     checkpoint_bytes: u64,
@@ -30,13 +34,20 @@ struct UnsavedChanges {
     snapshot_bytes: u64,
     /// The applied index at the last checkpoint.
     checkpoint_index: u64,
+    /// When a snapshot last did not fit on the disk.
+    no_room_at: Option<Instant>,
 }
 
 /// Runs maintenance until the node stops.
 pub(crate) async fn keep(node: Arc<Node>) {
     let mut stopping = node.watch_stopping();
-    let mut gathered =
-        UnsavedChanges { checkpoint_bytes: 0, checkpoint_at: Instant::now(), snapshot_bytes: 0, checkpoint_index: 0 };
+    let mut gathered = UnsavedChanges {
+        checkpoint_bytes: 0,
+        checkpoint_at: Instant::now(),
+        snapshot_bytes: 0,
+        checkpoint_index: 0,
+        no_room_at: None,
+    };
     let mut disk_at = Instant::now();
     let mut limit_gauges_at = Instant::now();
     let mut quotas = QuotaGauges::default();
@@ -52,8 +63,8 @@ pub(crate) async fn keep(node: Arc<Node>) {
         }
         if !node.disk_low() {
             checkpoint_if_due(&node, &mut gathered).await;
-            snapshot_if_due(&node, &mut gathered).await;
         }
+        snapshot_if_due(&node, &mut gathered).await;
         gauge(&node);
         if limit_gauges_at <= Instant::now() {
             limit_gauges_at = Instant::now() + gauge_limits(&node);
@@ -100,13 +111,18 @@ async fn snapshot_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {
     let entries = applied.index().saturating_sub(at);
     let Maintenance { snapshot_bytes, snapshot_entries, .. } = node.maintenance;
     let much = appended.saturating_sub(gathered.snapshot_bytes) >= snapshot_bytes.max(bytes);
-    if entries == 0 || !(much || entries >= snapshot_entries) {
+    let waits_for_room = node.disk_low() && gathered.no_room_at.is_some_and(|at| at.elapsed() < NO_ROOM_PAUSE);
+    if entries == 0 || waits_for_room || !(much || entries >= snapshot_entries) {
         return;
     }
-    gathered.snapshot_bytes = appended;
-    let state_store = Arc::clone(&node.state_store);
+    let (state_store, disk) = (Arc::clone(&node.state_store), Arc::clone(&node.disk));
     let began = Instant::now();
-    let written = state_store.blocking().run(move || state_store.order(&applied)).await;
+    let written = state_store.blocking().run(move || state_store.order(&applied, &disk)).await;
+    if matches!(written, Ok(Err(StateStoreError::NoRoom { .. }))) {
+        gathered.no_room_at = Some(Instant::now());
+    } else {
+        gathered.snapshot_bytes = appended;
+    }
     match written {
         Ok(Ok(held)) => {
             metrics::histogram!(metric_names::RAFT_SNAPSHOT_SECONDS).record(began.elapsed().as_secs_f64());

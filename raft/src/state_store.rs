@@ -6,7 +6,7 @@
 //! with each file, so a node whose snapshot file is damaged recovers from the checkpoint. `tests/cluster/restart.rs`
 //! checks both. After a snapshot is installed, its checkpoint follows in the background.
 //!
-//! A checkpoint that cannot be written is only logged, and an older one may then stay on disk. At the next start,
+//! A checkpoint that fails, or does not fit on a low disk, is left out, and an older one may then stay. At the next start,
 //! openraft installs the newer snapshot over it. If that file is unreadable too, the node does not start.
 //! `tests/cluster/recover.rs` checks both.
 //!
@@ -21,6 +21,7 @@ use crate::{
         self,
         form::{LogIdForm, LogPositionForm},
     },
+    disk::Disk,
     environment::{Blocking, Environment},
     start::Folders,
     types::lock,
@@ -43,6 +44,9 @@ use storage::{
 
 /// Maximum encoded changes in memory. At the end of a month, those of a million customers take more than a gigabyte.
 const CHANGES_BYTES_MAX: usize = if cfg!(test) { 256 } else { 32 << 20 };
+
+/// What a record takes in a snapshot file beside its key and value, rounded up.
+const RECORD_OVERHEAD_BYTES: u64 = 9;
 
 /// Errors of the state store.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +76,12 @@ pub(crate) enum StateStoreError {
     /// The snapshot file cannot be opened any more.
     #[error("the snapshot file: {0}")]
     Gone(String),
+    /// A snapshot does not fit on the low disk.
+    #[error("the disk has no room for a snapshot of {bytes} bytes: free up space")]
+    NoRoom {
+        /// The snapshot's size.
+        bytes: u64,
+    },
     /// The system has no room for another thread.
     #[error("a thread cannot be started: {0}")]
     NoThread(std::io::Error),
@@ -210,13 +220,23 @@ impl StateStore {
 
     /// Writes a snapshot file of this state, verifies it by reading it back, and removes older ones.
     pub(crate) fn snapshot(&self, applied: &AppliedState) -> Result<CurrentSnapshot, StateStoreError> {
+        self.write_snapshot(applied, true)
+    }
+
+    fn write_snapshot(
+        &self,
+        applied: &AppliedState,
+        with_checkpoint: bool,
+    ) -> Result<CurrentSnapshot, StateStoreError> {
         let _writing = lock(&self.writing);
         if let Some(held) = self.newest().filter(|held| held.place.last == applied.last && applied.last.is_some())
             && self.snapshots.read(&held.stored).and_then(Reader::verify).is_ok()
         {
             return Ok(held);
         }
-        warn_if_failed(self.checkpoint(applied));
+        if with_checkpoint {
+            warn_if_failed(self.checkpoint(applied));
+        }
         let place = applied.place();
         let mut writer = self.snapshots.write(applied.index(), codec::encode(&place)?)?;
         for (key, record) in applied.state.records() {
@@ -230,8 +250,14 @@ impl StateStore {
 
     /// Writes a snapshot file before openraft asks for it. A failure inside openraft's request would stop the node, and
     /// a full disk must not do that.
-    pub(crate) fn order(&self, applied: &AppliedState) -> Result<CurrentSnapshot, StateStoreError> {
-        let held = self.snapshot(applied)?;
+    ///
+    /// On a low disk, the file is written only if it fits, and its checkpoint only if a complete one would fit too.
+    pub(crate) fn order(&self, applied: &AppliedState, disk: &Disk) -> Result<CurrentSnapshot, StateStoreError> {
+        let bytes = if disk.check() { snapshot_bytes(&applied.state)? } else { 0 };
+        if !disk.fits(bytes) {
+            return Err(StateStoreError::NoRoom { bytes });
+        }
+        let held = self.write_snapshot(applied, disk.fits(bytes.saturating_mul(2)))?;
         self.ordered.store(true, Ordering::Release);
         Ok(held)
     }
@@ -418,6 +444,13 @@ fn replace(store: &mut Checkpoint, applied: &AppliedState, marker: bytes::Bytes)
     }
     replaced?;
     Ok(written)
+}
+
+/// The size of a snapshot file of this state, rounded up. Reads the whole state.
+fn snapshot_bytes(state: &State) -> Result<u64, StateStoreError> {
+    state.records().try_fold(0, |sum, (key, record)| {
+        Ok(sum + (codec::encode_plain(&key)?.len() + value(&record)?.len()) as u64 + RECORD_OVERHEAD_BYTES)
+    })
 }
 
 fn value(record: &Record) -> Result<Vec<u8>, StateStoreError> {

@@ -211,7 +211,7 @@ pub struct Maintenance {
     pub keep_entries: u64,
     /// The state is retained every this many entries, so that its digest can be queried; 0 for never.
     pub digest_entries: u64,
-    /// The low watermark: admin writes are rejected while free disk space is below it.
+    /// The low watermark: only small writes are accepted while free disk space is below it.
     pub disk_low_bytes: u64,
 }
 

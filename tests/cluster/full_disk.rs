@@ -1,21 +1,30 @@
 //! How a node behaves when its disk fills up.
 
+use crate::dated::{faults, obey_faults};
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use std::{
     fs,
     io::Write,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 use tests::{
-    Cluster, Upstream,
+    Cluster, Ran, Upstream,
+    admin::now_ms,
     client::get,
     cluster::Node,
     eventually,
-    json::{find, list, text},
+    json::{find, json, list, number, text},
     process::Process,
     programs::{self, skip},
+    token,
+    upstream::Reply,
 };
 
 /// A node's data is on a small, dedicated file system. When it fills up, admin writes are rejected but the node keeps
@@ -33,8 +42,11 @@ fn a_full_disk_rejects_writes_until_space_is_freed() {
 
     let ctl = cluster.ctl();
     let before = text(&ctl.json_soon(&["keys", "create", "--consumer", "acme"]), "key").to_owned();
-    // Once free space is below `disk_free_min`, the next write is rejected.
-    fill(&filler, 16 * 1024 * 1024);
+    // Below `disk_free_min`, small writes are accepted while they leave room for revocations.
+    fill(&filler, 24 * 1024 * 1024);
+    let small = ctl.json(["keys", "create", "--consumer", "acme"]);
+    fill(&filler, 7 * 1024 * 1024);
+    ctl.json(["keys", "revoke", text(&small, "id")]);
     let refused = ctl.run_json(["keys", "create", "--consumer", "acme"]);
     assert_eq!(text(&refused.refused(1), "type"), "disk_full", "{refused}");
     // With no free space at all, traffic and reads still work.
@@ -121,8 +133,8 @@ fn access_can_be_withdrawn_while_most_disks_are_low() {
             super::health::restart(&mut cluster, place, &[("QUORATE_DISK_FREE_MIN", "1000000GiB")]);
             cluster.node_mut(place).wait_ready();
         }
-        eventually("a write is rejected with the names of the nodes", || {
-            let ran = ctl.run_json(["keys", "create", "--consumer", "acme"]);
+        eventually("a large write is rejected with the names of the nodes", || {
+            let ran = import(&cluster, 100);
             if ran.stderr.contains("disk_full") && ran.stderr.contains("n2, n3") { Ok(()) } else { Err(ran) }
         });
         ctl.json(["keys", "revoke", text(key, "id")]);
@@ -130,11 +142,74 @@ fn access_can_be_withdrawn_while_most_disks_are_low() {
             assert_eq!(node.client().send(get("/guarded/x").key(text(key, "key"))).status, 401);
         }
     }
+    ctl.json(["keys", "create", "--consumer", "acme"]);
+    spend_the_reserve(&cluster);
     ctl.json(["consumers", "disable", "acme"]);
     assert_eq!(cluster.node(2).client().send(get("/guarded/x").key(text(&keys[2], "key"))).status, 401);
-    assert_eq!(ctl.run_json(["consumers", "enable", "acme"]).refused(1)["type"], "disk_full");
     cluster.add(&[]);
     ctl.json(["members", "demote", "n3"]);
+}
+
+/// Imports so many new keys of `acme`, each of which takes about 1 KiB.
+fn import(cluster: &Cluster, count: u64) -> Ran {
+    static IMPORTED: AtomicU64 = AtomicU64::new(0);
+    let (file, name) = (cluster.node(1).directory.join("keys.csv"), "x".repeat(1000));
+    let first = IMPORTED.fetch_add(count, Ordering::Relaxed);
+    let rows: String = (first..first + count).map(|row| format!("{row:064x},acme,{name}\n")).collect();
+    fs::write(&file, format!("sha256,consumer,name\n{rows}")).unwrap();
+    cluster.ctl().run_json(["keys", "import", file.to_str().unwrap()])
+}
+
+/// Imports keys on low disks until not even one is accepted.
+fn spend_the_reserve(cluster: &Cluster) {
+    let mut kibibytes = 0;
+    for count in [64, 8, 1] {
+        let rejected = std::iter::repeat_with(|| import(cluster, count)).take(70).position(|ran| ran.code != 0);
+        kibibytes += count * rejected.expect("the reserve has no end") as u64;
+    }
+    assert!((2_500..3_072).contains(&kibibytes), "{kibibytes} KiB were accepted");
+    assert_eq!(import(cluster, 1).refused(1)["type"], "disk_full");
+}
+
+#[test]
+fn a_low_disk_stops_neither_the_keys_of_a_provider_nor_compaction() {
+    let signing_key = Arc::new(Mutex::new(Ed25519KeyPair::generate().unwrap()));
+    let published = Arc::clone(&signing_key);
+    let provider = Upstream::with(move |_| {
+        let x = URL_SAFE_NO_PAD.encode(published.lock().unwrap().public_key());
+        let keys = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "x": x }] });
+        Reply { body: keys.to_string().into(), ..Reply::default() }
+    });
+    let mut cluster = Cluster::start_changed(1, obey_faults);
+    cluster.ctl().apply(&format!(
+        "issuers: {{ corp: {{ issuer: corp, audiences: [api], algorithms: [EdDSA], jwks_url: '{}' }} }}
+consumers: {{ acme: {{}} }}
+routes: {{ api: {{ paths: [/api], respond: {{}}, policies: off, authenticate: [token] }} }}",
+        provider.url()
+    ));
+    let wait_for_key = |cluster: &Cluster| {
+        let claims = json!({ "iss": "corp", "aud": "api", "sub": "ann", "exp": now_ms() / 1000 + 900 });
+        let token = token::signed("EdDSA", claims, |data| signing_key.lock().unwrap().sign(data).as_ref().to_vec());
+        eventually("a token of the provider's key is accepted", || {
+            let answer = cluster.node(1).client().send(get("/api").bearer(&token));
+            if answer.status == 200 { Ok(()) } else { Err(answer) }
+        });
+    };
+    wait_for_key(&cluster);
+
+    cluster.node_mut(1).kill();
+    *signing_key.lock().unwrap() = Ed25519KeyPair::generate().unwrap();
+    fs::write(faults(cluster.node(1)), "snapshot_entries = 5").unwrap();
+    super::health::restart(&mut cluster, 1, &[("QUORATE_DISK_FREE_MIN", "1000000GiB")]);
+    cluster.node_mut(1).wait_ready();
+    wait_for_key(&cluster);
+
+    let raft = |field| number(&cluster.node(1).ops().send(get("/status")).ok().json()["raft"], field);
+    let last_index = raft("last_index");
+    eventually("a snapshot covers later entries", || {
+        cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
+        if raft("snapshot") > last_index { Ok(()) } else { Err(raft("snapshot")) }
+    });
 }
 
 /// A follower with a full disk stops appending log entries but keeps running. The other nodes make progress, and the

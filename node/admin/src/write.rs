@@ -176,7 +176,7 @@ impl Admin {
             return problem;
         }
         problem.message(format!("nothing was changed, because the disk is nearly full on {}", low.join(", "))).hint(
-            "free up space there; until a disk is completely full, revocations and changes of members use a reserve",
+            "free up space there; until a disk is completely full, small writes use a reserve, and revocations have half of it",
         )
     }
 

@@ -257,7 +257,7 @@ metrics! {
         DISK_FREE_BYTES: "quorate_disk_free_bytes", [],
             "Free space on the disk of the data directory.";
         DISK_LOW: "quorate_disk_low", [],
-            "1 if free space is below `disk_free_min`, or the log is using its reserved space. A leader then hands over to a voter that has space. Admin writes are rejected only if there is none, or if half of the voters are affected.";
+            "1 if free space is below `disk_free_min`, or the log is using its reserved space. A leader then hands over to a voter that has space. If there is none, or half of the voters are affected, only small writes are accepted.";
         BACKUP_LAST_SUCCESS_TIMESTAMP_SECONDS: "quorate_backup_last_success_timestamp_seconds", [],
             "Time of the newest [backup](backup.md) that this node knows of; 0 if it knows of none. Absent on nodes without `[backup]` settings. Only the leader takes backups: use the maximum over all nodes.";
         BACKUP_LAST_SUCCESS_BYTES: "quorate_backup_last_success_bytes", [],

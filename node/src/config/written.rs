@@ -44,8 +44,8 @@ pub struct WrittenSettings {
     /// How long requests in flight may take to finish after the drain delay. [default: 30s]
     #[arg(long, env = "QUORATE_DRAIN_TIMEOUT", value_name = "TIME")]
     pub drain_timeout: Option<Span>,
-    /// Minimum free space on the disk of `data_dir`. Below it, a leader hands over. Admin writes are rejected if no
-    /// voter can take over, or half of the voters are affected. [default: 256MiB]
+    /// Minimum free space on the disk of `data_dir`. Below it, a leader hands over. Only small writes are accepted
+    /// if no voter can take over, or half of the voters are affected. [default: 256MiB]
     #[arg(long, env = "QUORATE_DISK_FREE_MIN", value_name = "SIZE")]
     pub disk_free_min: Option<ByteSize>,
     /// Level of the log on standard error: `error`, `warn`, `info`, `debug`, `trace`, or directives such as

@@ -192,7 +192,7 @@ impl raft_server::Raft for RaftService {
         let first = pieces.message().await?.ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
         let head: SnapshotHeadForm = codec::decode(&first.head).map_err(garbled)?;
         self.electorate.check_call(caller, head.vote)?;
-        if self.disk.check() {
+        if !self.disk.fits(head.bytes) {
             return Err(full());
         }
         let (state_store, on) = (Arc::clone(&self.state_store), self.state_store.blocking());

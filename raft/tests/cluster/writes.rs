@@ -68,16 +68,17 @@ async fn an_oversized_proposal_is_rejected_before_it_is_sent() {
 }
 
 #[tokio::test]
-async fn a_disk_below_its_watermark_refuses_writes_and_serves_reads() {
+async fn a_disk_below_its_watermark_rejects_only_large_writes() {
     let mut cluster = Cluster::of_one().await;
     cluster.write(1).await;
     cluster.stop(1).await;
     cluster.maintenance = Maintenance { disk_low_bytes: u64::MAX, ..cluster.maintenance };
     cluster.start(1).await;
     until("the disk to be looked at", async || cluster.node(1).local().disk_low.then_some(())).await;
-    let error =
-        cluster.node(1).propose(request(), operator(), machine::Command::Nothing, Fence::None).await.unwrap_err();
+    let large = Command::AddAuthority { sha256: [9; 32], certificate_pem: "x".repeat(100 * 1024) };
+    let error = cluster.node(1).propose(request(), operator(), large, Fence::None).await.unwrap_err();
     assert_eq!(error, ProposeError::DiskFull);
+    cluster.write(1).await;
     until("a read", async || cluster.node(1).read().await.ok()).await;
 }
 

@@ -10,7 +10,7 @@ use std::{
     },
     time::Duration,
 };
-use tests::{Cluster, Upstream, client::get, json::number, upstream::Reply};
+use tests::{Cluster, Upstream, client::get, json::number, partition::Links, upstream::Reply};
 
 const SLOW: Duration = Duration::from_secs(15 * 60);
 
@@ -60,7 +60,9 @@ pub(super) fn notices_undelivered(row: Row) -> Option<Cured> {
 }
 
 pub(super) fn states_not_compared(row: Row) -> Option<Cured> {
-    let mut cluster = Cluster::start(3);
-    (2..=3).for_each(|place| restart(&mut cluster, place, &[("QUORATE_DISK_FREE_MIN", "1000000GiB")]));
-    Row { patience: SLOW, ..row }.cure(&cluster.ctl(), "repair low disks", || restart(&mut cluster, 3, &[]))
+    let links = Links::default();
+    let cluster = Cluster::start_changed(3, |node| links.attach(node));
+    let leader = cluster.leader();
+    links.close(cluster.node(leader % 3 + 1), true);
+    Row { patience: SLOW, ..row }.cure(&cluster.ctl_at(leader), "nodes that do not respond", || links.heal())
 }

@@ -211,7 +211,10 @@ fn disks(facts: &HealthFacts, found: &mut FoundProblems) {
     let voters: Vec<&str> = low.iter().filter(|node| node.role >= NodeRole::Voter).map(|node| &*node.name).collect();
     let is_half = !voters.is_empty() && voters.len() * 2 >= facts.voters().count();
     if is_half || low.iter().any(|node| node.role == NodeRole::Leader) {
-        let message = format!("most admin writes are rejected, because disk space is low on {}", list(&voters));
+        let message = format!(
+            "large admin writes are rejected, and small ones use a reserve, because disk space is low on {}",
+            list(&voters)
+        );
         found.add(Code::WritesBlocked, only(&voters), message);
     }
 }
