@@ -192,7 +192,7 @@ routes: {{ api: {{ paths: [/api], respond: {{}}, policies: off, authenticate: [t
         let token = token::signed("EdDSA", claims, |data| signing_key.lock().unwrap().sign(data).as_ref().to_vec());
         eventually("a token of the provider's key is accepted", || {
             let answer = cluster.node(1).client().send(get("/api").bearer(&token));
-            if answer.status == 200 { Ok(()) } else { Err(answer) }
+            if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
         });
     };
     wait_for_key(&cluster);

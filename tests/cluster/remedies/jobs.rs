@@ -1,7 +1,6 @@
 //! The remedies for the leader's jobs, and for lost routes.
 
 use super::{Cured, Row};
-use crate::cluster::health::restart;
 use std::{
     fs,
     sync::{
