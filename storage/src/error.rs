@@ -20,6 +20,13 @@ pub enum Error {
         what: String,
     },
 
+    /// A file in use no longer has its name, so a restart would not find what was written to it. The node stops.
+    #[error("{}: was deleted, moved or replaced while in use", file.display())]
+    Lost {
+        /// Where the file was.
+        file: PathBuf,
+    },
+
     /// The disk (or the quota) is full.
     #[error("{}: no space left on the device", file.display())]
     Full {

@@ -12,6 +12,7 @@ mod simulated;
 mod wrong;
 
 pub use real::Real;
+pub(crate) use real::is_at;
 pub use simulated::{Loss, SimulatedDisk};
 pub(crate) use wrong::before_sync;
 pub use wrong::{DiskFault, go_wrong};
@@ -54,4 +55,6 @@ pub trait File: Debug + Send + Sync {
     fn reserve(&self, offset: u64, bytes: u64) -> io::Result<()>;
     /// Releases the space reserved beyond the end of the file.
     fn release(&self) -> io::Result<()>;
+    /// Whether `path` names this file. Writes and syncs also succeed on a file that has been deleted.
+    fn is_at(&self, path: &Path) -> io::Result<bool>;
 }

@@ -12,8 +12,10 @@
 //! ```
 
 use std::fs::{DirBuilder, File, OpenOptions};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::num::NonZeroU64;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -26,11 +28,15 @@ const FORMAT: u32 = 1;
 /// Maximum bytes read from the pid and version files. Valid contents are far shorter.
 const SMALL_FILE_BYTES: u64 = 64;
 
+const LOCK: &str = "LOCK";
+/// Random, and different after each start of the kernel.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
 /// A data directory that this process owns. Clones share the lock; it is released with the last one.
 #[derive(Debug, Clone)]
 pub struct DataDir {
     path: PathBuf,
-    _lock: Arc<File>,
+    lock: Arc<File>,
 }
 
 impl DataDir {
@@ -44,7 +50,7 @@ impl DataDir {
             sync_dir(parent)?;
         }
         let lock = lock(&path)?;
-        let dir = DataDir { path, _lock: Arc::new(lock) };
+        let dir = DataDir { path, lock: Arc::new(lock) };
         dir.check_version()?;
         for part in [dir.log(), dir.checkpoint(), dir.snapshots(), dir.pki()] {
             make_dir(&part)?;
@@ -88,6 +94,18 @@ impl DataDir {
         free_bytes(&self.path)
     }
 
+    /// The first that is gone of what a running node must keep beside its log and snapshot: the lock, which keeps a
+    /// second process out, its identity, and its keys. A file that cannot be checked does not count as gone.
+    pub fn lost_file(&self) -> Option<PathBuf> {
+        let (lock, identity, pki) = (self.path.join(LOCK), self.identity(), self.pki());
+        let has_keys = match std::fs::read_dir(&pki) {
+            Ok(mut files) => Ok(files.next().is_some()),
+            Err(_) => pki.try_exists(),
+        };
+        let found = [(crate::fs::is_at(&self.lock, &lock), lock), (identity.try_exists(), identity), (has_keys, pki)];
+        found.into_iter().find_map(|(is_there, path)| matches!(is_there, Ok(false)).then_some(path))
+    }
+
     fn check_version(&self) -> Result<(), Error> {
         let file = self.path.join("VERSION");
         let found = match File::open(&file) {
@@ -129,8 +147,17 @@ pub fn free_bytes(dir: &Path) -> Result<u64, Error> {
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
+/// Identifies the lock of a data directory, by the running kernel and the lock file's inode. Two processes that hold a
+/// lock with the same id cannot run at the same time. A copy of the directory, or of its machine's disk, has another.
+pub fn lock_id(dir: &Path) -> Option<NonZeroU64> {
+    let (boot, file) = (std::fs::read(BOOT_ID).ok()?, dir.join(LOCK).metadata().ok()?);
+    let mut hasher = DefaultHasher::new();
+    (boot, file.dev(), file.ino()).hash(&mut hasher);
+    NonZeroU64::new(hasher.finish())
+}
+
 fn lock(dir: &Path) -> Result<File, Error> {
-    let path = dir.join("LOCK");
+    let path = dir.join(LOCK);
     let io = |action| {
         let path = path.clone();
         move |error| Error::io(&path, action, error)

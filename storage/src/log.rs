@@ -11,8 +11,9 @@
 //! vote and the markers at its head, then synced and renamed, and its directory is synced. From then on the previous
 //! segment is complete, so only the newest may have a torn tail. That tail is truncated when the log is opened, unless
 //! a later record proves that it had once been synced (`log/format.rs`). After a failed write or sync nothing more is
-//! acknowledged, because the kernel may have dropped the pages and report the next sync as a success. Purging removes
-//! whole segments, oldest first, after the purge record is durable.
+//! acknowledged, because the kernel may have dropped the pages and report the next sync as a success. The same holds
+//! once a segment has lost its name ([`Error::Lost`]). Purging removes whole segments, oldest first, after the purge
+//! record is durable.
 //!
 //! **A full disk.** Space beyond the end of the newest segment is preallocated ([`LogSettings::reserve_bytes`],
 //! allocated in the file but not part of its length). While the disk has space, this reserve is kept topped up. When

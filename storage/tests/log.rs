@@ -449,3 +449,25 @@ fn a_stepped_log_writes_only_on_a_step_and_fails_pending_writes_on_drop() {
     let (log, _stepper) = Log::open_stepped(Arc::new(disk), dir, LogSettings::default()).unwrap();
     assert_eq!((log.last_index(), log.vote()), (Some(1), Some("me".into())));
 }
+
+#[test]
+fn nothing_is_acknowledged_once_a_segment_has_lost_its_name() {
+    let losses: [fn(&Path); 3] = [
+        |file| std::fs::remove_file(file).unwrap(),
+        |file| std::fs::rename(file, file.with_extension("aside")).unwrap(),
+        |file| {
+            std::fs::copy(file, file.with_extension("copy")).unwrap();
+            std::fs::rename(file.with_extension("copy"), file).unwrap();
+        },
+    ];
+    for (lose, is_newest) in losses.into_iter().flat_map(|lose| [(lose, false), (lose, true)]) {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path(), small()).unwrap();
+        append(&log, 1..40).unwrap();
+        let files = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
+        let lost = if is_newest { files.max() } else { files.min() }.unwrap();
+        lose(&lost);
+        assert!(append(&log, 40..41).is_err());
+        assert!(matches!(log.failure(), Some(Error::Lost { file }) if file == lost));
+    }
+}

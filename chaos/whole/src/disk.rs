@@ -177,4 +177,7 @@ impl File for LyingFile {
     fn release(&self) -> io::Result<()> {
         self.0.release()
     }
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        self.0.is_at(path)
+    }
 }

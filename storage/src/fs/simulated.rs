@@ -323,6 +323,10 @@ struct SimulatedFile {
 }
 
 impl File for SimulatedFile {
+    fn is_at(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.disk.disk().names.get(path) == Some(&self.id))
+    }
+
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut disk = self.disk.disk();
         disk.powered()?;

@@ -102,6 +102,12 @@ impl Segment {
         self.file.sync().map_err(|error| Error::io(&self.path, "sync", error))
     }
 
+    /// Checks that a restart would find this file.
+    pub(crate) fn check_name(&self) -> Result<(), Error> {
+        let is_named = self.file.is_at(&self.path).map_err(|error| Error::io(&self.path, "find", error))?;
+        if is_named { Ok(()) } else { Err(Error::Lost { file: self.path.clone() }) }
+    }
+
     /// Reads neighbouring entries with one read. `run` lists `(index, offset, body length)` in ascending order.
     pub(crate) fn read_run(&self, run: &[(u64, u64, u32)]) -> Result<Vec<(u64, Bytes)>, Error> {
         let (Some((_, start, _)), Some((_, last, len))) = (run.first(), run.last()) else {

@@ -20,6 +20,9 @@ const BATCH_BYTES: usize = 8 << 20;
 /// How often a log that is short of space checks whether there is space again.
 const SHORTAGE_POLL: Duration = Duration::from_millis(500);
 
+/// How often an idle log checks that its files are still there.
+const NAMES_POLL: Duration = Duration::from_secs(1);
+
 /// The reserve is topped up in steps of this fraction of its size, not on every write.
 const RESERVE_STEPS: u64 = 4;
 
@@ -182,7 +185,14 @@ impl IoThread {
                     inner = shared.lock();
                 }
             } else {
-                inner = shared.work.wait(inner).unwrap_or_else(PoisonError::into_inner);
+                inner = shared.work.wait_timeout(inner, NAMES_POLL).unwrap_or_else(PoisonError::into_inner).0;
+            }
+            if inner.queue.is_empty() && !inner.closing && inner.failure.is_none() {
+                drop(inner);
+                if let Err(error) = self.check_names() {
+                    self.fail(&error);
+                }
+                inner = shared.lock();
             }
         }
     }
@@ -210,6 +220,10 @@ impl IoThread {
             }
         }
         result = result.and_then(|()| self.flush(wanted));
+        if wanted {
+            // After the sync, so that nothing is acknowledged whose file was gone by then.
+            result = result.and_then(|()| self.check_names());
+        }
         self.complete(&result, waiting);
         if result.is_ok() && !purging.is_empty() {
             result = self.remove_purged();
@@ -303,6 +317,11 @@ impl IoThread {
         inner.syncing_since = None;
         inner.syncs.record(self.simulated_sync.unwrap_or_else(|| began.elapsed()));
         result
+    }
+
+    /// Checks that a restart would find every segment.
+    fn check_names(&self) -> Result<(), Error> {
+        self.complete.iter().map(|found| &found.segment).chain([&self.segment]).try_for_each(|it| it.check_name())
     }
 
     /// Whether a segment of this size is full and must be rotated.
