@@ -18,13 +18,15 @@ pub(crate) struct AppliedState {
     pub(crate) view: Arc<View>,
     /// Index of the last entry that did more than serve allowances. Workers need not be told of allowance-only entries.
     pub(crate) news: u64,
+    /// The last entry of another leader than that of `last`, if this process has applied the entry after it.
+    pub(crate) previous_leader: Option<LogIdForm>,
 }
 
 impl AppliedState {
     pub(crate) fn new(state: State, last: Option<LogIdForm>, membership: StoredMembershipForm) -> Self {
         let index = last.map_or(0, |last| last.index);
         let view = Arc::new(View { index, at: state.at, registry: state.registry.clone() });
-        Self { state, last, membership, view, news: index }
+        Self { state, last, membership, view, news: index, previous_leader: None }
     }
 
     /// The index of the last applied entry; 0 before the first.

@@ -30,13 +30,24 @@ pub(crate) struct Disk {
     free_bytes: AtomicU64,
     /// `None` while disks have room.
     reserve: Mutex<Option<CommandReserve>>,
+    /// Whether the last measurement failed.
+    is_unmeasured: AtomicBool,
     shortage: Shortage,
 }
 
 impl Disk {
     pub(crate) fn new(dir: PathBuf, environment: Environment, low_bytes: u64, shortage: Shortage) -> Self {
         let (low, free_bytes) = (AtomicBool::new(false), AtomicU64::new(u64::MAX));
-        Self { dir, environment, low_bytes, low, free_bytes, reserve: Mutex::new(None), shortage }
+        Self {
+            dir,
+            environment,
+            low_bytes,
+            low,
+            free_bytes,
+            reserve: Mutex::new(None),
+            is_unmeasured: AtomicBool::new(false),
+            shortage,
+        }
     }
 
     /// Measures the free space now and returns whether it is low. This takes about a microsecond, and a disk can fill
@@ -46,8 +57,11 @@ impl Disk {
             Environment::System => storage::free_bytes(&self.dir),
             Environment::Simulated(simulated) => Ok(simulated.free_bytes.load(Ordering::Relaxed)),
         };
+        // Every report measures, so only the first failure in a row is logged.
+        let has_failed_before = self.is_unmeasured.swap(measured.is_err(), Ordering::Relaxed);
         let free = match measured {
             Ok(free) => free,
+            Err(_) if has_failed_before => return self.is_low(),
             Err(error) => {
                 tracing::warn!(%error, "the free disk space could not be measured");
                 return self.is_low();

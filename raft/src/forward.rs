@@ -128,10 +128,6 @@ impl Node {
         if bytes > max {
             return Err(ProposeError::TooLarge { bytes, max });
         }
-        let fence = match fence {
-            Fence::None => Duration::ZERO,
-            Fence::Within(within) => within,
-        };
         let mut deadline = began + self.timing.propose;
         // `perhaps`: an attempt may have been accepted. `done`: the write is committed, but its fence is not settled.
         let (mut perhaps, mut done) = (false, None);
@@ -148,14 +144,17 @@ impl Node {
                 break;
             }
             let within = deadline - Instant::now();
-            let fence = if done.is_some() { within } else { fence };
+            let (fence_within, end) = match done {
+                Some(_) => (within, deadline),
+                None => (fence.timeout(), deadline + fence.timeout()),
+            };
             let question = LeaderRequest::Propose {
                 proposal: Box::new(proposal.clone()),
                 encoded: encoded.clone(),
                 within,
-                fence,
+                fence: fence_within,
             };
-            let answer = match self.ask(deadline + fence, question).await {
+            let answer = match self.ask(end, question).await {
                 ForwardAttempt::Done(LeaderReply::Proposed(answer)) => answer,
                 ForwardAttempt::Done(_) | ForwardAttempt::Elsewhere => Err(LeaderError::NotLeader),
                 ForwardAttempt::Lost => Err(LeaderError::Unknown),
@@ -168,7 +167,7 @@ impl Node {
                         return Ok(written);
                     }
                     if done.is_none() {
-                        deadline = Instant::now() + fence;
+                        deadline = Instant::now() + fence.timeout();
                     }
                     done = Some(written);
                 }

@@ -28,8 +28,11 @@ use machine::{
     member::{MemberSpec, NodeId},
 };
 use proto::peer::{contact_server::ContactServer, leader_server::LeaderServer, raft_server::RaftServer};
-use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
-use tokio::sync::{mpsc, watch};
+use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
 use tonic::Status;
 
 /// How long a write waits, once committed, for the nodes to enforce it.
@@ -39,6 +42,19 @@ pub enum Fence {
     None,
     /// Wait until every member enforces the write or can no longer hold a lease from before it, for at most this long.
     Within(Duration),
+    /// The same, but at most until this time, however long the commit takes.
+    Until(Instant),
+}
+
+impl Fence {
+    /// How long a fence that begins now may wait. Zero only if there is none.
+    pub(crate) fn timeout(self) -> Duration {
+        match self {
+            Self::None => Duration::ZERO,
+            Self::Within(within) => within,
+            Self::Until(end) => end.saturating_duration_since(Instant::now()).max(Duration::from_millis(1)),
+        }
+    }
 }
 
 /// A proposal that was committed and applied.
@@ -342,6 +358,12 @@ impl Handle {
         self.node.applied().state.requests.contains_key(request)
     }
 
+    /// The outcome of a request and the index of its entry, if this node's applied state holds them.
+    #[must_use]
+    pub fn outcome_of(&self, request: &RequestId) -> Option<(Outcome, u64)> {
+        self.node.applied().state.requests.get(request).map(|known| (known.outcome, known.index))
+    }
+
     /// The leader's information about the members.
     ///
     /// # Errors
@@ -461,6 +483,12 @@ impl Handle {
     /// Resolves with the reason when Raft has failed on this node. The process must then exit so that it is restarted.
     pub fn failed(&self) -> BoxFuture<'_, String> {
         Box::pin(self.node.failed())
+    }
+
+    /// A file of the log, or the newest snapshot, that is gone. The process must then exit. Blocks.
+    #[must_use]
+    pub fn lost_file(&self) -> Option<PathBuf> {
+        self.node.lost_file()
     }
 
     /// Looks for the other members, and tells them this node's address, whenever it has no lease or its address is not

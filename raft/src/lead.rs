@@ -4,15 +4,15 @@ use crate::{
     batch::{ACQUIRE_BYTES_MAX, BatchError, PROPOSAL_BYTES_MAX},
     bugs, codec,
     node::Node,
-    session::leader_state::{LeaderState, SessionId},
+    session::leader_state::LeaderState,
     status::{FenceState, Observation, Observed},
     timing::Delays,
 };
+use ::session::lease_table::ProcessId;
 use allowances::inject_bug;
 use machine::{
     Actor, At, Command, Outcome, Proposal,
     allowance::{Acquire, AcquireReply},
-    bucket::Incarnation,
     member::{MemberStanding, NodeId},
 };
 use std::{
@@ -109,7 +109,7 @@ impl Node {
         inject_bug!(AcknowledgesBeforeTheCommit if bugs::has_begun(self), {
             return Ok(bugs::uncommitted(self, &leader_state, proposal, bytes, within));
         });
-        let (outcome, index) = self.batcher.propose(proposal, bytes, within).await?;
+        let (outcome, index) = self.commit(&leader_state, proposal, bytes, within).await?;
         let mut committed = Committed { outcome, index, fence: Vec::new(), fence_lost: false };
         inject_bug!(AcknowledgesBeforeTheFence, return Ok(bugs::unfenced(self, committed.outcome, index)));
         if !fence_within.is_zero() && !matches!(committed.outcome, Outcome::Refused(_)) {
@@ -161,9 +161,8 @@ impl Node {
     pub(crate) async fn lead_grant(
         &self,
         leader_state: &LeaderState,
-        session: SessionId,
         member: NodeId,
-        process: Incarnation,
+        process: ProcessId,
     ) -> Option<LeaseGrant> {
         let stays = || {
             let view = self.view();
@@ -175,7 +174,7 @@ impl Node {
         }
         // Record the grant first: any later fence either waits for this lease or is for a write that `read_index`
         // covers.
-        if !leader_state.grant(session, member, process) {
+        if !leader_state.grant(member, process) {
             return None;
         }
         // Check again: if the member is still not leaving, any later decision to forget it will see the recorded grant.

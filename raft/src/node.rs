@@ -1,8 +1,11 @@
 //! A running member: its state, its tasks, startup and shutdown. Requests are served in `forward` (through any node),
 //! `lead` (on the leader) and here (about this node).
 
+mod addresses;
 mod delays;
+mod lost_files;
 mod opened;
+mod process;
 pub(crate) mod remedy;
 
 use crate::{
@@ -38,6 +41,7 @@ use crate::{
         report,
         server::LeaderService,
         service::LeaseService,
+        succession::LastLeadership,
     },
     start::{ShownCertificate, Start, StartError},
     state_store::StateStore,
@@ -60,9 +64,8 @@ use machine::{
 };
 use opened::{Opened, open};
 use std::{
-    collections::BTreeMap,
-    hash::{BuildHasher, RandomState},
     io,
+    num::NonZeroU64,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -79,6 +82,8 @@ pub(crate) struct Node {
     pub(crate) id: NodeId,
     /// Identifies this process among the node's restarts.
     pub(crate) incarnation: Incarnation,
+    /// Identifies the lock on the data directory.
+    lock: Option<NonZeroU64>,
     /// When this process started, unless it is the first with this data.
     restarted_at: Option<Instant>,
     pub(crate) bug: Option<SimulatedBug>,
@@ -109,6 +114,7 @@ pub(crate) struct Node {
     allowances: Arc<Allowances>,
     request_queue: RequestQueue,
     leader_state: watch::Sender<Option<Arc<LeaderState>>>,
+    pub(crate) last_leadership: LastLeadership,
     spec: watch::Sender<MemberSpec>,
     /// Not a `CancellationToken`: [`Node::stop`] must set it and learn in one step whether it was set already.
     stopping: watch::Sender<bool>,
@@ -198,7 +204,7 @@ impl Node {
         electorate.follow(engine.watch());
         let (batcher, intake) = Batcher::new();
         let (pace, caps) = (timing.pace(), AllowanceCaps::default());
-        let (incarnation, lease) = (incarnation(), Arc::<Lease>::default());
+        let (incarnation, lease) = (process::incarnation(), Arc::<Lease>::default());
         let allowances = Allowances::new(node, incarnation, pace, caps, Arc::clone(&clock));
         let allowances = Arc::new(allowances.with_lease(Arc::clone(&lease)));
         let heard = LeaderContact {
@@ -210,6 +216,7 @@ impl Node {
         let node = Arc::new(Self {
             id: node,
             incarnation,
+            lock: process::lock_id(&folders, &environment),
             restarted_at: was_used.then(Instant::now),
             bug: environment.bug(),
             timing,
@@ -237,6 +244,7 @@ impl Node {
             allowances,
             request_queue: RequestQueue::default(),
             leader_state: watch::Sender::new(None),
+            last_leadership: LastLeadership::default(),
             spec: watch::Sender::new(spec),
             stopping: watch::Sender::new(false),
             heard: Arc::new(Mutex::new(heard)),
@@ -258,6 +266,7 @@ impl Node {
         let mut tasks = lock(&self.tasks);
         tasks.spawn(leader_state::keep(
             self.leader_state.clone(),
+            self.last_leadership.clone(),
             self.engine.watch(),
             self.applied.clone(),
             heard_wall,
@@ -289,7 +298,7 @@ impl Node {
             terms,
             Arc::clone(&self.disk),
         ));
-        tasks.spawn(addresses(Arc::clone(&self.peers), self.applied.clone(), self.engine.watch()));
+        tasks.spawn(addresses::follow(Arc::clone(&self.peers), self.applied.clone(), self.engine.watch()));
         tasks.spawn(report::report(Arc::clone(self)));
         tasks.spawn(refresher::ask(Arc::clone(self)));
         tasks.spawn(membership::follow(Arc::clone(self)));
@@ -561,6 +570,8 @@ impl Node {
             authority_ms: self.lease.remaining_us(self.clock.boot_us()) / 1000,
             at: self.time(),
             caught_up: committed.is_some_and(|committed| self.enforced() >= committed),
+            leader_committed: committed,
+            awaits_replication: standing.voters.contains(&self.id) && self.awaits_replication(),
             disk_low: self.disk_low(),
             failed: standing.failed.clone(),
         }
@@ -663,41 +674,6 @@ impl Node {
         let until = Instant::now() + SESSION_WAIT_TIMEOUT;
         while !wanted(lock(&self.heard).session) && Instant::now() < until {
             tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    }
-}
-
-/// A random number that identifies this process, drawn from the standard library's hash map keys.
-fn incarnation() -> Incarnation {
-    RandomState::new().hash_one(std::process::id())
-}
-
-/// Updates the peers' addresses as the registry and Raft's membership change.
-async fn addresses(
-    peers: Arc<Peers>,
-    mut applied: watch::Receiver<Arc<AppliedState>>,
-    mut standing: watch::Receiver<Arc<RaftStatus>>,
-) {
-    let (mut known, mut joined) = (OrdMap::new(), BTreeMap::new());
-    loop {
-        let members = applied.borrow_and_update().state.registry.members.clone();
-        if !members.ptr_eq(&known) {
-            peers.set_registry(members.iter().map(|(id, member)| (*id, member.address.clone())).collect());
-            known = members;
-        }
-        {
-            let standing = standing.borrow_and_update();
-            if *standing.peers != joined {
-                joined.clone_from(&standing.peers);
-                peers.set_membership(joined.clone());
-            }
-        }
-        let ended = tokio::select! {
-            changed = applied.changed() => changed.is_err(),
-            changed = standing.changed() => changed.is_err(),
-        };
-        if ended {
-            return;
         }
     }
 }

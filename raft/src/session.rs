@@ -5,6 +5,7 @@
 //! table and the clocks, which all last for one leadership. [`table`] and the clocks are plain values. [`refresher`]
 //! decides which allowances the node requests. [`schedule`], [`rounds`] and [`progress`] keep an idle member cheap.
 //! [`date`] records and accepts large steps of the date. [`service`] measures how well the leader serves this node.
+//! [`succession`] passes the leases of one leader to the next.
 
 pub(crate) mod clock;
 pub(crate) mod date;
@@ -17,4 +18,5 @@ pub(crate) mod rounds;
 pub(crate) mod schedule;
 pub(crate) mod server;
 pub(crate) mod service;
+pub(crate) mod succession;
 pub(crate) mod table;

@@ -60,6 +60,11 @@ pub struct LocalStatus {
     /// Whether its workers enforce everything that was committed when its current session began. Until then a newly
     /// started node is not ready, because it may still decide by the state from before it went down.
     pub caught_up: bool,
+    /// The leader's commit index when the current session began; `None` without a session.
+    pub leader_committed: Option<u64>,
+    /// Whether it is a voter that is granted leases, although no leader has replicated to it since its start. It does not
+    /// count towards a majority yet, so no other voter may be stopped.
+    pub awaits_replication: bool,
     /// This node's estimate of the cluster's time.
     pub at: At,
     /// Whether its free disk space is below the low watermark.

@@ -14,9 +14,9 @@ use machine::{
 use session::{
     clock::ClusterClock,
     denials::{DenialReview, ReviewedEntry},
-    lease_table::{LeaseTable, PendingFence},
+    lease_table::{LeaseTable, PendingFence, ProcessId},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc};
 
 /// A leader's state for one term.
 pub(super) struct Leading {
@@ -43,6 +43,11 @@ fn known_process(process: u64, mutation: Option<Mutation>) -> u64 {
     if mutation == Some(Mutation::LeasesByNode) { 0 } else { process }
 }
 
+/// Each simulated node has one disk, so all its processes have the same lock.
+const fn process_id(incarnation: u64) -> ProcessId {
+    ProcessId { incarnation, lock: Some(NonZeroU64::MIN) }
+}
+
 impl Node {
     pub(super) fn elected(&mut self, context: &mut Context<'_>) {
         let now_us = self.now(context);
@@ -50,10 +55,12 @@ impl Node {
             Some(Mutation::NoNewLeaderRule) => Vec::new(),
             _ => self.initial.members.iter().copied().collect(),
         };
-        let leases = match context.mutation {
+        let mut leases = match context.mutation {
             Some(Mutation::NoLeaseMargin) => LeaseTable::with_wait(LEASE_US, LEASE_US, now_us, members),
             _ => LeaseTable::elected(LEASE_US, now_us, members),
         };
+        // No disk is cloned here, so a node's own report accounts for the leases of earlier leaders.
+        leases.inherit(&[], now_us);
         self.leading = Some(Leading {
             elected_us: now_us,
             clock: None,
@@ -91,7 +98,7 @@ impl Node {
         let mut out = Vec::new();
         let Some(leading) = self.leading.as_mut().filter(|_| ready && is_member) else { return };
         leading.utc.insert(from, (utc_ms, now_us));
-        leading.leases.report(from, enforced);
+        leading.leases.report(from, process_id(process), enforced);
         leading.acquires.extend(acquire.map(|acquire| (from, acquire)));
         // Grant no lease until the tenancy has ended, so that the lease's read index includes the end.
         if leading.ending.contains_key(&from) && context.mutation != Some(Mutation::LeaseWhileEnding) {
@@ -99,7 +106,7 @@ impl Node {
         }
         // First record the grant, then take the read index, then confirm, then reply.
         if context.mutation != Some(Mutation::GrantBookedAfterReadIndex) {
-            leading.leases.grant_process(from, known_process(process, context.mutation), now_us);
+            leading.leases.grant(from, process_id(known_process(process, context.mutation)), now_us);
         }
         let granted = Packet::Granted { sequence, process, ttl_us: leading.leases.ttl_us(), read_index };
         if context.mutation == Some(Mutation::NoQuorumRound) {
@@ -182,7 +189,7 @@ impl Node {
             if context.mutation == Some(Mutation::GrantBookedAfterReadIndex)
                 && let Packet::Granted { process, .. } = &granted
             {
-                leading.leases.grant_process(to, *process, now_us);
+                leading.leases.grant(to, process_id(*process), now_us);
             }
             context.out.push((to, granted));
         }

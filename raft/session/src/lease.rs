@@ -71,6 +71,12 @@ impl LeaseKeeper {
         self.settle(lease);
     }
 
+    /// Whether a lease has been granted that has not expired, even if its state is not enforced yet.
+    #[must_use]
+    pub fn is_granted(&self, now_us: u64) -> bool {
+        now_us < self.until_us || self.pending.iter().any(|(_, until_us)| now_us < *until_us)
+    }
+
     /// Permanently releases the lease when the node stops. Grants still in flight are ignored.
     pub fn give_up(&mut self, lease: &Lease) {
         self.given_up = true;

@@ -25,6 +25,7 @@ const BATCH_ENTRIES_MAX: usize = 256;
 pub(crate) struct Machine {
     state: State,
     last: Option<LogIdForm>,
+    previous_leader: Option<LogIdForm>,
     membership: StoredMembershipForm,
     news: u64,
     applied: watch::Sender<Arc<AppliedState>>,
@@ -41,6 +42,7 @@ impl Machine {
         Self {
             state: applied.state.clone(),
             last: applied.last,
+            previous_leader: None,
             membership: applied.membership.clone(),
             news: applied.index(),
             applied: watch::Sender::new(Arc::new(applied.clone())),
@@ -93,7 +95,7 @@ impl Machine {
 
     fn hand_out(&self) {
         let applied = AppliedState::new(self.state.clone(), self.last, self.membership.clone());
-        let applied = AppliedState { news: self.news, ..applied };
+        let applied = AppliedState { news: self.news, previous_leader: self.previous_leader, ..applied };
         let view = Arc::clone(&applied.view);
         self.applied.send_replace(Arc::new(applied));
         self.views.send_replace(view);
@@ -120,7 +122,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
             if let Some((entry, responder)) = next {
                 let id = LogIdForm::from(&entry.log_id);
                 let done = self.apply_one(id, &entry.payload);
-                self.last = Some(id);
+                let before = self.last.replace(id);
+                if before.is_none_or(|before| (before.term, before.node) != (id.term, id.node)) {
+                    self.previous_leader = before;
+                }
                 self.marks.note(id.index, &self.state);
                 if let EntryPayload::Normal(gathered) = &entry.payload {
                     self.marks.note_proof(id.index, &gathered.0, &self.state);

@@ -26,7 +26,10 @@ use machine::member::NodeId;
 use proto::peer::{Message, raft_client::RaftClient};
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 use tokio::time::{Instant, timeout};
@@ -58,6 +61,7 @@ pub(crate) struct VoteGuard {
     election: Duration,
     /// `None` once the guard is lifted.
     doubt: Mutex<Option<LogDoubt>>,
+    has_followed: AtomicBool,
 }
 
 #[derive(Default)]
@@ -75,12 +79,26 @@ impl VoteGuard {
         told: BTreeSet<NodeId>,
         election: Duration,
     ) -> Self {
-        Self { node, peers, electorate, told, election, doubt: Mutex::new(Some(LogDoubt::default())) }
+        Self {
+            node,
+            peers,
+            electorate,
+            told,
+            election,
+            doubt: Mutex::new(Some(LogDoubt::default())),
+            has_followed: false.into(),
+        }
     }
 
     /// Ends the guard: this node leads, or holds an entry of its leader's term and so all that was committed earlier.
     pub(super) fn lift(&self) {
         *lock(&self.doubt) = None;
+        self.has_followed.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the guard was lifted on evidence, and not because its refusals ended.
+    pub(crate) fn has_followed(&self) -> bool {
+        self.has_followed.load(Ordering::Relaxed)
     }
 
     /// Checks whether this node may support a candidate, itself included, whose log ends at `last`. The error says why

@@ -27,14 +27,19 @@ const REMINDER: Duration = Duration::from_secs(60);
 /// See [`crate::Handle::search`].
 pub(crate) async fn search(node: &Node, named: &[String], identify: &Identify) {
     let (mut began, mut advice_at, mut was_greeted) = (Instant::now(), PATIENCE, false);
+    let mut position = (0, 0);
     loop {
         sleep(node.timing.election_min).await;
         let (local, advertised) = (node.local(), node.spec().address);
+        // The members that a new node finds in the log may be long gone. While the log arrives, it has no need of them.
+        let before = std::mem::replace(&mut position, (local.last_index, local.applied));
+        let is_catching_up = is_new(node) && before != position;
         let is_registered = node.view().registry.members.get(&node.id).is_none_or(|own| own.address == advertised);
         // The address of a first node is registered before any other can check it.
         let is_first = local.voter && node.raft_status().voters.len() == 1 && node.view().registry.members.len() > 1;
         let is_doubted = (is_first && !was_greeted) || node.peers.unreachable_address(node.id).is_some();
         if (local.authority_ms > 0 && is_registered && !is_doubted)
+            || is_catching_up
             || local.session == SessionStatus::Removed
             || node.is_stopping()
         {
@@ -96,6 +101,17 @@ async fn check_address(node: &Node, member: NodeId, address: String) {
     }
 }
 
+/// Whether this node's state is from before its own admission.
+fn is_new(node: &Node) -> bool {
+    node.view().registry.next_member <= node.id
+}
+
+/// Whether `id` is a member that this node has replaced at the same address. Dialing it would reach this node.
+fn is_predecessor(node: &Node, id: NodeId) -> bool {
+    let is_gone = is_new(node) || node.view().registry.members.get(&id).is_none_or(|member| member.is_leaving());
+    is_gone && node.peers.address(id) == Some(node.spec().address)
+}
+
 /// The members to greet, voters first. Only a voter greets learners, through which two moved voters can meet.
 fn acquaintances(node: &Node) -> BTreeSet<NodeId> {
     let (status, view) = (node.raft_status(), node.view());
@@ -104,6 +120,7 @@ fn acquaintances(node: &Node) -> BTreeSet<NodeId> {
     let mut known = node.peers.known();
     known.retain(|id| *id != node.id && (node.is_member(*id) || *id >= view.registry.next_member));
     known.retain(|id| status.voters.contains(&node.id) || !is_learner(id));
+    known.retain(|id| !is_predecessor(node, *id));
     known.sort_by_key(|id| (!status.voters.contains(id), is_learner(id)));
     known.into_iter().take(GREETED_MAX).collect()
 }
@@ -163,7 +180,11 @@ fn advise(node: &Node, missing: &BTreeSet<NodeId>, found: &BTreeMap<String, Resu
         Some(format!("{} at {address} ({reason})", node.name_of(*id)))
     };
     let missing: Vec<String> = missing.iter().filter_map(describe).collect();
-    if !missing.is_empty() && node.local().authority_ms == 0 {
+    let local = node.local();
+    let has_leader = local.authority_ms > 0
+        || (local.session == SessionStatus::Open && !local.caught_up)
+        || (is_new(node) && local.leader.is_some());
+    if !missing.is_empty() && !has_leader {
         tracing::warn!(
             missing = missing.join(", "),
             "there is no leader, and members do not respond at their registered addresses: start them, or if their \

@@ -18,6 +18,7 @@ impl Node {
                 "{error}. Free space on that file system and start the node again: nothing that was acknowledged is \
                  lost"
             ),
+            Some(storage::Error::Lost { file }) => format!("{}. {}", lost_file_cause(&file), self.remedy),
             _ if self.is_stopping() => failed,
             _ => format!(
                 "{failed}. Check the disk, and start the node again. If it stops for the same reason, its data must be \
@@ -26,6 +27,16 @@ impl Node {
             ),
         }
     }
+}
+
+/// Why a node stops when this file of its data directory is gone.
+#[must_use]
+pub fn lost_file_cause(file: &Path) -> String {
+    format!(
+        "{}: was deleted, moved or replaced while the node ran, so a restart may not find what the node acknowledges. \
+         Start the node again if its log, snapshots, keys and node.json are intact. Otherwise its data must be replaced",
+        file.display()
+    )
 }
 
 /// The steps that replace the data of the member `name` in the data directory `folder`, as sentences.

@@ -9,6 +9,7 @@ use crate::{
     session::{
         date::{self, DateAcceptance},
         rounds::QuorumRounds,
+        succession::LastLeadership,
         table::{LastReport, MemberReport, MemberTable},
     },
     status::FenceState,
@@ -19,13 +20,12 @@ use ::session::{
     clock::{ClusterClock, MajorityUtc},
     date::ClusterDate,
     denials::{DenialReview, ReviewedEntry},
-    lease_table::{Fenced, LeaseTable},
+    lease_table::{Fenced, LeaseTable, OutstandingLease, ProcessId},
 };
 use allowances::Clock;
 use machine::{
     At, Entry, RequestId, State, Wall,
     allowance::{AcquireReply, Recall, Tenancies},
-    bucket::Incarnation,
     member::{MemberSpec, NodeId},
 };
 use std::{
@@ -53,15 +53,13 @@ const FENCE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// is needed.
 const RECALLS_MAX: usize = 16;
 
-/// Identifies one of a leader's sessions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SessionId(u64);
-
 /// The state of one leadership.
 pub(crate) struct LeaderState {
     pub(crate) leader_term: LeaderTerm,
     /// An index in the leader's own term. Everything committed by earlier leaders is at or before it.
     pub(crate) began_at: u64,
+    /// The leadership whose entries precede this one's. No later one can have granted a lease.
+    predecessor: Option<LeaderTerm>,
     pub(crate) rounds: QuorumRounds,
     /// Notified when a step of the date begins or ends its wait.
     pub(crate) step_changed: Notify,
@@ -69,7 +67,6 @@ pub(crate) struct LeaderState {
     inner: Mutex<LeaderTables>,
     news: watch::Sender<()>,
     requests: AtomicU64,
-    sessions: AtomicU64,
     recalls: broadcast::Sender<Arc<Recalls>>,
     denials: Mutex<DenialReview>,
 }
@@ -91,8 +88,6 @@ impl Recalls {
 struct LeaderTables {
     table: MemberTable,
     leases: LeaseTable,
-    /// The session in which each member was last granted a lease.
-    granted_in: BTreeMap<NodeId, SessionId>,
     clock: ClusterClock,
     /// Whether the wall clock comes from an earlier leader or from a majority of the voters.
     led: bool,
@@ -126,10 +121,14 @@ impl LeaderState {
         } else if date::is_noted(&applied.state.registry) {
             cluster_clock.resume(now_us, wall, Wall(clock.utc_ms()));
         }
+        let mut leases = LeaseTable::succeeding(timing.lease_us(), earlier_us, now_us, members);
+        if applied.state.registry.members.len() == 1 {
+            // A copy of the only member would lead a cluster of its own.
+            leases.inherit(&[], now_us);
+        }
         let inner = LeaderTables {
             table: MemberTable::open(now_us, timing.silence),
-            leases: LeaseTable::succeeding(timing.lease_us(), earlier_us, now_us, members),
-            granted_in: BTreeMap::new(),
+            leases,
             clock: cluster_clock,
             led: heard.is_some(),
             specs: BTreeMap::new(),
@@ -139,38 +138,45 @@ impl LeaderState {
         Self {
             leader_term,
             began_at,
+            predecessor: applied.previous_leader.map(|last| LeaderTerm { term: last.term, node: last.node }),
             rounds: QuorumRounds::default(),
             step_changed: Notify::new(),
             clock,
             inner: Mutex::new(inner),
             news: watch::Sender::new(()),
             requests: AtomicU64::new(0),
-            sessions: AtomicU64::new(0),
             recalls: broadcast::Sender::new(RECALLS_MAX),
             denials: Mutex::new(DenialReview::new(timing.lease_us())),
         }
     }
 
-    /// Begins a session with a member.
-    pub(crate) fn session(&self) -> SessionId {
-        SessionId(self.sessions.fetch_add(1, Ordering::Relaxed))
-    }
-
-    /// Records a member's report.
-    pub(crate) fn report(&self, session: SessionId, node: NodeId, said: MemberReport, spec: Option<MemberSpec>) {
+    /// Records the report of a member's process.
+    pub(crate) fn report(&self, node: NodeId, process: ProcessId, said: MemberReport, spec: Option<MemberSpec>) {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
-        inner.leases.report(node, said.enforced);
-        // A late goodbye from an old session must not release a lease that the node was granted after a restart.
-        if said.leaving && inner.granted_in.get(&node) == Some(&session) {
-            inner.leases.gave_up(node);
+        let news = inner.leases.report(node, process, said.enforced) || said.leaving;
+        if said.leaving {
+            inner.leases.gave_up(node, process);
         }
         if let Some(spec) = spec {
             inner.specs.insert(node, spec);
         }
-        let news = inner.table.report(node, now_us, said);
+        inner.table.report(node, now_us, said);
         drop(inner);
         if news {
+            self.news.send_replace(());
+        }
+    }
+
+    /// The leases that may still be valid. Complete only once this leadership has ended.
+    pub(crate) fn outstanding(&self) -> Vec<OutstandingLease> {
+        lock(&self.inner).leases.outstanding(self.clock.boot_us())
+    }
+
+    /// Learns which processes hold the leases of earlier leaders, if `from` is the leadership directly before this one.
+    pub(crate) fn inherit(&self, from: LeaderTerm, leases: &[OutstandingLease]) {
+        if self.predecessor == Some(from) {
+            lock(&self.inner).leases.inherit(leases, self.clock.boot_us());
             self.news.send_replace(());
         }
     }
@@ -262,15 +268,14 @@ impl LeaderState {
     /// Returns `false`, and records nothing, while a tenancy of the node is about to end. The node's next lease then
     /// requires a state in which that tenancy has ended.
     #[must_use]
-    pub(crate) fn grant(&self, session: SessionId, node: NodeId, process: Incarnation) -> bool {
+    pub(crate) fn grant(&self, node: NodeId, process: ProcessId) -> bool {
         // Recorded under the lock, so that any later fence or tenancy check sees the grant.
         let mut inner = lock(&self.inner);
         if inner.ending.contains_key(&node) {
             return false;
         }
         let now_us = self.clock.boot_us();
-        inner.leases.grant_process(node, process, now_us);
-        inner.granted_in.insert(node, session);
+        inner.leases.grant(node, process, now_us);
         true
     }
 
@@ -337,9 +342,7 @@ impl LeaderState {
     /// Drops the lease records of a member that the replicated state has forgotten, and that therefore gets no more
     /// grants.
     pub(crate) fn forget(&self, node: NodeId) {
-        let mut inner = lock(&self.inner);
-        inner.leases.forget(node);
-        inner.granted_in.remove(&node);
+        lock(&self.inner).leases.forget(node);
     }
 
     /// Sets the current members, and drops the reports of all other nodes.
@@ -411,8 +414,10 @@ impl From<Option<Fenced>> for FenceState {
 }
 
 /// Creates and drops the [`LeaderState`] as this node gains and loses leadership. Runs until Raft stops.
+#[expect(clippy::too_many_arguments, reason = "the parts of the node that a leadership is built from")]
 pub(crate) async fn keep(
     leader_state: watch::Sender<Option<Arc<LeaderState>>>,
+    last_leadership: LastLeadership,
     mut standing: watch::Receiver<Arc<RaftStatus>>,
     mut applied: watch::Receiver<Arc<AppliedState>>,
     heard: impl Fn() -> Option<ClusterDate>,
@@ -432,8 +437,9 @@ pub(crate) async fn keep(
                     let earlier_us = horizon.left_us();
                     Arc::new(LeaderState::begin(leader_term, &last, heard(), earlier_us, &timing, Arc::clone(&clock)))
                 });
-                if next.is_none() {
-                    tracing::info!("this node is no longer the leader");
+                match &next {
+                    Some(next) => last_leadership.begin(next),
+                    None => tracing::info!("this node is no longer the leader"),
                 }
                 leader_state.send_replace(next);
             }

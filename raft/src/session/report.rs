@@ -11,10 +11,11 @@ use crate::{
     lead::LeaseGrant,
     node::Node,
     session::{
-        leader_state::{LeaderState, Recalls, SessionId, recalled},
+        leader_state::{LeaderState, Recalls, recalled},
         refresher::PendingRequest,
         renewals::Renewals,
         schedule::ReportSchedule,
+        succession,
         table::MemberReport,
     },
     status,
@@ -104,7 +105,7 @@ async fn here(node: &Arc<Node>) {
     let mut leader_state = node.watch_leader_state();
     let mut leaders = node.watch_leader();
     let mut stopping = node.watch_stopping();
-    let mut renewals: Option<(LeaderTerm, SessionId, Renewals)> = None;
+    let mut renewals: Option<(LeaderTerm, Renewals)> = None;
     let mut schedule = ReportSchedule::new(node.timing.report, Instant::now());
     loop {
         if *leaders.borrow_and_update() != Some(node.id) {
@@ -118,19 +119,19 @@ async fn here(node: &Arc<Node>) {
             let mut has_renewed = false;
             // Read the clock before building the report: the lease counts from here.
             let sent_us = node.clock.boot_us();
-            let (session, mut renewed) = match renewals.take() {
-                Some((leader_term, session, renewed)) if leader_term == held.leader_term => (session, renewed),
-                _ => (held.session(), Renewals::default()),
+            let mut renewed = match renewals.take() {
+                Some((leader_term, renewed)) if leader_term == held.leader_term => renewed,
+                _ => Renewals::default(),
             };
-            held.report(session, node.id, said(node), Some(node.spec()));
+            held.report(node.id, node.process(), said(node), Some(node.spec()));
             if !node.is_stopping()
                 && renewed.is_due(node.timing.report)
-                && let Some(grant) = node.lead_grant(&held, session, node.id, node.incarnation).await
+                && let Some(grant) = node.lead_grant(&held, node.id, node.process()).await
             {
                 node.granted(sent_us, grant);
                 has_renewed = true;
             }
-            renewals = Some((held.leader_term, session, renewed));
+            renewals = Some((held.leader_term, renewed));
             let date = held.date(&node.raft_status().voters);
             schedule.answered(Instant::now(), date.at.tick.0, has_renewed);
             next = schedule.next();
@@ -396,6 +397,8 @@ fn message(node: &Node, sequence: u64, with_spec: bool) -> Report {
         sync_us: said.delays.sync_us(),
         sequence,
         process: node.incarnation,
+        lock: node.process().lock.map_or(0, u64::from),
+        granted: if sequence == 1 { succession::granted(node) } else { None },
         ..Report::default()
     }
 }

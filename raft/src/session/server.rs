@@ -10,15 +10,16 @@ use crate::{
     lead::{Committed, LeaderError, TransferFailure},
     node::Node,
     session::{
-        leader_state::{LeaderState, Recalls, SessionId, recalled},
+        leader_state::{LeaderState, Recalls, recalled},
         progress::ReportedProgress,
         renewals::Renewals,
+        succession,
         table::MemberReport,
     },
     status::{FenceState, Observed},
     timing::{Delays, micros},
 };
-use ::session::date::ClusterDate;
+use ::session::{date::ClusterDate, lease_table::ProcessId};
 use bytes::Bytes;
 use futures::{
     future::BoxFuture,
@@ -35,6 +36,7 @@ use proto::peer::{
     TransferToRequest, leader_server,
 };
 use std::{
+    num::NonZeroU64,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -164,7 +166,6 @@ impl leader_server::Leader for LeaderService {
         let session = MemberSession {
             node: Arc::downgrade(&node),
             proved,
-            id: leader_state.session(),
             recalls: leader_state.recalls(),
             leader_state,
             renewals: Renewals::default(),
@@ -259,7 +260,6 @@ struct MemberSession {
     node: Weak<Node>,
     leader_state: Arc<LeaderState>,
     proved: AuthenticatedNode,
-    id: SessionId,
     renewals: Renewals,
     progress: ReportedProgress,
     reports: Streaming<Report>,
@@ -328,8 +328,12 @@ impl MemberSession {
         if report.certificate_authority_sha256.len() > DIGEST_BYTES {
             return Err(Status::invalid_argument("the digest of the certificate's CA is too long"));
         }
-        let (member, process, sequence) = (report.node, report.process, report.sequence);
         let arrived = Instant::now();
+        let (member, sequence) = (report.node, report.sequence);
+        let process = ProcessId { incarnation: report.process, lock: NonZeroU64::new(report.lock) };
+        if let Some(granted) = &report.granted {
+            succession::inherit(&self.leader_state, member, granted);
+        }
         let spec: Option<MemberSpec> = (!report.spec.is_empty()).then(|| decode(&report.spec)).transpose()?;
         let said = MemberReport {
             enforced: report.enforced,
@@ -351,10 +355,10 @@ impl MemberSession {
         } else {
             node.engine.quiet().release(member, Instant::now());
         }
-        self.leader_state.report(self.id, member, said, spec);
-        let (node, leader_state, id) = (Arc::clone(node), Arc::clone(&self.leader_state), self.id);
+        self.leader_state.report(member, process, said, spec);
+        let (node, leader_state) = (Arc::clone(node), Arc::clone(&self.leader_state));
         Ok(Box::pin(async move {
-            let grant = if renews { node.lead_grant(&leader_state, id, member, process).await } else { None };
+            let grant = if renews { node.lead_grant(&leader_state, member, process).await } else { None };
             let standing = node.raft_status();
             let ClusterDate { at, step, is_continuous } = leader_state.date(&standing.voters);
             Ok(Advice {

@@ -64,14 +64,9 @@ impl MemberTable {
         Self { opened_us: now_us, silence_us, members: BTreeMap::new(), known_us: BTreeMap::new() }
     }
 
-    /// Records a report. Returns whether it could settle a fence.
-    pub(crate) fn report(&mut self, node: NodeId, now_us: u64, said: MemberReport) -> bool {
-        let news = self
-            .members
-            .get(&node)
-            .is_none_or(|heard| heard.said.enforced != said.enforced || heard.said.leaving != said.leaving);
+    /// Records a report.
+    pub(crate) fn report(&mut self, node: NodeId, now_us: u64, said: MemberReport) {
         self.members.insert(node, LastReport { at_us: now_us, said });
-        news
     }
 
     /// A member's last report.
@@ -137,11 +132,10 @@ mod tests {
     fn a_silent_or_leaving_node_is_unreachable() {
         let mut table = open();
         assert!(!table.reachable(2, 100 * SECOND), "not heard of yet");
-        assert!(table.report(2, 100 * SECOND, said(3)));
-        assert!(!table.report(2, 101 * SECOND, said(3)), "nothing that a fence waits for");
+        table.report(2, 101 * SECOND, said(3));
         assert!(table.reachable(2, 103 * SECOND));
         assert!(!table.reachable(2, 104 * SECOND));
-        assert!(table.report(2, 104 * SECOND, MemberReport { leaving: true, ..said(3) }));
+        table.report(2, 104 * SECOND, MemberReport { leaving: true, ..said(3) });
         assert!(!table.reachable(2, 104 * SECOND));
     }
 
