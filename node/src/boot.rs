@@ -7,6 +7,7 @@ mod departure;
 mod expiry;
 mod gateway_settings;
 mod locked_out;
+mod lost_files;
 mod publishing;
 mod signals;
 mod systemd;
@@ -34,6 +35,7 @@ use clock::SystemClock;
 use connections::raise_file_limit;
 use console::{Console, ConsoleTls};
 use departure::FinalMembership;
+use futures::FutureExt;
 use gateway::listen::{CertificateError, server_config};
 use gateway_settings::{NodeClock, gateway_settings};
 use machine::{Outcome, command::Initialize};
@@ -206,10 +208,11 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
         prepared.directory.path(),
         settings.peers.clone(),
     );
-    let mut locked_out = Box::pin(locked_out);
+    let lost_files = lost_files::wait(raft.clone(), &prepared.directory, prepared.identity.name.as_str());
+    let mut fatal = futures::future::select(Box::pin(locked_out), Box::pin(lost_files)).map(|it| it.factor_first().0);
     let begun = tokio::select! {
         begun = beginning => Ok(begun),
-        ended = signals.ending(&raft, &mut locked_out) => Err(ended),
+        ended = signals.ending(&raft, &mut fatal) => Err(ended),
     };
     let (gateway, ended) = match begun {
         Ok(Ok(gateway)) => {
@@ -234,7 +237,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
             tasks.add(tokio::spawn(reloading));
             tasks.add(tokio::spawn(expiry::warn_before_expiry(gateway.clone(), SystemClock)));
             tasks.add(tokio::spawn(load::measure(settings.gateway.workers, SystemClock)));
-            (Some(gateway), signals.ending(&raft, &mut locked_out).await)
+            (Some(gateway), signals.ending(&raft, &mut fatal).await)
         }
         Ok(Err(error)) => {
             raft.stop().await;
@@ -508,10 +511,13 @@ async fn begin_serving(
 ) -> Result<gateway::GatewayHandle, BootError> {
     let BootInputs { directory, identity, first_entry, certificates, firewall, .. } = prepared;
     let raft = registrar.raft();
+    let progress = AbortOnDropHandle::new(tokio::spawn(catching_up::log_progress(raft.clone())));
     begin_cluster(raft, directory, identity, first_entry.as_ref()).await?;
+    let has_caught_up = catching_up::wait(raft).await;
+    drop(progress);
     // Fetch sealing keys now, so that a new node can unseal all secrets from its first request. Later fetches run in
     // the background.
-    if catching_up::wait(raft).await {
+    if has_caught_up {
         let _ = tokio::time::timeout(SEALING_KEYS_TIMEOUT, registrar.fetch_sealing_keys(&raft.view())).await;
     }
     let clock = Arc::new(NodeClock::new(SystemClock, raft.clone()));

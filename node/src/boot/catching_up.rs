@@ -2,7 +2,29 @@
 //! is in reach. A node that starts alone has no lease, so it serves only what the operator has allowed for that case.
 
 use super::RETRY;
+use std::time::Duration;
 use tokio::time::{Instant, sleep};
+
+/// A node that catches up sooner logs no progress.
+const PROGRESS_DELAY: Duration = Duration::from_secs(1);
+/// The interval between lines of progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Logs how much of the leader's log this node has, for as long as it is behind. Never resolves.
+pub(super) async fn log_progress(raft: raft::Handle) {
+    loop {
+        sleep(PROGRESS_DELAY).await;
+        let local = raft.local();
+        // A new node learns the commit index only once it can dial the leader.
+        let committed = local.leader_committed.filter(|committed| local.applied < *committed);
+        let is_new = !raft.view().registry.members.contains_key(&local.node);
+        if let Some(leader) = local.leader.filter(|_| committed.is_some() || is_new) {
+            let (received, applied) = (local.last_index, local.applied);
+            tracing::info!(leader = raft.name_of(leader), received, applied, committed, "catching up with the leader");
+            sleep(PROGRESS_INTERVAL.saturating_sub(PROGRESS_DELAY)).await;
+        }
+    }
+}
 
 /// Waits until the gateway may start. Returns whether the node has caught up.
 pub(super) async fn wait(raft: &raft::Handle) -> bool {
@@ -19,7 +41,7 @@ pub(super) async fn wait(raft: &raft::Handle) -> bool {
 async fn catch_up(raft: &raft::Handle) {
     let mut said = None;
     while let Err(error) = raft.read().await {
-        if said.as_ref() != Some(&error) {
+        if error != raft::ReadError::Behind && said.as_ref() != Some(&error) {
             tracing::info!(%error, "waiting for the cluster");
             said = Some(error);
         }

@@ -44,19 +44,15 @@ impl Signals {
         })
     }
 
-    /// Resolves when the node must stop. `locked_out` yields the reason why it can never reach the cluster.
-    pub(super) async fn ending(
-        &mut self,
-        raft: &raft::Handle,
-        locked_out: impl Future<Output = String>,
-    ) -> ShutdownReason {
+    /// Resolves when the node must stop. `fatal` yields a reason why it cannot continue with its data.
+    pub(super) async fn ending(&mut self, raft: &raft::Handle, fatal: impl Future<Output = String>) -> ShutdownReason {
         let stop_with_stdin = self.stop_with_stdin;
         tokio::select! {
             _ = self.terminate.recv() => ShutdownReason::Told { in_a_hurry: false },
             _ = self.interrupt.recv() => ShutdownReason::Told { in_a_hurry: false },
             () = end_of_stdin(), if stop_with_stdin => ShutdownReason::Told { in_a_hurry: true },
             reason = raft.failed() => ShutdownReason::Failed(reason),
-            reason = locked_out => ShutdownReason::Failed(reason),
+            reason = fatal => ShutdownReason::Failed(reason),
             () = removal(raft) => ShutdownReason::Removed,
         }
     }

@@ -43,7 +43,8 @@ pub enum NotReady {
     /// Consensus has not started yet.
     #[error("the node is starting")]
     Starting,
-    /// The node does not yet have the writes that were acknowledged while it was down, or cannot get places yet.
+    /// The node does not yet have the writes that were acknowledged while it was down, cannot get places yet, or is a
+    /// voter that the leader has not replicated to yet.
     #[error("the node has not caught up with the cluster yet")]
     CatchingUp,
     /// The node holds no lease: it has not heard from a leader with a majority for longer than a lease lasts.
@@ -139,7 +140,7 @@ impl Condition {
         if local.authority_ms == 0 {
             return Err(NotReady::Isolated);
         }
-        if self.awaits_places(raft) { Err(NotReady::CatchingUp) } else { Ok(()) }
+        if self.awaits_places(raft) || local.awaits_replication { Err(NotReady::CatchingUp) } else { Ok(()) }
     }
 
     /// Whether a node that has a lease cannot get places yet. The next restart of a rolling change would cause an
@@ -155,9 +156,11 @@ impl Condition {
         let (Some(raft), Some(gateway)) = (self.raft.get(), self.gateway.get()) else { return false };
         let local = raft.local();
         // A node that has served without a lease must not leave the rotation when it gets one.
+        let has_served = self.has_served.load(Ordering::Relaxed);
         let can_serve = match local.authority_ms {
+            _ if local.awaits_replication && !has_served => false,
             0 => gateway.status().serves_isolated,
-            _ => self.has_served.load(Ordering::Relaxed) || !self.awaits_places(raft),
+            _ => has_served || !self.awaits_places(raft),
         };
         self.has_served.fetch_or(can_serve, Ordering::Relaxed);
         can_serve && local.failed.is_none()
