@@ -1,7 +1,8 @@
 //! The admin API client. A call fails over between nodes until its deadline, and a write is applied once however often
-//! it is sent. Connections are in `client/transport.rs`, membership proofs in `client/proof.rs`, and error
-//! classification in `client/problem.rs`.
+//! it is sent. Connections are in `client/transport.rs`, membership proofs in `client/proof.rs`, error
+//! classification in `client/problem.rs`, and what follows from a write's fence in `client/fence.rs`.
 
+pub mod fence;
 mod problem;
 mod proof;
 pub mod transport;
@@ -12,7 +13,9 @@ pub use proof::{Voters, sha256};
 use crate::context::{Context, StoredAuthorities, keep_voters};
 use crate::duration;
 use crate::exit::{Exit, Failure};
+use crate::render::Printer;
 use crate::request::WriteId;
+use fence::WriteReply;
 use problem::CallOutcome;
 use proto::admin::cluster_client::ClusterClient;
 use proto::admin::{GetSettingsRequest, ProveMembershipRequest, WriteOptions};
@@ -21,6 +24,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
+use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -40,8 +44,12 @@ const CONNECT_TIMEOUT_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 /// Maximum backoff between rounds.
 pub const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Maximum time that the cluster waits for its nodes before it responds to a write.
-const FENCE_MAX: Duration = Duration::from_secs(10);
+/// The timeout without `--timeout`, until a node names a longer one for its timing.
+pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
+/// The longest timeout that a node can name.
+const TIMEOUT_NAMED_MAX: Duration = Duration::from_secs(120);
+/// The most of the timeout that is kept for the response to a write, which may hold the only copy of a new key.
+const RESPONSE_MARGIN_MAX: Duration = Duration::from_secs(2);
 
 /// Write options for this invocation.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,6 +58,8 @@ pub struct WriteSettings {
     pub if_revision: Option<u64>,
     /// Do not wait for the nodes.
     pub no_wait: bool,
+    /// Where a write says what it is waiting for.
+    pub progress: Option<Printer>,
 }
 
 /// A client for the cluster's admin API.
@@ -57,7 +67,9 @@ pub struct AdminClient {
     /// The context's endpoints, plus those learned from nodes.
     endpoints: RefCell<Vec<String>>,
     tls: TlsConnector,
-    timeout: Duration,
+    timeout: Cell<Duration>,
+    /// Whether the timeout follows the cluster's timing, because the user has set none.
+    follows_timing: bool,
     deadline: Cell<Instant>,
     wishes: WriteSettings,
     current: RefCell<CurrentEndpoint>,
@@ -93,22 +105,25 @@ struct Unusable {
 
 impl AdminClient {
     /// Creates a client for one command and starts its timeout. `endpoints`, if not empty, replace the context's.
+    /// Without a `timeout`, it follows the cluster's timing.
     pub fn new(
         context: &Context,
         endpoints: Vec<String>,
-        timeout: Duration,
+        timeout: Option<Duration>,
         wishes: WriteSettings,
     ) -> Result<Self, Failure> {
         let follows_voters = endpoints.is_empty();
         let endpoints = if follows_voters { &context.endpoints } else { &endpoints };
         let endpoints = endpoints.iter().map(|text| transport::endpoint(text)).collect::<Result<Vec<_>, _>>()?;
+        let (follows_timing, timeout) = (timeout.is_none(), timeout.unwrap_or(TIMEOUT_DEFAULT));
         let deadline =
             Instant::now().checked_add(timeout).ok_or_else(|| Failure::usage("--timeout is too long", ""))?;
         let tls = transport::tls(context)?;
         Ok(Self {
             endpoints: RefCell::new(endpoints),
             tls,
-            timeout,
+            timeout: Cell::new(timeout),
+            follows_timing,
             deadline: Cell::new(deadline),
             wishes,
             current: RefCell::default(),
@@ -124,14 +139,14 @@ impl AdminClient {
 
     /// Restarts the timeout: before the next of several steps, or after the user has answered a question.
     pub fn restart(&self) {
-        if let Some(deadline) = Instant::now().checked_add(self.timeout) {
+        if let Some(deadline) = Instant::now().checked_add(self.timeout()) {
             self.deadline.set(deadline);
         }
     }
 
     /// The timeout for one step, or for the gap between two messages of a stream.
     pub fn timeout(&self) -> Duration {
-        self.timeout
+        self.timeout.get()
     }
 
     /// Performs a read-only call.
@@ -220,13 +235,23 @@ impl AdminClient {
     }
 
     /// Performs a write, applied at most once. `check` is the command to suggest to the user if the outcome stays
-    /// unknown.
-    pub async fn write<T>(
+    /// unknown. A committed write returns its response even if a node is still pending: see [`fence::checked`].
+    pub async fn write<T: WriteReply>(
         &self,
         check: &str,
         call: impl AsyncFn(Channel, WriteOptions) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
-        self.ask(Some(check), call).await
+        let attempt = async |channel: Channel, options: WriteOptions| {
+            let progress = fence::show_progress(self.wishes.progress, channel.clone(), options.clone());
+            tokio::select! {
+                biased;
+                response = call(channel, options) => response,
+                never = progress => match never {},
+            }
+        };
+        let reply = self.ask(Some(check), attempt).await?;
+        fence::record(&reply);
+        Ok(reply)
     }
 
     /// Drops the connection and moves to the next endpoint, for example after a stream broke.
@@ -355,6 +380,7 @@ impl AdminClient {
         let mut client = ClusterClient::new(channel.clone());
         let answer = tokio::time::timeout(self.remaining(), client.prove_membership(request)).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")));
+        self.follow_timing(answer.as_ref().map_or_else(Status::metadata, Response::metadata));
         let proof = answer.map_err(|status| self.unproved(&status))?.into_inner();
         let proof::ProvedCluster { voters, addresses, authorities_pem } = proof::check(&proof, &challenge, key, known)
             .map_err(|why| Unusable {
@@ -374,6 +400,15 @@ impl AdminClient {
         }
         self.voter_addresses.replace(addresses);
         Ok(())
+    }
+
+    /// Extends the default timeout to the one that a node names.
+    fn follow_timing(&self, metadata: &MetadataMap) {
+        let named = metadata.get(proto::WRITE_TIMEOUT).and_then(|ms| ms.to_str().ok()?.parse().ok());
+        let Some(named) = named.filter(|_| self.follows_timing).map(Duration::from_millis) else { return };
+        let more = named.min(TIMEOUT_NAMED_MAX).saturating_sub(self.timeout());
+        self.timeout.set(self.timeout() + more);
+        self.deadline.set(self.deadline.get() + more);
     }
 
     /// Classifies an error response to a proof request.
@@ -432,13 +467,15 @@ impl AdminClient {
     }
 
     fn options(&self, request: WriteId) -> WriteOptions {
-        // A third of the timeout is left to reach a node. If that took longer, the outcome may stay unknown: with a
-        // shorter fence, the command would succeed while a node still holds a lease from before the write.
-        let fence = (self.timeout.saturating_mul(2) / 3).min(FENCE_MAX);
+        let remaining = self.remaining();
+        let within = remaining.saturating_sub((remaining / 4).min(RESPONSE_MARGIN_MAX));
+        let within_ms = u32::try_from(duration::millis(within).max(1)).unwrap_or(u32::MAX);
         let mut options = WriteOptions {
             if_revision: self.wishes.if_revision,
             no_wait: self.wishes.no_wait,
-            fence_timeout_ms: u32::try_from(duration::millis(fence).max(1)).unwrap_or(u32::MAX),
+            respond_within_ms: within_ms,
+            // For nodes of older releases.
+            fence_timeout_ms: within_ms,
             ..WriteOptions::default()
         };
         request.put(&mut options);
@@ -498,7 +535,7 @@ impl AdminClient {
                 "check the endpoints of the context (or --endpoint) and that the nodes are running",
             );
         }
-        let timeout = duration::text(duration::millis(self.timeout));
+        let timeout = duration::text(duration::millis(self.timeout()));
         Failure::new(Exit::Unreachable, "timed_out", format!("no response within {timeout}{told}"), "")
     }
 }

@@ -74,9 +74,9 @@ pub struct Global {
     /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t)]
     pub output: Format,
-    /// Timeout for the command.
-    #[arg(long, global = true, value_parser = duration::parse_positive, default_value = "15s", value_name = "DURATION")]
-    pub timeout: Duration,
+    /// Timeout for the command [default: 15s, or 34.5s if the cluster's timing is wan].
+    #[arg(long, global = true, value_parser = duration::parse_positive, value_name = "DURATION")]
+    pub timeout: Option<Duration>,
     /// Reject a write unless the object was last changed at this revision.
     #[arg(long, global = true, value_name = "REVISION")]
     pub if_revision: Option<u64>,

@@ -11,7 +11,8 @@ pub enum Exit {
     Refused = 1,
     /// Wrong usage: the command line, the context or a local input file.
     Usage = 2,
-    /// No leader, no reachable node, or a timeout. A write may have been applied if the failure says so.
+    /// No leader, no reachable node, a timeout, or a node that has not confirmed a write. The write may have been
+    /// applied if the failure says so.
     Unreachable = 3,
     /// The operator may not do this.
     NotPermitted = 4,

@@ -53,7 +53,7 @@ pub async fn run(global: &Global, printer: Printer) -> Result<(), Failure> {
     let endpoints = if global.endpoints.is_empty() { &context.endpoints } else { &global.endpoints };
     let endpoints = endpoints.iter().map(|text| transport::endpoint(text)).collect::<Result<Vec<_>, _>>()?;
     let tls = transport::tls_without_certificate(&context.path, &context.authorities)?;
-    let nodes = LoginEndpoints { context, endpoints, tls, within: global.timeout };
+    let nodes = LoginEndpoints { context, endpoints, tls, within: global.timeout.unwrap_or(client::TIMEOUT_DEFAULT) };
 
     let begun = nodes.ask(async |channel| LoginsClient::new(channel).begin(BeginLoginRequest {}).await).await;
     let begun = begun.map_err(|(failure, _)| failure)?.into_inner();

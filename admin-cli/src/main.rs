@@ -117,7 +117,11 @@ fn run(line: CommandLine, printer: Printer) -> Result<(), Failure> {
             return login::run(&global, printer).await;
         }
         let session = Session::open(global, printer)?;
-        perform(&session, command).await?;
+        match client::fence::checked(Box::pin(perform(&session, command))).await {
+            (Ok(()), None) => {}
+            (Ok(()), Some(failure)) | (Err(failure), None) => return Err(failure),
+            (Err(failure), Some(pending)) => return Err(failure.with_hint(&pending.message)),
+        }
         renewal::renew_if_due(&session).await;
         Ok(())
     })

@@ -171,6 +171,11 @@ impl Printer {
         self.format
     }
 
+    /// Whether standard error is read by a person. A program that asked for JSON or YAML parses errors from it.
+    pub fn has_human_reader(&self) -> bool {
+        self.format == Format::Table || io::stderr().is_terminal()
+    }
+
     /// Prints the result of a command.
     pub fn answer(&self, answer: &CommandOutput) -> Result<(), Failure> {
         out(&answer.text(self.format)?)?;

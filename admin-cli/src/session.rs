@@ -29,7 +29,8 @@ impl Session {
     pub fn open(global: Global, printer: Printer) -> Result<Self, Failure> {
         let chosen = global.context.or_else(|| std::env::var("QUORATE_CONTEXT").ok());
         let context = Context::load(chosen.as_deref())?;
-        let wishes = WriteSettings { if_revision: global.if_revision, no_wait: global.no_wait };
+        let progress = printer.has_human_reader().then_some(printer);
+        let wishes = WriteSettings { if_revision: global.if_revision, no_wait: global.no_wait, progress };
         let client = AdminClient::new(&context, global.endpoints, global.timeout, wishes)?;
         Ok(Self { client, context, printer, yes: global.yes })
     }
@@ -52,7 +53,8 @@ impl Session {
     /// `None` if the cluster has no name, or does not tell it in time. A prompt blocks this thread's runtime, so the
     /// call has a thread of its own.
     fn cluster_name(&self) -> Option<String> {
-        let client = AdminClient::new(&self.context, self.client.endpoints(), NAME_TIMEOUT, WriteSettings::default());
+        let client =
+            AdminClient::new(&self.context, self.client.endpoints(), Some(NAME_TIMEOUT), WriteSettings::default());
         let client = client.ok()?;
         let ask = move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;

@@ -10,7 +10,7 @@ mod secret;
 mod set;
 mod settings;
 
-use crate::client::{AdminClient, WriteSettings};
+use crate::client::{AdminClient, WriteSettings, fence};
 use crate::context::Context;
 use crate::exit::Failure;
 use crate::render::{Format, Printer};
@@ -146,11 +146,17 @@ impl Provider {
                 planned.unwrap_or_else(|failure| refused(prior, private, failure))
             }
             ProviderRequest::Apply { kind, prior, planned, private } => {
-                let done = match planned {
-                    Value::Nil => self.delete(&kind, &prior).await.map(|()| ProviderResponse::state(Value::Nil)),
-                    planned => self.apply(&kind, &prior, planned).await,
+                let change = async {
+                    match planned {
+                        Value::Nil => self.delete(&kind, &prior).await.map(|()| ProviderResponse::state(Value::Nil)),
+                        planned => self.apply(&kind, &prior, planned).await,
+                    }
                 };
-                done.unwrap_or_else(|failure| refused(prior, private, failure))
+                match fence::checked(Box::pin(change)).await {
+                    (Ok(done), None) => done,
+                    (Ok(done), Some(pending)) => unconfirmed(done, prior, private, pending),
+                    (Err(failure), _) => refused(prior, private, failure),
+                }
             }
             ProviderRequest::Import { kind, id } => {
                 let imported = self.import(&kind, &id).await;
@@ -173,7 +179,7 @@ impl Provider {
             chosen => Some(chosen.to_owned()),
         };
         let context = Context::load(chosen.as_deref())?;
-        let client = AdminClient::new(&context, texts(config, "endpoints"), TIMEOUT, WriteSettings::default())?;
+        let client = AdminClient::new(&context, texts(config, "endpoints"), Some(TIMEOUT), WriteSettings::default())?;
         let session = Session { client, context, printer: Printer::new(Format::Table), yes: true };
         renewal::renew_if_due(&session).await;
         // Terraform configures a provider only once.
@@ -347,6 +353,18 @@ fn refused(state: Value, private: Vec<u8>, failure: Failure) -> ProviderResponse
     ProviderResponse { remarks, ..ProviderResponse::state(state).keep(private) }
 }
 
+/// Fails a change that is committed, but that a node has not confirmed. Terraform still stores the new state, which may
+/// hold the only copy of a key. A deleted resource stays in the state until the next refresh.
+fn unconfirmed(mut done: ProviderResponse, prior: Value, private: Vec<u8>, pending: Failure) -> ProviderResponse {
+    if done.state.is_nil() {
+        return refused(prior, private, pending);
+    }
+    let keep = "run `terraform untaint` for this resource, or the next apply replaces it";
+    let pending = if prior.is_nil() { pending.with_hint(keep) } else { pending };
+    done.remarks.extend(refused(Value::Nil, Vec::new(), pending).remarks);
+    done
+}
+
 /// Converts a diagnostic about a resource into a Terraform warning.
 fn remark(place: &proto::admin::Place) -> ProviderDiagnostic {
     let summary = match place.field.as_str() {
@@ -363,6 +381,16 @@ mod tests {
 
     fn list(texts: &[&str]) -> Value {
         Value::Array(texts.iter().map(|text| Value::from(*text)).collect())
+    }
+
+    #[test]
+    fn an_unconfirmed_change_fails_and_loses_no_state() {
+        let key = object([("key", "qk_secret".into())]);
+        for (prior, new) in [(Value::Nil, key.clone()), (key.clone(), Value::Nil)] {
+            let response = unconfirmed(ProviderResponse::state(new), prior, Vec::new(), Failure::local("pending"));
+            assert_eq!(response.state, key);
+            assert!(response.remarks.iter().any(|remark| remark.is_error && remark.summary == "pending"));
+        }
     }
 
     #[test]

@@ -54,24 +54,13 @@ impl Written {
         format!("{revision}, enforced by {applied} of {} nodes{without} {took}.", self.fence.len())
     }
 
-    /// Warnings about nodes that may not enforce the write yet, followed by the cluster's notices.
+    /// Warnings about nodes that serve without a lease, followed by the cluster's notices. A pending node is no warning:
+    /// it fails the command.
     pub fn notices(&self) -> Vec<String> {
-        self.fence
-            .iter()
-            .filter_map(|node| {
-                let what = match node.state.as_str() {
-                    "applied" | "expired" => return None,
-                    "pending" => {
-                        "has not confirmed in time and may still use the previous state; \
-                         `quoratectl cluster status` shows its progress"
-                    }
-                    "serving_isolated" => {
-                        "is cut off, and may still serve routes with `when_isolated: serve` using the previous state"
-                    }
-                    other => return Some(format!("warning: {} responded with `{other}`", name(node))),
-                };
-                Some(format!("warning: {} {what}", name(node)))
-            })
+        let what = "is cut off, and may still serve routes with `when_isolated: serve` using the previous state";
+        let isolated = self.fence.iter().filter(|node| node.state == "serving_isolated");
+        isolated
+            .map(|node| format!("warning: {} {what}", name(node)))
             .chain(self.notices.iter().map(|notice| format!("warning: {notice}")))
             .collect()
     }
@@ -133,16 +122,12 @@ mod tests {
     }
 
     #[test]
-    fn only_nodes_that_may_use_stale_state_cause_a_warning() {
+    fn only_nodes_that_serve_without_a_lease_cause_a_warning() {
         assert!(written(&["applied", "expired"]).notices().is_empty());
         assert_eq!(
             written(&["applied", "pending", "expired", "serving_isolated"]).notices(),
-            [
-                "warning: node 2 has not confirmed in time and may still use the previous state; \
-             `quoratectl cluster status` shows its progress",
-                "warning: node 4 is cut off, and may still serve routes with `when_isolated: serve` \
-                 using the previous state",
-            ]
+            ["warning: node 4 is cut off, and may still serve routes with `when_isolated: serve` \
+                 using the previous state",]
         );
     }
 }

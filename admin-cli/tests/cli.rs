@@ -247,7 +247,7 @@ async fn json_output_has_the_promised_fields() {
     assert_eq!(created["key"], "qk_k1_secret");
     assert_eq!(created["expires_at"], Value::Null);
     assert_eq!(created["revision"], 12);
-    assert_eq!(created["fence"][2], serde_json::json!({"node": 3, "state": "pending", "name": "node-3"}));
+    assert_eq!(created["fence"][2], serde_json::json!({"node": 3, "state": "serving_isolated", "name": "node-3"}));
     assert_eq!(created["elapsed_ms"], 4);
     let created = bench.run("keys create --consumer acme --expires 1d -o json").await.json();
     assert_eq!(created["expires_at"], "2026-01-02T00:00:00Z");
@@ -297,9 +297,10 @@ async fn write_options_are_sent_with_the_request() {
     let (first, second) = (calls[0].write.clone().unwrap(), calls[1].write.clone().unwrap());
     assert_eq!([calls[0].method, calls[1].method], ["keys.create"; 2]);
     assert_eq!((first.if_revision, first.no_wait), (Some(7), true));
-    assert_eq!(first.fence_timeout_ms, 2_000, "the answer must come before the deadline");
+    assert!((1..=2_250).contains(&first.respond_within_ms), "the answer must come before the deadline");
     assert_eq!((second.if_revision, second.no_wait), (None, false));
-    assert_eq!(second.fence_timeout_ms, 10_000, "the time to connect must not shorten the fence");
+    assert!((3_000..=13_000).contains(&second.respond_within_ms), "{second:?}");
+    assert_eq!(second.fence_timeout_ms, second.respond_within_ms, "an older node knows only that field");
     assert_ne!(first.request_random, second.request_random);
 }
 

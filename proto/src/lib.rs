@@ -22,6 +22,10 @@ pub const MEMBERSHIP_LABEL: &[u8] = b"quorate membership statement 1\0";
 /// Response metadata of `Audit.Read`: the stream has only the entries of the caller's team, without digests.
 pub const PARTIAL_AUDIT: &str = "quorate-partial-audit";
 
+/// Metadata of every response to `Cluster.ProveMembership`, errors included: how many milliseconds a write can take with
+/// the node's timing, if the leader is lost meanwhile.
+pub const WRITE_TIMEOUT: &str = "quorate-write-timeout-ms";
+
 /// The feature level of owners and provisioners. `quoratectl` checks it, because older nodes would ignore their fields.
 pub const OWNERS_LEVEL: u32 = 14;
 
@@ -61,6 +65,14 @@ impl Method {
     #[must_use]
     pub fn is_server_streaming(self) -> bool {
         PATHS.iter().any(|(method, _, streams)| *method == self && *streams)
+    }
+}
+
+impl admin::FenceNode {
+    /// Whether the node may still decide requests under a lease from before the write. An unknown state counts as that.
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        !["applied", "expired", "serving_isolated"].contains(&self.state.as_str())
     }
 }
 

@@ -270,7 +270,8 @@ fn is_like(page: &str, printed: &str) -> bool {
     let plain = |text: &str| {
         let text = CHANGING.replace_all(text, "#").into_owned();
         let lines = text.trim().lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
-        lines.collect::<Vec<_>>().join("\n")
+        // Whether a write shows its progress depends on how long it waits.
+        lines.filter(|line| !line.contains(" is committed; waiting for ")).collect::<Vec<_>>().join("\n")
     };
     let pattern = regex::escape(&plain(page)).replace('…', "(?s:.*)");
     Regex::new(&format!("^(?:{pattern})$")).unwrap().is_match(&plain(printed))

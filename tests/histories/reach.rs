@@ -17,7 +17,8 @@ const CALLED: &str = "consumers/create consumers/update consumers/delete consume
 /// Every other method that takes a `POST`, and why no step makes it.
 const OMITTED: &[(&str, &str)] = &[
     (
-        "resources/explain resources/validate resources/test-policies resources/watch audit/policy cluster/prove-membership",
+        "resources/explain resources/validate resources/test-policies resources/watch audit/policy \
+         cluster/prove-membership cluster/write-progress",
         "it changes nothing",
     ),
     (

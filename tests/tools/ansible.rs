@@ -2,7 +2,12 @@
 //! `packages.rs` tests the role and the other modules on simulated machines.
 
 use serde_json::json;
-use std::{env, fs, os::unix::fs::symlink, path::Path, process::Command};
+use std::{
+    env, fs,
+    os::unix::fs::{PermissionsExt, symlink},
+    path::Path,
+    process::Command,
+};
 use tests::{Cluster, programs};
 
 const PLAYBOOK: &str = r#"
@@ -69,4 +74,40 @@ fn ansible_declares_plans_owners_and_overrides_idempotently() {
     let monthly = shown("monthly");
     assert!(monthly["rule"] == "50/month" && monthly["until"].is_null(), "{monthly}");
     assert!(shown("burst")["rule"].is_null());
+}
+
+#[test]
+fn a_task_that_leaves_a_node_pending_fails_and_returns_its_key() {
+    const PLAYBOOK: &str = r#"
+- hosts: localhost
+  gather_facts: false
+  tasks:
+    - quorate.gateway.key: { consumer: acme, name: ci }
+      register: made
+      ignore_errors: true
+    - assert: { that: [made is failed, made is changed, "made.key == 'qk_secret'", "'n3' in made.msg"] }
+"#;
+    // What `quoratectl` prints then. A real cluster leaves no node pending within the default timeout.
+    const QUORATECTL: &str = r#"#!/bin/sh
+case "$*" in *"keys list"*) echo '[]'; exit;; esac
+echo '{"id": "k1", "key": "qk_secret"}'
+echo '{"error": {"type": "fence_pending", "message": "n3 did not confirm it", "hint": ""}}' >&2
+exit 3
+"#;
+    let Some(program) = programs::installed("ansible-playbook") else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let (namespace, ctl) = (folder.path().join("ansible_collections/quorate"), folder.path().join("quoratectl"));
+    fs::create_dir_all(&namespace).unwrap();
+    symlink(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/ansible"), namespace.join("gateway")).unwrap();
+    fs::write(folder.path().join("key.yml"), PLAYBOOK).unwrap();
+    fs::write(&ctl, QUORATECTL).unwrap();
+    fs::set_permissions(&ctl, fs::Permissions::from_mode(0o700)).unwrap();
+    let others = programs::search_path();
+    let path = env::join_paths([folder.path().to_owned()].into_iter().chain(env::split_paths(&others))).unwrap();
+    let mut command = Command::new(program);
+    command.current_dir(folder.path()).arg("key.yml");
+    command.env("PATH", path).env("HOME", folder.path()).env("ANSIBLE_COLLECTIONS_PATH", folder.path());
+    command.env("LC_ALL", "C.UTF-8").env("ANSIBLE_PIPELINING", "1").env("PYTHONDONTWRITEBYTECODE", "1");
+    let ran = command.output().unwrap();
+    assert!(ran.status.success(), "{}{}", String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
 }

@@ -92,6 +92,10 @@ impl Cluster for Node {
         Ok(Response::new(ProveMembershipReply { statement, signature, signer: signer.subject_public_key_info() }))
     }
 
+    async fn write_progress(&self, _: Request<WriteProgressRequest>) -> Answer<WriteProgressReply> {
+        Ok(Response::new(WriteProgressReply::default()))
+    }
+
     async fn transfer_leader(&self, request: Request<TransferLeaderRequest>) -> Answer<TransferLeaderReply> {
         let request = request.into_inner();
         self.gate("cluster.transfer_leader", None, &request).await?;

@@ -72,6 +72,8 @@ struct Inner {
     vouched: Mutex<Option<(KeyPair, Vec<String>)>>,
     /// The text that `export` returns.
     export: Mutex<String>,
+    /// The state of node 3 in each fence.
+    last_state: Mutex<&'static str>,
 }
 
 /// Creates a rejection with problem details.
@@ -99,6 +101,7 @@ impl Node {
             key,
             vouched: Mutex::default(),
             export: Mutex::new(EXPORT.to_owned()),
+            last_state: Mutex::new("serving_isolated"),
             authority: Arc::clone(authority),
             script: Mutex::new(script.into_iter().collect()),
             calls: Mutex::default(),
@@ -132,6 +135,11 @@ impl Node {
     /// Sets the text that `export` returns.
     pub fn set_export(&self, text: String) {
         *self.inner.export.lock().unwrap() = text;
+    }
+
+    /// Makes each fence leave node 3 pending.
+    pub fn leave_pending(&self) {
+        *self.inner.last_state.lock().unwrap() = "pending";
     }
 
     /// The fingerprint of the node's key.
@@ -172,7 +180,8 @@ impl Node {
     ) -> Result<WriteResult, Status> {
         let write = write.as_ref().ok_or_else(|| Status::invalid_argument("no write options"))?;
         self.gate(method, Some(write), request).await?;
-        let states: &[&str] = if write.no_wait { &[] } else { &["applied", "expired", "pending"] };
+        let last = *self.inner.last_state.lock().unwrap();
+        let states: &[&str] = if write.no_wait { &[] } else { &["applied", "expired", last] };
         let fence = (1..)
             .zip(states)
             .map(|(node, state)| FenceNode { node, state: (*state).into(), name: format!("node-{node}") })

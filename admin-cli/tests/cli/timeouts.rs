@@ -20,6 +20,22 @@ async fn a_timed_out_write_reports_an_unknown_outcome() {
     assert_eq!(ran.error()["type"], "timed_out");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_leaves_a_node_pending_prints_its_result_and_fails() {
+    let (bench, node) = bench().await;
+    node.leave_pending();
+    bench.write("gateway.yaml", EXPORT);
+    for line in ["keys create --consumer acme", "keys revoke k1", "apply -f gateway.yaml", "members replace node-3"] {
+        let ran = bench.run(&format!("{line} -o json")).await;
+        assert_eq!((ran.code, &ran.error()["type"]), (3, &"fence_pending".into()), "{line}");
+        assert_eq!(ran.json()["fence"][2]["state"], "pending");
+        assert_eq!(bench.run(&format!("{line} --no-wait")).await.code, 0, "{line}");
+    }
+    let ran = bench.run("keys create --consumer acme").await;
+    assert!(ran.code == 3 && ran.stdout.starts_with("qk_k1_secret\n"), "{}", ran.stdout);
+    assert!(ran.stderr.contains("revision 12 is committed, but node-3 did not confirm it"), "{}", ran.stderr);
+}
+
 /// Returns the first run whose call reached a node with this script, and checks for exit code 3. The timeout also covers
 /// connecting, so on a busy machine it can expire before the call is sent. The next run then gets a longer one.
 async fn time_out(line: &str, script: fn() -> Vec<Act>) -> Ran {

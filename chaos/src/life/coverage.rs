@@ -62,6 +62,7 @@ pub const fn method(method: Method) -> Option<Row> {
 
         // Reads, and the protocol between nodes.
         Method::ClusterStatus
+        | Method::ClusterWriteProgress
         | Method::ClusterHealth
         | Method::DatesGetDate
         | Method::LeaderConfirmDate

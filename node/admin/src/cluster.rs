@@ -1,6 +1,11 @@
 //! The cluster as a whole.
 
-use super::{Admin, ReadFrom, caller, join_tokens::check_level, operators::admins_end, write::Write};
+use super::{
+    Admin, ReadFrom, caller,
+    join_tokens::check_level,
+    operators::admins_end,
+    write::{Write, client_timeout},
+};
 use machine::{
     Command, Feature, ProposalRejection, Registry, View, Wall,
     command::Precondition,
@@ -21,7 +26,7 @@ use proto::admin::{
     FinalizeUpgradeRequest, GetSettingsRequest, HealthReply, HealthRequest, ListJoinTokensReply, ListJoinTokensRequest,
     NodeClock, NodeStatus, ProveMembershipReply, ProveMembershipRequest, PutSettingsRequest, RevokeJoinTokenRequest,
     Settings, StatusReply, StatusRequest, TransferLeaderReply, TransferLeaderRequest, WhatIfReply, WhatIfRequest,
-    WriteResult, cluster_server::Cluster,
+    WriteProgressReply, WriteProgressRequest, WriteResult, cluster_server::Cluster,
 };
 use raft::{Observation, Observed};
 use std::{collections::BTreeSet, sync::Arc};
@@ -272,8 +277,20 @@ impl Cluster for Admin {
         request: Request<ProveMembershipRequest>,
     ) -> Result<Response<ProveMembershipReply>, Status> {
         let ProveMembershipRequest { challenge, voters } = request.into_inner();
-        let view = self.read().await?;
-        Ok(Response::new(self.registrar.prove_membership(&view, challenge, &voters).await?))
+        let proof = async { self.registrar.prove_membership(&*self.read().await?, challenge, &voters).await };
+        let mut response = proof.await.map(Response::new).map_err(Status::from);
+        // A client that meets an election needs the longer timeout most.
+        let metadata = response.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut);
+        let timeout_ms = u64::try_from(client_timeout(self.raft().timing()).as_millis()).unwrap_or(u64::MAX);
+        metadata.insert(proto::WRITE_TIMEOUT, timeout_ms.into());
+        response
+    }
+
+    async fn write_progress(
+        &self,
+        request: Request<WriteProgressRequest>,
+    ) -> Result<Response<WriteProgressReply>, Status> {
+        Ok(Response::new(self.progress_of(&caller(&request)?, request.get_ref()).await?))
     }
 
     async fn finalize_upgrade(

@@ -1,5 +1,9 @@
 //! Performs writes: the client's request id, precondition and fence, and the result that the client gets.
 
+mod progress;
+
+pub(super) use progress::WaitingWrites;
+
 use super::{Admin, CallingOperator, pasted};
 use machine::{Actor, Command, Outcome, ProposalRejection, RequestId, View, Wall, command::Precondition};
 use pki::{
@@ -7,16 +11,30 @@ use pki::{
     sha256,
 };
 use proto::admin::{FenceNode, WriteOptions, WriteResult};
-use raft::{Fence, FenceState, ProposeError};
+use raft::{Fence, FenceState, ProposeError, Timing};
 
 use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
 
-/// Default time that a write waits for the nodes to enforce it.
-const FENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The least time that a write waits for the nodes to enforce it, by default.
+const FENCE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+/// The time that a client needs beside the commit and the fence, to connect and to get the response.
+const CLIENT_MARGIN: Duration = Duration::from_secs(3);
 /// Maximum fence timeout that a client may request.
 const FENCE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// How long this node may take to apply what the leader has committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a fence may take by default: a lease that has almost expired when the leader is lost, an election, and the
+/// lease that the next leader assumes.
+fn default_fence_timeout(timing: &Timing) -> Duration {
+    (timing.lease * 2 + timing.election_max).max(FENCE_TIMEOUT_MIN)
+}
+
+/// How long a client should allow for a write. It may first have to wait for a leader, which takes less than a lease.
+pub(super) fn client_timeout(timing: &Timing) -> Duration {
+    timing.lease + default_fence_timeout(timing) + CLIENT_MARGIN
+}
 
 /// The options of a write.
 #[derive(Clone, Copy, Debug)]
@@ -25,26 +43,25 @@ pub(super) struct Write {
     pub request: RequestId,
     /// The revision that the client expects, if any.
     pub if_revision: Option<u64>,
-    fence: Fence,
+    /// The id that the client sent, which all steps of the write keep.
+    call: RequestId,
+    /// `None` for the default, which depends on the timing.
+    fence: Option<Fence>,
 }
 
 impl Write {
     pub(super) fn new(options: Option<WriteOptions>) -> Result<Self, Problem> {
         let options = options.ok_or_else(|| Problem::invalid("the field `write` is missing"))?;
-        let random: [u8; 16] = options
-            .request_random
-            .as_slice()
-            .try_into()
-            .map_err(|_| Problem::invalid("write.request_random must be 16 random bytes"))?;
-        let timeout = match options.fence_timeout_ms {
-            0 => FENCE_TIMEOUT,
-            ms => Duration::from_millis(u64::from(ms)).min(FENCE_TIMEOUT_MAX),
+        let request = request_id(&options.request_random, options.request_issued_ms)
+            .ok_or_else(|| Problem::invalid("write.request_random must be 16 random bytes"))?;
+        let span = |ms: u32| Duration::from_millis(ms.into()).min(FENCE_TIMEOUT_MAX);
+        let fence = match (options.respond_within_ms, options.fence_timeout_ms) {
+            _ if options.no_wait => Some(Fence::None),
+            (0, 0) => None,
+            (0, ms) => Some(Fence::Within(span(ms))),
+            (ms, _) => Some(Fence::Until(Instant::now() + Duration::from_millis(ms.into()))),
         };
-        Ok(Self {
-            request: RequestId { issued: Wall(options.request_issued_ms), random: u128::from_be_bytes(random) },
-            if_revision: options.if_revision,
-            fence: if options.no_wait { Fence::None } else { Fence::Within(timeout) },
-        })
+        Ok(Self { request, if_revision: options.if_revision, call: request, fence })
     }
 
     /// The client's precondition on the object.
@@ -69,7 +86,7 @@ impl Write {
 
     /// This write, returning as soon as it is committed. For commands that give nodes nothing to enforce yet.
     pub(super) const fn without_fence(self) -> Self {
-        Self { fence: Fence::None, ..self }
+        Self { fence: Some(Fence::None), ..self }
     }
 
     /// This write without its revision check. For callers that check the revision themselves.
@@ -78,7 +95,11 @@ impl Write {
     }
 }
 
-/// A write that succeeded.
+fn request_id(random: &[u8], issued_ms: u64) -> Option<RequestId> {
+    Some(RequestId { issued: Wall(issued_ms), random: u128::from_be_bytes(random.try_into().ok()?) })
+}
+
+/// A write that is committed.
 #[derive(Debug)]
 pub(super) struct CompletedWrite {
     /// The cluster's revision after the write.
@@ -123,9 +144,11 @@ impl Admin {
         let before = self.raft().view();
         pasted::check(&before.registry, &command)?;
         self.check_command_rules(caller, write, &before.registry, &command).await?;
+        let fence = write.fence.unwrap_or_else(|| Fence::Within(default_fence_timeout(self.raft().timing())));
+        let _waiting = (fence != Fence::None).then(|| self.waiting.enter(caller, write));
         let mut written = tokio::select! {
             biased;
-            written = self.raft().propose(write.request, actor, command, write.fence) => match written {
+            written = self.raft().propose(write.request, actor, command, fence) => match written {
                 Err(ProposeError::DiskFull) => return Err(self.disks_are_low().await),
                 written => written?,
             },
@@ -256,10 +279,20 @@ mod tests {
 
     #[test]
     fn fences() {
-        assert_eq!(Write::new(Some(options())).unwrap().fence, Fence::Within(FENCE_TIMEOUT));
-        let no_wait = WriteOptions { no_wait: true, ..options() };
-        assert_eq!(Write::new(Some(no_wait)).unwrap().fence, Fence::None);
+        let fence = |options| Write::new(Some(options)).unwrap().fence;
+        assert_eq!(fence(options()), None);
+        assert_eq!(fence(WriteOptions { no_wait: true, respond_within_ms: 9, ..options() }), Some(Fence::None));
         let long = WriteOptions { fence_timeout_ms: u32::MAX, ..options() };
-        assert_eq!(Write::new(Some(long)).unwrap().fence, Fence::Within(FENCE_TIMEOUT_MAX));
+        assert_eq!(fence(long.clone()), Some(Fence::Within(FENCE_TIMEOUT_MAX)));
+        let bounded = fence(WriteOptions { respond_within_ms: 9, ..long });
+        assert!(matches!(bounded, Some(Fence::Until(end)) if end <= Instant::now() + Duration::from_millis(9)));
+    }
+
+    #[test]
+    fn the_default_waits_are_those_of_the_manual() {
+        let waits = [raft::Profile::Lan, raft::Profile::Wan]
+            .map(Timing::of)
+            .map(|timing| (default_fence_timeout(&timing).as_millis(), client_timeout(&timing).as_millis()));
+        assert_eq!(waits, [(10_000, 15_000), (22_000, 34_500)]);
     }
 }

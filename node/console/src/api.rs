@@ -24,8 +24,8 @@ use tower::Service;
 
 /// How long a page waits for a service. Without a majority, the services return their own error within two elections.
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long a write may take: two elections plus its fence.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(17);
+/// Ends a write that hangs. The node bounds the commit and the fence by its timing, which ends sooner even with `wan`.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(50);
 /// Large, because a response may list every resource.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Concurrent calls of one page for an operator of a team. Its reads run as jobs, of which a node admits 8 for each

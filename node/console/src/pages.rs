@@ -98,6 +98,15 @@ impl PageContent {
         Self { title: Some(title.into()), ..content.into() }
     }
 
+    /// The page that follows a write. While a node is pending, neither its title nor its status reports success.
+    fn written(title: impl Into<String>, result: &proto::admin::WriteResult, content: Html) -> Self {
+        if result.fence.iter().any(proto::admin::FenceNode::is_pending) {
+            let page = Self::titled("The change is not in force on every node yet", content);
+            return Self { status: StatusCode::GATEWAY_TIMEOUT, ..page };
+        }
+        Self::titled(title, content)
+    }
+
     /// Gives the page the status of the failure that it shows.
     fn failed(self, failure: Option<&ApiFailure>) -> Self {
         Self { status: failure.map_or(self.status, |failure| failure.status), ..self }

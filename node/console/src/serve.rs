@@ -40,7 +40,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Total timeout for a request, including its body and a write's fence.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = crate::api::WRITE_TIMEOUT.saturating_add(Duration::from_secs(10));
 
 /// The console's TLS configuration. Clones share it, so certificates can be replaced at runtime.
 #[derive(Clone)]

@@ -120,6 +120,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::RequestsList
         | Method::FirewallRules
         | Method::UpstreamsHealth
+        | Method::ClusterWriteProgress
         // The browser gets no more rights than the requesting operator.
         | Method::ConsoleSignIn => MethodAccess::Read(Viewer),
         // A snapshot holds the hashes of secrets.
@@ -203,8 +204,9 @@ pub const fn admits_provisioners(method: Method) -> bool {
             | Method::ResourcesSetConsumerEnabled
             | Method::ResourcesLimitUsage
             | Method::ResourcesResetLimit
-            // `quoratectl` calls these two for itself.
+            // `quoratectl` calls these three for itself.
             | Method::ClusterProveMembership
+            | Method::ClusterWriteProgress
             | Method::OperatorsRenew
     )
 }

@@ -36,6 +36,7 @@ fn rows(file: &str, revision: &Value) -> Vec<(&'static str, Value, Own)> {
     vec![
         ("cluster/status", json!({}), Done),
         ("cluster/prove-membership", json!({}), Admitted),
+        ("cluster/write-progress", json!({}), Admitted),
         ("operators/renew", json!({}), Admitted),
         ("operators/list", json!({}), Shows("ci-shop")),
         ("console/sign-in", json!({}), Admitted),

@@ -15,6 +15,8 @@ class Cluster:
         self.module = AnsibleModule(argument_spec=options, supports_check_mode=True)
         self.wants = self.module.params
         self.only_looks = self.module.check_mode
+        # The error of a write that is committed, but that a node has not confirmed.
+        self.pending = None
 
     def ask(self, *arguments, **answers):
         """Runs a command of quoratectl, and returns what it says. What the cluster refuses ends the module.
@@ -32,6 +34,10 @@ class Cluster:
             message = ": ".join(filter(None, [error["message"], error.get("hint")]))
         except (KeyError, TypeError, ValueError):
             error, message = {}, errors.strip() or "quoratectl ended with %s" % code
+        if error.get("type") == "fence_pending":
+            # The output may hold the only copy of a key, so the module goes on, and fails at its end.
+            self.pending = message
+            return json.loads(output)
         may_be_missing = self.only_looks or answers.get("may_be_missing")
         if may_be_missing and error.get("type") == "not_found" and "missing" in answers:
             return answers["missing"]
@@ -39,4 +45,7 @@ class Cluster:
 
     def done(self, changed, change="", **told):
         """Ends the module. `change` is shown by `--diff`."""
-        self.module.exit_json(changed=changed, diff={"prepared": change} if change else {}, **told)
+        result = dict(told, changed=changed, diff={"prepared": change} if change else {})
+        if self.pending:
+            self.module.fail_json(msg=self.pending, rc=3, **result)
+        self.module.exit_json(**result)

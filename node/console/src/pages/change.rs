@@ -151,7 +151,7 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
         _ => return Err(ApiFailure::not_found("such change")),
     };
     match made {
-        Ok(result) => Ok(PageContent::titled(title, html!("{}<p>{}</p>", done(visit, &result).await, back))),
+        Ok(result) => Ok(PageContent::written(title, &result, html!("{}<p>{}</p>", done(visit, &result).await, back))),
         Err(trouble) if trouble.is_conflict => Err(ApiFailure {
             hint: "It has changed since you opened it, so nothing was done. Go back and review it again.".to_owned(),
             ..trouble
@@ -175,7 +175,8 @@ fn outcome(result: &WriteResult, name: impl Fn(u64) -> String) -> Html {
     } else if others().all(|node| node.state == "expired") {
         ("good", "Done: it applies to every new request".to_owned())
     } else {
-        ("warn", format!("Committed, but not yet confirmed by {names}"))
+        let kind = if others().any(|node| node.is_pending()) { "bad" } else { "warn" };
+        (kind, format!("Committed, but not yet confirmed by {names}"))
     };
     let states: Html = others().map(|node| html!("<p>{} {}.</p>", name(node.node), fence_state(&node.state))).collect();
     notice(
@@ -226,6 +227,10 @@ mod tests {
             let shown = outcome(&result, |id| format!("n{id}")).into_string();
             assert!(shown.contains(title) && !shown.contains("n1"), "{shown}");
             assert_eq!(shown.contains("<p>n2 "), state != "applied");
+            let page = PageContent::written("Revoked", &result, html!("the new key"));
+            let is_success = state != "pending";
+            assert_eq!((page.status.is_success(), page.title.as_deref() == Some("Revoked")), (is_success, is_success));
+            assert_eq!(page.content.into_string(), "the new key");
         }
     }
 }

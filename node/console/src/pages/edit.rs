@@ -173,8 +173,9 @@ pub(super) async fn apply(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match write(visit.admin.resources(ReadAt::Cluster).apply(request)).await {
         Ok(reply) => {
             let result = reply.result.clone().unwrap_or_default();
-            Ok(PageContent::titled(
+            Ok(PageContent::written(
                 "Applied",
+                &result,
                 html!("{}{}", done(visit, &result).await, still("changes", "What has changed", &changes(&reply))),
             ))
         }

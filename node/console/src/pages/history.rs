@@ -223,7 +223,7 @@ pub(super) async fn roll_back(visit: &Visit) -> Result<PageContent, ApiFailure> 
     let result = reply.result.clone().unwrap_or_default();
     let links = html!("<p>See {}, or {}.</p>", to(result.revision), link("/", &[], "the overview"));
     let content = html!("{}{}{}", done(visit, &result).await, edit::warnings(&reply), links);
-    Ok(PageContent::titled(format!("Revision {revision} is rolled back"), content))
+    Ok(PageContent::written(format!("Revision {revision} is rolled back"), &result, content))
 }
 
 fn number(revision: &str) -> Result<u64, ApiFailure> {

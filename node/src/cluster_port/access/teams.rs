@@ -76,10 +76,12 @@ pub const fn team_scope(method: Method) -> TeamScope {
         | Method::OperatorsList
         | Method::ConsoleSignIn => TeamScope::Confined,
 
-        // `quoratectl` needs the first three for itself.
-        Method::ClusterStatus | Method::ClusterProveMembership | Method::OperatorsRenew | Method::FirewallRules => {
-            TeamScope::Neutral
-        }
+        // `quoratectl` needs the first four for itself.
+        Method::ClusterStatus
+        | Method::ClusterProveMembership
+        | Method::ClusterWriteProgress
+        | Method::OperatorsRenew
+        | Method::FirewallRules => TeamScope::Neutral,
 
         // These name the resources, consumers or operators of all teams.
         Method::AuditWhoCould

@@ -106,10 +106,11 @@ async fn created(visit: &Visit, reply: CreateKeyReply) -> PageContent {
         reply.key,
         about
     );
-    let done = done(visit, &reply.result.unwrap_or_default()).await;
+    let result = reply.result.unwrap_or_default();
+    let done = done(visit, &result).await;
     let warning = access_warning(visit, &reply.consumer).await;
     let content = html!("{}{}{}", warning, still("secret", "The new key", &secret), done);
-    PageContent::titled(format!("{} has a new key", reply.consumer), content)
+    PageContent::written(format!("{} has a new key", reply.consumer), &result, content)
 }
 
 fn repeated(key: &KeyInfo) -> PageContent {

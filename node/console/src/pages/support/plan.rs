@@ -82,7 +82,8 @@ async fn update(visit: &Visit, plans: &OfferedPlans) -> Result<PageContent, ApiF
     };
     let reply = write(visit.admin.consumers(ReadAt::Cluster).update(request)).await?;
     let back = html!("<p class=\"actions next\">{}</p>", button("/consumers", &[("name", name)], "Open the consumer"));
-    Ok(PageContent::titled(title, html!("{}{}", back, done(visit, &reply.result.unwrap_or_default()).await)))
+    let result = reply.result.unwrap_or_default();
+    Ok(PageContent::written(title, &result, html!("{}{}", back, done(visit, &result).await)))
 }
 
 /// Only a resource file can change the consumer of another owner, so the change is previewed and applied as one.

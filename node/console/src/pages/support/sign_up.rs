@@ -30,9 +30,10 @@ pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFail
         button(super::new_key::PATH, &[("consumer", name)], "Create a key…"),
         button("/consumers", &[("name", name)], "Open the consumer")
     );
-    let done = done(visit, &reply.result.unwrap_or_default()).await;
+    let result = reply.result.unwrap_or_default();
+    let done = done(visit, &result).await;
     let warning = access_warning(visit, name).await;
-    Ok(PageContent::titled(format!("{name} is signed up"), html!("{}{}{}", warning, next, done)))
+    Ok(PageContent::written(format!("{name} is signed up"), &result, html!("{}{}{}", warning, next, done)))
 }
 
 async fn form(visit: &Visit, plans: &OfferedPlans, failure: Option<&ApiFailure>) -> Result<PageContent, ApiFailure> {
