@@ -3,8 +3,10 @@
 mod disaster;
 mod draining;
 mod failover;
+mod fences;
 mod full_disk;
 mod health;
+mod lost_files;
 mod membership;
 mod node_keys;
 mod old_disk;
@@ -12,6 +14,7 @@ mod outages;
 mod outside_authority;
 mod reachability;
 mod remedies;
+mod replacements;
 mod restart;
 mod rotations;
 mod scale;

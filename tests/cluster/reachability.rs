@@ -112,3 +112,43 @@ fn a_node_that_the_leader_cannot_dial_gets_no_vote() {
     links.heal();
     cluster.wait_until_voting(2);
 }
+
+/// Otherwise a rolling restart would stop the next voter while this one does not count towards the majority.
+#[test]
+fn a_restarted_voter_passes_no_probe_until_the_leader_reaches_it() {
+    let links = Links::default();
+    let mut cluster = Cluster::start_changed(3, |node| links.attach(node));
+    cluster.ctl().apply(
+        "routes: { a: { paths: [/a], respond: { body: ok }, authenticate: [none], policies: off, when_isolated: serve } }",
+    );
+    let (leader, ctl) = (cluster.leader(), cluster.ctl_at(cluster.leader()));
+    let node = cluster.node_mut(leader % 3 + 1);
+    let status = |node: &tests::cluster::Node| node.ops().try_send(get("/status")).map(|answer| answer.json());
+    eventually("a start that no write of the cluster's own has overtaken", || {
+        links.heal();
+        node.wait_ready();
+        ctl.json(["cluster", "join-token"]);
+        node.stop();
+        links.close(node, false);
+        node.run();
+        let serves =
+            || status(node).and_then(|it| if it["gateway"].is_object() { Ok(()) } else { Err(it.to_string()) });
+        eventually("the gateway starts, or the node is behind", || match serves() {
+            Ok(()) => Ok(Ok(())),
+            Err(_) if node.process.as_ref().unwrap().stderr().contains("catching up with") => Ok(Err("it is behind")),
+            Err(status) => Err(status),
+        })
+    });
+    let probes = |node: &tests::cluster::Node| ["/readyz", "/serving"].map(|path| node.ops().send(get(path)).status);
+    eventually("a lease", || {
+        status(node).and_then(|it| if it["authority_ms"] != 0 { Ok(()) } else { Err(it.to_string()) })
+    });
+    assert_eq!(probes(node), [503; 2]);
+
+    // The write ends its lease. It is not cut off from the majority, so the route's opt-out does not make it pass.
+    ctl.json(["consumers", "create", "acme"]);
+    assert_eq!(probes(node), [503; 2]);
+    links.heal();
+    node.wait_ready();
+    assert_eq!(probes(node), [200; 2]);
+}
