@@ -15,29 +15,36 @@ use tokio::time::sleep;
 
 /// Watches the service of every leader that this node follows. Runs until the node stops.
 pub(crate) async fn follow(node: Arc<Node>) {
-    while !matches!(node.bug, Some(SimulatedBug::NeverHandsOver | SimulatedBug::NeverChallenges)) {
+    if matches!(node.bug, Some(SimulatedBug::NeverHandsOver | SimulatedBug::NeverChallenges)) {
+        return;
+    }
+    loop {
         sleep(node.timing.report).await;
-        let Some(leader) = doubted_leader(&node) else { continue };
-        // Links that have just been repaired serve the leader too. It gets this long to use them.
-        if !has_majority(&node, leader, false).await {
-            continue;
-        }
-        sleep(node.timing.lease / 4).await;
-        while doubted_leader(&node) == Some(leader) {
-            if !node.wants_another_leader() {
-                sleep(node.timing.heartbeat).await;
-            } else if has_majority(&node, leader, true).await && node.wants_another_leader() {
-                tracing::warn!(
-                    leader = node.name_of(leader),
-                    "the leader does not keep a majority leased, and this node can: starting an election"
-                );
-                node.engine.challenge(leader).await;
-                break;
-            } else {
-                break;
-            }
+        if let Some(leader) = doubted_leader(&node)
+            && should_challenge(&node, leader).await
+        {
+            tracing::warn!(
+                leader = node.name_of(leader),
+                "the leader does not keep a majority leased, and this node can: starting an election"
+            );
+            node.engine.challenge(leader).await;
         }
     }
+}
+
+async fn should_challenge(node: &Node, leader: NodeId) -> bool {
+    if !has_majority(node, leader, false).await {
+        return false;
+    }
+    // Links that have just been repaired serve the leader too. It gets this long to use them.
+    sleep(node.timing.lease / 4).await;
+    while doubted_leader(node) == Some(leader) {
+        if node.wants_another_leader() {
+            return has_majority(node, leader, true).await && node.wants_another_leader();
+        }
+        sleep(node.timing.heartbeat).await;
+    }
+    false
 }
 
 impl Node {
