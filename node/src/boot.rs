@@ -11,6 +11,7 @@ mod lost_files;
 mod publishing;
 mod signals;
 mod systemd;
+mod tasks;
 
 use crate::{
     certificate_files::CertificateStore,
@@ -73,6 +74,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tasks::Tasks;
 use tokio::{net::TcpListener, sync::Notify};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes;
@@ -690,13 +692,3 @@ const SEALING_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay between retries of startup steps that need the cluster.
 const RETRY: Duration = Duration::from_millis(100);
-
-/// Background tasks, aborted when the node stops.
-#[derive(Default)]
-struct Tasks(Vec<AbortOnDropHandle<()>>);
-
-impl Tasks {
-    fn add(&mut self, task: tokio::task::JoinHandle<()>) {
-        self.0.push(AbortOnDropHandle::new(task));
-    }
-}

@@ -10,6 +10,10 @@ use tests::{
 fn empty_data_directory(node: &Node) {
     for entry in fs::read_dir(node.data_dir()).unwrap() {
         let path = entry.unwrap().path();
+        // The test still needs the first operator's context.
+        if path.ends_with("operator") {
+            continue;
+        }
         // The node may create a file meanwhile.
         drop(if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) });
     }

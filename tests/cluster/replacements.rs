@@ -55,11 +55,9 @@ fn a_replacement_logs_its_progress_and_no_false_alarm() {
     cluster.node_mut(2).kill();
     let ctl = cluster.ctl();
     // The log is sent in parts of 2 MiB, so the new node sees its predecessor as a member for some time.
-    for part in 0..3 {
-        let padding = "x".repeat(1_000);
-        let routes = (0..1_500).map(|n| format!("  r{n}: {{ paths: [/{n}], respond: {{ body: {padding}{part} }} }}\n"));
-        ctl.run_file("apply", &format!("routes:\n{}", routes.collect::<String>()), &["--no-wait"]).done();
-    }
+    ctl.json(["--no-wait", "consumers", "create", "acme"]);
+    let keys = (0..30_000).fold("sha256,consumer\n".to_owned(), |keys, key| keys + &format!("{key:064x},acme\n"));
+    ctl.run_with_input(["-o", "json", "--timeout", "60s", "keys", "import", "-"], &keys).done();
     let replaced = ctl.json_soon(&["members", "replace", "n2"]);
     let (peer, node) = (cluster.peer(), cluster.node_mut(2));
     fs::remove_dir_all(node.data_dir()).unwrap();
@@ -67,6 +65,7 @@ fn a_replacement_logs_its_progress_and_no_false_alarm() {
     assert_eq!(joined.code, 0, "{joined}");
     let faults = node.directory.join("faults.toml");
     fs::write(&faults, "sync_delay_ms = 700").unwrap();
+    fs::remove_file(node.directory.join("run.err")).unwrap();
     node.run_with(|command| _ = command.arg("--unsafe-test-faults").arg(&faults));
     let log = eventually("it has caught up", || {
         let log = node.process.as_ref().unwrap().stderr();

@@ -165,3 +165,10 @@ impl Cluster for Node {
         Ok(Response::new(FinalizeUpgradeReply { result, feature_level: 2, enabled_features: Vec::new() }))
     }
 }
+
+impl Node {
+    /// Makes each fence leave node 3 pending.
+    pub fn leave_pending(&self) {
+        *self.inner.last_state.lock().unwrap() = "pending";
+    }
+}

@@ -137,11 +137,6 @@ impl Node {
         *self.inner.export.lock().unwrap() = text;
     }
 
-    /// Makes each fence leave node 3 pending.
-    pub fn leave_pending(&self) {
-        *self.inner.last_state.lock().unwrap() = "pending";
-    }
-
     /// The fingerprint of the node's key.
     pub fn key(&self) -> &str {
         &self.inner.key
