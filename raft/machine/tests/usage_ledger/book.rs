@@ -87,7 +87,7 @@ fn finalizing_changes_no_balance_count_or_record() {
 }
 
 /// A day of 50 tokens and 9 of credit that counts the use of the day before, and the allowance that keeps the meter there.
-fn with_inherited_day() -> (Shop, Spent) {
+pub(super) fn with_inherited_day() -> (Shop, Spent) {
     let mut shop = Shop::at_level(LEVEL - 1, 50, Window::Month, "");
     shop.credit(9, "order");
     shop.spend(50);

@@ -1,6 +1,8 @@
-//! Logs of earlier feature levels must give the states and replies that they gave then. Each file in
-//! `tests/logs/` has a first state, and entries with the digest after each. `UPDATE_GOLDEN=1` writes missing files, and
-//! never changes an existing one.
+//! Logs of earlier feature levels must give the states and replies that they gave then. A log in `tests/logs/` has a
+//! first state, and entries with the digest after each. `UPDATE_GOLDEN=1` writes missing files, and never changes an
+//! existing one.
+
+mod conversions;
 
 use super::{moves::Dice, *};
 use bincode::{
@@ -15,17 +17,35 @@ type FrozenLog = (Vec<(RecordKey, Record)>, Vec<(Entry, [u8; 4])>);
 
 #[test]
 fn logs_of_older_levels_replay_unchanged() {
-    for (level, raised) in [(14, 15), (16, 17), (18, 19), (20, 20), (21, 21), (22, 22), (23, 23), (24, 24)] {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/logs/level-{level}.bin"));
-        if !path.exists() && std::env::var_os("UPDATE_GOLDEN").is_some() {
-            fs::write(&path, encode_to_vec(generated(level, raised), standard()).unwrap()).unwrap();
-        }
-        let (first, entries): FrozenLog = decode_from_slice(&fs::read(path).unwrap(), standard()).unwrap().0;
-        let mut state = State::from_records(first).unwrap();
-        for (number, (entry, digest)) in entries.iter().enumerate() {
-            assert_eq!(digest_after(&mut state, entry), *digest, "level {level}, entry {number}: {entry:?}");
-        }
+    let levels = [(14, 15), (16, 17), (18, 19), (20, 20), (21, 21), (22, 22), (23, 23), (24, 24), (25, 25)];
+    for (level, raised) in levels {
+        let bytes = frozen(&format!("level-{level}"), || encode_to_vec(generated(level, raised), standard()).unwrap());
+        replay(&format!("level {level}"), decode_from_slice(&bytes, standard()).unwrap().0);
     }
+}
+
+fn frozen(name: &str, generate: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/logs/{name}.bin"));
+    if !path.exists() && std::env::var_os("UPDATE_GOLDEN").is_some() {
+        fs::write(&path, generate()).unwrap();
+    }
+    fs::read(path).unwrap()
+}
+
+fn replay(name: &str, (first, entries): FrozenLog) {
+    let mut state = State::from_records(first).unwrap();
+    for (number, (entry, digest)) in entries.iter().enumerate() {
+        assert_eq!(digest_after(&mut state, entry), *digest, "{name}, entry {number}: {entry:?}");
+    }
+}
+
+/// The log of what `play` does to a shop.
+fn recorded(mut shop: Shop, play: impl FnOnce(&mut Shop)) -> FrozenLog {
+    let mut state = shop.state.clone();
+    shop.log.clear();
+    play(&mut shop);
+    let first = state.records().collect();
+    (first, shop.log.iter().map(|entry| (entry.clone(), digest_after(&mut state, entry))).collect())
 }
 
 /// Applies an entry, and digests its replies and all records that it has changed.
@@ -37,16 +57,14 @@ fn digest_after(state: &mut State, entry: &Entry) -> [u8; 4] {
 }
 
 fn generated(level: u32, raised: u32) -> FrozenLog {
-    let (mut shop, mut dice) = (Shop::at_level(level, 5, Window::Hour, ""), Dice::new(level.into()));
-    let (mut state, mut held) = (shop.state.clone(), Vec::new());
-    shop.log.clear();
-    for number in 0..600 {
-        match number {
-            200 => shop.write(Command::RaiseFeatureLevel { level: raised }),
-            550 => shop.restore(8),
-            _ => shop.play(&mut dice, &mut held),
+    let (mut dice, mut held) = (Dice::new(level.into()), Vec::new());
+    recorded(Shop::at_level(level, 5, Window::Hour, ""), |shop| {
+        for number in 0..600 {
+            match number {
+                200 => shop.write(Command::RaiseFeatureLevel { level: raised }),
+                550 => shop.restore(8),
+                _ => shop.play(&mut dice, &mut held),
+            }
         }
-    }
-    let first = state.records().collect();
-    (first, shop.log.iter().map(|entry| (entry.clone(), digest_after(&mut state, entry))).collect())
+    })
 }
