@@ -213,8 +213,8 @@ fn a_short_excursion_of_all_clocks_leaves_no_trace() {
         let created = ctl.json_soon(&["keys", "create", "--consumer", "acme", "--expires", life]);
         get("/free").key(text(&created, "key"))
     };
-    let (expired, expiring) = (key("1s"), key("30s"));
-    for (step_ms, call) in [(40_000, expiring), (50 * MINUTE_MS, with_token(0))] {
+    let (expired, expiring) = (key("1s"), key("90s"));
+    for (step_ms, call) in [(100_000, expiring), (50 * MINUTE_MS, with_token(0))] {
         tell_all(&cluster, step_ms);
         wait_for_status(&cluster, &call, 401);
         assert!(ahead_ms(&cluster).0 < 1_000, "the date has followed a step of {step_ms} ms");
