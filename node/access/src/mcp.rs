@@ -13,12 +13,13 @@ use crate::{
     problem::{ProblemType, Rejection},
     target, traded,
 };
-use http::header;
+use http::{HeaderName, header};
 use machine::resource::Kind;
 use parking_lot::Mutex;
 use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
+    document::Per,
     route::{conditions::ConditionOutcome, mcp::OTHER_TOOLS},
     table::RouteMatch,
 };
@@ -26,6 +27,8 @@ use tokens::TokenError;
 
 /// The method that calls a tool.
 pub const TOOL_CALL: &str = "tools/call";
+/// The beginning of the headers that mirror the arguments of a tool.
+pub const PARAM_HEADERS: &str = "mcp-param-";
 
 /// The parts of a JSON-RPC message that select its route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,13 +39,15 @@ pub struct McpMessage {
     pub tool: Option<String>,
     /// Whether the response can have the result of an earlier tool call.
     pub fetches_result: bool,
+    /// Whether the server may run the tool with other arguments than the `Mcp-Param-*` headers show.
+    pub has_unchecked_params: bool,
 }
 
 impl McpMessage {
     /// The call of a tool.
     #[must_use]
     pub fn calling(tool: &str) -> Self {
-        Self { method: Some(TOOL_CALL.to_owned()), tool: Some(tool.to_owned()), fetches_result: false }
+        Self { method: Some(TOOL_CALL.to_owned()), tool: Some(tool.to_owned()), ..Self::default() }
     }
 }
 
@@ -72,8 +77,19 @@ fn group_of(
     let mut listed = groups().filter_map(|(index, _)| mcp_of(index)).flat_map(|mcp| &mcp.tools);
     let wanted = if listed.any(|listed| is_read_alike(listed, tool)) { tool } else { OTHER_TOOLS };
     let (inputs, mut trials) = (lookup.request.inputs(), CallerTrials::default());
-    let mut listing = groups().filter(|(index, _)| mcp_of(*index).is_some_and(|mcp| mcp.lists(wanted)));
-    let found = listing.find_map(|(index, conditional)| {
+    let listing = || groups().filter(|(index, _)| mcp_of(*index).is_some_and(|mcp| mcp.lists(wanted)));
+    // A client can also leave a header out, so every condition counts, met or not.
+    let tests_params = |index: usize| {
+        let conditions = compiled.routes.get(index).and_then(|route| route.conditions());
+        conditions.is_some_and(|all| all.headers().any(is_param))
+    };
+    if has_unchecked_params(lookup.request)
+        && (listing().any(|(index, _)| tests_params(index))
+            || compiled.table.find_any(&target.host, &target.path, tests_params).is_some())
+    {
+        return Err(unchecked_params());
+    }
+    let found = listing().find_map(|(index, conditional)| {
         match conditional.map(|tried| trials.check(lookup, tried, &target.path, &inputs)) {
             None | Some(ConditionOutcome::Met) => Some(RouteMatch::Route(index)),
             Some(ConditionOutcome::Ambiguous(condition)) => Some(RouteMatch::Ambiguous(condition)),
@@ -127,7 +143,25 @@ pub(crate) fn decide<'s>(
     if group.cors.is_some() && !allows_origin(group, request) {
         return Err(denied(group, caller, FOREIGN_ORIGIN));
     }
+    if has_unchecked_params(request) && charges_by_params(group) {
+        return Err(denied(group, caller, unchecked_params()));
+    }
     for_server(compiled, base, group, decide_on(lookup, (group, base.index), unidentified))
+}
+
+fn has_unchecked_params(request: &AccessRequest<'_>) -> bool {
+    request.mcp.is_some_and(|message| message.has_unchecked_params)
+}
+
+fn is_param(name: &HeaderName) -> bool {
+    name.as_str().starts_with(PARAM_HEADERS)
+}
+
+/// Whether an `Mcp-Param-*` header selects a bucket of one of the route's limits, or states a cost.
+fn charges_by_params(route: &CompiledRoute) -> bool {
+    let mut counted = route.limits.iter().chain(route.anonymous_limits.iter().flatten()).flat_map(|limit| &limit.per);
+    counted.any(|per| matches!(per, Per::Header(name) if is_param(name)))
+        || route.reserving_headers().into_iter().any(is_param)
 }
 
 /// Applies the `resource` and `scopes` of a server to the decision on one of its routes.
@@ -174,6 +208,11 @@ fn has_foreign_token(compiled: &Compiled, route: &CompiledRoute, caller: &Identi
 
 const FOREIGN_ORIGIN: Rejection = Rejection::new(ProblemType::Forbidden, Reason::McpOrigin);
 const MASKED_RESULT: Rejection = Rejection::new(ProblemType::Forbidden, Reason::McpMaskedResult);
+
+fn unchecked_params() -> Rejection {
+    Rejection::new(ProblemType::BadRequest, Reason::McpHeaderMismatch)
+        .telling("this tool needs MCP revision 2026-07-28, and Base64 only in Mcp-Param-* values that require it")
+}
 
 /// The gateway's own origin is no exception: after DNS rebinding, a foreign page has it.
 fn allows_origin(route: &CompiledRoute, request: &AccessRequest<'_>) -> bool {

@@ -112,7 +112,7 @@ async fn pass(
                         Box::pin(mcp::read(context, access, parts, incoming)).await?;
                         continue;
                     }
-                    mcp::note_tools(context, &access, &target, &parts.headers);
+                    mcp::note_caller(context, &access, &target, &parts.headers);
                 }
                 arrived_uri = Box::new(parts.uri.clone());
                 let target = target.detached(&arrived_uri);

@@ -369,7 +369,8 @@ reasons! {
             "The request is not one unambiguous [MCP message](mcp.md#messages): for example a batch, a repeated member, a compressed body or a WebSocket.",
             "Send one uncompressed JSON object in UTF-8, with POST.";
         McpHeaderMismatch: "mcp-header-mismatch", "400", NoSetting,
-            "`Mcp-Method` or `Mcp-Name` is repeated, or differs from the body.", "Send the values of the body, once.";
+            "`Mcp-Method` or `Mcp-Name` is repeated, or differs from the body. Or a condition or limit reads an [`Mcp-Param-*` header](mcp.md#arguments-in-headers) that the server would not check.",
+            "Send the values of the body, once. For such a tool, use a client of revision 2026-07-28.";
         McpOrigin: "mcp-origin", "403", Line(Route, "cors: { origins: [ORIGIN] }"),
             "The route's `cors` does not list the request's `Origin`.", "Call from a listed origin.";
         McpToolNotListed: "mcp-tool-not-listed", "403", Line(OtherRoute, "mcp: { tools: [TOOL] }"),

@@ -68,6 +68,8 @@ pub(crate) struct McpFacts {
     pub(crate) has_tasks: bool,
     /// The tools that the caller is shown, if the response may list them.
     pub(crate) tools: Option<ShownTools>,
+    /// Whether another caller may get another result, because of a mask, a split or the choice of the route.
+    pub(crate) is_personal: bool,
     /// The settings of the server's base route.
     pub(crate) base: McpRoute,
     /// The name of the base route.

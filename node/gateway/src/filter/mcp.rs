@@ -1,5 +1,5 @@
-//! Changes the response of an MCP server for its caller: the ids of sessions and tasks get the tag of their target, and a
-//! list of tools loses those that the caller may not call.
+//! Changes the response of an MCP server for its caller: the ids of sessions and tasks get the tag of their target, a
+//! list of tools loses those that the caller may not call, and a result that differs by caller becomes `private`.
 
 use super::FilterContext;
 use crate::{
@@ -23,8 +23,9 @@ pub(super) fn change(cx: &mut FilterContext<'_>, response: &mut Response<Filtere
     let target = cx.target_tag();
     let Some(facts) = cx.mcp() else { return Ok(()) };
     let (ids, tools, has_tasks) = (std::mem::take(&mut facts.ids), facts.tools.take(), facts.has_tasks);
+    let is_personal = facts.is_personal || tools.is_some();
     ids.tag_session(target, response.headers_mut());
-    if (tools.is_none() && !has_tasks) || !response.status().is_success() || response.body().is_end_stream() {
+    if (!is_personal && !has_tasks) || !response.status().is_success() || response.body().is_end_stream() {
         return Ok(());
     }
     let is_stream = match &*media::media_type(response.headers()).0 {
@@ -37,7 +38,11 @@ pub(super) fn change(cx: &mut FilterContext<'_>, response: &mut Response<Filtere
     response.headers_mut().remove(header::ETAG);
     response.headers_mut().remove(header::TRAILER);
     response.body_mut().pipe(MessageEditor::new(is_stream, cx.held(), move |message| {
-        let mut edits = tools.as_ref().and_then(|tools| list_edits(tools, message)).unwrap_or_default();
+        let mut edits = Vec::from_iter(tools.as_ref().and_then(|tools| list_edit(tools, message)));
+        if is_personal {
+            // A client may share a public result among its users.
+            edits.extend(member(message, &["result", "cacheScope"]).map(|scope| TextEdit::string(scope, "private")));
+        }
         if has_tasks {
             edits.extend(ids.tag_tasks(target, message));
         }
@@ -47,18 +52,14 @@ pub(super) fn change(cx: &mut FilterContext<'_>, response: &mut Response<Filtere
 }
 
 /// `None` if the message is no list of tools.
-fn list_edits(shown: &ShownTools, message: JsonSpan<'_>) -> Option<Vec<TextEdit>> {
-    let result = member(message, &["result"])?;
-    let tools = member(result, &["tools"])?;
+fn list_edit(shown: &ShownTools, message: JsonSpan<'_>) -> Option<TextEdit> {
+    let tools = member(message, &["result", "tools"])?;
     let kept = tools.items().filter_map(|tool| match shown.listing(&member(tool, &["name"])?.string()?) {
         ToolListing::Hidden => None,
         ToolListing::Whole => Some(tool.text.to_vec()),
         ToolListing::Masked => Some(without_output_schema(tool)),
     });
-    let mut edits = vec![TextEdit::new(tools, enclosed(b"[", kept, b"]"))];
-    // A client may share a public list among its users.
-    edits.extend(member(result, &["cacheScope"]).map(|scope| TextEdit::string(scope, "private")));
-    Some(edits)
+    Some(TextEdit::new(tools, enclosed(b"[", kept, b"]")))
 }
 
 /// Clients fail a call whose result does not match the schema, as `"***"` in place of a number does not.

@@ -7,15 +7,21 @@ pub(crate) mod ids;
 #[cfg(test)]
 mod tests;
 
-use access::mcp::{McpMessage, TOOL_CALL, is_read_alike};
+use access::mcp::{McpMessage, PARAM_HEADERS, TOOL_CALL, is_read_alike};
 use base64::{Engine, prelude::BASE64_STANDARD};
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, header};
+use resources::route::conditions::is_alike;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 use std::fmt;
 
 /// Maximum bytes of a method or of a tool's name, which is compared with every listed one.
 const NAME_BYTES_MAX: usize = 512;
+
+const VERSION_HEADER: &str = "mcp-protocol-version";
+/// The revisions in which a server must compare the `Mcp-Param-*` headers with the arguments. A server may take an
+/// unknown revision for an old one.
+const CHECKING_REVISIONS: [&str; 1] = ["2026-07-28"];
 
 /// The members that must be spelled exactly, and appear at most once.
 const OF_MESSAGE: [&str; 4] = ["id", "method", "params", "jsonrpc"];
@@ -70,7 +76,7 @@ impl JsonRpcMessage {
             _ => Value::Null,
         };
         let fetches_result = method.as_deref().is_some_and(|method| fetches_result(method, text));
-        Ok(Self { message: McpMessage { method, tool, fetches_result }, id, names })
+        Ok(Self { message: McpMessage { method, tool, fetches_result, has_unchecked_params: false }, id, names })
     }
 
     /// The header that is repeated, has a second spelling, or disagrees with the message, if there is one. Older clients send neither.
@@ -78,13 +84,8 @@ impl JsonRpcMessage {
         let mirrored = [("Mcp-Method", self.message.method.as_slice()), ("Mcp-Name", self.names.as_slice())];
         mirrored.into_iter().find_map(|(header, allowed)| {
             // CGI and WSGI servers read `Mcp_Name` as `Mcp-Name`.
-            let is_alike =
-                |(one, own): (u8, u8)| one.eq_ignore_ascii_case(&own) || own == b'-' && one.is_ascii_punctuation();
-            let is_respelled = |name: &str| {
-                name.len() == header.len()
-                    && !name.eq_ignore_ascii_case(header)
-                    && name.bytes().zip(header.bytes()).all(is_alike)
-            };
+            let is_respelled =
+                |name: &str| is_alike(name.as_bytes(), header.as_bytes()) && !name.eq_ignore_ascii_case(header);
             if headers.keys().any(|name| is_respelled(name.as_str())) {
                 return Some(header);
             }
@@ -93,6 +94,29 @@ impl JsonRpcMessage {
             (!agrees || values.next().is_some()).then_some(header)
         })
     }
+}
+
+/// Whether the server will reject a call whose arguments differ from its `Mcp-Param-*` headers, as the gateway reads them.
+pub(crate) fn are_params_checked(headers: &HeaderMap) -> bool {
+    let is_version = |name: &[u8]| is_alike(name.trim_ascii(), VERSION_HEADER.as_bytes());
+    let mut versions = headers.iter().filter(|(name, _)| is_version(name.as_ref()));
+    let is_checking = versions
+        .next()
+        .is_some_and(|(name, value)| name == VERSION_HEADER && CHECKING_REVISIONS.iter().any(|known| value == known));
+    // The server does not get a header that `Connection` lists.
+    let mut dropped =
+        headers.get_all(header::CONNECTION).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    let mut params = headers.iter().filter(|(name, _)| name.as_str().starts_with(PARAM_HEADERS));
+    is_checking && versions.next().is_none() && !dropped.any(is_version) && !params.any(|(_, it)| is_disguised(it))
+}
+
+/// Whether a value is in Base64 without need. The server would decode it, and a condition or a limit would not.
+fn is_disguised(value: &HeaderValue) -> bool {
+    let is_encoded = |text: &[u8]| text.get(..9).is_some_and(|start| start.eq_ignore_ascii_case(b"=?base64?"));
+    let needs_encoding = |text: String| {
+        text.trim() != text || is_encoded(text.as_bytes()) || text.bytes().any(|byte| !(b' '..=b'~').contains(&byte))
+    };
+    is_encoded(value.as_bytes()) && !decoded(value).filter(|text| value != text).is_some_and(needs_encoding)
 }
 
 /// Whether a message asks for the result of a task, or subscribes to it. Servers differ in which of two equal members

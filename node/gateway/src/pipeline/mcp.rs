@@ -11,7 +11,7 @@ use crate::{
     io::held::HeldBytes,
     message::{
         mcp::{
-            JsonRpcMessage,
+            JsonRpcMessage, are_params_checked,
             ids::{self, SESSION_ID, SentIds},
         },
         media,
@@ -25,7 +25,7 @@ use crate::{
 };
 use access::{
     RouteLookup, Stage,
-    mcp::{ShownTools, TOOL_CALL},
+    mcp::{McpMessage, ShownTools, TOOL_CALL},
     problem::{INSUFFICIENT_SCOPE, ProblemType, Rejection},
     target::RequestTarget,
 };
@@ -103,13 +103,14 @@ pub(super) async fn read(
     let affinity = (has_session || has_tasks).then(|| caller().max(1));
     let (base_name, base) = (base.route.name.clone(), base.route.mcp().cloned().unwrap_or_default());
     context.facts.mcp = Some(Box::new(McpFacts {
-        message: read.message,
+        message: McpMessage { has_unchecked_params: !are_params_checked(&parts.headers), ..read.message },
         id: read.id,
         reads_errors: reads_errors(parts),
         affinity,
         ids,
         has_tasks,
         tools: None,
+        is_personal: false,
         base,
         base_name,
     }));
@@ -125,15 +126,21 @@ pub(super) async fn read(
     Ok(())
 }
 
-/// Decides which tools the caller is shown, if the response may list them. A resumed stream may.
+/// Notes how the response depends on the caller: whether others may get another result, and which tools it is shown, if
+/// the response may list them. A resumed stream may.
 #[inline(never)]
-pub(super) fn note_tools(
+pub(super) fn note_caller(
     context: &mut RequestContext,
     base: &AuthorizedRequest<'_>,
     target: &RequestTarget<'_>,
     headers: &HeaderMap,
 ) {
-    let method = context.facts.mcp.as_ref().and_then(|facts| facts.message.method.as_deref());
+    let Some(facts) = &mut context.facts.mcp else { return };
+    // No cache keeps the result of a call.
+    facts.is_personal = facts.message.tool.is_none()
+        && (base.state.filters.varies()
+            || context.record.snapshot.plan.compiled.vary(&target.host, &target.path).is_some());
+    let method = facts.message.method.as_deref();
     if !method.map_or_else(|| headers.contains_key("last-event-id"), |method| method == "tools/list") {
         return;
     }

@@ -95,6 +95,11 @@ impl RouteFilters {
         self.inspects
     }
 
+    /// Whether the route's options make its responses depend on more than the URL.
+    pub(crate) fn varies(&self) -> bool {
+        self.list.iter().any(|filter| matches!(filter, Filter::Vary(_)))
+    }
+
     /// Whether a caller with these masks may open a WebSocket.
     pub(crate) fn allows_websocket(&self, masks: ActiveMasks) -> bool {
         !self.list.iter().any(|filter| filter.needs(masks).excludes_websockets)

@@ -42,6 +42,7 @@ mod limits;
 mod long_responses;
 mod loops;
 mod masking;
+mod mcp_callers;
 mod method_overrides;
 mod oracle;
 mod passwords;

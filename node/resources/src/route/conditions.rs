@@ -140,7 +140,7 @@ impl RouteConditions {
     }
 
     /// The headers that the conditions test.
-    pub(crate) fn headers(&self) -> impl Iterator<Item = &HeaderName> {
+    pub fn headers(&self) -> impl Iterator<Item = &HeaderName> {
         self.0.iter().filter_map(|condition| match &condition.subject {
             ConditionSubject::Header(name) => Some(name),
             _ => None,

@@ -1,0 +1,80 @@
+//! What an MCP server and a client's cache must not be trusted with: mirrored arguments, and results for one caller.
+
+use crate::harness::*;
+use http::{Request, Response};
+use serde_json::json;
+
+const CURRENT: (&str, &str) = ("mcp-protocol-version", "2026-07-28");
+const OLDER: (&str, &str) = ("mcp-protocol-version", "2025-11-25");
+const EU: (&str, &str) = ("mcp-param-region", "eu");
+
+/// A server whose every result is `public`, behind routes in which `ON` stands for its path.
+async fn start(routes: &str) -> (Cluster, Upstream, String) {
+    let upstream = Upstream::start(|_| async {
+        let body = json!({ "result": { "pin": "4711", "cacheScope": "public" } }).to_string();
+        Response::builder().header("content-type", "application/json").body(full(body)).unwrap()
+    })
+    .await;
+    let text = format!(
+        "upstreams: {{ u: {{ targets: ['{}'] }} }}
+consumers: {{ acme: {{ roles: [admin] }} }}
+limits: {{ regions: {{ rate: 100/s, per: 'header:Mcp-Param-Region', scope: node }} }}
+routes:
+{routes}",
+        upstream.url()
+    );
+    let mut cluster = Cluster::start(&text.replace("ON", "paths: [/mcp], upstream: u, policies: off")).await;
+    let key = cluster.create_key("acme", None, &[]).await.text().to_string();
+    (cluster, upstream, key)
+}
+
+async fn send(cluster: &Cluster, key: &str, (method, name): (&str, &str), headers: &[(&str, &str)]) -> Reply {
+    let request = Request::post("/mcp").header("x-api-key", key);
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    let body = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": { "name": name } });
+    ask(cluster.address(), request.body(full(body.to_string())).unwrap()).await
+}
+
+#[tokio::test]
+async fn a_mirrored_argument_counts_only_if_the_server_checks_it() {
+    let (cluster, _upstream, key) = start(
+        "  base: { ON, mcp: {} }
+  us: { ON, mcp: { tools: [run] }, match: { headers: { Mcp-Param-Region: us } } }
+  elsewhere: { ON, mcp: { tools: [run] } }
+  counted: { ON, mcp: { tools: [count] }, limits: [regions] }
+  plain: { ON, mcp: { tools: [plain] } }",
+    )
+    .await;
+    for (headers, is_checked) in [
+        (vec![CURRENT, EU], true),
+        (vec![CURRENT, (EU.0, "=?base64?w6k=?=")], true),
+        (vec![CURRENT, (EU.0, "=?base64?dXM=?=")], false),
+        (vec![OLDER, EU], false),
+        (vec![OLDER], false),
+        (vec![EU], false),
+        (vec![(CURRENT.0, "2099-01-01"), EU], false),
+        (vec![CURRENT, OLDER, EU], false),
+        (vec![CURRENT, ("mcp_protocol_version", OLDER.1), EU], false),
+        (vec![CURRENT, ("connection", "MCP-Protocol-Version"), EU], false),
+    ] {
+        for tool in ["run", "count", "plain"] {
+            let reply = send(&cluster, &key, ("tools/call", tool), &headers).await;
+            let expected = if is_checked || tool == "plain" { (200, None) } else { (400, Some(-32020)) };
+            assert_eq!((reply.status.as_u16(), reply.json()["error"]["code"].as_i64()), expected, "{tool} {headers:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_result_that_differs_by_caller_is_private() {
+    for (routes, scope) in [
+        ("  base: { ON, mcp: {}, mask: [{ fields: [result.pin], unless_roles: [admin] }] }", "private"),
+        ("  base: { ON, mcp: {}, mask: [{ fields: [result.pin], unless_permitted: SEE-PIN }] }", "private"),
+        ("  base: { ON, mcp: {} }\n  admins: { ON, mcp: {}, match: { role: admin } }", "private"),
+        ("  base: { ON, mcp: {}, mask: [{ fields: [result.pin] }] }", "public"),
+    ] {
+        let (cluster, _upstream, key) = start(routes).await;
+        let reply = send(&cluster, &key, ("resources/read", ""), &[CURRENT]).await;
+        assert_eq!(reply.json()["result"]["cacheScope"], scope, "{routes}");
+    }
+}
