@@ -386,14 +386,15 @@ impl Identity {
         self.token()?.subject().map(|subject| &**subject)
     }
 
-    /// The roles that policies see: the consumer's roles plus those listed in the token.
+    /// The roles that policies see: the consumer's roles plus the further ones that the token lists.
     #[must_use]
     pub fn roles(&self) -> Vec<&str> {
         let own = match &self.caller {
             Caller::Consumer(consumer) => Some(&consumer.roles),
             Caller::Subject(_) => None,
         };
-        own.into_iter().flatten().map(Name::as_str).chain(self.listed_roles()).collect()
+        let own = || own.into_iter().flatten().map(Name::as_str);
+        own().chain(self.listed_roles().filter(|listed| own().all(|role| role != *listed))).collect()
     }
 
     /// The roles listed in the token.

@@ -1,7 +1,9 @@
 //! Credentials that a request carries beside the one that identified its caller. The upstream's operator could use them,
 //! so they are not forwarded. A credential that the gateway does not know may be the upstream's own, and stays.
+//! One of a team that the route does not accept is known too: it opens that team's routes.
 
-use super::{basic, teams};
+use super::basic;
+use crate::credential;
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
 use machine::Registry;
 use resources::{
@@ -19,7 +21,7 @@ pub fn take_credentials(
 ) -> Vec<HeaderValue> {
     match method {
         Method::ApiKey if !registry.keys_by_hash.is_empty() => {
-            let is_key = |text: &str| teams::imported_key(registry, compiled, route, text).is_some();
+            let is_key = |text: &str| registry.key_of_hash(&credential::hash_of_text(text)).is_some();
             let taken = route.key_headers.iter().flat_map(|place| {
                 take_if(headers, &place.name, |value| {
                     place.credential(value.as_bytes()).is_some_and(|text| is_key(&text))
@@ -36,18 +38,15 @@ pub fn take_credentials(
                 })
             };
             let is_trusted = |token: &str| {
-                let issuers = compiled.issuers.iter().map(|issuer| &issuer.settings);
-                tokens::names_issuer(token, issuers.filter(|issuer| compiled.accepts_issuer(route, &issuer.name)))
+                tokens::names_issuer(token, compiled.issuers.iter().map(|issuer| &issuer.settings))
                     || (may_be_opaque() && tokens::claimed_issuer(token).is_none())
             };
             take_if(headers, &AUTHORIZATION, |value| token_in(value).is_some_and(is_trusted))
         }
         Method::TokenIn(_, name) => take_if(headers, name, |_| true),
         Method::Basic => {
-            let key = basic::named_key(headers, registry);
-            take_if(headers, &AUTHORIZATION, |_| {
-                key.is_some_and(|key| compiled.accepts_consumer(route, key.consumer()))
-            })
+            let is_known = basic::named_key(headers, registry).is_some();
+            take_if(headers, &AUTHORIZATION, |_| is_known)
         }
         Method::ApiKey | Method::ClientCertificate | Method::TokenAt(..) | Method::KeyAt(_) | Method::All(_) => {
             Vec::new()

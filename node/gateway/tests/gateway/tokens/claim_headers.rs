@@ -31,3 +31,17 @@ async fn claims_become_headers_that_keep_different_values_apart() {
         assert_eq!(reply.received("x-token"), None, "a rule cannot read a credential that is not forwarded");
     }
 }
+
+#[tokio::test]
+async fn a_role_of_both_the_consumer_and_the_token_is_listed_once() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = start(&upstream).await;
+    let rules = "headers: { request: { set: { X-Roles: { from: roles } } } }";
+    cluster
+        .apply(&format!(
+            "routes: {{ v: {{ paths: [/v], upstream: u, authenticate: [token], policies: off, {rules} }} }}"
+        ))
+        .await;
+    let request = call("/v", &token(json!({ "azp": "acme", "roles": ["reader", "partner"] })));
+    assert_eq!(ask(cluster.address(), request).await.received("x-roles").as_deref(), Some("partner, reader"));
+}

@@ -156,3 +156,29 @@ async fn forward_key_forwards_the_key_and_not_the_token_beside_it() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_spare_credential_of_another_team_is_not_forwarded() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = start(&upstream, "api_key, basic", "upstream: u").await;
+    let text = "teams: { shop: {} }
+owners: { shop: [consumer/shop, issuer/shop] }
+consumers: { shop: {} }
+issuers: { app: { issuer: app, jwks_url: cluster, audiences: [a] }, shop: { issuer: shop, jwks_url: cluster, audiences: [a] } }
+routes: { r: { paths: [/r], upstream: u, policies: off, authenticate: [token, api_key, basic] } }";
+    cluster.apply(text).await;
+    let (consumer, hash) = (Name::new("shop").unwrap(), access::credential::hash_of_text("of-the-shop"));
+    let key = ImportedKey { id: KeyId([3; 10]), consumer, label: None, scopes: [].into(), hash, not_after: None };
+    cluster.command(Command::ImportKeys(vec![key])).await;
+    let (of_team, unknown) = (bearer(json!({ "iss": "shop" })), bearer(json!({ "iss": "upstream" })));
+    let alice = bearer(json!({}));
+    for (accepted, spare, stays) in [
+        (KEY, ("authorization", of_team.as_str()), false),
+        (KEY, BASIC, false),
+        (("authorization", alice.as_str()), (KEY.0, "of-the-shop"), false),
+        (KEY, ("authorization", unknown.as_str()), true),
+    ] {
+        let reply = ask(cluster.address(), request(&[accepted, spare])).await;
+        assert_eq!(reply.received(spare.0).is_some(), stays, "{spare:?}");
+    }
+}
