@@ -233,10 +233,10 @@ pub(crate) fn decide_on<'s>(
         let rejection = Rejection::new(ProblemType::BadRequest, Reason::AmbiguousMatch);
         return Err(denied.because(rejection.telling("the credential in the form selects another route")));
     }
-    let (readings, unidentified) = match readings::find(lookup, index) {
+    let (readings, unidentified) = match readings::find(lookup, (route, found)) {
         Ok(readings) => (readings, unidentified),
         Err(ReadingError::Path(error)) => return Err(denied.because(target::rejected_path(error))),
-        Err(ReadingError::Pending(error)) => (Vec::new(), Some(error)),
+        Err(ReadingError::Caller(error)) => (Vec::new(), unidentified.or(Some(error))),
     };
     if route.upstream.is_err() {
         return Err(denied.because(Rejection::new(ProblemType::RouteUnavailable, Reason::UnreadableDocument)));
@@ -271,7 +271,7 @@ pub(crate) fn decide_on<'s>(
     let permitted = if is_permitted {
         match readings.is_empty() {
             true => Ok(Box::default()),
-            false => readings::authorize(lookup, (route, found), readings, identity.as_ref(), &facts),
+            false => readings::authorize(lookup, route, readings, identity.as_ref(), &facts),
         }
     } else {
         Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermitted))

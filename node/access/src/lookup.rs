@@ -48,8 +48,8 @@ impl<'s> RouteLookup<'_, 's> {
     /// The route that the request would take if its canonical path were `path`. Fails if that depends on a credential
     /// that must be resolved first.
     pub(crate) fn at(self, path: &str) -> Result<RouteMatch<'s>, Unidentified> {
-        let (found, trials) = self.search(path, self.request.method, &self.request.inputs());
-        trials.pending.map_or(Ok(found), |(_, error)| Err(error))
+        let (found, mut trials) = self.search(path, self.request.method, &self.request.inputs());
+        trials.check_resolved().map(|()| found)
     }
 
     /// The route that would take another method of this request's caller.
@@ -124,6 +124,11 @@ impl<'c> CallerTrials<'c> {
         tried.conditions().unmet_by(identity.map(facts).as_ref()).map_or(outcome, ConditionOutcome::Unmet)
     }
 
+    /// Fails if the result of a lookup depends on a credential that must be resolved first.
+    pub(crate) fn check_resolved(&mut self) -> Result<(), Unidentified> {
+        self.pending.take().map_or(Ok(()), |(_, error)| Err(error))
+    }
+
     /// The route whose error takes the place of what was `found`: see [`RouteLookup::own`].
     pub(crate) fn failure(self, lookup: RouteLookup<'_, '_>, found: &RouteMatch<'_>) -> Option<(usize, Unidentified)> {
         let Self { pending, invalid, missing, .. } = self;
@@ -142,7 +147,7 @@ impl<'c> CallerTrials<'c> {
 }
 
 /// Identifies the caller without using up its proof of possession.
-fn try_identify(
+pub(crate) fn try_identify(
     rules: &Rules<'_>,
     route: &CompiledRoute,
     request: &AccessRequest<'_>,

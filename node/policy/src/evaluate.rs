@@ -150,6 +150,12 @@ impl RoutePolicies {
         self.context
     }
 
+    /// The patterns of `context.path` whose match can lead to a denial. Each is a list of texts with a wildcard between
+    /// each two, or is empty if the path is compared with something other than a literal.
+    pub fn denied_paths(&self) -> impl Iterator<Item = &[String]> {
+        self.sets.iter().flat_map(|set| &set.denied_paths).map(|pieces| &**pieces)
+    }
+
     /// Decides a request. Nothing is permitted by default.
     #[must_use]
     pub fn evaluate(&self, principal: &Principal<'_>, method: &str, request: &RequestAttributes<'_>) -> PolicyDecision {

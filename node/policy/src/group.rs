@@ -1,7 +1,7 @@
 //! Statements that are gathered once and shared. The statements for every route form one group, so a route costs only
 //! its own statements, however many general ones there are.
 
-use super::{ContextUse, Policy, Statement, action_uid};
+use super::{ContextUse, Policy, Statement, action_uid, denied_paths::DeniedPath};
 use cedar_policy::{ActionConstraint, Effect, EntityUid, PolicySet};
 use machine::Name;
 use std::{
@@ -30,6 +30,8 @@ pub struct StatementGroup {
 #[derive(Debug, Default)]
 pub(crate) struct StatementSet {
     pub(crate) cedar: PolicySet,
+    /// Those of the whole group, without duplicates.
+    pub(crate) denied_paths: Vec<DeniedPath>,
     /// The parts for a [`crate::PolicyOutlook`], made on first use.
     pub(crate) partition: OnceLock<Result<[Arc<Self>; 3], String>>,
     /// The actions that the statements name, found on first use.
@@ -46,7 +48,9 @@ impl StatementGroup {
     /// Gathers statements.
     pub fn new<'s>(statements: impl Iterator<Item = &'s Statement>) -> Self {
         let (mut group, mut all) = (Self::default(), PolicySet::new());
+        let mut denied_paths = BTreeSet::new();
         for statement in statements {
+            denied_paths.extend(statement.denied_paths.iter().cloned());
             let raise = |context: &mut ContextUse| *context = statement.context.max(*context);
             raise(&mut group.context);
             group.has_forbids |= !statement.permits();
@@ -62,7 +66,8 @@ impl StatementGroup {
                 group.error = Some(error.to_string());
             }
         }
-        Self { all: StatementSet::shared(all), ..group }
+        let all = StatementSet { cedar: all, denied_paths: Vec::from_iter(denied_paths), ..StatementSet::default() };
+        Self { all: Arc::new(all), ..group }
     }
 
     /// Whether any statement is a `forbid`.
@@ -94,7 +99,8 @@ impl StatementGroup {
             let explicit = self.all.cedar.policies().filter(|policy| {
                 policy.effect() == Effect::Forbid || !matches!(policy.action_constraint(), ActionConstraint::Any)
             });
-            PolicySet::from_policies(explicit.cloned()).map(StatementSet::shared).map_err(|error| error.to_string())
+            let cedar = PolicySet::from_policies(explicit.cloned()).map_err(|error| error.to_string())?;
+            Ok(Arc::new(StatementSet { cedar, denied_paths: self.all.denied_paths.clone(), ..StatementSet::default() }))
         });
         let named = self.context_by_action.get(&action_uid(action)).copied().unwrap_or_default();
         Ok((explicit.clone()?, named.max(self.context_of_forbids)))

@@ -7,6 +7,7 @@
 //! checks new policies against this vocabulary.
 
 mod compliance;
+mod denied_paths;
 mod evaluate;
 mod group;
 mod named;
@@ -76,6 +77,7 @@ pub struct Statement {
     pub context: ContextUse,
     /// The requests that it can match, if it is a `forbid`.
     pub reach: Option<ForbidReach>,
+    denied_paths: Vec<denied_paths::DeniedPath>,
 }
 
 impl Statement {
@@ -256,6 +258,7 @@ impl Policy {
                 scope: scope(&policy.resource_constraint()),
                 context: context_use(&json),
                 reach: (policy.effect() == Effect::Forbid).then(|| ForbidReach::of(&json)),
+                denied_paths: denied_paths::of(&json),
                 cedar: policy.new_id(PolicyId::new(id)),
             });
         }

@@ -163,11 +163,11 @@ impl ReachTest {
     }
 }
 
-fn text<'j>(json: &'j Value, pointer: &str) -> Option<&'j str> {
+pub(crate) fn text<'j>(json: &'j Value, pointer: &str) -> Option<&'j str> {
     json.pointer(pointer)?.as_str()
 }
 
-fn items(json: Option<&Value>) -> impl Iterator<Item = &Value> {
+pub(crate) fn items(json: Option<&Value>) -> impl Iterator<Item = &Value> {
     json.and_then(Value::as_array).into_iter().flatten()
 }
 

@@ -259,12 +259,12 @@ reasons! {
     "Policies, limits and suspensions" {
         NotPermitted: "not-permitted", "403", NoSetting,
             "No policy permits the request, or one forbids it.", "`quoratectl explain` names the policies.";
-        NotPermittedAsRead: "not-permitted-as-read", "403", NoSetting,
-            "Another reading of the ambiguous path is not permitted.",
-            "Send the plain path, or give both routes the same policies and guards.";
+        NotPermittedAsRead: "not-permitted-as-read", "403", Judgement,
+            "Another [reading of the path](http.md#ambiguous-paths) is not permitted, such as one in another letter case or with another ending.",
+            "Send the plain path, or permit both. If the server tells paths apart by letter case and a final slash, set `exact_paths: true` on its upstream.";
         GuardedAsRead: "guarded-as-read", "403", Judgement,
-            "Another reading of the ambiguous path matches a route with more guards.",
-            "Send the plain path, or give both routes the same policies and guards.";
+            "Another [reading of the path](http.md#ambiguous-paths) matches a route with more guards, or only routes for other methods.",
+            "Send the plain path, or give both routes the same guards. If the server tells paths apart by letter case and a final slash, set `exact_paths: true` on its upstream.";
         ForwardAuthDenied: "forward-auth-denied", "3xx, 4xx", NoSetting,
             "The route's [authorization service](forward-auth.md) refused the request.", "See the service's log.";
         ForwardAuthStatus: "forward-auth-status", "503", NoSetting,

@@ -94,6 +94,8 @@ pub struct Compiled {
     default_key_headers: Arc<[KeyHeader]>,
     /// Whether callers are restricted to routes of their own environment.
     separates_environments: bool,
+    /// Whether the cluster has [`Feature::LenientPaths`].
+    pub has_lenient_paths: bool,
     /// Documents that this release cannot read, and why.
     pub unreadable: Vec<String>,
     /// Whether the defaults let a node without a lease serve requests. This also applies to requests that match no
@@ -112,12 +114,14 @@ impl Compiled {
         next.follow_index(registry);
         next.defaults = defaults(registry, next.problems_of(Kind::Defaults));
         next.separates_environments = registry.has(Feature::Environments);
+        next.has_lenient_paths = registry.has(Feature::LenientPaths);
         next.compile_dependencies(registry, before, &changes.kinds);
         let index = next.index.clone();
         (next.issuers, next.issuer_revisions, next.introspections) =
             issuer::compile_all(registry, &index, before, next.problems_of(Kind::Issuer));
         let affects_all = changes.affects_all_policies
             || next.defaults != before.defaults
+            || next.has_lenient_paths != before.has_lenient_paths
             || next.separates_environments != before.separates_environments;
         next.compile_routes(registry, changes, affects_all);
         let places = (next.features.credential_headers(), next.features.credential_places());

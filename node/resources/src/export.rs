@@ -273,6 +273,7 @@ mod tests {
                     ca: None,
                     server_name,
                     host: if preserve { HostHeader::Preserve } else { HostHeader::Target },
+                    exact_paths: !preserve,
                     forward_token: preserve,
                     identity_token: preserve.then(|| Name::new("own").unwrap()),
                     credentials: credentials(preserve, connections_max),
@@ -325,6 +326,7 @@ mod tests {
                 forward_key: bits[2],
                 keep_request_id: false,
                 method_override: false,
+                exact_paths: false,
                 anonymous_limits: None,
                 forward_auth: None,
                 split_return: (!bits[1]).then(|| SplitReturn {

@@ -1,7 +1,7 @@
 //! The host and path patterns that routes match, and how their specificity is compared.
 
 use std::fmt;
-use strict_http::path;
+use strict_http::path::{self, spelling::folded};
 
 /// Maximum bytes of a pattern. People do not write longer ones.
 const PATTERN_BYTES_MAX: usize = 1024;
@@ -116,6 +116,35 @@ impl PathPattern {
         left.is_none().then_some(found)
     }
 
+    pub(crate) fn matches(&self, path: &str) -> bool {
+        fits(&self.shape, path)
+    }
+
+    /// Like [`Self::matches`], without regard to letter case.
+    pub(crate) fn matches_folded(&self, path: &str) -> bool {
+        fits(&folded(&self.shape), &folded(path))
+    }
+
+    /// A path that matches but for letter case, with its literals spelled as in the pattern.
+    pub(crate) fn respelled(&self, path: &str) -> String {
+        let mut out = String::with_capacity(path.len());
+        let count = self.catch_all.map_or(usize::MAX, |before| before + 2);
+        for (wanted, segment) in self.shape.split('/').zip(path.splitn(count, '/')).skip(1) {
+            out.push('/');
+            let Some(prefix) = wanted.strip_suffix("{*r}") else {
+                out.push_str(if wanted == "{p}" { segment } else { wanted });
+                continue;
+            };
+            out.push_str(prefix);
+            match segment.split_at_checked(prefix.len()) {
+                Some((start, rest)) if folded(start) == folded(prefix) => out.push_str(rest),
+                // The two cases of a letter can differ in length.
+                _ => out.push_str(folded(segment).get(folded(prefix).len()..).unwrap_or_default()),
+            }
+        }
+        out
+    }
+
     /// The value of a parameter in any spelling of a path that matches. All spellings have the same segments.
     pub fn value<'p>(&self, name: &str, spelled: &'p str) -> Option<&'p str> {
         let count = self.catch_all.map_or(usize::MAX, |before| before + 2);
@@ -171,6 +200,25 @@ impl PathPattern {
     pub const fn catch_all(&self) -> Option<usize> {
         self.catch_all
     }
+}
+
+/// Whether a route table matches a path by a pattern of this shape.
+pub(crate) fn fits(shape: &str, path: &str) -> bool {
+    let mut left = Some(path);
+    for wanted in shape.split('/') {
+        let Some(rest) = left else { return false };
+        if let Some(prefix) = wanted.strip_suffix("{*r}") {
+            return rest.starts_with(prefix);
+        }
+        let (segment, behind) = rest.split_once('/').map_or((rest, None), |(segment, behind)| (segment, Some(behind)));
+        // A parameter matches the empty segment of `//`, but not the end of `/a/`.
+        let is_matched = if wanted == "{p}" { !rest.is_empty() } else { wanted == segment };
+        if !is_matched {
+            return false;
+        }
+        left = behind;
+    }
+    left.is_none()
 }
 
 /// The name in a parameter segment: `id` for `{id}`, `{*id}` and `a{*id}`.

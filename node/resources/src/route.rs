@@ -25,6 +25,7 @@ pub(crate) mod priority;
 mod references;
 pub(crate) mod respond;
 pub(crate) mod rewrite;
+pub mod spellings;
 pub(crate) mod split;
 pub mod stem;
 pub(crate) mod translate;
@@ -132,6 +133,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         FieldSpec::new("usage", Is::List(&Is::Name), "Responds with the caller's own use of these limits, as JSON.")
             .since(Feature::Plans),
         destination::decide_only::FIELD,
+        destination::decide_only::EXACT_PATHS,
         FieldSpec::new("mirror", Is::Table(&mirror::MIRROR), "A second upstream that gets copies of requests.")
             .upstream_only(),
         FieldSpec::new(
@@ -249,6 +251,9 @@ pub struct Route {
     /// The path ambiguities that are permitted, although upstreams interpret them in different ways.
     #[serde(skip_serializing_if = "Ambiguities::is_empty")]
     pub paths_may_hold: Ambiguities,
+    /// Whether the server behind a `decide_only` route tells paths apart by letter case and a final slash.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub exact_paths: bool,
     /// Where requests go.
     #[serde(flatten)]
     pub destination: Destination,
@@ -407,6 +412,7 @@ impl DocumentReader<'_> {
             methods: methods.unwrap_or_default(),
             method_override: self.field(&fields, path, "method_override", Self::switch).unwrap_or_default(),
             paths_may_hold: self.field(&fields, path, "allow_in_path", Self::ambiguities).unwrap_or_default(),
+            exact_paths: self.field(&fields, path, "exact_paths", Self::switch).unwrap_or_default(),
             authenticate: self.field(&fields, path, "authenticate", Self::authenticate).unwrap_or_default(),
             accept_teams: self.field(&fields, path, "accept_teams", Self::accepted_teams).unwrap_or_default(),
             key_headers: self.field(&fields, path, "key_headers", Self::key_headers).unwrap_or_default(),
@@ -538,6 +544,8 @@ pub struct CompiledRoute {
     pub cost: u64,
     /// The path ambiguities that the route permits.
     pub paths_may_hold: Ambiguities,
+    /// Which other spellings of a request's path must be permitted too.
+    pub respelling: spellings::Respelling,
     /// How long a request may wait for the cluster. With `None`, it waits through a short fault.
     pub allowance_wait: Option<Duration>,
     /// The upstream, or why the route is unavailable. For a split, its first upstream. `Ok(None)` if the gateway
@@ -648,6 +656,7 @@ pub(crate) fn compile_route(
         deprecated: route.deprecated.as_ref().map(|deprecated| Arc::new(DeprecationHeaders::new(deprecated))),
         cost: route.cost.fixed(),
         paths_may_hold: route.paths_may_hold,
+        respelling: spellings::Respelling::None,
         allowance_wait: defaults.allowance_wait.map(Span::duration),
         upstream,
         source: source.clone(),

@@ -12,7 +12,10 @@
 //! The table is persistent: a clone shares all of it, and adding or removing a route copies only the way to its paths.
 
 mod conflicts;
+mod hosts;
 mod mcp;
+mod readings;
+mod spellings;
 mod text_map;
 mod tree;
 
@@ -21,17 +24,18 @@ use super::{
     pattern::{HostPattern, PathPattern},
     route::conditions::{ConditionInputs, ConditionOutcome, ConditionalPath, RouteCondition, RouteConditions},
 };
+use hosts::HostTrees;
 use http::{HeaderValue, Method};
 use machine::Name;
+use spellings::SpellingIndex;
 use std::{
     cmp::Reverse,
     collections::{BTreeSet, HashSet},
     sync::Arc,
 };
-use text_map::TextMap;
-use tree::PatternTree;
 
 pub(crate) use mcp::PathRoutes;
+pub use readings::PatternPlace;
 
 /// Maximum routes with conditions on one host and path. A request may be tested against each of them.
 pub(crate) const CONDITIONAL_ROUTES_MAX: usize = 256;
@@ -46,10 +50,8 @@ const METHOD_BYTES: usize = 16;
 /// All routes of a node.
 #[derive(Clone, Debug, Default)]
 pub struct RouteTable {
-    exact: TextMap<Arc<HostTable>>,
-    /// Wildcard hosts, keyed by domain.
-    below: TextMap<Arc<HostTable>>,
-    any: HostTable,
+    paths: HostTrees<Arc<MethodTable>>,
+    spellings: SpellingIndex,
     /// The number of routes that have a condition on a header or on the caller.
     header_readers: usize,
     /// The number of routes that have a condition on the caller.
@@ -57,8 +59,6 @@ pub struct RouteTable {
     /// The number of routes that have `mcp`.
     mcp_routes: usize,
 }
-
-type HostTable = PatternTree<Arc<MethodTable>>;
 
 /// The routes that share a host and a shape of path.
 #[derive(Clone, Debug, Default)]
@@ -126,6 +126,9 @@ impl RouteTable {
             let shared = shape.split('/').zip(previous.split('/')).take_while(|(own, other)| own == other).count();
             bytes += shape.split('/').skip(shared).map(|segment| NODE_BYTES + segment.len()).sum::<usize>();
             bytes += CANDIDATE_BYTES + methods.len() * METHOD_BYTES;
+            if spellings::has_capitals(shape) {
+                bytes += shape.split('/').skip(shared).map(|segment| NODE_BYTES + segment.len()).sum::<usize>();
+            }
             previous = shape;
         }
         bytes * hosts.len().max(1)
@@ -137,6 +140,7 @@ impl RouteTable {
         self.header_readers += usize::from(reads_headers(route));
         self.caller_readers += usize::from(reads_caller(route));
         self.mcp_routes += usize::from(route.mcp.is_some());
+        self.spellings.insert(index, route);
         let methods: Arc<[Method]> = route.methods.as_slice().into();
         for (place, path) in route.paths.iter().enumerate() {
             let conditional =
@@ -148,7 +152,7 @@ impl RouteTable {
                 path: place,
                 conditional: route.conditions.clone().map(conditional),
             };
-            self.edit(&route.hosts, path.shape(), &mut |slot| {
+            self.paths.edit(&route.hosts, path.shape(), &mut |slot| {
                 Arc::make_mut(slot.get_or_insert_default()).insert(choice.clone(), !route.tools().is_empty());
             });
         }
@@ -159,27 +163,15 @@ impl RouteTable {
         self.header_readers = self.header_readers.saturating_sub(usize::from(reads_headers(route)));
         self.caller_readers = self.caller_readers.saturating_sub(usize::from(reads_caller(route)));
         self.mcp_routes = self.mcp_routes.saturating_sub(usize::from(route.mcp.is_some()));
+        self.spellings.remove(index, route);
         for path in &route.paths {
-            self.edit(&route.hosts, path.shape(), &mut |slot| {
+            self.paths.edit(&route.hosts, path.shape(), &mut |slot| {
                 if let Some(MethodTable { choices, groups }) = slot.as_mut().map(Arc::make_mut) {
                     choices.retain(|choice| choice.route != index);
                     groups.retain(|group| group.route != index);
                 }
                 slot.take_if(|slot| slot.choices.is_empty() && slot.groups.is_empty());
             });
-        }
-    }
-
-    fn edit(&mut self, hosts: &[HostPattern], shape: &str, change: &mut dyn FnMut(&mut Option<Arc<MethodTable>>)) {
-        if hosts.is_empty() {
-            self.any.edit(shape, change);
-        }
-        for host in hosts {
-            let (tables, name) = match host {
-                HostPattern::Exact(name) => (&mut self.exact, name),
-                HostPattern::Below(domain) => (&mut self.below, domain),
-            };
-            tables.edit(name.as_bytes(), |table| HostTable::edit_child(table, shape, change));
         }
     }
 
@@ -217,7 +209,7 @@ impl RouteTable {
         method: &Method,
         mut check: impl FnMut(&'t ConditionalPath) -> ConditionOutcome<'t>,
     ) -> RouteMatch<'t> {
-        self.search(host, path, |slot| slot.choose(method, &mut check)).unwrap_or(RouteMatch::Nothing)
+        self.search(host, path, |slot| slot.choose(method, |_| true, &mut check)).unwrap_or(RouteMatch::Nothing)
     }
 
     /// Whether any route has a condition on the caller.
@@ -266,10 +258,7 @@ impl RouteTable {
     }
 
     fn slots(&self) -> Vec<&Arc<MethodTable>> {
-        let mut slots = Vec::new();
-        self.any.add_values(&mut slots);
-        self.exact.values().into_iter().chain(self.below.values()).for_each(|table| table.add_values(&mut slots));
-        slots
+        self.paths.values()
     }
 
     /// Visits the slots that match, the most specific first, until `visit` has a result.
@@ -280,35 +269,24 @@ impl RouteTable {
         path: &str,
         mut visit: impl FnMut(&'t MethodTable) -> Option<T>,
     ) -> Option<T> {
-        let mut of_host = |table: &'t HostTable| table.find_map(path, |slot| visit(slot));
-        if let Some(found) = self.exact.get(host.as_bytes()).and_then(|table| of_host(table)) {
-            return Some(found);
-        }
-        if !self.below.is_empty() {
-            let mut rest = host;
-            while let Some((_, domain)) = rest.split_once('.') {
-                if let Some(found) = self.below.get(domain.as_bytes()).and_then(|table| of_host(table)) {
-                    return Some(found);
-                }
-                rest = domain;
-            }
-        }
-        of_host(&self.any)
+        self.paths.find_map(host, |_, tree| tree.find_map(path, |slot| visit(slot)))
     }
 }
 
 impl MethodTable {
-    /// `None` if the request fails the conditions of every route here.
+    /// `None` if the request fails the conditions of every route here. A route that fails `counts` is absent.
     #[inline]
     fn choose<'t>(
         &'t self,
         method: &Method,
+        counts: impl Fn(usize) -> bool,
         check: &mut impl FnMut(&'t ConditionalPath) -> ConditionOutcome<'t>,
     ) -> Option<RouteMatch<'t>> {
         let takes = |choice: &&RouteCandidate| choice.methods.is_empty() || choice.methods.contains(method);
+        let choices = || self.choices.iter().filter(|choice| counts(choice.route));
         let mut outcome =
             |choice: &'t RouteCandidate| choice.conditional.as_deref().map_or(ConditionOutcome::Met, &mut *check);
-        for choice in self.choices.iter().filter(takes) {
+        for choice in choices().filter(takes) {
             match outcome(choice) {
                 ConditionOutcome::Met => return Some(RouteMatch::Route(choice.route)),
                 ConditionOutcome::Ambiguous(condition) => return Some(RouteMatch::Ambiguous(condition)),
@@ -316,7 +294,7 @@ impl MethodTable {
             }
         }
         let (mut allowed, mut seen) = (Vec::new(), BTreeSet::new());
-        for choice in self.choices.iter().filter(|choice| !takes(choice)) {
+        for choice in choices().filter(|choice| !takes(choice)) {
             if !matches!(outcome(choice), ConditionOutcome::Unmet(_)) {
                 allowed.extend(choice.methods.iter().filter(|method| seen.insert(method.as_str())));
             }
@@ -372,6 +350,7 @@ mod tests {
             forward_key: false,
             keep_request_id: false,
             method_override: false,
+            exact_paths: false,
             anonymous_limits: None,
             forward_auth: None,
             rewrite: None,
@@ -546,7 +525,7 @@ mod tests {
             assert!(matches!(table.find(&host, &path, &Method::GET), RouteMatch::Nothing));
             assert_eq!(found(&full, &host, &path, "GET"), index.to_string());
         }
-        assert!(table.any.is_empty() && table.exact.is_empty() && table.below.is_empty());
+        assert!(table.paths.is_empty());
     }
 
     #[test]

@@ -17,6 +17,7 @@
 //! route decides whether to reject them. See [`ambiguity`].
 
 pub mod ambiguity;
+pub mod spelling;
 pub mod stem;
 
 use ambiguity::Ambiguities;

@@ -199,6 +199,8 @@ features! {
     OwnOpenings: 25, "The upgrade from 0.8.0 counts only the current window's use after a jump of the date",
         "If the limit's window was edited, a subject with credit can lose the quota of one window.";
     LeaderZones: 26, "[Zones for the leader](operate.md#leader-zones)";
+    LenientPaths: 26, "403 for a path that differs from a better guarded one only in [letter case or a final slash](http.md#letter-case-and-final-slashes), unless its upstream has `exact_paths: true`. Less specific routes, and those for other servers, no longer guard an [ambiguous path](http.md#ambiguous-paths)",
+        "`/Admin` can bypass the route for `/admin` through a catch-all. Every route that a reading matches guards it.";
 }
 
 impl Feature {

@@ -50,6 +50,7 @@ mod paths;
 mod problems;
 mod proxied;
 mod public_urls;
+mod readings;
 mod refused_uploads;
 mod revoked;
 mod routing;

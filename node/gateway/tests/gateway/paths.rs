@@ -234,7 +234,7 @@ policies:
     ];
     for (passes, starts) in [
         (true, "/f/a /f/admins /f/dir/admin /f/like /g/a/b /f/a%2F..b"),
-        (false, "/f/admin /f//admin /f/;/admin /f/ad%256Din /f/ad%2509min /f/c%2B+ /f/p%2572e /g/a%5Ckeys /one/a"),
+        (false, "/f/admin /f//admin /f/;/admin /f/ad%256Din /f/ad%2509min /f/c%2B+ /f/p%2572e /g/a%5Ckeys /f/Masked"),
         (false, "/f/masked /f/written /f/host /j/secret /f/a%2F%252e. /f/a/%25c0%25ae. /f/a/..%2500b"),
     ] {
         for (start, slash) in starts.split(' ').flat_map(|start| ["%2F", "%255c", ";v/"].map(|slash| (start, slash))) {
@@ -243,6 +243,9 @@ policies:
                 assert_eq!(seen.as_ref(), passes.then_some(&target), "{status} for {target}");
             }
         }
+    }
+    for end in [&ends[0], &ends[3]] {
+        assert_eq!(over_http1(&cluster, &key, &format!("/one/a%2F{end}")).await.0, 200, "`strict` is less specific");
     }
 }
 

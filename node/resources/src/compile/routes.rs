@@ -55,7 +55,13 @@ impl Compiled {
             // A usable route whose document and policies are unchanged only needs its references resolved again.
             let known = self.routes.get(number).filter(|route| route.upstream.is_ok() && !changed.contains(&number));
             let indexed = self.index.routes.get(number);
-            let new = indexed.map(|route| Arc::new(self.compile_one(registry, number, route, known.map(Arc::as_ref))));
+            let new = indexed.map(|route| {
+                let mut route = self.compile_one(registry, number, route, known.map(Arc::as_ref));
+                if self.has_lenient_paths {
+                    route.respelling = route.needed_respelling();
+                }
+                Arc::new(route)
+            });
             if let Some(old) = self.routes.set(number, new.clone()) {
                 self.features.remove(&old);
             }

@@ -11,6 +11,7 @@ use machine::Name;
 use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs, version};
 use rustls_pki_types::ServerName;
 use std::{
+    collections::BTreeSet,
     net::IpAddr,
     sync::{Arc, LazyLock},
     time::Duration,
@@ -72,6 +73,10 @@ pub struct CompiledUpstream {
     pub requests_max: Option<RequestsMax>,
     /// Whether the upstream sees the client's `Host`.
     pub keeps_host: bool,
+    /// Whether the servers tell paths apart by letter case and a final slash.
+    pub(crate) exact_paths: bool,
+    /// The host and port of each target, as written.
+    pub(crate) servers: BTreeSet<(String, u16)>,
     /// Whether the caller's token is forwarded.
     pub forwards_token: bool,
     /// The issuer of the token that identifies the caller to the upstream.
@@ -241,6 +246,8 @@ impl CompiledUpstream {
             connection_age_max: or(upstream.connection_age_max, CONNECTION_AGE_MAX),
             requests_max: upstream.requests_max,
             keeps_host: upstream.host == HostHeader::Preserve,
+            exact_paths: upstream.exact_paths,
+            servers: upstream.targets.iter().map(|one| server_of(&one.target)).collect(),
             forwards_token: upstream.forward_token,
             identity_token: upstream.identity_token.clone(),
             credentials: upstream.credentials.clone(),
@@ -249,6 +256,11 @@ impl CompiledUpstream {
             remove_headers: upstream.remove_headers.clone(),
         })
     }
+}
+
+/// A host usually serves one application on both standard ports.
+fn server_of(target: &Target) -> (String, u16) {
+    (target.host.clone(), if target.port == 443 { 80 } else { target.port })
 }
 
 impl CompiledUpstream {

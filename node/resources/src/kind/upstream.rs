@@ -47,6 +47,9 @@ pub struct Upstream {
     /// Which `Host` the upstream sees.
     #[serde(skip_serializing_if = "HostHeader::is_default")]
     pub host: HostHeader,
+    /// Whether the servers tell paths apart by letter case and a final slash.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub exact_paths: bool,
     /// Whether the token that identified the caller is forwarded. The upstream could then use that token itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub forward_token: bool,

@@ -272,7 +272,7 @@ fn causes_of_fields(old: &CompiledRoute, new: &CompiledRoute) -> BTreeSet<Failur
         CompiledRoute(old, new)
         [authenticate] => Unauthenticated, Token, Forbidden, Limited, Upstream;
         [key_headers] => Unauthenticated;
-        [team] => Forbidden;
+        [team, respelling] => Forbidden;
         [allowance_wait] => Limited;
         [body_bytes_max, response_timeout, paths_may_hold] => Invalid, Upstream;
         // These act only during an isolation or a revocation.
@@ -293,7 +293,7 @@ fn causes_of_fields(old: &CompiledRoute, new: &CompiledRoute) -> BTreeSet<Failur
         except errors, deprecated, accept_teams,
         // These are compared in their compiled form, or by the caller.
         authenticate, key_headers, body_bytes_max, response_timeout, paths_may_hold, when_isolated, isolated_max,
-        on_revoke, headers
+        on_revoke, headers, exact_paths
     }
     causes
 }

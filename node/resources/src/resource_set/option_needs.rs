@@ -126,6 +126,7 @@ fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
         translate: _,
         response_timeout: _,
         priority: _,
+        exact_paths: _,
         // Compared with the limits' own settings in `limit.rs`.
         limits: _,
         cost: _,

@@ -100,6 +100,7 @@ impl CompiledRoute {
             methods: _,
             conditions: _,
             paths_may_hold: _,
+            exact_paths: _,
             authenticate: _,
             accept_teams: _,
             policies: _,

@@ -44,6 +44,7 @@ impl Route {
             conditions: _,
             mcp: _,
             paths_may_hold: _,
+            exact_paths: _,
             split_by: _,
             rewrite: _,
             headers: _,

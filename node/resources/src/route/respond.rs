@@ -112,7 +112,7 @@ pub struct TokenExchange {
 pub struct RedirectTarget {
     /// For example `https://{host}:8443`. Empty means the request's own origin.
     origin: String,
-    path: PathTemplate,
+    pub(super) path: PathTemplate,
     /// If set, replaces the request's query.
     query: Option<String>,
 }

@@ -1,9 +1,12 @@
 //! How a route relates to all paths with one [`PathStem`].
 
-use crate::{pattern::HostPattern, route::CompiledRoute};
+use crate::{
+    pattern::{HostPattern, PathPattern, fits},
+    route::CompiledRoute,
+};
 use http::Method;
 use policy::{ContextUse, RoutePolicies};
-use strict_http::path::stem::PathStem;
+use strict_http::path::{spelling::folded, stem::PathStem};
 
 /// Which of the paths with a stem a route matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,18 +20,25 @@ pub enum StemMatch {
 }
 
 impl CompiledRoute {
-    /// Which of the paths with this stem the route matches on `host`, for any method.
+    /// Which of the paths with this stem the route matches on `host`, for any method. `folded_stem` is its text in
+    /// lower case, if the server may ignore letter case and a final slash.
     #[must_use]
-    pub fn matches_stem(&self, host: &str, stem: PathStem<'_>) -> StemMatch {
+    pub fn matches_stem(&self, host: &str, stem: PathStem<'_>, folded_stem: Option<&str>) -> StemMatch {
         let route = &self.source.1;
-        let fits = |pattern: &HostPattern| match pattern {
+        let has_host = |pattern: &HostPattern| match pattern {
             HostPattern::Exact(name) => **name == *host,
             HostPattern::Below(domain) => host.strip_suffix(&**domain).is_some_and(|rest| rest.ends_with('.')),
         };
-        if !route.hosts.is_empty() && !route.hosts.iter().any(fits) {
+        if !route.hosts.is_empty() && !route.hosts.iter().any(has_host) {
             return StemMatch::Never;
         }
-        match route.paths.iter().map(|path| of_shape(path.shape(), stem)).max().unwrap_or(StemMatch::Never) {
+        let of_path = |path: &PathPattern| match of_shape(path.shape(), stem) {
+            StemMatch::Never if folded_stem.is_some_and(|text| may_respell(path, PathStem { text, ..stem })) => {
+                StemMatch::Depends
+            }
+            exact => exact,
+        };
+        match route.paths.iter().map(of_path).max().unwrap_or(StemMatch::Never) {
             StemMatch::Always if route.conditions.is_some() => StemMatch::Depends,
             other => other,
         }
@@ -47,6 +57,14 @@ impl CompiledRoute {
             // Such a rewrite adds readings: see `rewritten_alike`.
             && (route.rewrite.is_none() || route.paths.iter().all(|path| !path.splits_segment()))
     }
+}
+
+/// Whether a pattern may match another spelling of a path with this stem, which is in lower case.
+fn may_respell(pattern: &PathPattern, stem: PathStem<'_>) -> bool {
+    let shape = folded(pattern.shape());
+    // The rest of the path may vanish, and leave the stem's slash as a final one.
+    let is_whole = |bare: &str| pattern.catch_all().is_none() && fits(&shape, bare);
+    of_shape(&shape, stem) != StemMatch::Never || stem.text.strip_suffix('/').is_some_and(is_whole)
 }
 
 fn of_shape(shape: &str, stem: PathStem<'_>) -> StemMatch {

@@ -45,6 +45,14 @@ impl<V: Clone> TextMap<V> {
         }
     }
 
+    /// Visits the entries until `visit` gives `None`.
+    pub(super) fn try_each<'m>(&'m self, mut visit: impl FnMut(&[u8], &'m V) -> Option<()>) -> Option<()> {
+        match self {
+            Self::Listed(list) => list.iter().try_for_each(|(key, value)| visit(key, value)),
+            Self::Hashed(map) => map.iter().try_for_each(|(key, value)| visit(key, value)),
+        }
+    }
+
     /// Lets `change` add, replace or remove the value of a key.
     pub(super) fn edit(&mut self, key: &[u8], change: impl FnOnce(&mut Option<V>)) {
         let mut value = match self {

@@ -3,6 +3,7 @@
 
 use super::text_map::TextMap;
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use strict_http::path::stem::PathStem;
 
 /// The rank of a pattern without a catch-all. A catch-all ranks by the number of segments before it.
 const EXACT: usize = usize::MAX;
@@ -79,6 +80,49 @@ impl<V: Clone> PatternTree<V> {
             rank == EXACT
         });
         visit(best?.1).or_else(|| self.all_matches(path).into_iter().skip(1).find_map(|(_, value)| visit(value)))
+    }
+
+    /// Visits all patterns that match, in no particular order.
+    pub(super) fn each_match<'t>(&'t self, path: &str, mut visit: impl FnMut(&'t V)) {
+        let Some(path) = path.as_bytes().strip_prefix(b"/") else { return };
+        self.walk(path, 0, &mut |_, value| {
+            visit(value);
+            false
+        });
+    }
+
+    /// Visits the patterns that may match a path with this stem, which lacks its first slash, until `visit` gives `None`.
+    pub(super) fn try_stem<'t>(&'t self, stem: PathStem<'_>, visit: &mut dyn FnMut(&'t V) -> Option<()>) -> Option<()> {
+        let (segment, behind) = stem.text.split_once('/').map_or((stem.text, None), |(one, rest)| (one, Some(rest)));
+        let segment = segment.as_bytes();
+        let continues = |text: &[u8]| {
+            let added = text.strip_prefix(segment).filter(|_| behind.is_none());
+            added.is_some_and(|added| !stem.ends_word || matches!(added.first(), None | Some(b'%' | b';')))
+        };
+        self.rest.iter().try_for_each(&mut *visit)?;
+        for prefixes in self.prefixed.values() {
+            prefixes.try_each(|prefix, value| match segment.starts_with(prefix) || continues(prefix) {
+                true => visit(value),
+                false => Some(()),
+            })?;
+        }
+        let Some(text) = behind else {
+            self.literals.try_each(|key, child| if continues(key) { child.try_all(visit) } else { Some(()) })?;
+            return self.parameter.iter().try_for_each(|child| child.try_all(visit));
+        };
+        for child in self.literals.get(segment).into_iter().chain(&self.parameter) {
+            // The stem's last slash may be a final one.
+            child.end.iter().filter(|_| text.is_empty()).try_for_each(&mut *visit)?;
+            child.try_stem(PathStem { text, ..stem }, visit)?;
+        }
+        Some(())
+    }
+
+    fn try_all<'t>(&'t self, visit: &mut dyn FnMut(&'t V) -> Option<()>) -> Option<()> {
+        self.end.iter().chain(&self.rest).try_for_each(&mut *visit)?;
+        self.prefixed.values().try_for_each(|prefixes| prefixes.try_each(|_, value| visit(value)))?;
+        self.literals.try_each(|_, child| child.try_all(visit))?;
+        self.parameter.iter().try_for_each(|child| child.try_all(visit))
     }
 
     #[cold]

@@ -95,6 +95,14 @@ impl fmt::Display for Ambiguities {
 /// # Errors
 /// If a reading has a dot segment, or the readings would cost too much. [`super::stem`] describes those.
 pub fn readings(path: &str, spelled: Option<&str>) -> Result<Vec<String>, PathError> {
+    readings_within(path, spelled, READINGS_MAX)
+}
+
+/// Like [`readings`], with a lower maximum.
+///
+/// # Errors
+/// As that function.
+pub fn readings_within(path: &str, spelled: Option<&str>, count_max: usize) -> Result<Vec<String>, PathError> {
     if path.len() > PATH_BYTES_MAX {
         return Err(PathError::TooLong);
     }
@@ -115,7 +123,7 @@ pub fn readings(path: &str, spelled: Option<&str>) -> Result<Vec<String>, PathEr
         if readings.contains(&reading) {
             continue;
         }
-        if readings.len() > READINGS_MAX {
+        if readings.len() > count_max {
             return Err(PathError::TooLong);
         }
         check_reading(&reading)?;

@@ -54,7 +54,7 @@ choices!(
     RemoveSpelledKey, Public, AlwaysPublic, SetVary, Mask, MaskUnlessRole, MaskUnlessPermitted, Reveal, MaskVary, Cache,
     SharedCache, Compress, Mirror, Service, ForwardKey, ForwardToken, Http2Upstream, KeyHeader, Schema, Api, Firewall,
     OddPaths, EncodedPaths, Rewrite, Finish, AcceptShop, KeepId, Cors, Errors, Override, RetryOn, Sticky, CookiePaths, ServiceErrors,
-    ModelCut, ToolScopes, Harmless
+    ModelCut, ToolScopes, Harmless, ExactPaths, Elsewhere
 );
 choices!(
     /// A name that the resources mention.
@@ -64,7 +64,7 @@ choices!(
     /// Another way to write a name or a message. `spelling.rs` says to which names it applies.
     Twist: Capitals, Underscore, Dot, RivalFirst, RivalLast, Connection, Trailer, Escaped, Brackets, Semicolon,
     EncodedSlash, DoubleSlash, WithSecret, Utf7, Gzip, FormType, Chunks, Quotes, SplitCookies, Backslash, EscapedTwice,
-    SlashTwice
+    SlashTwice, FinalSlash
 );
 choices!(
     /// The body of a `POST`.
@@ -206,6 +206,13 @@ impl RouteSketch {
 
     pub const fn forwards(&self) -> bool {
         matches!(self.goal, Goal::Upstream | Goal::Split)
+    }
+
+    /// The servers that get the route's requests or their copies, as places in the rig's list of targets.
+    pub fn servers(&self) -> BTreeSet<usize> {
+        let is_mirrored = self.goal == Goal::Split || self.has(Opt::Mirror);
+        let used = [!self.has(Opt::Elsewhere), self.has(Opt::RetryOn), self.has(Opt::Elsewhere), is_mirrored];
+        (0..used.len()).filter(|at| self.forwards() && used[*at]).collect()
     }
 
     pub fn reads_body(&self) -> bool {

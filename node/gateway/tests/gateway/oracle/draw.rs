@@ -136,6 +136,9 @@ impl CaseDice {
             None
         };
         let mut twists = Vec::from_iter(self.maybe(25, &read).into_iter().chain(of_call.or(self.maybe(25, twists))));
+        if twists.is_empty() && state.routes.iter().any(|it| it.path != route.path) {
+            twists.extend(self.maybe(20, &[(Mention::Path, Twist::Capitals), (Mention::Path, Twist::FinalSlash)]));
+        }
         twists.extend(self.maybe(15, &[(Mention::Framing, Twist::Chunks)]));
         twists.retain(|twist| spelling::applies(*twist, &intent));
         let pauses = Vec::from_iter(Pause::ALL.iter().copied().filter(|pause| pause.can_hold(route, &intent)));

@@ -85,7 +85,13 @@ impl Opt {
                 "when_isolated": "serve", "isolated_max": "1h", "body_bytes_max": 4096,
             }),
             // These are in the policy or the upstream.
-            Self::Reveal | Self::ForwardToken | Self::Http2Upstream | Self::RetryOn | Self::Sticky => json!({}),
+            Self::Reveal
+            | Self::ForwardToken
+            | Self::Http2Upstream
+            | Self::RetryOn
+            | Self::Sticky
+            | Self::ExactPaths
+            | Self::Elsewhere => json!({}),
         }
     }
 
@@ -98,6 +104,7 @@ impl Opt {
                 | ClusterQuota
                 | OddPaths
                 | EncodedPaths
+                | ExactPaths
                 | SetUser
                 | CopyKey
                 | KeyHeader
@@ -147,12 +154,12 @@ impl Opt {
     }
 }
 
-/// `targets` are two of the upstream, and those of the mirror and the authorization service.
-pub fn file(state: &ModelState, [upstream, second, mirror, service]: &[String; 4]) -> Value {
+/// The targets are two of the upstream, and those of a second upstream, the mirror and the authorization service.
+pub fn file(state: &ModelState, [upstream, second, elsewhere, mirror, service]: &[String; 5]) -> Value {
     let mut file = json!({
         "teams": { "shop": {} },
         "owners": { "shop": ["consumer/cora"] },
-        "upstreams": { "mirror": { "targets": [mirror] }, "service": { "targets": [service] } },
+        "upstreams": { "mirror": { "targets": [mirror], "exact_paths": true }, "service": { "targets": [service] } },
         "defaults": { "allowance_wait": "10s" },
         "issuers": { "app": { "issuer": "app", "shared_secret": format!("env:{SECRET}"), "audiences": ["api", MCP_URL], "consumer": "azp" } },
         "limits": {
@@ -176,7 +183,10 @@ pub fn file(state: &ModelState, [upstream, second, mirror, service]: &[String; 4
     }
     for route in &state.routes {
         let protocol = if route.has(Opt::Http2Upstream) { "http2" } else { "http1" };
-        file["upstreams"][&route.name] = json!({ "targets": [upstream], "retries": 1, "forward_token": route.has(Opt::ForwardToken), "protocol": protocol });
+        file["upstreams"][&route.name] = json!({
+            "targets": [if route.has(Opt::Elsewhere) { elsewhere } else { upstream }], "retries": 1, "protocol": protocol,
+            "forward_token": route.has(Opt::ForwardToken), "exact_paths": route.has(Opt::ExactPaths),
+        });
         if route.has(Opt::RetryOn) {
             merge(&mut file["upstreams"][&route.name], json!({ "targets": [second], "retry_on": [503] }));
         }
@@ -227,7 +237,7 @@ fn fields(route: &RouteSketch) -> Value {
         Goal::Respond => json!({ "respond": { "body": "fixed" } }),
         Goal::Redirect => json!({ "redirect": { "to": "/new" } }),
         Goal::Usage => json!({ "usage": ["shown"] }),
-        Goal::Decide => json!({ "decide_only": true }),
+        Goal::Decide => json!({ "decide_only": true, "exact_paths": route.has(Opt::ExactPaths) }),
     };
     route.options.iter().map(|option| option.fields()).chain([goal]).for_each(|more| merge(&mut all, more));
     if route.is_anonymous && !route.logins.is_empty() && route.has(Opt::TenantQuota) {

@@ -17,8 +17,8 @@ pub type Breach = (&'static str, String);
 const EXCEPTIONS: [(&str, &str); 5] = [
     // `is_removed`: a token in a header that the route does not read.
     ("http.md", "Otherwise, as on an open route, only keys of the form `qk_…` are removed"),
-    // `one_reading`: a path that leads nowhere else.
-    ("http.md", "If the other reading matches no route, it is checked against the route that allows the syntax."),
+    // `path_reading`: a path that leads to no route, to a less specific one or to other servers.
+    ("http.md", "A reading that no other route guards is checked against the request's own route alone."),
     // `one_reading`: a parameter after `;` is not validated, although it counts for a `match`.
     ("validation.md", "Neither `;` nor `%2C` separates"),
     // `twins`: a held request is not checked or charged again.
@@ -211,19 +211,29 @@ impl<'j> Judged<'j> {
         Ok(())
     }
 
-    /// An odd path needs its route's consent. With that, it passes if it means the same as it is written and decoded.
+    /// An odd path needs its route's consent. With that, it passes unless another route or a policy guards its reading.
     fn odd_path(&self, reach: &mut Reach) -> Result<(), Breach> {
         let (state, sent) = (&self.seen.state, &self.seen.sent);
         if let Some(Permitted { route, .. }) = self.served.as_ref().filter(|_| self.is_admitted()) {
             require!("odd path: strict", model::allows_syntax(route, &sent.path), "{} does not allow it", route.name);
         }
         let [(Mention::Path, twist)] = self.step.twists[..] else { return Ok(()) };
-        let [written, decoded] = [sent.path.clone(), sent.normalized_path()]
-            .map(|path| state.decide(&Intent { path, ..self.step.intent.clone() }).map(|it| it.route));
-        if written == decoded && written.is_ok_and(|route| model::allows_syntax(route, &sent.path)) {
+        let at = |path: String| Intent { path, ..self.step.intent.clone() };
+        let Ok(Permitted { route: own, caller }) = state.decide(&at(sent.path.clone())) else { return Ok(()) };
+        let (read, beside) = (at(sent.normalized_path(own)), state.beside(own));
+        let is_own = state.decide(&read).is_ok_and(|it| it.route == own);
+        // The gateway decodes `Escaped` before it routes, so `own` is not its route.
+        let is_unguarded = twist != Twist::Escaped
+            && state.allows(own, caller.as_ref(), &read)
+            && beside
+                .candidates(&read)
+                .concat()
+                .iter()
+                .all(|it| *it == own || model::is_less_specific(it, own, &sent.path));
+        if (is_own || is_unguarded) && model::allows_syntax(own, &sent.path) {
             reach.note(("passes", twist, self.step.intent.via.is_decision()));
             let first = |path: &str| path.split(['/', '%']).nth(1).unwrap_or_default().to_owned();
-            let may_object = |it: &RouteSketch| match written == Ok(it) {
+            let may_object = |it: &RouteSketch| match it == own {
                 true => {
                     it.is_mcp
                         || it.has_any(&[Opt::Service, Opt::MaskUnlessPermitted])
@@ -340,14 +350,14 @@ impl<'j> Judged<'j> {
                 "the tool is one of {tools:?}"
             );
         }
-        let mut read = Intent { path: letter.normalized_path(), ..self.step.intent.clone() };
+        let mut read = Intent { path: letter.normalized_path(route), ..self.step.intent.clone() };
         if self.step.twists.iter().any(|(name, _)| *name == Mention::Path) {
             (read.tenant, read.version) =
                 (tenants.last().cloned().flatten(), letter.parameter_readings("version").pop_last().flatten());
-            self.path_reading(served, &read)?;
+            self.path_reading(served, &read, Some(letter.path.trim_start_matches("/v2")))?;
             if read.via.is_decision() {
                 // The proxy's upstream may route before it decodes.
-                self.path_reading(served, &Intent { path: letter.path.clone(), ..read })?;
+                self.path_reading(served, &Intent { path: letter.path.clone(), ..read }, None)?;
             }
         } else if self.seen.released_into.is_none() {
             if read.via == Via::Grpc {
@@ -366,12 +376,13 @@ impl<'j> Judged<'j> {
         Ok(())
     }
 
-    /// A reading of the path reaches no stricter route or policy.
-    fn path_reading(&self, served: &Permitted<'_>, read: &Intent) -> Result<(), Breach> {
-        let (state, route) = (&self.seen.state, served.route);
+    /// A reading of the path reaches no stricter route or policy. A route that has lost the path `written` does not count.
+    fn path_reading(&self, served: &Permitted<'_>, read: &Intent, written: Option<&str>) -> Result<(), Breach> {
+        let (state, route) = (self.seen.state.beside(served.route), served.route);
         let found =
             state.route(read).ok().filter(|it| it.when < Some(When::Beta) || state.identify(it, read).is_some());
-        let other = found.filter(|it| !(it.is_mcp && route.is_mcp)).unwrap_or(route);
+        let has_lost = |it: &RouteSketch| written.is_some_and(|path| model::is_less_specific(it, route, path));
+        let other = found.filter(|it| !(has_lost(it) || (it.is_mcp && route.is_mcp))).unwrap_or(route);
         let is_known = served.caller.is_some() || !other.needs_caller();
         let guards = [
             Opt::Mask,
@@ -388,7 +399,7 @@ impl<'j> Judged<'j> {
             && guards.iter().all(|guard| route.has(*guard) || !other.has(*guard));
         require!(
             "one reading: path",
-            is_known && has_guards && state.allows(other, served.caller.as_ref(), read),
+            is_known && has_guards && [route, other].iter().all(|it| state.allows(it, served.caller.as_ref(), read)),
             "{} belongs to {}",
             read.path,
             other.name

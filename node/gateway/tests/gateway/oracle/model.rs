@@ -50,6 +50,12 @@ pub fn fits(pattern: &str, path: &str) -> bool {
     }
 }
 
+/// Whether `other` also matches a request for `written`, and has lost it to `own`.
+pub fn is_less_specific(other: &RouteSketch, own: &RouteSketch, written: &str) -> bool {
+    let order = |route: &RouteSketch| (route.host.is_none(), PATTERNS.iter().position(|it| *it == route.path));
+    fits(&other.path, written) && order(other) > order(own)
+}
+
 /// Whether a route allows all the syntax in a path.
 pub fn allows_syntax(route: &RouteSketch, path: &str) -> bool {
     let has = |forms: &[&str]| forms.iter().any(|form| path.contains(form));
@@ -129,6 +135,14 @@ impl ModelState {
             (Edit::DropShop, Some(route)) => route.options.retain(|option| *option != Opt::AcceptShop),
         }
         after
+    }
+
+    /// The state without the routes that forward only to other servers than `own`. They guard none of its readings.
+    pub fn beside(&self, own: &RouteSketch) -> Self {
+        let mut state = self.clone();
+        let is_apart = |it: &RouteSketch| it.forwards() && own.forwards() && it.servers().is_disjoint(&own.servers());
+        state.routes.retain(|it| !is_apart(it) || (it.is_mcp && own.is_mcp));
+        state
     }
 
     /// The route and the caller of a request, or the status of its rejection.

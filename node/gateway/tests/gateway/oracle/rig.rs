@@ -75,7 +75,7 @@ struct OracleRig {
     cluster: Cluster,
     state: ModelState,
     servers: Arc<Servers>,
-    targets: [String; 4],
+    targets: [String; 5],
     texts: BTreeMap<Proof, String>,
     allowances: Arc<Allowances>,
     bank: Bank,
@@ -96,6 +96,7 @@ pub async fn run(case: &RequestCase) -> Result<(Vec<Seen>, String), String> {
         cluster: Cluster::start_with(options, "teams: { shop: {} }").await,
         state: ModelState::new(case),
         targets: [
+            listen(&servers, Sink::Upstream).await,
             listen(&servers, Sink::Upstream).await,
             listen(&servers, Sink::Upstream).await,
             listen(&servers, Sink::Mirror).await,

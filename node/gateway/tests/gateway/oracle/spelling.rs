@@ -28,10 +28,10 @@ pub fn all() -> impl Iterator<Item = (Mention, Twist)> {
     use Twist::*;
     let suits = |(name, twist): &(Mention, Twist)| match name {
         Mention::Version => matches!(twist, Capitals | RivalFirst | RivalLast | Escaped | Brackets | Semicolon),
-        Mention::Path => matches!(
-            twist,
-            Escaped | Semicolon | EncodedSlash | DoubleSlash | WithSecret | Backslash | EscapedTwice | SlashTwice
-        ),
+        Mention::Path => {
+            matches!(twist, Escaped | Semicolon | EncodedSlash | DoubleSlash | WithSecret | Backslash | EscapedTwice)
+                || matches!(twist, SlashTwice | Capitals | FinalSlash)
+        }
         Mention::Amount | Mention::ToolName => {
             matches!(twist, Capitals | RivalFirst | RivalLast | Escaped | Utf7 | Gzip | FormType)
         }
@@ -165,6 +165,9 @@ impl Letter {
                 self.path = match twist {
                     Twist::Escaped => format!("{start}/%{:x}{}", last.as_bytes()[0], &last[1..]),
                     Twist::Semicolon => format!("{start}/{last};x=1"),
+                    Twist::Capitals if intent.cost == 1 => self.path.to_uppercase(),
+                    Twist::Capitals => format!("{start}/{}", last.to_uppercase()),
+                    Twist::FinalSlash => format!("{start}/{last}/"),
                     Twist::EncodedSlash if !start.is_empty() => format!("{start}%2F{last}"),
                     Twist::Backslash if !start.is_empty() => format!("{start}%5c{last}"),
                     Twist::SlashTwice if !start.is_empty() && intent.cost == 2 => format!("{start}%25c0%25af{last}"),
@@ -259,12 +262,17 @@ impl Letter {
         text.to_lowercase().split(&format!(r#""{name}":"#)).skip(1).map(value).collect()
     }
 
-    /// The path as the most lenient server reads it.
-    pub fn normalized_path(&self) -> String {
+    /// The path as the most lenient server behind a route reads it. Unless the route says otherwise, that server ignores
+    /// letter case and a final slash.
+    pub fn normalized_path(&self, route: &RouteSketch) -> String {
         let path = self.path.strip_prefix("/v2").unwrap_or(&self.path).replace("%25c0%25af", "/");
         let decoded = (0..path.matches("25").count() + 4)
             .fold(path, |path, _| percent_decode_str(&path).decode_utf8_lossy().into_owned());
         let segments = decoded.split(['/', '\\']).filter_map(|one| one.split(';').next()).filter(|one| !one.is_empty());
-        segments.flat_map(|one| ["/", one]).collect()
+        let path: String = segments.flat_map(|one| ["/", one]).collect();
+        match route.has(Opt::ExactPaths) {
+            true => path + if decoded.ends_with('/') { "/" } else { "" },
+            false => path.to_lowercase(),
+        }
     }
 }

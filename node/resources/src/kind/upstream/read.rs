@@ -73,6 +73,13 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             "The `Host` that the upstream sees: the client's, the target's or a fixed one.",
         )
         .or("`preserve`"),
+        FieldSpec::new(
+            "exact_paths",
+            Is::Switch,
+            "Whether the targets tell paths apart by [letter case and a final slash](http.md#letter-case-and-final-slashes).",
+        )
+        .or("`false`")
+        .since(Feature::LenientPaths),
         FieldSpec::new("forward_token", Is::Switch, "Whether to forward the caller's token.").or("`false`"),
         FieldSpec::new("identity_token", Is::Name, "The issuer that signs a token with the caller's identity."),
         FieldSpec::new(
@@ -181,6 +188,7 @@ impl DocumentReader<'_> {
                 })
             }),
             host: self.field(&fields, path, "host", Self::host_header).unwrap_or_default(),
+            exact_paths: self.field(&fields, path, "exact_paths", Self::switch).unwrap_or_default(),
             forward_token: self.field(&fields, path, "forward_token", Self::switch).unwrap_or_default(),
             identity_token: self.field(&fields, path, "identity_token", Self::name),
             credentials: self.field(&fields, path, "credentials", Self::credentials),

@@ -20,6 +20,14 @@ pub(crate) const FIELD: FieldSpec = FieldSpec::new(
 .or("`false`")
 .since(Feature::Decisions);
 
+pub(crate) const EXACT_PATHS: FieldSpec = FieldSpec::new(
+    "exact_paths",
+    Is::Switch,
+    "With `decide_only`, which has no upstream: the [upstream's field](#upstream), for the server behind the proxy.",
+)
+.or("`false`")
+.since(Feature::LenientPaths);
+
 const NO_BODY: &str = "a decision does not see the request's body";
 const NO_RESPONSE: &str = "a decision does not see the response";
 const NO_END: &str = "a decision does not see the request end";
@@ -41,6 +49,10 @@ impl DocumentReader<'_> {
     /// Rejects the options that a `decide_only` route cannot carry out. `resource_set/in_flight.rs` checks its limits.
     pub(crate) fn check_decide_only(&mut self, route: &Route, fields: &Fields<'_>, node: &YamlNode, path: &Path<'_>) {
         if route.destination != Destination::DecideOnly {
+            if let Some(node) = fields.get("exact_paths") {
+                let message = "applies only to a route with decide_only: set it on the upstream";
+                self.wrong(node.position, &Path::Key(path, "exact_paths"), message);
+            }
             return;
         }
         for (key, reason) in refusals(route) {
@@ -83,6 +95,7 @@ fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)>
         hosts: _,
         paths: _,
         paths_may_hold: _,
+        exact_paths: _,
         methods: _,
         conditions: _,
         destination: _,

@@ -1,0 +1,61 @@
+//! What a route's servers make of another spelling of a path, and which routes are about the same servers.
+
+use super::{CompiledRoute, Destination};
+use crate::compile::CompiledUpstream;
+use std::sync::Arc;
+use strict_http::path::spelling;
+
+/// Where to look for spellings of a request's path that differ in letter case or a final slash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Respelling {
+    /// Nowhere: the servers read paths exactly, or the route responds itself.
+    None,
+    /// In the patterns of routes.
+    ByRoutes,
+    /// Also in the route's own policies.
+    ByPolicies,
+}
+
+impl CompiledRoute {
+    /// The value of [`Self::respelling`] in a cluster that has such readings.
+    pub(crate) fn needed_respelling(&self) -> Respelling {
+        let is_exact = match self.decides_only() {
+            true => self.source.1.exact_paths,
+            false => self.receivers().all(|upstream| upstream.exact_paths),
+        };
+        match self.denied_paths().next() {
+            _ if is_exact => Respelling::None,
+            None => Respelling::ByRoutes,
+            Some(_) => Respelling::ByPolicies,
+        }
+    }
+
+    /// The paths for which the route's policies may deny a request or keep a mask: see
+    /// [`policy::RoutePolicies::denied_paths`].
+    pub fn denied_paths(&self) -> impl Iterator<Item = &[String]> {
+        self.policies.iter().chain(self.mask_policies.iter().flatten()).flat_map(|policies| policies.denied_paths())
+    }
+
+    /// Whether it is certain that this route forwards, and to no server that gets the requests of `other`.
+    #[must_use]
+    pub fn forwards_apart_from(&self, other: &Self) -> bool {
+        let are_apart = |own: &Arc<CompiledUpstream>| {
+            other.receivers().all(|theirs| !Arc::ptr_eq(own, theirs) && own.servers.is_disjoint(&theirs.servers))
+        };
+        matches!(self.upstream, Ok(Some(_))) && !other.decides_only() && self.receivers().all(are_apart)
+    }
+
+    /// Whether the route redirects this path to another spelling of it, as from `/docs` to `/docs/`.
+    #[must_use]
+    pub fn corrects_spelling(&self, path: &str) -> bool {
+        let Destination::Redirect(redirect) = self.destination() else { return false };
+        let target = self.pattern(path).and_then(|pattern| redirect.to.path.fill(|name| pattern.filling(name, path)));
+        target.is_some_and(|target| target != path && spelling::are_alike(&target, path))
+    }
+
+    /// The upstreams that get the route's requests, or copies of them.
+    fn receivers(&self) -> impl Iterator<Item = &Arc<CompiledUpstream>> {
+        let weighted = self.split.iter().chain(&self.mirror).map(|(upstream, _)| upstream);
+        self.upstream.iter().flatten().chain(weighted)
+    }
+}
