@@ -29,7 +29,7 @@ FIXTURES = {
     "tests/browser": "browser",
     "tests/dated.rs": "dated::",
     "tests/identity_provider": "identity_provider",
-    "tests/mcp": "client.mjs",
+    "tests/mcp": "--prefix tests/mcp",
     "tests/packages": "packages",
     "tests/releases": "releases",
     "tests/shared.rs": "shared::",

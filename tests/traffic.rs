@@ -3,6 +3,7 @@
 mod combined;
 mod connection_floods;
 mod costs;
+mod express;
 mod firewall;
 pub mod grpc;
 mod http_cache;
