@@ -95,6 +95,8 @@ struct ImportBench {
     old: OldProxy,
     dead: (u16, OwnedFd),
     upstreams: Vec<(&'static str, Upstream)>,
+    /// Whether an import gets [`EXACT_PATHS`] if it advises that. No spelling of a path may then differ.
+    follows_remark: bool,
 }
 
 /// One configuration, running in both gateways.
@@ -129,7 +131,7 @@ fn compare_generated(product: &str, start: StartProxy, generate: fn(&mut SeededC
         let (from, to) = text.split_once("..").expect("QUORATE_IMPORT_SEEDS is A..B");
         from.parse().unwrap()..to.parse().unwrap()
     });
-    let mut bench = ImportBench::start();
+    let mut bench = ImportBench { follows_remark: true, ..ImportBench::start() };
     let (mut counts, mut silent) = (BTreeMap::<&str, usize>::new(), Vec::new());
     for seed in seeds {
         let mut choices = SeededChoices(seed);
@@ -189,6 +191,9 @@ const REJECTED_PATHS: &str = "now get 400 unless their route has `allow_in_path`
 /// The remark for the segments in [`ESCAPED`].
 const SPELLING: &str = "another spelling of a path";
 
+/// The setting that the remark about letter case and final slashes names.
+const EXACT_PATHS: &str = "exact_paths: true";
+
 /// The remark for an upstream with several targets.
 const FAILOVER: &str = "an unreachable one is always skipped";
 
@@ -234,7 +239,7 @@ impl ImportBench {
             ["ONE", "TWO", "THREE", "BUSY", "SILENT"].map(reporting).into_iter().chain([("CHECK", check)]).collect();
         let dev =
             Dev::start_with(DevOptions { arguments: vec!["--nodes".into(), "1".into()], ..DevOptions::default() });
-        Self { dev, old: OldProxy::new(), dead: reserved_port(), upstreams }
+        Self { dev, old: OldProxy::new(), dead: reserved_port(), upstreams, follows_remark: false }
     }
 
     /// Starts the old gateway on a configuration, and applies its import.
@@ -249,16 +254,20 @@ impl ImportBench {
         let imported = quorate(&["import", product, file.to_str().unwrap(), "--report", "json"]);
         let report: Value = serde_json::from_str(&imported.stderr).unwrap_or_else(|_| panic!("{text}\n{imported}"));
         let remark = |one: &Value| format!("{}: {}", one["kind"].as_str().unwrap(), one["message"].as_str().unwrap());
-        let remarks = report["remarks"].as_array().unwrap().iter().map(remark).collect();
+        let remarks: Vec<String> = report["remarks"].as_array().unwrap().iter().map(remark).collect();
+        let mut resources = imported.stdout.clone();
+        if self.follows_remark && remarks.iter().any(|remark| remark.contains(EXACT_PATHS)) {
+            resources = resources.replace("\n    targets:", &format!("\n    {EXACT_PATHS}\n    targets:"));
+        }
         // A debug build on a busy machine can take longer for many expressions than the command waits (exit code 3).
-        let apply = || self.dev.ctl().run_file("apply", &imported.stdout, &["--prune", "--yes"]);
+        let apply = || self.dev.ctl().run_file("apply", &resources, &["--prune", "--yes"]);
         (0..3).map(|_| apply()).find(|ran| ran.code != 3).expect("the node responds").done();
         self.old.loads += 1;
         start(program, &mut self.old, &filled);
         let new = [self.dev.client(1), without_server_name(self.dev.tls_client(1))];
         let unconnected = |client: Client| (client.patience(Duration::from_secs(50)), None);
         let connections = RefCell::new([self.old.clients.clone(), new].map(|both| both.map(unconnected)));
-        ProxyPair { connections, remarks, description: format!("{text}\n{}", imported.stdout) }
+        ProxyPair { connections, remarks, description: format!("{text}\n{resources}") }
     }
 }
 

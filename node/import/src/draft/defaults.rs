@@ -16,6 +16,8 @@ const TIMEOUTS: [&str; 3] = ["connect_timeout", "response_timeout", "idle_timeou
 const PATHS: &str = "paths with %2F, %5C, %25 before two hex digits, ; or // now get 400 unless their route has \
                      `allow_in_path`, and dot segments always do; the upstream may get another spelling of a path \
                      (docs/import.md)";
+const SPELLINGS: &str = "a path that differs from a better guarded one only in letter case or a final slash now gets 403: \
+                         set `exact_paths: true` on upstreams whose servers tell such paths apart";
 const OVERRIDES: &str = "a POST with X-HTTP-Method-Override now gets 400: if the upstream obeys that header, set \
                          `method_override: true` on its routes";
 const BODIES: &str = "bodies above 64 MiB now get 413: raise `body_bytes_max` on the routes that need more";
@@ -36,10 +38,11 @@ impl Draft {
         // Kong and Traefik merged slashes before they forwarded a path.
         let mut forms = vec!["encoded-slash", "encoded-backslash", "encoded-percent", "semicolon"];
         forms.extend(matches!(self.source, ImportSource::Nginx | ImportSource::Apisix).then_some("empty-segment"));
-        let (mut has_routes, mut has_unbounded, mut has_template) = (false, false, false);
+        let (mut route_count, mut has_upstream, mut has_unbounded, mut has_template) = (0, false, false, false);
         for (_, route) in self.fields_in(Section::Routes) {
             let forwards = route.contains_key("upstream") || route.contains_key("split");
-            has_routes = true;
+            route_count += 1;
+            has_upstream |= forwards;
             has_template |= route.values().any(joins_optional_values);
             has_unbounded |= forwards && !route.contains_key("body_bytes_max");
             // If two routes of a host allowed `%2F`, `/a%2Fb` could take another route than it did in the old gateway.
@@ -51,8 +54,9 @@ impl Draft {
         }
         let has_several =
             self.fields_in(Section::Upstreams).any(|(_, one)| one.get("targets").and_then(|all| all.get(1)).is_some());
-        self.report_if(has_routes, PATHS);
-        self.report_if(has_routes, OVERRIDES);
+        self.report_if(route_count > 0, PATHS);
+        self.report_if(has_upstream && route_count > 1, SPELLINGS);
+        self.report_if(route_count > 0, OVERRIDES);
         self.report_if(has_unbounded && self.source != ImportSource::Nginx, BODIES);
         self.report_if(has_several, FAILOVER);
         self.report_if(has_template, TEMPLATES);
