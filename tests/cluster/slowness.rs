@@ -93,7 +93,8 @@ fn voters_replace_a_leader_whose_link_is_slow_and_show_the_round_trip() {
     serve_by_themselves(&healthy);
     eventually("the round trip is shown", || {
         let status = cluster.ctl_at(place % 3 + 1).json_soon(&["cluster", "status"]);
-        let shown = find(list(&status, "nodes"), "name", &slow.name).and_then(|node| node["round_trip_us"].as_u64());
+        let shown =
+            find(list(&status, "nodes"), "name", slow.name.as_str()).and_then(|node| node["round_trip_us"].as_u64());
         let is_exported = metric(slow, "quorate_raft_round_trip_seconds ") >= 0.33;
         if shown >= Some(330_000) && is_exported { Ok(()) } else { Err(status.to_string()) }
     });

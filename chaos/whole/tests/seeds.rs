@@ -130,6 +130,8 @@ finds! {
     finds_an_old_disk: "old-disk" from "1" as "different states at index",
     finds_a_vote_without_a_survey: "survey-unanswered" from "22" as "has failed" | "different states at index",
     finds_a_leader_that_cannot_be_dialed: "unreachable-leader-stays" from "4" as "G5",
+    finds_a_slow_leader_that_stays: "slow-leader-stays" from "14" as "G5",
+    finds_elections_that_never_fit_the_disks: "elections-keep-their-pace" from "14" as "G5",
     finds_a_moved_node_that_waits: "moved-node-waits" from "1" as "G5" | "every node to serve again",
     finds_a_vote_for_a_crash_loop: "promoted-at-once" from "58" as "G5",
     finds_a_rejection_beside_idle_tokens: "recalled-allowance-kept" from "2" as "G6",
