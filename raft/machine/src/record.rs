@@ -380,9 +380,7 @@ impl State {
         add_differences(each, &earlier.audit_notes, &self.audit_notes, crate::audit::note::record);
         self.key_uses.changes_since(&earlier.key_uses, each);
         now.lifetimes.changes_since(&then.lifetimes, each);
-        if then.leader_zones != now.leader_zones {
-            each(RecordKey::LeaderZones, now.leader_zones_record());
-        }
+        now.leader_zones_since(then, each);
     }
 
     /// The first phase of [`State::from_records`].
@@ -509,9 +507,7 @@ impl State {
                 }
                 (RecordKey::KeyUse(id), Record::Day(day)) => state.key_uses.days.insert(id, day).is_none(),
                 (RecordKey::KeyUsesSince, Record::Day(day)) => state.key_uses.since.replace(day).is_none(),
-                (RecordKey::LeaderZones, Record::LeaderZones(zones)) if !zones.is_empty() => {
-                    std::mem::replace(&mut state.registry.leader_zones, zones).is_empty()
-                }
+                (RecordKey::LeaderZones, Record::LeaderZones(it)) if !it.is_empty() => state.registry.add_zones(it),
                 (key, Record::Revision(it)) => state.registry.lifetimes.add(key, it).ok_or(MISFILED)?,
                 _ => return Err(MISFILED),
             };

@@ -7,7 +7,7 @@ use crate::{
     command::Precondition,
     outcome::{Field, ObjectKind, ProposalRejection},
     profile::{self, ClusterProfile},
-    record::Record,
+    record::{ChangeSink, Record, RecordKey},
     registry::Registry,
     spare,
 };
@@ -47,6 +47,17 @@ impl Settings {
 impl Registry {
     pub(crate) fn leader_zones_record(&self) -> Option<Record> {
         (!self.leader_zones.is_empty()).then(|| Record::LeaderZones(self.leader_zones.clone()))
+    }
+
+    pub(crate) fn leader_zones_since(&self, earlier: &Self, each: ChangeSink<'_>) {
+        if self.leader_zones != earlier.leader_zones {
+            each(RecordKey::LeaderZones, self.leader_zones_record());
+        }
+    }
+
+    /// Loads the record of the leader zones. Returns whether it is the first.
+    pub(crate) fn add_zones(&mut self, zones: BTreeSet<String>) -> bool {
+        std::mem::replace(&mut self.leader_zones, zones).is_empty()
     }
 }
 
