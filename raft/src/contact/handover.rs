@@ -125,27 +125,27 @@ async fn find_heir(node: &Node, leader_state: &LeaderState, rests_until: Instant
         let stays = |id: &NodeId| node.view().registry.members.get(id).is_some_and(|member| !member.is_leaving());
         let counts = |id: &NodeId| status.voters.contains(id) || (stays(id) && now >= rests_until);
         let members: BTreeSet<NodeId> = status.peers.keys().copied().filter(counts).collect();
-        let comparison = Comparison { node, leader_state, status, members, committed, prefers: now >= prefers_from };
-        let served = comparison.served();
-        let own = comparison.fitness(node.id, &served);
+        let contest = VoterContest { node, leader_state, status, members, committed, prefers: now >= prefers_from };
+        let served = contest.served();
+        let own = contest.fitness(node.id, &served);
         let is_rival = |voter: &NodeId| served.contains(voter) && node.is_eligible(*voter);
-        let mut rivals = comparison.status.voters.iter().copied().filter(is_rival);
-        let has_rival = rivals.any(|voter| comparison.fitness(voter, &served) > own);
-        if (served == comparison.members && !has_rival) || node.bug == Some(SimulatedBug::NeverHandsOver) {
+        let mut rivals = contest.status.voters.iter().copied().filter(is_rival);
+        let has_rival = rivals.any(|voter| contest.fitness(voter, &served) > own);
+        if (served == contest.members && !has_rival) || node.bug == Some(SimulatedBug::NeverHandsOver) {
             continue;
         }
         pause = node.timing.silence / 2;
-        if let Some(heir) = comparison.heir(has_rival).await {
+        if let Some(heir) = contest.heir(has_rival).await {
             return heir;
         }
-        if has_rival && comparison.prefers {
+        if has_rival && contest.prefers {
             prefers_from = Instant::now() + REST.0;
         }
     }
 }
 
 /// One comparison of this leader with the other voters.
-struct Comparison<'a> {
+struct VoterContest<'a> {
     node: &'a Node,
     leader_state: &'a LeaderState,
     status: Arc<RaftStatus>,
@@ -157,7 +157,7 @@ struct Comparison<'a> {
     prefers: bool,
 }
 
-impl Comparison<'_> {
+impl VoterContest<'_> {
     /// Asks for the voters' contacts, and returns the fittest voter if that is fitter than this leader.
     async fn heir(&self, has_rival: bool) -> Option<Heir> {
         let Self { node, leader_state, members, .. } = self;
