@@ -127,7 +127,8 @@ async fn nodes_together_admit_exactly_the_quota_and_then_reject_locally() {
     let admitted = join_all(workers.iter().map(Worker::use_up)).await;
     assert_eq!(admitted.iter().sum::<u64>(), 300, "{admitted:?}");
 
-    let index = quiet_for(&cluster, Duration::from_millis(1_500)).await;
+    // Longer than the 1.5 s after which a node closes an idle allowance.
+    let index = quiet_for(&cluster, Duration::from_millis(2_500)).await;
     for worker in &workers {
         for _ in 0..100 {
             assert!(matches!(worker.request().await, TokenResult::Refused { retry_us } if retry_us > FOR_GOOD_US));

@@ -44,8 +44,9 @@ fn every_field_of_a_route_takes_part() {
     let listed = errors[0].to_string();
     let known: Vec<&str> = listed.split_once("expected one of: ").unwrap().1.split(", ").collect();
     assert!(known.len() > 30, "{listed}");
-    // The options use the older names of `allow_in_path` and `rollback`. `decisions.rs` crosses them with `decide_only`.
-    let exempt = ["paths", "allow_in_path", "rollback", "decide_only"];
+    // The options use the older names of `allow_in_path` and `rollback`. `decisions.rs` crosses them with `decide_only`,
+    // which `exact_paths` needs on a route.
+    let exempt = ["paths", "allow_in_path", "rollback", "decide_only", "exact_paths"];
     for field in known.into_iter().filter(|field| !exempt.contains(field)) {
         assert!(OPTIONS.iter().any(|option| option.fields[0].0 == field), "add `{field}` to combinations/options.rs");
     }
