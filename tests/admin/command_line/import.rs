@@ -90,12 +90,18 @@ fn one_node() -> Dev {
 
 /// Imports a configuration and applies the result, with its keys or users. Returns what `keys import` printed.
 fn migrate(dev: &Dev, product: &str, text: &str, flags: &[&str]) -> Value {
+    migrate_edited(dev, product, text, flags, |resources| resources)
+}
+
+/// Like [`migrate`], with an edit of the resources before they are applied.
+fn migrate_edited(dev: &Dev, product: &str, text: &str, flags: &[&str], edit: fn(String) -> String) -> Value {
     let folder = tempfile::tempdir().unwrap();
     let [file, output, keys] =
         ["old.yaml", "new.yaml", "keys.csv"].map(|name| folder.path().join(name).display().to_string());
     fs::write(&file, text).unwrap();
     let imported = quorate(&[&["import", product, &file, "-o", &output, "--keys", &keys], flags].concat());
     assert_eq!(imported.code, 0, "{imported}");
+    fs::write(&output, edit(fs::read_to_string(&output).unwrap())).unwrap();
     dev.ctl().json(["apply", "-f", &output, "--prune", "--yes"]);
     if Path::new(&keys).exists() { dev.ctl().json(["keys", "import", &keys]) } else { Value::Null }
 }

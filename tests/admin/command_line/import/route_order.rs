@@ -1,7 +1,7 @@
 //! Generated Kong and APISIX routes, imported: each request reaches the route and the upstream path that the old
 //! gateway's rules give. The expected results come from a model of those rules, not from the gateways themselves.
 
-use super::{migrate, one_node};
+use super::{migrate_edited, one_node};
 use tests::{
     Upstream,
     client::call,
@@ -115,7 +115,10 @@ fn compare(
         };
         let routes: Vec<OldRouteModel> = (0..ROUTES).map(route).collect();
         let text = config(&routes, &upstream.url()).to_string();
-        migrate(&dev, product, &text, flags);
+        // The model tells `/a` from `/a/`, so the test follows the import's remark about such servers.
+        migrate_edited(&dev, product, &text, flags, |resources| {
+            resources.replace("\n    targets:", "\n    exact_paths: true\n    targets:")
+        });
         let places = ["a.test", "b.test", "other"].into_iter().flat_map(|host| PATHS.map(|path| (host, path)));
         for ((host, path), method) in places.flat_map(|place| ["GET", "POST", "PUT"].map(|method| (place, method))) {
             for headers in &HEADERS[2..] {
