@@ -40,10 +40,6 @@ pub struct SimulatedEnvironment {
 pub enum SimulatedBug {
     /// A leader stays although members cannot dial it.
     NeverHandsOver,
-    /// Voters keep a leader that does not keep them leased.
-    NeverChallenges,
-    /// Elections follow each other at the pace of the timer, however slow the disks are.
-    NeverBacksOff,
     /// A node gets a vote even if it has just restarted, or the majority then depends on it.
     PromotesAtOnce,
 

@@ -179,7 +179,7 @@ impl Node {
         let electorate = Arc::new(Electorate::new(applied.clone()));
         let vote_guard =
             Arc::new(VoteGuard::new(node, Arc::clone(&peers), Arc::clone(&electorate), told, timing.election_max));
-        let election_pace = Arc::new(ElectionPace::new(timing.clone(), environment.bug()));
+        let election_pace = Arc::new(ElectionPace::new(timing.clone()));
         let network = Network {
             node,
             peers: Arc::clone(&peers),

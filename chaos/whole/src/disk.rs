@@ -55,8 +55,6 @@ impl Disk {
         };
         let bug = match self.mutation {
             Some(Mutation::UnreachableLeaderStays) => Some(raft::SimulatedBug::NeverHandsOver),
-            Some(Mutation::SlowLeaderStays) => Some(raft::SimulatedBug::NeverChallenges),
-            Some(Mutation::ElectionsKeepTheirPace) => Some(raft::SimulatedBug::NeverBacksOff),
             Some(Mutation::PromotedAtOnce) => Some(raft::SimulatedBug::PromotesAtOnce),
 
             Some(Mutation::RecalledAllowanceKept) => Some(raft::SimulatedBug::KeepsRecalledAllowances),

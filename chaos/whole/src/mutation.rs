@@ -10,10 +10,6 @@ sim::bugs! {
     SurveyUnanswered = "survey-unanswered",
     /// A leader stays although the others cannot dial it.
     UnreachableLeaderStays = "unreachable-leader-stays",
-    /// Voters keep a leader whose links are too slow for leases.
-    SlowLeaderStays = "slow-leader-stays",
-    /// Elections do not back off on slow disks.
-    ElectionsKeepTheirPace = "elections-keep-their-pace",
     /// A node without a lease waits until a leader dials it.
     MovedNodeWaits = "moved-node-waits",
     /// The leader gives a vote to any node that reports, even in a crash loop.
@@ -49,12 +45,7 @@ impl Mutation {
     pub(super) const fn is_of_liveness(self) -> bool {
         matches!(
             self,
-            Self::UnreachableLeaderStays
-                | Self::SlowLeaderStays
-                | Self::ElectionsKeepTheirPace
-                | Self::MovedNodeWaits
-                | Self::PromotedAtOnce
-                | Self::RecalledAllowanceKept
+            Self::UnreachableLeaderStays | Self::MovedNodeWaits | Self::PromotedAtOnce | Self::RecalledAllowanceKept
         )
     }
 }

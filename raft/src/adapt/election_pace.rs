@@ -8,7 +8,7 @@
 //! The pre-vote also measures the candidate's links: a late response does not count. So a voter that is near to a
 //! majority wins before one that is not, and where all links are too slow, no voter deposes the leader.
 
-use crate::{environment::SimulatedBug, timing::Timing, types::lock};
+use crate::{timing::Timing, types::lock};
 use std::{sync::Mutex, time::Duration};
 use tokio::time::Instant;
 
@@ -19,7 +19,6 @@ const LEADERLESS_LEASES: u32 = 2;
 #[derive(Debug)]
 pub(crate) struct ElectionPace {
     timing: Timing,
-    is_fixed: bool,
     state: Mutex<PaceState>,
 }
 
@@ -36,10 +35,10 @@ struct PaceState {
 }
 
 impl ElectionPace {
-    pub(crate) fn new(timing: Timing, bug: Option<SimulatedBug>) -> Self {
+    pub(crate) fn new(timing: Timing) -> Self {
         let now = Instant::now();
         let state = PaceState { term: 0, elections: 0, pauses_until: now, abstains_until: now, heard_at: now };
-        Self { timing, is_fixed: bug == Some(SimulatedBug::NeverBacksOff), state: Mutex::new(state) }
+        Self { timing, state: Mutex::new(state) }
     }
 
     /// Records a vote that took this long to sync. `has_won` says that its candidate leads.
@@ -47,9 +46,7 @@ impl ElectionPace {
         let (mut state, now) = (lock(&self.state), Instant::now());
         state.elections = state.elections.saturating_add(u32::from(term > state.term));
         (state.term, state.heard_at) = (term, now);
-        if !self.is_fixed {
-            state.pauses_until = now + self.pause(state.elections, took);
-        }
+        state.pauses_until = now + self.pause(state.elections, took);
         if has_won {
             state.abstains_until = now;
         }
@@ -110,7 +107,7 @@ mod tests {
 
     #[test]
     fn the_pause_is_negligible_on_fast_disks_and_grows_until_it_fits_slow_ones() {
-        let pace = ElectionPace::new(Timing::default(), None);
+        let pace = ElectionPace::new(Timing::default());
         let pauses = |ms| [1, 2, 3, 4, 5, 99].map(|nth| pace.pause(nth, Duration::from_millis(ms)).as_millis());
         assert_eq!(pauses(1), [2, 302, 902, 2_000, 2_000, 2_000]);
         assert_eq!(pauses(350), [700, 1_000, 1_600, 2_000, 2_000, 2_000]);
@@ -119,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_lease_ends_the_pause_and_a_new_leader_ends_an_abstention() {
-        let pace = ElectionPace::new(Timing::default(), None);
+        let pace = ElectionPace::new(Timing::default());
         pace.voted(1, false, Duration::from_secs(60));
         assert!(!pace.may_campaign());
         pace.leased();

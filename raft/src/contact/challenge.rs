@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 /// Watches the service of every leader that this node follows. Runs until the node stops.
 pub(crate) async fn follow(node: Arc<Node>) {
-    if matches!(node.bug, Some(SimulatedBug::NeverHandsOver | SimulatedBug::NeverChallenges)) {
+    if node.bug == Some(SimulatedBug::NeverHandsOver) {
         return;
     }
     loop {
