@@ -91,8 +91,10 @@ pub(super) fn ca_rotation_stuck(row: Row) -> Option<Cured> {
     cluster.ctl().json_soon(&["ca", "rotate"]);
     tell_all(&cluster, HOUR_MS / 20);
     eventually("the step is accepted", || {
-        let accepted = cluster.ctl().json_soon(&["cluster", "accept-date", "--yes"]);
-        if accepted["step_ms"] == 0 { Err(accepted) } else { Ok(()) }
+        // An attempt whose outcome was unknown may have accepted it, and the next one then finds no step.
+        cluster.ctl().json_soon(&["cluster", "accept-date", "--yes"]);
+        let clock = cluster.ctl().json_soon(&["cluster", "clock"]);
+        if clock["wall_ms"].as_u64() > Some(now_ms() + HOUR_MS / 40) { Ok(()) } else { Err(clock) }
     });
     row.cure(&cluster.ctl(), "start or remove the nodes that are down", || run(cluster.node_mut(3)))
 }
