@@ -155,6 +155,9 @@ fn revocable<'c>(claims: &'c Members<'_>, name: &'static str) -> Result<Option<&
     }
 }
 
+/// Maximum length of a numeric subject. An id of 128 bits has 39 digits.
+const SUBJECT_DIGITS_MAX: usize = 100;
+
 /// Seconds since 1970, maybe with a fraction (RFC 7519, section 2).
 pub(crate) fn date(claims: &Members<'_>, name: &'static str) -> Result<Option<Wall>, TokenError> {
     let Some(value) = given(claims, name) else { return Ok(None) };
@@ -185,6 +188,9 @@ pub(crate) fn check<'c>(
     let subject = match claims.get("sub") {
         // Applications that sign their own tokens often write a user's numeric id.
         Some(Json::Number(number)) if settings.as_consumer.is_some() => Some(Cow::Owned(number.to_string())),
+        Some(Json::Digits(digits)) if settings.as_consumer.is_some() && digits.len() <= SUBJECT_DIGITS_MAX => {
+            Some(Cow::Borrowed(*digits))
+        }
         _ => revocable(claims, "sub")?.map(Cow::Borrowed),
     };
     let id = revocable(claims, "jti")?;

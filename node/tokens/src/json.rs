@@ -32,6 +32,8 @@ pub(crate) enum Json<'t> {
     Null,
     Bool(bool),
     Number(Number),
+    /// An integer beyond 64 bits. As a `Number`, it would be rounded, and different ids would become one.
+    Digits(&'t str),
     Text(Cow<'t, str>),
     List(Vec<Self>),
     Object(Members<'t>),
@@ -44,7 +46,7 @@ pub(crate) struct Members<'t>(Vec<(Cow<'t, str>, Json<'t>)>);
 /// Parses an object that borrows from `bytes`.
 pub(crate) fn members(bytes: &[u8]) -> Result<Members<'_>, InvalidJson> {
     let text = str::from_utf8(bytes).map_err(|_| InvalidJson::Syntax)?;
-    match serde_json::from_str(text) {
+    match serde_json::from_str::<Json<'_>>(text).map(|value| value.with_digits_of(text)) {
         Ok(Json::Object(members)) => Ok(members),
         Ok(_) => Err(InvalidJson::NotAnObject),
         // The visitor below accepts every type of value, so its duplicate check is the only source of data errors.
@@ -92,7 +94,45 @@ fn is_same(one: &str, other: &str) -> bool {
     one.as_bytes().first() == other.as_bytes().first() && one == other
 }
 
-impl Json<'_> {
+/// The numbers of a valid JSON text as they are written, in order.
+fn written_numbers(text: &str) -> impl Iterator<Item = &str> {
+    let (mut is_text, mut is_escaped) = (false, false);
+    let pieces = text.split(move |letter: char| {
+        let was_text = is_text;
+        is_text ^= letter == '"' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+        was_text || !(letter.is_ascii_alphanumeric() || matches!(letter, '-' | '+' | '.'))
+    });
+    pieces.filter(|piece| piece.starts_with(|first: char| first == '-' || first.is_ascii_digit()))
+}
+
+impl<'t> Json<'t> {
+    /// Replaces the rounded integers of a value by their digits in `text`, from which it was parsed.
+    fn with_digits_of(mut self, text: &'t str) -> Self {
+        let mut has_float = false;
+        self.each_number(&mut |value| has_float |= matches!(value, Self::Number(number) if number.is_f64()));
+        if has_float {
+            let mut written = written_numbers(text);
+            self.each_number(&mut |value| {
+                let digits = written.next().filter(|it| *it != "-0" && !it.contains(['.', 'e', 'E']));
+                if let Some(digits) = digits.filter(|_| matches!(value, Self::Number(number) if number.is_f64())) {
+                    *value = Self::Digits(digits);
+                }
+            });
+        }
+        self
+    }
+
+    /// Visits the numbers in text order. The parser has bounded the depth.
+    fn each_number(&mut self, visit: &mut impl FnMut(&mut Self)) {
+        match self {
+            Self::Number(_) => visit(self),
+            Self::List(items) => items.iter_mut().for_each(|item| item.each_number(visit)),
+            Self::Object(members) => members.0.iter_mut().for_each(|(_, value)| value.each_number(visit)),
+            Self::Null | Self::Bool(_) | Self::Digits(_) | Self::Text(_) => {}
+        }
+    }
+
     pub(crate) fn as_text(&self) -> Option<&str> {
         if let Self::Text(text) = self { Some(text) } else { None }
     }
@@ -102,6 +142,7 @@ impl Json<'_> {
             Self::Null => Value::Null,
             Self::Bool(value) => Value::Bool(*value),
             Self::Number(number) => Value::Number(number.clone()),
+            Self::Digits(digits) => Value::from(*digits),
             Self::Text(text) => Value::String(text.clone().into_owned()),
             Self::List(items) => Value::Array(items.iter().map(Self::to_value).collect()),
             Self::Object(members) => Value::Object(members.to_map()),
@@ -185,6 +226,17 @@ impl<'de> Deserialize<'de> for MemberName<'de> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_integer_keeps_its_digits() {
+        let text =
+            r#"{"a\"1":"2","b":[1e30,108234567890123456781,{"c":-108234567890123456782}],"d":18446744073709551615}"#;
+        let long = serde_json::json!([1e30, "108234567890123456781", { "c": "-108234567890123456782" }]);
+        assert_eq!(
+            Value::from(object(text.as_bytes()).unwrap()),
+            serde_json::json!({ "a\"1": "2", "b": long, "d": u64::MAX })
+        );
+    }
 
     #[test]
     fn duplicate_members_and_invalid_json_are_rejected() {
