@@ -296,6 +296,49 @@ routes: {{ open: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [none] }} 
     assert_eq!(client.get("/x", "").await.status, 200);
 }
 
+/// OpenSSL before 3.2 makes these with `x509 -req -signkey`.
+#[tokio::test]
+async fn a_certificate_of_version_1_is_trusted_as_itself() {
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.distinguished_name.push(DnType::CommonName, "backend.internal");
+    params.distinguished_name.push(DnType::OrganizationName, "o".repeat(60));
+    // Without its field of 5 bytes, the version is 1. Two lengths enclose it.
+    let mut der = params.self_signed(&key).unwrap().der().to_vec();
+    assert_eq!(Vec::from_iter(der.drain(8..13)), [0xa0, 3, 2, 1, 2]);
+    for at in [2, 6] {
+        let length = u16::from_be_bytes([der[at], der[at + 1]]) - 5;
+        der[at..at + 2].copy_from_slice(&length.to_be_bytes());
+    }
+    let ca =
+        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", data_encoding::BASE64.encode(&der));
+    let (mut cluster, stolen) = (Cluster::start("").await, KeyPair::generate().unwrap());
+    for version in BOTH {
+        for (key, name, status) in [(&key, "backend", 200), (&key, "other", 503), (&stolen, "backend", 503)] {
+            let signer = aws_lc_rs::sign::any_supported_type(&PrivatePkcs8KeyDer::from(key.serialize_der()).into());
+            let shown = rustls::sign::CertifiedKey::new(vec![der.clone().into()], signer.unwrap());
+            let config = rustls::ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+                .with_protocol_versions(&[version])
+                .unwrap()
+                .with_no_client_auth()
+                .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(shown)));
+            let (acceptor, listener) =
+                (TlsAcceptor::from(Arc::new(config)), TcpListener::bind("127.0.0.1:0").await.unwrap());
+            let url = format!("https://{}", listener.local_addr().unwrap());
+            tokio::spawn(async move {
+                while let Ok((stream, _)) = listener.accept().await {
+                    if let Ok(stream) = acceptor.accept(stream).await {
+                        tokio::spawn(serve(stream, Arc::new(echo)));
+                    }
+                }
+            });
+            let text = format!("upstreams: {{ u: {{ targets: ['{url}'], server_name: {name}.internal, ca: {ca:?}, connect_timeout: 30s }} }}
+routes: {{ open: {{ paths: [/], upstream: u, authenticate: [none] }} }}");
+            cluster.apply(&text).await;
+            assert_eq!(ask(cluster.address(), get("/", "")).await.status, status, "{version:?} {name}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_certificate_in_ca_is_trusted_as_itself() {
     let made = |change: fn(&mut CertificateParams)| {

@@ -1,7 +1,8 @@
 //! Verifies a server by the certificates in `ca`. Each is trusted as a CA, and as itself.
 //!
 //! `webpki` knows only the first use. It rejects what `openssl req -x509` makes by default, because that certificate is
-//! marked as a CA and has its name only in the subject.
+//! marked as a CA and has its name only in the subject. It cannot parse a certificate of version 1 at all, which
+//! `openssl x509 -req` makes before OpenSSL 3.2.
 
 use rustls::{
     CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -13,7 +14,7 @@ use rustls::{
     server::ParsedCertificate,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 #[derive(Debug)]
 pub(super) struct ListedCertificates {
@@ -42,17 +43,20 @@ impl ServerCertVerifier for ListedCertificates {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(own)?;
         if self.listed.iter().any(|listed| listed.as_ref() == own.as_ref()) {
             let (_, fields) = X509Certificate::from_der(own).map_err(|_| CertificateError::BadEncoding)?;
             check_dates_and_purpose(&fields, now)?;
             if is_named_by_subject(&fields, name) {
                 return Ok(ServerCertVerified::assertion());
             }
+            if fields.version() == X509Version::V1 {
+                return Err(CertificateError::NotValidForName.into());
+            }
         } else {
+            let parsed = ParsedCertificate::try_from(own)?;
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, above, now, self.algorithms.all)?;
         }
-        verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
+        verify_server_name(&ParsedCertificate::try_from(own)?, name).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -61,7 +65,14 @@ impl ServerCertVerifier for ListedCertificates {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        let Some(fields) = of_version_1(certificate) else {
+            return crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms);
+        };
+        let key = &fields.public_key().subject_public_key.data;
+        let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
+        let mut algorithms = of_scheme.flat_map(|(_, algorithms)| *algorithms);
+        let is_valid = algorithms.any(|it| it.verify_signature(key, message, signature.signature()).is_ok());
+        is_valid.then(HandshakeSignatureValid::assertion).ok_or_else(|| CertificateError::BadSignature.into())
     }
 
     fn verify_tls13_signature(
@@ -70,12 +81,25 @@ impl ServerCertVerifier for ListedCertificates {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        let Some(fields) = of_version_1(certificate) else {
+            return crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms);
+        };
+        crypto::verify_tls13_signature_with_raw_key(
+            message,
+            &fields.public_key().raw.into(),
+            signature,
+            &self.algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }
+}
+
+fn of_version_1<'c>(certificate: &'c CertificateDer<'_>) -> Option<X509Certificate<'c>> {
+    let (_, fields) = X509Certificate::from_der(certificate).ok()?;
+    (fields.version() == X509Version::V1).then_some(fields)
 }
 
 fn check_dates_and_purpose(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
