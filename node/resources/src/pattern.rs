@@ -179,15 +179,21 @@ impl PathPattern {
     }
 
     /// How many segments of this pattern and of a template come before the ending that they share. `None` if the
-    /// catch-all is not part of that ending.
+    /// catch-all is not part of that ending. `/a{*rest}` counts as `/a/{*rest}`.
     pub fn leading_segments(&self, template: &str) -> Option<(usize, usize)> {
-        let ours = self.text.split('/').skip(1).count();
+        let as_folder = |text: &str, opening: &str| {
+            let (start, name) = self.splits_segment().then(|| text.rsplit_once("{*"))??;
+            Some(format!("{start}/{opening}{name}"))
+        };
+        let (text, folder) = (as_folder(&self.text, "{*"), as_folder(template, "{"));
+        let (text, template) = (text.as_deref().unwrap_or(&self.text), folder.as_deref().unwrap_or(template));
+        let ours = text.split('/').skip(1).count();
         let theirs = template.split('/').skip(1).count();
         let is_same = |(one, other): &(&str, &str)| match parameter(one) {
             Some(name) => parameter(other) == Some(name) && other.starts_with('{'),
             None => one == other,
         };
-        let pairs = self.text.rsplit('/').zip(template.rsplit('/')).take(ours.min(theirs));
+        let pairs = text.rsplit('/').zip(template.rsplit('/')).take(ours.min(theirs));
         let shared = pairs.take_while(is_same).count();
         (shared > 0 || self.catch_all.is_none()).then_some((ours - shared, theirs - shared))
     }

@@ -186,14 +186,13 @@ impl CompiledRoute {
     /// with a slash. `None` if the rewrite does not replace a prefix.
     pub fn replaced_prefix(&self, path: &str) -> Option<(String, String)> {
         let (pattern, template) = (self.pattern(path)?, &self.rewrite()?.path);
-        if let Some((removed, rest)) = pattern.split_at_rest(path) {
-            let keeps_rest = template.0.ends_with('}') && template.parameters().last() == pattern.parameters().last();
-            let rewritten = self.rewritten(path, path)?;
-            let added = rewritten.strip_suffix(rest)?.trim_end_matches('/');
-            return (keeps_rest && (rest.is_empty() || rest.starts_with('/')))
-                .then(|| (removed.to_owned(), added.to_owned()));
-        }
         let (removed, added) = pattern.leading_segments(template.as_str())?;
+        // A rest that continues a segment must still continue the same one.
+        if pattern.split_at_rest(path).is_some_and(|(_, rest)| !rest.is_empty() && !rest.starts_with('/'))
+            && !(template.0.contains("{*") && pattern.catch_all().is_some_and(|before| removed <= before))
+        {
+            return None;
+        }
         let prefix = |path: &str, segments: usize| {
             let end = path.match_indices('/').nth(segments).map_or(path.len(), |(at, _)| at);
             path.get(..end).unwrap_or_default().trim_end_matches('/').to_owned()

@@ -194,7 +194,9 @@ fn the_rest_of_a_prefix_is_rewritten() {
     let compiled = compiled(
         "a: paths: ['/{id}/@a{*rest}'], rewrite: { path: '/v2/{id}/{rest}' }
          b: paths: ['/b{*rest}'], rewrite: { path: '/v2{*rest}' }
-         c: paths: ['/c/{*rest}'], rewrite: { path: '/v2{*rest}' }",
+         c: paths: ['/c/{*rest}'], rewrite: { path: '/v2{*rest}' }
+         d: paths: ['/d/{id}/auth{*rest}'], rewrite: { path: '/{id}/auth{*rest}' }
+         e: paths: ['/e/auth{*rest}'], rewrite: { path: '/v2/auth/{rest}' }",
     );
     for (route, spelled, rewritten, prefixes, alike) in [
         (0, "/7/@a", "/v2/7/", Some(("/7/@a", "/v2/7")), None),
@@ -204,6 +206,10 @@ fn the_rest_of_a_prefix_is_rewritten() {
         (1, "/b/x", "/v2/x", Some(("/b", "/v2")), None),
         (1, "/b.json", "/v2.json", None, None),
         (2, "/c/x", "/v2x", None, None),
+        (3, "/d/7/auth/x", "/7/auth/x", Some(("/d", "")), None),
+        (3, "/d/7/auth.json", "/7/auth.json", Some(("/d", "")), None),
+        (4, "/e/auth/x", "/v2/auth/x", Some(("/e", "/v2")), None),
+        (4, "/e/authx", "/v2/auth/x", None, Some("/e/auth/x")),
     ] {
         let (route, path) = (&compiled.routes[route], spelled.replace("%40", "@"));
         assert_eq!(route.rewritten(&path, spelled).unwrap(), rewritten);
