@@ -267,6 +267,17 @@ fn apply_checks_the_routes_of_a_server(rig: &McpRig) {
         (route("mcp", "mcp: {}, key_headers: [X-Token]"), "copy `key_headers`"),
         (format!("{TEAM}\n{}", route("wider", "mcp: { tools: [a] }, accept_teams: [web]")), "copy `accept_teams`"),
         (route("mcp", "mcp: {}, forward_auth: { upstream: tools }"), "would skip the `forward_auth`"),
+        (
+            route("second", "mcp: {}, match: { scheme: https }, forward_auth: { upstream: tools }"),
+            "would skip the `forward_auth`",
+        ),
+        (
+            format!(
+                "routes: {{ mcp: {{ {ON}, mcp: {{}}, forward_auth: {{ upstream: tools }} }}, \
+                 beta: {{ {ON}, mcp: {{}}, match: {{ scheme: https }} }} }}"
+            ),
+            "would skip the `forward_auth`",
+        ),
         (route("pattern", "mcp: { tools: ['get_*'] }"), "patterns are not supported"),
         (route("empty", "mcp: { tools: [] }"), "the list is empty"),
         (route("both", "mcp: { tools: [a], resource: 'https://api.test/mcp' }"), "belongs on the base route"),

@@ -116,38 +116,34 @@ fn check_base(
         );
         findings.errors.push(involving((Kind::Route, first), name, "paths", message));
     }
-    let base = direct.iter().find(|(_, route)| is_base(route));
+    let bases = || direct.iter().filter(|(_, route)| is_base(route));
     for (name, group) in groups {
-        match base {
-            None => {
-                let of_team = callers
-                    .team_of(Kind::Route, name)
-                    .map_or("", |_| "; a team cannot add a group to another owner's base route");
-                let message = format!(
-                    "has no base route on the path {path:?}: add a route with the same hosts and path that takes POST, \
-                     and has `mcp` without `tools`{of_team}"
-                );
-                findings.error(Kind::Route, name, "mcp.tools", message);
-            }
-            Some((base, route)) if route.forward_auth.is_some() && group.forward_auth.is_none() => {
-                let message =
-                    format!("calls of these tools would skip the `forward_auth` of the base route {base:?}: copy it");
-                findings.errors.push(involving((Kind::Route, base), name, "mcp.tools", message));
-            }
-            Some((base, route)) if route.cors.is_some() && group.cors.is_none() => {
-                let message = format!(
-                    "browsers cannot read the results of these tools: copy `cors` from the base route {base:?}"
-                );
-                findings.warnings.push(involving((Kind::Route, base), name, "mcp.tools", message));
-            }
-            Some((base, route))
-                if group.mcp.as_ref().is_some_and(|mcp| !mcp.scopes.is_empty())
-                    && route.mcp.as_ref().is_some_and(|mcp| mcp.resource.is_none()) =>
-            {
-                let message = format!("clients cannot ask for these scopes: add `resource` to the base route {base:?}");
-                findings.warnings.push(involving((Kind::Route, base), name, "mcp.scopes", message));
-            }
-            Some(_) => {}
+        let has_scopes = group.mcp.as_ref().is_some_and(|mcp| !mcp.scopes.is_empty());
+        let lacks_resource = |route: &Route| route.mcp.as_ref().is_some_and(|mcp| mcp.resource.is_none());
+        if bases().next().is_none() {
+            let of_team = callers
+                .team_of(Kind::Route, name)
+                .map_or("", |_| "; a team cannot add a group to another owner's base route");
+            let message = format!(
+                "has no base route on the path {path:?}: add a route with the same hosts and path that takes POST, and has \
+                 `mcp` without `tools`{of_team}"
+            );
+            findings.error(Kind::Route, name, "mcp.tools", message);
+        } else if let Some((base, _)) =
+            bases().find(|(_, it)| it.forward_auth.is_some() && group.forward_auth.is_none())
+        {
+            let message =
+                format!("calls of these tools would skip the `forward_auth` of the base route {base:?}: copy it");
+            findings.errors.push(involving((Kind::Route, base), name, "mcp.tools", message));
+        } else if let Some((base, _)) = bases().find(|(_, it)| it.cors.is_some() && group.cors.is_none()) {
+            let message =
+                format!("browsers cannot read the results of these tools: copy `cors` from the base route {base:?}");
+            findings.warnings.push(involving((Kind::Route, base), name, "mcp.tools", message));
+        } else if let Some((base, _)) =
+            bases().next().filter(|_| has_scopes && bases().all(|(_, it)| lacks_resource(it)))
+        {
+            let message = format!("clients cannot ask for these scopes: add `resource` to the base route {base:?}");
+            findings.warnings.push(involving((Kind::Route, base), name, "mcp.scopes", message));
         }
     }
 }
