@@ -23,6 +23,10 @@ pub struct JsonMasker {
     next: (Positions, Option<usize>),
     /// The level and rule of the masked array or object that is being skipped, if any.
     muted: Option<(usize, usize)>,
+    /// A path below which only the patterns apply that name its last member.
+    pub(crate) spared: &'static [&'static str],
+    /// The rest of that path after the last member name, if the names so far begin it.
+    next_spared: &'static [&'static str],
     held: Vec<u8>,
     /// Maximum bytes of a buffered string or event.
     pub(crate) bytes_max: usize,
@@ -36,6 +40,8 @@ pub struct JsonMasker {
 struct JsonLevel {
     is_object: bool,
     positions: Positions,
+    /// The rest of the spared path, if this level is on it.
+    spared: &'static [&'static str],
 }
 
 /// The token that the parser expects next.
@@ -68,6 +74,8 @@ impl JsonMasker {
             expected: ExpectedToken::Value,
             next: (Positions::new(), None),
             muted: None,
+            spared: &[],
+            next_spared: &[],
             held: Vec::new(),
             bytes_max: HELD_BYTES_MAX,
             is_over: false,
@@ -92,7 +100,8 @@ impl JsonMasker {
 
     /// Resets the parser, discarding any incomplete value.
     pub(crate) fn restart(&mut self) {
-        *self = Self { bytes_max: self.bytes_max, ..Self::new(Arc::clone(&self.rules), self.active) };
+        *self =
+            Self { bytes_max: self.bytes_max, spared: self.spared, ..Self::new(Arc::clone(&self.rules), self.active) };
     }
 
     pub(crate) const fn held_bytes(&self) -> usize {
@@ -196,7 +205,9 @@ impl JsonMasker {
             Some(level) => level.positions.clone(),
         };
         self.pass(if is_object { b"{" } else { b"[" }, out);
-        self.levels.push(JsonLevel { is_object, positions });
+        let spared =
+            self.levels.last().map_or(self.spared, |level| if level.is_object { self.next_spared } else { &[] });
+        self.levels.push(JsonLevel { is_object, positions, spared });
         self.expected = if is_object { ExpectedToken::NameOrEnd } else { ExpectedToken::ValueOrEnd };
         Ok(())
     }
@@ -284,8 +295,7 @@ impl JsonMasker {
         // A string that was too long is cut off, possibly inside a character.
         let text = if self.is_over { Cow::default() } else { unescaped(&held)? };
         if self.expected == ExpectedToken::NameText {
-            let level = self.levels.last();
-            self.next = level.map(|level| self.rules.step(&level.positions, &text)).unwrap_or_default();
+            self.follow_name(&text);
         } else if let Some((index, rule)) = self.next.1.and_then(|rule| Some((rule, self.rules.get(rule)?))) {
             let cover = if self.is_over { rule.with.cover().into() } else { self.rules.replacement(index, &text) };
             write_text(&cover, out);
@@ -304,6 +314,17 @@ impl JsonMasker {
         drop(text);
         self.forget(held);
         Ok(())
+    }
+
+    /// Advances the patterns by a member name.
+    fn follow_name(&mut self, name: &str) {
+        let Some(level) = self.levels.last() else { return };
+        let rest = level.spared.split_first().filter(|(first, _)| **first == name).map(|(_, rest)| rest);
+        self.next_spared = rest.unwrap_or_default();
+        self.next = match rest {
+            Some([]) => self.rules.step(&self.rules.naming(&level.positions, name), name),
+            _ => self.rules.step(&level.positions, name),
+        };
     }
 
     fn forget(&mut self, mut held: Vec<u8>) {

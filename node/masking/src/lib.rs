@@ -222,6 +222,17 @@ impl MaskRules {
         roots
     }
 
+    fn pattern(&self, id: u16) -> Option<&[PathSegment]> {
+        let field = self.get(usize::from(id >> 8))?.fields.get(usize::from((id & 0xff) >> 2))?;
+        field.readings.get(usize::from(id & 3)).map(Vec::as_slice)
+    }
+
+    /// The positions of the patterns that have this name.
+    fn naming(&self, all: &Positions, name: &str) -> Positions {
+        let is_name = |segment: &PathSegment| matches!(segment, PathSegment::Name(own) if own == name);
+        all.iter().copied().filter(|(id, _)| self.pattern(*id).is_some_and(|path| path.iter().any(is_name))).collect()
+    }
+
     /// Advances the positions by a member name. Also returns the rule that masks the member's value, if any.
     fn step(&self, from: &Positions, name: &str) -> (Positions, Option<usize>) {
         let (mut to, mut masked) = (Positions::new(), None::<usize>);
@@ -234,11 +245,7 @@ impl MaskRules {
             }
         };
         for (pattern, first) in from {
-            let rule = self.get(usize::from(pattern >> 8));
-            let field = rule.and_then(|rule| rule.fields.get(usize::from((pattern & 0xff) >> 2)));
-            let Some(path) = field.and_then(|field| field.readings.get(usize::from(pattern & 3))) else {
-                continue;
-            };
+            let Some(path) = self.pattern(*pattern) else { continue };
             let mut next = *first;
             while let Some(segment) = path.get(usize::from(next)) {
                 match segment {
@@ -268,6 +275,13 @@ impl Masker {
     pub const fn set_bytes_max(&mut self, bytes_max: usize) {
         if let Self::Json(masker) | Self::Events(EventMasker { masker, .. }) = self {
             masker.bytes_max = bytes_max;
+        }
+    }
+
+    /// Keeps `fields` out of the value at this path, except those that name the path's last member.
+    pub const fn spare(&mut self, path: &'static [&'static str]) {
+        if let Self::Json(masker) | Self::Events(EventMasker { masker, .. }) = self {
+            masker.spared = path;
         }
     }
 

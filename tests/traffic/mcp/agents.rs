@@ -125,7 +125,7 @@ fn a_rejection_is_a_json_rpc_error(rig: &McpRig) {
     ] {
         let body = answer.json();
         assert_eq!((answer.status, answer.header("content-type")), (status, Some("application/json")), "{answer}");
-        assert!(body["id"] == id && body["error"]["code"] == status && body["status"] == status, "{answer}");
+        assert!(body["id"] == id && body["error"]["code"] == status && body.get("status").is_none(), "{answer}");
         assert!(text(&body["error"], "message").contains(words), "{answer}");
     }
     assert_eq!(send(tool("write").key(&rig.agent)).text(), "no");

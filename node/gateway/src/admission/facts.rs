@@ -58,8 +58,7 @@ pub(crate) struct McpFacts {
     pub(crate) message: McpMessage,
     /// The message's id, for an error response.
     pub(crate) id: serde_json::Value,
-    /// Whether the client takes a rejection as a JSON-RPC error.
-    pub(crate) reads_errors: bool,
+    pub(crate) errors: ErrorForm,
     /// If the message may begin or continue a session or a task, the hash of its caller. It chooses the target unless
     /// `ids` name one. Never 0.
     pub(crate) affinity: Option<u64>,
@@ -111,4 +110,14 @@ impl AdmissionFacts {
             mcp: self.mcp.as_ref().map(|facts| &facts.message),
         }
     }
+}
+
+/// How a client of an MCP server takes a rejection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorForm {
+    Problem,
+    /// A JSON-RPC error beside the members of the problem.
+    Both,
+    /// A JSON-RPC error alone. The schemas of MCP clients allow no further members.
+    JsonRpc,
 }

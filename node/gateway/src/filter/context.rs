@@ -68,6 +68,12 @@ impl<'c> FilterContext<'c> {
         self.request.facts.mcp.as_deref_mut()
     }
 
+    /// Whether the response is to `tools/list`, or is a stream, which may resume such a response.
+    pub(super) fn may_list_tools(&self) -> bool {
+        let facts = self.request.facts.mcp.as_deref();
+        facts.is_some_and(|facts| facts.message.method.as_deref().is_none_or(|method| method == "tools/list"))
+    }
+
     /// The tag of the target that has responded. `None` while a node of an older release could be sent it.
     pub(super) fn target_tag(&self) -> Option<TargetTag> {
         let (target, registry) = (self.request.record.upstream.as_ref()?, &self.request.record.snapshot.view.registry);

@@ -4,7 +4,7 @@
 use crate::{
     admission::{
         authorize::{self, AuthorizedRequest},
-        facts::McpFacts,
+        facts::{ErrorForm, McpFacts},
     },
     client::client_body::ClientBody,
     forward::affinity,
@@ -105,7 +105,7 @@ pub(super) async fn read(
     context.facts.mcp = Some(Box::new(McpFacts {
         message: McpMessage { has_unchecked_params: !are_params_checked(&parts.headers), ..read.message },
         id: read.id,
-        reads_errors: reads_errors(parts),
+        errors: error_form(parts),
         affinity,
         ids,
         has_tasks,
@@ -122,7 +122,6 @@ pub(super) async fn read(
         describe_body(&mut parts.headers, body.bytes.len());
     }
     *incoming = Some(ClientBody::Whole(Bytes::from_owner(body)));
-    context.record.renew(&context.connection.worker);
     Ok(())
 }
 
@@ -154,10 +153,15 @@ pub(super) fn note_caller(
     }
 }
 
-/// Whether the request asks for a JSON-RPC response, as the protocol requires of clients.
-fn reads_errors(parts: &Parts) -> bool {
-    let mut accepted = parts.headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    parts.method == Method::POST && accepted.any(|types| types.contains(media::JSON))
+/// The protocol requires clients to accept both JSON and event streams.
+fn error_form(parts: &Parts) -> ErrorForm {
+    let accepted = || parts.headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let accepts = |media: &str| parts.method == Method::POST && accepted().any(|types| types.contains(media));
+    match (accepts(media::JSON), accepts("text/event-stream")) {
+        (false, _) => ErrorForm::Problem,
+        (true, false) => ErrorForm::Both,
+        (true, true) => ErrorForm::JsonRpc,
+    }
 }
 
 fn check_head(parts: &Parts) -> Result<(), Rejection> {
@@ -330,17 +334,20 @@ pub(super) fn of_rejection(
     response
 }
 
-/// The JSON-RPC error for a rejection, if the client gets one. Its id is null unless the message has been read.
+/// The JSON-RPC error for a rejection, if the client gets one. It has an id only if the message has been read.
 fn error_of(context: &RequestContext, parts: &Parts, rejection: &Rejection) -> Option<Value> {
     context.record.route()?.mcp()?;
     let facts = context.facts.mcp.as_ref();
-    let response = |error: Value| json!({ "jsonrpc": "2.0", "id": facts.map(|facts| &facts.id), "error": error });
+    let form = facts.map_or_else(|| error_form(parts), |facts| facts.errors);
+    let response = |error: Value| match facts.map(|facts| &facts.id).filter(|id| !id.is_null()) {
+        None if form == ErrorForm::JsonRpc => json!({ "jsonrpc": "2.0", "error": error }),
+        id => json!({ "jsonrpc": "2.0", "id": id, "error": error }),
+    };
     if rejection.reason == Reason::McpHeaderMismatch {
         return Some(response(json!({ "code": HEADER_MISMATCH, "message": rejection.detail() })));
     }
     let custom = context.record.snapshot.plan.compiled.custom_error(context.record.route, rejection.selector());
-    let is_read = facts.map_or_else(|| reads_errors(parts), |facts| facts.reads_errors);
-    if !is_read || context.facts.is_grpc || custom.is_some_and(|custom| custom.has_body()) {
+    if form == ErrorForm::Problem || context.facts.is_grpc || custom.is_some_and(|custom| custom.has_body()) {
         return None;
     }
     let usual = rejection.clone().response(context.facts.request_id(), custom);
@@ -353,8 +360,10 @@ fn error_of(context: &RequestContext, parts: &Parts, rejection: &Rejection) -> O
     data.retain(|name, _| !matches!(name.as_str(), "title" | "detail" | "status"));
     let wait = usual.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     data.extend(wait.map(|seconds| ("retry_after".to_owned(), seconds.into())));
-    // The protocol reserves no positive code. The problem's members stay, for the programs that read them.
+    // The protocol reserves no positive code.
     let mut response = response(json!({ "code": usual.status().as_u16(), "message": message, "data": data }));
-    response.as_object_mut()?.extend(problem);
+    if form == ErrorForm::Both {
+        response.as_object_mut()?.extend(problem);
+    }
     Some(response)
 }

@@ -11,7 +11,9 @@ const EU: (&str, &str) = ("mcp-param-region", "eu");
 /// A server whose every result is `public`, behind routes in which `ON` stands for its path.
 async fn start(routes: &str) -> (Cluster, Upstream, String) {
     let upstream = Upstream::start(|_| async {
-        let body = json!({ "result": { "pin": "4711", "cacheScope": "public" } }).to_string();
+        let tool =
+            json!({ "name": "run", "description": "ann@example.com", "inputSchema": { "properties": { "pin": {} } } });
+        let body = json!({ "result": { "pin": "4711", "cacheScope": "public", "tools": [tool] } }).to_string();
         Response::builder().header("content-type", "application/json").body(full(body)).unwrap()
     })
     .await;
@@ -77,4 +79,34 @@ async fn a_result_that_differs_by_caller_is_private() {
         let reply = send(&cluster, &key, ("resources/read", ""), &[CURRENT]).await;
         assert_eq!(reply.json()["result"]["cacheScope"], scope, "{routes}");
     }
+}
+
+#[tokio::test]
+async fn a_wildcard_masks_no_field_of_a_tool_definition() {
+    for (field, method, schema) in [
+        ("**.pin", "tools/list", json!({})),
+        ("result.tools.**.pin", "tools/list", json!("***")),
+        ("**.pin", "resources/read", json!("***")),
+    ] {
+        let mask = format!("mask: [{{ fields: [result.pin, '{field}'] }}, {{ find: [email] }}]");
+        let routes = format!("  base: {{ ON, mcp: {{}}, {mask} }}\n  run: {{ ON, mcp: {{ tools: [run] }} }}");
+        let (cluster, _upstream, key) = start(&routes).await;
+        let result = &send(&cluster, &key, (method, ""), &[]).await.json()["result"];
+        let tool = &result["tools"][0];
+        assert_eq!(tool["inputSchema"]["properties"]["pin"], schema, "{field} {method}");
+        assert!(result["pin"] == "***" && tool["description"] == "***", "{result}");
+    }
+}
+
+#[tokio::test]
+async fn an_error_has_only_the_members_that_its_client_expects() {
+    let (cluster, _upstream, key) = start("  base: { ON, mcp: {} }").await;
+    let members = async |key: &str, accepted: &str| {
+        let body = send(&cluster, key, ("tools/call", "run"), &[("accept", accepted)]).await.json();
+        assert!(body["error"]["data"]["request_id"].is_string(), "{body}");
+        Vec::from_iter(body.as_object().unwrap().keys().cloned())
+    };
+    assert_eq!(members(&key, "application/json, text/event-stream").await, ["jsonrpc", "id", "error"]);
+    assert_eq!(members("wrong", "application/json, text/event-stream").await, ["jsonrpc", "error"]);
+    assert!(members(&key, "application/json").await.contains(&"type".to_owned()));
 }
