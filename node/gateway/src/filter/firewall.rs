@@ -112,6 +112,11 @@ pub(crate) async fn request(
     } else {
         cx.read_whole(body).await?
     };
+    // An upstream may read a trailer as a header.
+    for (name, value) in body.trailers().into_iter().flatten() {
+        // A full map has thousands of headers, which no request has.
+        let _ = headers.try_append(name, value.clone());
+    }
     let searched = match read {
         Ok(body) => {
             let (method, uri, version) = (parts.method.clone(), parts.uri.clone(), parts.version);

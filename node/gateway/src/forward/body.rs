@@ -96,6 +96,8 @@ struct StreamingUpload {
     pub(crate) held: Option<HeldBytes>,
     /// Whether the next byte to be passed on must be the first of a gRPC message.
     expects_grpc: bool,
+    /// Whether trailers are emptied, because they would arrive uninspected.
+    drops_trailers: bool,
     /// Set if `bytes_max` applies to each gRPC message instead of the whole body.
     messages: Option<MessageSizes>,
     /// The headers that the route supplies or removes, and that the client must not send as trailers.
@@ -151,6 +153,7 @@ impl UploadBody {
             waits: false,
             held: None,
             expects_grpc: false,
+            drops_trailers: false,
             messages: None,
             protected,
         })))
@@ -175,6 +178,7 @@ impl UploadBody {
             waits: false,
             held: None,
             expects_grpc: moving.expects_grpc,
+            drops_trailers: false,
             messages: None,
             protected: None,
         }))))
@@ -271,11 +275,17 @@ impl UploadBody {
         read
     }
 
+    /// The trailers of a body that [`Self::read_whole`] has read.
+    pub(crate) fn trailers(&self) -> Option<&http::HeaderMap> {
+        self.0.as_ref()?.buffer.trailers()
+    }
+
     /// Makes the body break off before its first byte, unless that is the flag of a gRPC message: 0 or 1. The check
-    /// happens during forwarding, because a client may wait for the upstream before it sends a message.
+    /// happens during forwarding, because a client may wait for the upstream before it sends a message. A call has no
+    /// trailers, so any are dropped.
     pub(crate) fn require_grpc_framing(&mut self) {
         if let Some(moving) = &mut self.0 {
-            moving.expects_grpc = true;
+            (moving.expects_grpc, moving.drops_trailers) = (true, true);
         }
     }
 
@@ -320,11 +330,17 @@ impl HttpBody for UploadBody {
         if !moving.upload.is_received() && moving.guard.as_ref().is_some_and(|it| it.poll_checked(cx).is_pending()) {
             return Poll::Pending;
         }
-        let polled = match moving.buffer.pop(&moving.client.0.buffered_bytes) {
+        let mut polled = match moving.buffer.pop(&moving.client.0.buffered_bytes) {
             Some(frame) => Poll::Ready(Some(Ok(frame))),
             None if moving.upload.is_received() => Poll::Ready(None),
             None => moving.poll_next(cx),
         };
+        if moving.drops_trailers
+            && let Poll::Ready(Some(Ok(frame))) = &mut polled
+            && let Some(trailers) = frame.trailers_mut()
+        {
+            trailers.clear();
+        }
         if moving.expects_grpc
             && let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(first) = frame.data_ref().and_then(|data| data.first())

@@ -43,6 +43,10 @@ impl BodyBuffer {
         self.bytes() == 0 && self.trailers.is_none()
     }
 
+    pub(super) fn trailers(&self) -> Option<&http::HeaderMap> {
+        self.trailers.as_ref()?.trailers_ref()
+    }
+
     /// Whether to stop reading ahead. `held` is the worker's total of buffered bytes.
     pub(super) fn is_full(&self, held: &AtomicUsize) -> bool {
         self.bytes() >= BUFFER_BYTES_MAX || held.load(Relaxed) >= WORKER_BUFFERS_BYTES_MAX
