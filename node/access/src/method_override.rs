@@ -18,6 +18,13 @@ pub(crate) fn is_named(name: &str) -> bool {
     matches!(name.as_bytes(), [b'x', _, b'h' | b'm', ..]) && NAMES.iter().any(|known| known.bytes().eq(plain()))
 }
 
+/// Whether a CORS preflight announces one of the headers.
+#[must_use]
+pub fn is_announced(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(header::ACCESS_CONTROL_REQUEST_HEADERS).iter().filter_map(|list| list.to_str().ok());
+    lists.flat_map(|list| list.split(',')).any(|name| is_named(&name.trim().to_ascii_lowercase()))
+}
+
 /// Removes the headers, and returns the method that they name if it differs from the one that was `sent`.
 ///
 /// # Errors

@@ -6,7 +6,7 @@ use crate::{
     request::{context::RequestContext, response_body::ResponseBody},
 };
 use access::{
-    AccessRequest, FieldsSeen,
+    AccessRequest, FieldsSeen, method_override,
     target::{self, RequestTarget},
 };
 use bytes::Bytes;
@@ -44,7 +44,8 @@ pub(crate) fn preflight(
     let method = Method::from_bytes(asked.as_bytes()).ok()?;
     let plan = Arc::clone(&context.record.snapshot.plan);
     let request = AccessRequest { method: &method, ..context.facts.access_request(target, &parts.headers) };
-    let (index, cors) = policy(&plan.compiled, request.announced_route(&plan.compiled, &origin))?;
+    let (index, cors) = overridden(&plan.compiled, request, &origin)
+        .or_else(|| policy(&plan.compiled, request.announced_route(&plan.compiled, &origin)))?;
     context.record.route = Some(index);
     context.record.reason = Some(PREFLIGHT);
     context.record.admit(&context.connection.worker);
@@ -66,6 +67,25 @@ pub(crate) fn preflight(
         headers.insert(header::ACCESS_CONTROL_MAX_AGE, cors.max_age.clone());
     }
     Some(response)
+}
+
+/// The route for a preflight that announces a method override. It does not say which method the header will name, so any
+/// route of the path counts that takes an override from this origin.
+fn overridden<'c>(
+    compiled: &'c Compiled,
+    request: AccessRequest<'_>,
+    origin: &HeaderValue,
+) -> Option<(usize, &'c CorsPolicy)> {
+    if request.method != Method::POST || !method_override::is_announced(request.headers) {
+        return None;
+    }
+    let route_of = |method: &Method| AccessRequest { method, ..request }.announced_route(compiled, origin);
+    // A lookup by a method that routes do not list returns those that they do.
+    let listed = if let RouteMatch::OtherMethods(listed) = route_of(&Method::CONNECT) { listed } else { Vec::new() };
+    let usual = [Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::GET];
+    usual.iter().chain(listed).filter_map(|method| policy(compiled, route_of(method))).find(|(index, cors)| {
+        cors.allows(origin) && compiled.routes.get(*index).is_some_and(|route| route.takes_method_override())
+    })
 }
 
 /// Removes the upstream's CORS headers.

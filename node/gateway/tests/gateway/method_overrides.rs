@@ -59,3 +59,31 @@ policies: { keep: 'forbid(principal, action == Action::"DELETE", resource);' }"#
     let keyless = Request::post("/two").header(USUAL, "PATCH").body(full("")).unwrap();
     assert_eq!(ask(cluster.address(), keyless).await.problem(), "401 unauthenticated");
 }
+
+#[tokio::test]
+async fn a_preflight_passes_if_the_overriding_method_would() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = Cluster::start(&resources(&upstream.url())).await;
+    cluster
+        .apply(
+            "routes:
+  alone: { paths: [/alone], methods: [MERGE], upstream: u, method_override: true, cors: { origins: ['https://app.test'] } }
+  beside: { paths: [/beside], methods: [PATCH], upstream: u, method_override: true, cors: { origins: ['https://app.test'] } }
+  create: { paths: [/beside], methods: [POST], upstream: u }
+  strict: { paths: [/strict], methods: [PATCH], upstream: u, cors: { origins: ['https://app.test'] } }",
+        )
+        .await;
+    for (path, headers, passes) in [
+        ("/alone", "content-type, X-HTTP-Method-Override", true),
+        ("/beside", USUAL, true),
+        ("/beside", "content-type", false),
+        ("/strict", USUAL, false),
+    ] {
+        let request = Request::options(path)
+            .header("origin", "https://app.test")
+            .header("access-control-request-method", "POST")
+            .header("access-control-request-headers", headers);
+        let reply = ask(cluster.address(), request.body(full("")).unwrap()).await;
+        assert_eq!(reply.status == 204, passes, "{path} {headers}");
+    }
+}

@@ -236,6 +236,11 @@ impl Intent {
         self.overrides && self.method != "POST" && self.via <= Via::Http2
     }
 
+    /// The method of the request line.
+    pub fn sent_method(&self) -> &str {
+        if self.is_overridden() { "POST" } else { &self.method }
+    }
+
     /// The cost that an application names in `/verify`.
     pub fn named_cost(&self) -> Option<u64> {
         (self.via == Via::Verify && self.cost > 1).then_some(self.cost)

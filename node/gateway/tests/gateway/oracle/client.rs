@@ -1,6 +1,6 @@
 //! Sends a request through each entry. HTTP/1 is written by hand, because a library would repair its spelling.
 
-use super::{case::*, spelling::Letter};
+use super::{case::*, files::PAGE, spelling::Letter};
 use crate::harness::{Client, full};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -47,6 +47,19 @@ pub async fn send(address: SocketAddr, intent: Intent, letter: Letter, gates: Ga
     heard
 }
 
+/// Sends what a browser would send before `letter`, if that came from a page.
+pub async fn preflight(address: SocketAddr, intent: &Intent, letter: &Letter) -> Heard {
+    let names = Vec::from_iter(letter.headers.iter().map(|(name, _)| name.to_lowercase())).join(",");
+    let mut asking =
+        Letter { headers: Vec::new(), trailers: Vec::new(), body: Bytes::new(), is_chunked: false, ..letter.clone() };
+    asking.add("user-agent", letter.lines("user-agent")[0]);
+    asking.add("origin", PAGE);
+    asking.add("access-control-request-method", intent.sent_method());
+    asking.add("access-control-request-headers", &names);
+    let intent = Intent { via: Via::Http1, method: "OPTIONS".to_owned(), overrides: false, ..intent.clone() };
+    send(address, intent, asking, (None, CancellationToken::new().drop_guard())).await
+}
+
 /// The HTTP/1 message that carries a request through its entry.
 fn wrapped(intent: &Intent, mut letter: Letter) -> Letter {
     let (target, scheme) =
@@ -78,8 +91,7 @@ fn wrapped(intent: &Intent, mut letter: Letter) -> Letter {
             letter.body = body.to_string().into();
             ("POST", "/verify", &[])
         }
-        _ if intent.is_overridden() => ("POST", &target, &[]),
-        _ => (&intent.method, &target, &[]),
+        _ => (intent.sent_method(), &target, &[]),
     };
     added.iter().for_each(|(name, value)| letter.add(name, value));
     letter.add("host", &intent.host);

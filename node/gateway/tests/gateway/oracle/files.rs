@@ -8,6 +8,8 @@ use crate::tokens::shared_secrets::SECRET;
 use serde_json::{Value, json};
 
 pub const MCP_URL: &str = "https://a.test/a/b";
+/// The origin that `cors` lists.
+pub const PAGE: &str = "https://app.test";
 
 /// The fields of a route that no case has, each with the reason.
 const NOT_DRAWN: [(&str, &str); 7] = [
@@ -70,7 +72,7 @@ impl Opt {
             Self::AcceptShop => json!({ "accept_teams": ["shop"] }),
             Self::ToolScopes => json!({ "mcp": { "scopes": ["write"] } }),
             Self::KeepId => json!({ "keep_request_id": true }),
-            Self::Cors => json!({ "cors": { "origins": ["https://app.test"] } }),
+            Self::Cors => json!({ "cors": { "origins": [PAGE] } }),
             Self::Errors => json!({ "errors": { "401": { "body": "no {status}" } } }),
             Self::Override => json!({ "method_override": true }),
             Self::CookiePaths => json!({ "rewrite": { "cookies": true } }),

@@ -2,7 +2,7 @@
 
 use super::{
     case::*,
-    files::quota,
+    files::{PAGE, quota},
     model::{self, Permitted},
     reach::Reach,
     rig::{PIN, Seen, Sink},
@@ -93,6 +93,10 @@ impl<'j> Judged<'j> {
         reach.note_step(self.step, self.seen, self.served.as_ref().filter(|_| self.is_admitted()));
         for (proof, text) in &self.seen.texts {
             require!("markers: records", !records.contains(secret(text)), "{proof:?} is in a log or a trace");
+        }
+        if let Some(heard) = &self.seen.preflight {
+            let is_passed = heard.status == 204 && heard.header("access-control-allow-origin") == PAGE;
+            require!("preflight", is_passed, "a browser would not send this request: {heard:?}");
         }
         if self.is_plain() {
             self.model(counts, reach)?;
@@ -207,6 +211,9 @@ impl<'j> Judged<'j> {
             let is_mapped = intent.method == "POST" && route.has(Opt::CookiePaths);
             let seen = (cookies.contains("quorate-auth="), cookies.contains("Path=/a"));
             require!("model: cookies", seen == (route.has(Opt::Sticky), is_mapped), "it sets {cookies}");
+            let (location, own) =
+                (self.seen.heard.header("location"), if route.has(Opt::Rewrite) { "" } else { "/v2" });
+            require!("model: redirect", intent.method != "POST" || location == format!("{own}/a/new"), "to {location}");
         }
         Ok(())
     }

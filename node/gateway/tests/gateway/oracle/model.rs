@@ -253,6 +253,16 @@ impl ModelState {
         unidentified.map_or(Ok(None), Err)
     }
 
+    /// Whether a page may send this request, so that the gateway itself must pass its preflight. A preflight lacks what
+    /// conditions test.
+    pub fn passes_preflight(&self, intent: &Intent) -> bool {
+        let allows =
+            |route: &RouteSketch| route.has(Opt::Cors) && (route.has(Opt::Override) || !intent.is_overridden());
+        intent.via <= Via::Http2
+            && self.candidates(intent).concat().iter().all(|route| route.when.is_none())
+            && self.decide(intent).is_ok_and(|it| allows(it.route) && !it.route.is_mcp)
+    }
+
     pub fn is_https(&self, intent: &Intent) -> bool {
         intent.says_https && (self.is_trusted || intent.via.is_decision())
     }

@@ -53,6 +53,8 @@ pub struct Seen {
     pub texts: BTreeMap<Proof, String>,
     pub sent: Letter,
     pub heard: Heard,
+    /// The response to the request's preflight, if the model says that it passes.
+    pub preflight: Option<Heard>,
     pub has_left: bool,
     /// Without a first attempt that the upstream has dropped.
     pub arrivals: Vec<(Sink, Letter)>,
@@ -192,6 +194,11 @@ impl OracleRig {
     async fn step(&mut self, number: usize, step: &RequestStep) -> Seen {
         let (state, texts, intent) = (self.state.clone(), self.texts.clone(), &step.intent);
         let sent = Letter::of(step, number, &texts, if state.is_https(intent) { "https" } else { "http" });
+        let mut preflight = None;
+        if step.twists.is_empty() && state.passes_preflight(intent) {
+            preflight = Some(soon("a preflight", client::preflight(self.cluster.address(), intent, &sent)).await);
+            until("an idle gateway", || self.cluster.gateway.status().in_flight == 0).await;
+        }
         let pause = step.pause.filter(|pause| state.decide(intent).is_ok_and(|it| pause.can_hold(it.route, intent)));
         let holder = match pause {
             Some(Pause::Service) => Some(Sink::Service),
@@ -243,7 +250,17 @@ impl OracleRig {
             self.edit(step).await;
         }
         let released_into = is_paused.then(|| self.state.clone());
-        Seen { state, released_into, texts, sent, heard, has_left, arrivals: Vec::new(), logged: Value::Null }
+        Seen {
+            state,
+            released_into,
+            texts,
+            sent,
+            heard,
+            preflight,
+            has_left,
+            arrivals: Vec::new(),
+            logged: Value::Null,
+        }
     }
 }
 
@@ -328,7 +345,7 @@ fn content(step: &RequestStep, number: usize, head: CancellationToken) -> Respon
     }
     let mut response = Response::builder().header("date", NOW_DATE).header("cache-control", "max-age=60");
     if step.intent.method == "POST" {
-        response = response.header("set-cookie", "seen=1; Path=/v2/a");
+        response = response.header("set-cookie", "seen=1; Path=/v2/a").header("location", "/v2/a/new");
     }
     if step.is_personal {
         response = response.header("vary", "x-quorate-consumer, x-quorate-subject");
