@@ -13,7 +13,7 @@ mod subprotocol;
 mod teams;
 mod token;
 
-pub(crate) use anonymous::presents_nothing;
+pub use anonymous::presents_nothing;
 pub use api_key::{KeyCache, accepts_canary};
 pub use client_certificate::ClientCertificate;
 pub use spare::take_credentials;

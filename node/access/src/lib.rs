@@ -35,7 +35,7 @@ pub use decide::{Access, AccessRequest, Denied, Rules, Stage, decide};
 pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
     API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KeyCache,
-    KnownToken, Presented, ProvenCaller, ProvenCredential, TokenCache, accepts_canary, is_caller_of,
+    KnownToken, Presented, ProvenCaller, ProvenCredential, TokenCache, accepts_canary, is_caller_of, presents_nothing,
     remove_subprotocol_token, take_credentials,
 };
 pub use impact::{AccessDifference, AccessImpact, RollbackStates, access_impact, tested_methods};

@@ -7,7 +7,8 @@ use http::{HeaderMap, HeaderName};
 use resources::{compile::CompiledRoute, document::Method};
 
 /// Whether every place that the route's methods read is absent or empty.
-pub(crate) fn presents_nothing(route: &CompiledRoute, request: &AccessRequest<'_>) -> bool {
+#[must_use]
+pub fn presents_nothing(route: &CompiledRoute, request: &AccessRequest<'_>) -> bool {
     route.authenticate.methods().iter().flat_map(Method::each).all(|method| match (method, request.presented) {
         (Method::ClientCertificate, _) => request.certificate.is_none(),
         (_, Presented::Headers(headers)) => !is_in(method, route, request.target.query, headers),

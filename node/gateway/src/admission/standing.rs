@@ -164,10 +164,10 @@ impl<'r> Recheck<'r> {
             Err(Unauthorized::Unresolved(_)) => false,
             Err(_) => facts.mcp.as_ref().is_none_or(|mcp| mcp.base_name != route.name),
         };
-        if again
-            .route()
-            .is_some_and(|route| is_chosen(route) && !can_stand_for(route, waiting.access, identity.as_ref()))
-        {
+        // Only the client's own headers can show that a new login finds no credential.
+        let sent = (arrived.is_some() || !waiting.are_headers_changed).then(|| facts.access_request(&target, headers));
+        let stands = |route: &CompiledRoute| can_stand_for(route, waiting.access, identity.as_ref(), sent.as_ref());
+        if again.route().is_some_and(|route| is_chosen(route) && !stands(route)) {
             return Err(OUTDATED.into());
         }
         let Access { route, .. } = decided?;
@@ -214,7 +214,12 @@ impl<'r> Recheck<'r> {
 }
 
 /// Whether the decision of the route that matches now also holds for the route that the request was prepared for.
-fn can_stand_for(current: &CompiledRoute, access: &AuthorizedRequest<'_>, identity: Option<&Identity>) -> bool {
+fn can_stand_for(
+    current: &CompiledRoute,
+    access: &AuthorizedRequest<'_>,
+    identity: Option<&Identity>,
+    sent: Option<&AccessRequest<'_>>,
+) -> bool {
     let first = access.route;
     let is_read = match identity {
         Some(it) => {
@@ -222,7 +227,7 @@ fn can_stand_for(current: &CompiledRoute, access: &AuthorizedRequest<'_>, identi
                 || current.identifies_like(first)
                 || it.is_read_at(current, access.credential)
         }
-        None => current.finds_no_more_than(first),
+        None => current.finds_no_more_than(first) || sent.is_some_and(|sent| access::presents_nothing(current, sent)),
     };
     let is_identified = is_read && access::is_caller_of(current, identity);
     let has_same_destination = current.destination() == first.destination();

@@ -313,3 +313,33 @@ async fn a_request_is_decided_again_after_the_upstreams_queue() {
 async fn a_request_is_decided_again_before_its_second_attempt() {
     assert_decided_again(Wait::SecondAttempt).await;
 }
+
+#[tokio::test]
+async fn a_new_login_ends_only_the_anonymous_requests_that_have_its_credential() {
+    for (key, status) in [("", 200), ("unknown", 503)] {
+        let gate = Arc::new(Semaphore::new(0));
+        let (asked, mut questions) = tokio::sync::mpsc::channel(1);
+        let opened = Arc::clone(&gate);
+        let upstream = Upstream::start(move |request: Request<Incoming>| {
+            let (asked, opened) = (asked.clone(), Arc::clone(&opened));
+            async move {
+                if request.uri().path() == "/check" {
+                    asked.send(()).await.unwrap();
+                    drop(opened.acquire().await);
+                }
+                Response::new(full(""))
+            }
+        })
+        .await;
+        let file = |methods: &str| {
+            let fields = format!("{methods}, policies: off, forward_auth: {{ upstream: u, path: /check }}");
+            resources(&upstream.url()).replace("[none]", &fields)
+        };
+        let mut cluster = Cluster::start(&file("[anonymous]")).await;
+        let asking = tokio::spawn(ask(cluster.address(), get("/open/x", key)));
+        soon("the question", questions.recv()).await;
+        cluster.apply(&file("[api_key, anonymous]")).await;
+        gate.add_permits(1);
+        assert_eq!(asking.await.unwrap().status, status, "{key:?}");
+    }
+}
