@@ -17,11 +17,12 @@
 mod audience;
 mod filling;
 mod refresh;
+mod search;
+
+pub(crate) use search::find;
 
 use crate::{
-    action::{credentials::ForwardedKey, routed::RoutedRequest},
-    admission::trace_notes::TracedStage,
-    client::in_flight::unless_cancelled,
+    action::credentials::ForwardedKey,
     forward::UpstreamPool,
     io::held::HeldBytes,
     message::ResponseContent,
@@ -29,7 +30,7 @@ use crate::{
     state::{
         cache::{
             CacheUse,
-            flights::{self, FetchGuard, FetchProgress, FlightResult, FlightRole},
+            flights::{FetchGuard, FetchProgress},
             invalidations::OutdatedUrl,
         },
         worker::{Shared, Worker},
@@ -41,20 +42,15 @@ use access::{
     target::RequestTarget,
 };
 use bytes::Bytes;
-use cache::{
-    CacheCondition, CacheKey, CacheRules, CachedResponse, FetchedResponse, RequestDirectives, ServedResponse,
-    TargetDigest, invalidated_by, remove_conditions,
-};
+use cache::{CacheKey, CacheRules, CachedResponse, FetchedResponse, ServedResponse, TargetDigest, invalidated_by};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri, header};
 use http_body::Body as _;
 use machine::Name;
 use reasons::Reason;
 use resources::compile::CompiledRoute;
-use std::{pin::pin, sync::Arc};
+use std::sync::Arc;
 use strict_http::path;
 
-/// How many times a request waits for another request's fetch before it fetches on its own.
-const WAITS_MAX: usize = 3;
 const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
 /// A request, as the upstream would get it.
@@ -132,153 +128,6 @@ pub(crate) struct CacheFillContext {
     pub(crate) revision: u64,
     /// Whether the request holds a place of a limit on requests in flight. No fetch may then outlast it.
     holds_place: bool,
-}
-
-/// Looks up a cached response. If another request is fetching the same one, waits for it.
-///
-/// # Errors
-/// If the fetch that this request waited for failed at the upstream, or the client sent `only-if-cached` and nothing is
-/// cached.
-pub(crate) async fn find(
-    context: &mut RequestContext,
-    question: CacheLookup<'_>,
-    routed: &RoutedRequest<'_>,
-) -> Result<CacheDecision, Rejection> {
-    let worker = Arc::clone(&context.connection.worker);
-    let cache = &worker.shared.cache;
-    let is_masked = context.record.masks.bodies != 0;
-    let (own, shared) = audience::keys(&cache.keys, &question, is_masked);
-    let CacheLookup { route, pool, target, forwarded_key, method, uri, headers, .. } = question;
-    let Some(rules) = &route.cache else {
-        return Err(Rejection::new(ProblemType::RouteUnavailable, Reason::NoCache));
-    };
-    let wishes = RequestDirectives::of(headers);
-    let view = &context.record.snapshot.view;
-    let since = view.registry.purges.get(&route.name).map_or(0, |purges| purges.since(&target.path));
-    let is_conditional = [header::IF_MATCH, header::IF_UNMODIFIED_SINCE].iter().any(|name| headers.contains_key(name));
-    let is_part = headers.contains_key(header::RANGE);
-    let mut conditions = remove_conditions(headers);
-    let revision = view.registry.revision;
-    let holds_place = !routed.access.limits.places.is_empty();
-    let ask = |request: &HeaderMap| CacheFillContext {
-        rules: Arc::clone(rules),
-        route: route.name.clone(),
-        own,
-        shared,
-        credentials: audience::credentials(route),
-        request: request.clone(),
-        asked_ms: worker.shared.clock.time().wall.0,
-        revision,
-        holds_place,
-    };
-    let restore =
-        |headers: &mut HeaderMap, conditions: Option<HeaderMap>| headers.extend(conditions.unwrap_or_default());
-    // After a login, the upstream identifies the caller by the connection, which is not part of the key.
-    if is_conditional || wishes.no_store || context.connection.pinned.has_login() {
-        let fetch =
-            CacheFetch { question: ask(headers), conditions: None, stale: None, fetching: None, may_store: false };
-        restore(headers, conditions);
-        context.record.cached = Some(CacheUse::Bypass);
-        return Ok(CacheDecision::Fetch(Box::new(fetch)));
-    }
-    if *method == Method::HEAD
-        && let Some(conditions) = &mut conditions
-    {
-        // Ranges do not apply to HEAD (RFC 9110, section 14.2).
-        conditions.remove(header::RANGE);
-    }
-    // With masking, the client's copy differs from the cached one, so its entity tag says nothing about the cached one.
-    let own_conditions = conditions.as_ref().filter(|_| !is_masked);
-
-    let (mut waits, mut is_alone) = (0, *method == Method::HEAD);
-    let (stale, fetching) = loop {
-        let now_ms = worker.shared.clock.time().wall.0;
-        let found = cache.find([&own, &shared], headers, since);
-        let (key, stale) = match found {
-            Some((key, stored)) => {
-                let condition = stored.condition(now_ms);
-                if condition == CacheCondition::StaleWhileRevalidate
-                    && (!holds_place || (*method == Method::GET && !wishes.only_if_cached))
-                    && let FlightRole::Fetch(fetching) = cache.turn(key, revision, since)
-                {
-                    if holds_place {
-                        // This request revalidates, and the others get the stale response meanwhile.
-                        break (Some(stored), Some(fetching));
-                    }
-                    let fetch = CacheFetch {
-                        question: ask(headers),
-                        conditions: None,
-                        stale: Some(Arc::clone(&stored)),
-                        fetching: Some(fetching),
-                        may_store: true,
-                    };
-                    let mut fields = headers.clone();
-                    if let Some(key) = forwarded_key {
-                        key.write(&mut fields);
-                    }
-                    refresh::refresh(&worker, pool, uri, fields, context.facts.client, fetch);
-                }
-                if condition != CacheCondition::Stale {
-                    let is_fresh = condition == CacheCondition::Fresh;
-                    context.record.cached = Some(if is_fresh { CacheUse::Hit } else { CacheUse::Stale });
-                    let status = format!("quorate; hit; ttl={}", stored.ttl_s(now_ms));
-                    return Ok(CacheDecision::Answer(Box::new(answer(stored.answer(own_conditions, now_ms), &status))));
-                }
-                (key, Some(stored))
-            }
-            None => (own, None),
-        };
-        if wishes.only_if_cached {
-            let nothing = Rejection::new(ProblemType::UpstreamTimeout, Reason::OnlyIfCached);
-            return Err(nothing.telling("the response is not cached, and the request says only-if-cached"));
-        }
-        // A range of an uncached response is of no use to other requests.
-        is_alone |= match &stale {
-            // A response that is never fresh must be revalidated for each request separately.
-            Some(stale) => waits == WAITS_MAX || stale.is_never_fresh(),
-            None => waits == WAITS_MAX || is_part,
-        };
-        if is_alone || cache.passes(&key, now_ms) {
-            break (stale.filter(|_| *method == Method::GET), None);
-        }
-        match cache.turn(key, revision, since) {
-            FlightRole::Fetch(fetching) => break (stale, Some(fetching)),
-            FlightRole::Wait(progress) => {
-                waits += 1;
-                context.enter(TracedStage::Cache);
-                let result = unless_cancelled(routed.access.guard.as_ref(), pin!(flights::ended(progress))).await?;
-                context.confirm(routed.waiting_to_be_sent(headers)).await?;
-                match result {
-                    FlightResult::Failed(problem, reason) => {
-                        let replaced =
-                            stale.and_then(|stale| serve_stale_on_error(context, &stale, own_conditions, now_ms));
-                        return replaced
-                            .map(Box::new)
-                            .map(CacheDecision::Answer)
-                            .ok_or(Rejection::new(problem, reason));
-                    }
-                    // The newly stored response may be for a different variant.
-                    FlightResult::Stored | FlightResult::Alone => is_alone = true,
-                    FlightResult::GivenUp => {}
-                }
-            }
-        }
-    };
-    context.record.cached = Some(CacheUse::Miss);
-    let question = ask(headers);
-    if let Some(stale) = &stale {
-        stale.validate(headers);
-    }
-    let conditions = if stale.is_some() || fetching.is_some() {
-        conditions.filter(|_| !is_masked)
-    } else {
-        // Nothing is known about the response, so forward the client's conditions: they may save the transfer.
-        restore(headers, conditions);
-        None
-    };
-    let may_store = *method == Method::GET;
-    let fetching = fetching.or_else(|| may_store.then(|| cache.fetch_alone(own, revision)));
-    Ok(CacheDecision::Fetch(Box::new(CacheFetch { question, conditions, stale, fetching, may_store })))
 }
 
 /// Serves a stale response in place of an upstream failure, if that is allowed.
