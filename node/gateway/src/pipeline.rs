@@ -1,7 +1,9 @@
 //! The stages of a request, in order: see [`pass`].
 
+mod admit;
 mod arrival;
 mod assess;
+mod decide;
 mod forward_auth;
 mod loops;
 mod mcp;
@@ -18,21 +20,22 @@ use crate::{
         routed::RoutedRequest,
         token_exchange, usage,
     },
-    admission::{
-        self,
-        authorize::{Unauthorized, authorize},
-        clearance, credential, isolation,
-        limit::LimitsPassed,
-    },
+    admission::{clearance, isolation, limit::LimitsPassed},
     client::{client_body::ClientBody, in_flight},
     filter::compress,
     forward::{UploadBody, UpstreamPool, headers},
     message::ResponseContent,
     request::{context::RequestContext, grpc, response_body::ResponseBody, upload::upload},
 };
-use access::{PendingCredential, problem::Rejection};
+use access::{
+    problem::{ProblemType, Rejection},
+    target::RequestTarget,
+};
+use admit::Admitted;
+use decide::Decided;
 use http::{Response, StatusCode, request::Parts};
-use screen::Screened;
+use reasons::Reason;
+use resources::document::Destination;
 use std::{pin::pin, sync::Arc};
 
 /// Takes one request through all its stages. The context records the outcome when it is dropped, after the response has
@@ -48,6 +51,7 @@ pub(crate) async fn handle(
     {
         return question::refuse(context, parts, incoming, rejection);
     }
+    headers::join_cookies(&mut parts.headers);
     if !context.record.has_lease {
         let RequestContext { connection, facts, record, .. } = &mut *context;
         // Boxed so that the future stays small.
@@ -80,137 +84,90 @@ async fn pass(
     parts: &mut Parts,
     incoming: &mut Option<ClientBody>,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let connection = Arc::clone(&context.connection);
-    let worker = &*connection.worker;
-
     if context.facts.seen.method_override {
         screen::override_method(context, parts, incoming.as_ref())?;
     }
+    // Later stages borrow from these.
+    let (connection, mut checks, mut repriced) = (Arc::clone(&context.connection), 0, None);
+    let (mut snapshot, arrived_uri);
 
-    // Screen and authorize. After a wait for the credential or for an MCP message, both run again with the view that is
-    // current by then.
-    let mut checks = 0;
-    let mut snapshot;
-    let arrived_uri;
-    let mut repriced;
+    // After a wait, the request is decided again with the view that is current by then.
     let (target, mut routed) = loop {
         snapshot = Arc::clone(&context.record.snapshot);
-        let is_first = checks == 0 && context.facts.exchange.is_none() && context.facts.mcp.is_none();
-        let target = match screen::screen(context, parts, is_first)? {
-            Screened::Answered(response) => return Ok(*response),
-            Screened::Target(target) => target,
-        };
-        if snapshot.plan.compiled.table.has_mcp()
-            && let Some(response) = mcp::metadata(context, &target)
-        {
-            return Ok(response);
-        }
-        let pending = match authorize(worker, &context.facts, &mut context.record, &snapshot, &target, &parts.headers) {
-            Ok(access) if arrival::has_work(&access, &snapshot.plan.compiled, &target) => {
-                if access.route.mcp().is_some() {
-                    if context.facts.mcp.is_none() {
-                        Box::pin(mcp::read(context, access, parts, incoming)).await?;
-                        continue;
-                    }
-                    mcp::note_caller(context, &access, &target, &parts.headers);
-                }
+        let missing = match decide::decide(context, &connection.worker, &snapshot, parts, checks)? {
+            Decided::Answered(response) => return Ok(*response),
+            Decided::Permitted(target, access) if arrival::has_work(&access, &snapshot.plan.compiled, &target) => {
                 arrived_uri = Box::new(parts.uri.clone());
                 let target = target.detached(&arrived_uri);
                 let routed = arrival::route(context, access, &snapshot.plan.compiled, &target, parts)?;
                 break (target, routed);
             }
-            Ok(access) => {
+            Decided::Permitted(target, access) => {
                 let routed = RoutedRequest::new(context, access, &target, parts)?;
                 break (target, routed);
             }
-            Err(Unauthorized::Rejected(rejection)) => return Err(rejection),
-            Err(Unauthorized::Unresolved(pending)) => Some(pending),
-            Err(Unauthorized::Unread) => None,
+            Decided::Lacks(missing) => missing,
         };
         // Boxed so that the future stays small for requests that do not wait.
-        Box::pin(wait_for_credential(context, pending, &mut checks, parts, incoming)).await?;
+        Box::pin(decide::wait(context, missing, &mut checks, parts, incoming)).await?;
     };
-    if context.facts.seen.method_override {
-        access::method_override::check(routed.access.route)?;
+    check_head(context, &routed, parts, incoming.as_ref())?;
+    let (read, passed) =
+        match admit::admit(context, &connection.worker, &mut routed, &mut repriced, &target, parts, incoming).await? {
+            Admitted::Passed(read, passed) => (read, passed),
+            Admitted::Refused(response) => return Ok(*response),
+        };
+    if let Some(question) = context.facts.asked.filter(|_| routed.pool.is_none()) {
+        outgoing::clean_for_decision(context, &routed, parts);
+        return decision::answer(context, question, &routed, &parts.headers).map(response::of_route);
     }
-    routed.check_length(&parts.headers, incoming.as_ref())?;
-    routed.check_throttle(context, &parts.method)?;
-    header_rules::prepare_response(context, &routed, &parts.headers)?;
+    let Some(pool) = routed.pool else { return respond_itself(context, &routed, &target, parts) };
 
-    // If a limit counts by what the authorization service says, ask that first. Boxed so that the future stays small.
-    if routed.access.limits.follows_service
-        && let Some(refusal) = Box::pin(forward_auth::check_first(context, &mut routed, &target, parts)).await?
-    {
-        return Ok(*refusal);
-    }
-
-    // Charge the limits. All other checks on the head have run, so a request that fails one spends no tokens.
-    if let Some(cost) = context.facts.asked.and_then(|asked| asked.cost) {
-        repriced = Box::new(routed.access.limits.clone());
-        repriced.cost = cost.get().into();
-        routed.access.limits = &repriced;
-        admission::limit::check_fit(worker, &context.facts, &mut context.record, &routed.access, &parts.headers)?;
-    }
-    let read = match &routed.access.limits.told {
-        Some(costs) => assess::assess(context, costs, &routed, &parts.headers, incoming).await?,
-        None => None,
-    };
-    let passed = admission::charge(worker, &context.facts, &mut context.record, &routed.access, &parts.headers).await?;
-
-    if let Some(settings) = routed.access.route.compression().filter(|_| !context.facts.is_grpc) {
-        context.coding = compress::negotiate(settings, parts);
-    }
-    // Ask the route's authorization service, which the limits protect. Boxed so that the future stays small without one.
-    if let Some(service) = &routed.access.state.auth_service
-        && !routed.access.limits.follows_service
-        && let Some(refusal) =
-            Box::pin(forward_auth::check(context, &mut routed, service, &target, parts, passed)).await?
-    {
-        return Ok(*refusal);
-    }
-
-    let Some(pool) = routed.pool else {
-        if let Some(question) = context.facts.asked {
-            outgoing::clean_for_decision(context, &routed, parts);
-            return decision::answer(context, question, &routed, &parts.headers).map(response::of_route);
-        }
-        let exchanged = token_exchange::answer(context, routed.access.route, routed.access.identity.as_ref());
-        return exchanged
-            .or_else(|| usage::answer(context, &routed.access, &parts.headers))
-            .unwrap_or_else(|| respond::answer(routed.access.route, &target, &parts.uri))
-            .map(response::of_route);
-    };
-
-    // Inspect the content. Boxed so that the future stays small on routes without inspection.
     let affinity = routed.affinity(context, pool, &parts.headers);
     let mut body =
         read.unwrap_or_else(|| upload(context, incoming.take(), routed.bytes_max, routed.access.guard.as_ref()));
     if routed.access.state.filters.inspects() {
+        // Boxed so that the future stays small on routes without inspection.
         Box::pin(routed.filter(context, parts, &mut body)).await?;
     }
-
-    // Get the response from the cache or from the upstream.
     fetch(context, &mut routed, pool, parts, body, affinity, passed).await
 }
 
-/// Waits for the `pending` check of a credential or, without one, reads the credential from the body. Then reads the
-/// clock, the lease and the view again. A request waits for one body at most.
-async fn wait_for_credential(
+/// Runs the remaining checks of the head, before the limits, so that a request that fails one spends no tokens.
+#[inline]
+fn check_head(
     context: &mut RequestContext,
-    pending: Option<Box<PendingCredential>>,
-    checks: &mut u8,
-    parts: &mut Parts,
-    incoming: &mut Option<ClientBody>,
+    routed: &RoutedRequest<'_>,
+    parts: &Parts,
+    incoming: Option<&ClientBody>,
 ) -> Result<(), Rejection> {
-    match pending {
-        Some(pending) => {
-            credential::resolve(&context.connection.worker, &context.facts, &mut context.record, *pending, checks)
-                .await?;
-        }
-        None => token_exchange::read(context, parts, incoming).await?,
+    if context.facts.seen.method_override {
+        access::method_override::check(routed.access.route)?;
     }
-    context.record.renew(&context.connection.worker);
-    Ok(())
+    routed.check_length(&parts.headers, incoming)?;
+    routed.check_throttle(context, &parts.method)?;
+    header_rules::prepare_response(context, routed, &parts.headers)
+}
+
+/// Builds the response of a route without an upstream.
+fn respond_itself(
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    target: &RequestTarget<'_>,
+    parts: &Parts,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let (access, route) = (&routed.access, routed.access.route);
+    let response = match route.destination() {
+        Destination::Respond(fixed) => Ok(respond::fixed(fixed)),
+        Destination::Redirect(redirect) => respond::redirect(route, redirect, target, &parts.uri),
+        Destination::Exchange(exchange) => token_exchange::answer(context, route, exchange, access.identity.as_ref()),
+        Destination::KeySet(issuer) => token_exchange::key_set(context, issuer),
+        Destination::Usage(limits) => usage::answer(context, access, limits, &parts.headers),
+        Destination::Upstream(_) | Destination::Split(_) | Destination::DecideOnly => {
+            Err(Rejection::new(ProblemType::RouteUnavailable, Reason::NoOwnAnswer))
+        }
+    };
+    response.map(response::of_route)
 }
 
 /// Gets the response to an admitted request from the cache or from the upstream.
@@ -265,7 +222,7 @@ async fn fetch(
         }
         answer.read_fields();
         if context.personal_headers.is_some() {
-            cookie_affinity::follow(context, pool, affinity);
+            cookie_affinity::follow(context, pool, &routed.authority, affinity);
         }
     }
     let answered = match answered {

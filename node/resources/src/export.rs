@@ -273,6 +273,7 @@ mod tests {
                     ca: None,
                     server_name,
                     host: if preserve { HostHeader::Preserve } else { HostHeader::Target },
+                    cookie_domain: None,
                     exact_paths: !preserve,
                     forward_token: preserve,
                     identity_token: preserve.then(|| Name::new("own").unwrap()),

@@ -179,6 +179,7 @@ fn newer_fields_need_their_feature_level() {
         (Kind::Route, json!({ "rewrite": { "path": "/" }, "attributes": { "isolated_max": "a" } }), 0),
         (Kind::Upstream, json!({ "balance": "hash:header:cookie" }), 0),
         (Kind::Upstream, json!({ "balance": "hash:cookie:sid" }), 21),
+        (Kind::Upstream, json!({ "cookie_domain": "example.com" }), 26),
         (Kind::Upstream, json!({ "retry_on": [503] }), 21),
         (Kind::Route, json!({ "method_override": true }), 21),
         (Kind::Route, json!({ "rewrite": { "cookies": true } }), 21),

@@ -201,6 +201,7 @@ features! {
     LeaderZones: 26, "[Zones for the leader](operate.md#leader-zones)";
     LenientPaths: 26, "403 for a path that differs from a better guarded one only in [letter case or a final slash](http.md#letter-case-and-final-slashes), unless its upstream has `exact_paths: true`. Less specific routes, and those for other servers, no longer guard an [ambiguous path](http.md#ambiguous-paths)",
         "`/Admin` can bypass the route for `/admin` through a catch-all. Every route that a reading matches guards it.";
+    CookieDomains: 26, "[`cookie_domain`](upstreams.md#affinity-by-cookie)";
 }
 
 impl Feature {

@@ -7,6 +7,7 @@ use crate::{
     forward::{self, UpstreamPool},
     request::context::RequestContext,
 };
+use access::target;
 use http::{HeaderMap, HeaderValue, header::SET_COOKIE};
 use resources::document::{AffinityCookies, Balance, CredentialPlace};
 
@@ -17,31 +18,67 @@ const SLOTS_TRIED_MAX: u64 = 1024;
 /// A year, so that the choice outlasts the application's cookie.
 const MAX_AGE_SECONDS: u64 = 365 * 86_400;
 
-/// The request's affinity. Adds the gateway's cookie to the response, unless the client has it.
-#[inline(never)]
-pub(super) fn choose(context: &mut RequestContext, cookies: &AffinityCookies, headers: &HeaderMap) -> u64 {
-    let value = |cookie: &CredentialPlace| cookie.values(None, headers).into_iter().find(|value| !value.is_empty());
-    if let Some(slot) = value(&cookies.own).and_then(|slot| str::from_utf8(&slot).ok()?.parse::<u64>().ok()) {
-        return slot % SLOTS;
+/// The gateway's cookie for one request.
+pub(super) struct AffinityCookie<'r> {
+    cookies: &'r AffinityCookies,
+    /// The upstream's `cookie_domain`, if the request's host is in it. A browser would reject the cookie otherwise.
+    domain: Option<&'r str>,
+}
+
+impl<'r> AffinityCookie<'r> {
+    pub(super) fn new(cookies: &'r AffinityCookies, pool: &'r UpstreamPool, authority: &HeaderValue) -> Self {
+        let has_host = |domain: &&str| {
+            let host = authority.to_str().ok().and_then(target::host_of).unwrap_or_default();
+            host.strip_suffix(*domain).is_some_and(|start| start.is_empty() || start.ends_with('.'))
+        };
+        Self { cookies, domain: pool.upstream().cookie_domain.as_deref().filter(has_host) }
     }
-    // The request id is random, and gives an authorization service and the upstream the same slot.
-    let slot = forward::affinity(value(&cookies.named).as_deref().unwrap_or(&context.facts.request_id)) % SLOTS;
-    if let Some(cookie) = cookie(context, cookies, slot) {
-        context.personal_headers.get_or_insert_default().append(SET_COOKIE, cookie);
+
+    /// The request's affinity. Adds the cookie to the response, unless the client has it.
+    #[inline(never)]
+    pub(super) fn choose(&self, context: &mut RequestContext, headers: &HeaderMap) -> u64 {
+        let values = |cookie: &CredentialPlace| cookie.values(None, headers).into_iter().filter(|it| !it.is_empty());
+        let noted = values(&self.cookies.own).filter_map(|slot| str::from_utf8(&slot).ok()?.parse::<u64>().ok());
+        let slot = match noted.min_by_key(|slot| *slot < self.offset()) {
+            Some(slot) if slot >= self.offset() => return slot % SLOTS,
+            Some(of_host) => of_host,
+            // The request id is random, and gives an authorization service and the upstream the same slot.
+            None => {
+                let named = values(&self.cookies.named).next();
+                forward::affinity(named.as_deref().unwrap_or(&context.facts.request_id)) % SLOTS
+            }
+        };
+        if let Some(cookie) = self.header(context, slot) {
+            context.personal_headers.get_or_insert_default().append(SET_COOKIE, cookie);
+        }
+        slot
     }
-    slot
+
+    /// What is added to the slot in a domain's cookie. A browser may also have one for a single host, and sends both.
+    const fn offset(&self) -> u64 {
+        if self.domain.is_some() { SLOTS } else { 0 }
+    }
+
+    fn header(&self, context: &RequestContext, slot: u64) -> Option<HeaderValue> {
+        // The application's cookie may be sent from other sites. Browsers allow that only over HTTPS.
+        let sites = if context.facts.client_scheme == "https" { "; Secure; SameSite=None" } else { "" };
+        let domain = self.domain.map(|domain| format!("; Domain={domain}")).unwrap_or_default();
+        let (name, value) = (self.cookies.own.name(), slot + self.offset());
+        format!("{name}={value}{domain}; Path=/; Max-Age={MAX_AGE_SECONDS}; HttpOnly{sites}").try_into().ok()
+    }
 }
 
 /// Makes a new cookie lead to the target that has responded, where a session may have begun. After a retry or during an
 /// outage, that is not the target of `slot`.
 #[inline(never)]
-pub(crate) fn follow(context: &mut RequestContext, pool: &UpstreamPool, slot: u64) {
+pub(crate) fn follow(context: &mut RequestContext, pool: &UpstreamPool, authority: &HeaderValue, slot: u64) {
     let Balance::Cookie(cookies) = &pool.upstream().balance else { return };
     let responded = context.record.upstream.as_ref();
     let Some(target) = pool.upstream().targets.iter().position(|it| Some(&it.text) == responded) else { return };
     let mut slots = (0..SLOTS_TRIED_MAX).map(|step| slot.wrapping_add(step) % SLOTS);
     let Some(found) = slots.find(|it| pool.prefers(*it, target)).filter(|found| *found != slot) else { return };
-    if let Some((chosen, fitting)) = cookie(context, cookies, slot).zip(cookie(context, cookies, found))
+    let cookie = AffinityCookie::new(cookies, pool, authority);
+    if let Some((chosen, fitting)) = cookie.header(context, slot).zip(cookie.header(context, found))
         && let Some(headers) = &mut context.personal_headers
     {
         headers.values_mut().filter(|value| **value == chosen).for_each(|value| value.clone_from(&fitting));
@@ -53,10 +90,4 @@ pub(super) fn remove(pool: &UpstreamPool, headers: &mut HeaderMap) {
     if let Balance::Cookie(cookies) = &pool.upstream().balance {
         CredentialPlace::remove_cookies(&[&cookies.own], headers);
     }
-}
-
-fn cookie(context: &RequestContext, cookies: &AffinityCookies, slot: u64) -> Option<HeaderValue> {
-    // The application's cookie may be sent from other sites. Browsers allow that only over HTTPS.
-    let sites = if context.facts.client_scheme == "https" { "; Secure; SameSite=None" } else { "" };
-    format!("{}={slot}; Path=/; Max-Age={MAX_AGE_SECONDS}; HttpOnly{sites}", cookies.own.name()).try_into().ok()
 }

@@ -108,7 +108,7 @@ fn write_rules(
     if rules.is_empty() {
         return Ok(());
     }
-    for (name, action) in (RequestValues { context, routed, headers, path: context.facts.path() }).fill(rules)?.0 {
+    for (name, action) in RequestValues::new(context, routed, headers).fill(rules)?.0 {
         let value = match action.value() {
             Some(RuleValue::Literal(value)) => value.clone(),
             _ => HeaderValue::from_static(""),

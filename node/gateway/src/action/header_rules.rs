@@ -48,10 +48,10 @@ pub(crate) fn change_request(
     if rules.is_empty() {
         return Ok(());
     }
-    apply(rules, context, routed, headers, context.facts.path(), copied_by_name)
+    apply(rules, context, routed, headers, (context.facts.path(), routed.spelled(context)), copied_by_name)
 }
 
-/// Applies request rules, with `path` as the request's path. All variables are read before any header changes. Only a
+/// Applies request rules, with the paths of [`RequestValues`]. All variables are read before any header changes. Only a
 /// rule for exactly its name changes a header in `spared`.
 ///
 /// # Errors
@@ -61,10 +61,10 @@ pub(crate) fn apply(
     context: &RequestContext,
     routed: &RoutedRequest<'_>,
     headers: &mut HeaderMap,
-    path: &str,
+    (path, spelled): (&str, &str),
     spared: &[HeaderName],
 ) -> Result<(), Rejection> {
-    let values = RequestValues { context, routed, headers, path };
+    let values = RequestValues { context, routed, headers, path, spelled };
     let filled = rules.has_variables().then(|| values.fill(rules)).transpose()?;
     headers::remove_where(headers, |name| rules.displaces(name) && !spared.contains(name));
     filled.as_ref().unwrap_or(rules).apply(headers);
@@ -83,7 +83,7 @@ pub(crate) fn prepare_response(
 ) -> Result<(), Rejection> {
     let rules = &routed.access.route.headers().response;
     if !rules.is_empty() && rules.has_variables() {
-        let filled = RequestValues { context, routed, headers, path: context.facts.path() }.fill(rules)?;
+        let filled = RequestValues::new(context, routed, headers).fill(rules)?;
         context.response_rules = Some(filled);
     }
     Ok(())
@@ -96,9 +96,15 @@ pub(crate) struct RequestValues<'r> {
     pub(crate) headers: &'r HeaderMap,
     /// The normalized path, or another interpretation of it.
     pub(crate) path: &'r str,
+    /// The spelling of the request's own path from which parameters are taken.
+    pub(crate) spelled: &'r str,
 }
 
-impl RequestValues<'_> {
+impl<'r> RequestValues<'r> {
+    pub(super) fn new(context: &'r RequestContext, routed: &'r RoutedRequest<'r>, headers: &'r HeaderMap) -> Self {
+        Self { context, routed, headers, path: context.facts.path(), spelled: routed.spelled(context) }
+    }
+
     pub(super) fn fill(&self, rules: &HeaderChanges) -> Result<HeaderChanges, Rejection> {
         let left = Cell::new(Some(VALUE_BYTES_MAX));
         let filled = rules.filled(|variable, text| {
@@ -155,7 +161,7 @@ impl RequestValues<'_> {
                 text.extend(pairs.find(|(key, _)| key == name)?.1.bytes());
             }
             RequestVariable::PathParameter(name) => {
-                text.extend(access.route.pattern(facts.path())?.value(name, facts.path())?.bytes());
+                text.extend(access.route.pattern(facts.path())?.value(name, self.spelled)?.bytes());
             }
             RequestVariable::Claim(path) => match identity?.token()?.token.claim(path)? {
                 Value::Array(items) => write_list(items, text, |item, text| write_claim(item, true, text))?,

@@ -11,7 +11,10 @@ use access::{
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
 use reasons::Reason;
-use resources::{compile::CompiledRoute, document::Destination};
+use resources::{
+    compile::CompiledRoute,
+    document::{FixedResponse, Redirect},
+};
 use std::num::NonZeroU16;
 use strict_http::path;
 
@@ -56,42 +59,32 @@ pub(crate) fn nothing() -> Response<ResponseBody> {
     response
 }
 
-/// Builds the fixed response or redirect of a route.
+/// Builds the fixed response of a route.
+pub(crate) fn fixed(answer: &FixedResponse) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::text(Bytes::copy_from_slice(answer.body.as_bytes())));
+    *response.status_mut() = answer.status;
+    response.headers_mut().extend(answer.headers.iter().cloned());
+    if !answer.body.is_empty() {
+        response.headers_mut().entry(header::CONTENT_TYPE).or_insert(PLAIN_TEXT);
+    }
+    response
+}
+
+/// Builds the redirect of a route.
 ///
 /// # Errors
-/// If the route has an upstream, or the redirect location cannot be built for this request.
-pub(crate) fn answer(
+/// If the location cannot be built for this request.
+pub(crate) fn redirect(
     route: &CompiledRoute,
+    redirect: &Redirect,
     target: &RequestTarget<'_>,
     uri: &Uri,
 ) -> Result<Response<ResponseBody>, Rejection> {
+    let location = route.location(redirect, &target.host, &target.path, &path::forwarded(uri.path()), uri.query());
+    let location = location.and_then(|location| HeaderValue::try_from(location).ok());
+    let location = location.ok_or(Rejection::new(ProblemType::BadRequest, Reason::RedirectTarget))?;
     let mut response = Response::new(ResponseBody::text(Bytes::new()));
-    match route.destination() {
-        Destination::Respond(answer) => {
-            *response.status_mut() = answer.status;
-            response.headers_mut().extend(answer.headers.iter().cloned());
-            if !answer.body.is_empty() {
-                response.headers_mut().entry(header::CONTENT_TYPE).or_insert(PLAIN_TEXT);
-                *response.body_mut() = ResponseBody::text(Bytes::copy_from_slice(answer.body.as_bytes()));
-            }
-        }
-        Destination::Redirect(redirect) => {
-            let location =
-                route.location(redirect, &target.host, &target.path, &path::forwarded(uri.path()), uri.query());
-            let location = location.and_then(|location| HeaderValue::try_from(location).ok());
-            let unwritable = Rejection::new(ProblemType::BadRequest, Reason::RedirectTarget);
-            *response.status_mut() = redirect.status;
-            response.headers_mut().insert(header::LOCATION, location.ok_or(unwritable)?);
-        }
-        // Exchange and key set responses depend on the current view: see [`crate::action::token_exchange`].
-        Destination::Upstream(_)
-        | Destination::Split(_)
-        | Destination::Exchange(_)
-        | Destination::KeySet(_)
-        | Destination::Usage(_)
-        | Destination::DecideOnly => {
-            return Err(Rejection::new(ProblemType::RouteUnavailable, Reason::NoOwnAnswer));
-        }
-    }
+    *response.status_mut() = redirect.status;
+    response.headers_mut().insert(header::LOCATION, location);
     Ok(response)
 }

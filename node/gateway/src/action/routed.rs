@@ -3,6 +3,7 @@
 use crate::{
     action::{
         caching::{CacheLookup, CacheTarget},
+        cookie_affinity::AffinityCookie,
         credentials::{ForwardedKey, TakenCredentials},
         public_url::PublicUrl,
     },
@@ -41,6 +42,8 @@ pub(crate) struct RoutedRequest<'s> {
     pub(crate) authority: HeaderValue,
     /// Path and query for the upstream.
     pub(crate) uri: Uri,
+    /// The path as it is spelled for the upstream before a rewrite, if that is not its normalized form.
+    pub(crate) spelled: Option<Box<str>>,
     /// Maximum size of the request body.
     pub(crate) bytes_max: u64,
     /// The requested target, if the request can be cached or can invalidate cached responses.
@@ -88,6 +91,7 @@ impl<'s> RoutedRequest<'s> {
             pool: None,
             authority: target.authority.clone(),
             uri: uri.ok_or(Rejection::new(ProblemType::BadRequest, Reason::Path))?,
+            spelled: if let Cow::Owned(spelled) = spelled { Some(spelled.into()) } else { None },
             bytes_max: route.body_bytes_max.unwrap_or(shared.settings.caps.body_bytes_max),
             cache_target: may_matter.then(|| Box::new(CacheTarget::new(shared, target, &parts.uri))),
             public_url: None,
@@ -116,6 +120,11 @@ impl<'s> RoutedRequest<'s> {
                 PublicUrl::of(route, pool.upstream(), target, connection.is_trusted.then_some(&parts.headers));
         }
         Ok(routed)
+    }
+
+    /// The path as it is spelled for the upstream, before a rewrite.
+    pub(crate) fn spelled<'r>(&'r self, context: &'r RequestContext) -> &'r str {
+        self.spelled.as_deref().unwrap_or_else(|| context.facts.path())
     }
 
     pub(crate) fn caller(&self) -> Option<&Caller> {
@@ -177,11 +186,8 @@ impl<'s> RoutedRequest<'s> {
         let per = match &pool.upstream().balance {
             Balance::Hash(per) => per,
             Balance::Cookie(cookies) => {
-                return super::cookie_affinity::choose(
-                    context,
-                    cookies,
-                    self.access.arrived.as_deref().unwrap_or(headers),
-                );
+                let cookie = AffinityCookie::new(cookies, pool, &self.authority);
+                return cookie.choose(context, self.access.arrived.as_deref().unwrap_or(headers));
             }
             _ => return 0,
         };

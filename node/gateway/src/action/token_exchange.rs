@@ -24,7 +24,7 @@ use reasons::Reason;
 use resources::{
     SIGNING_SECRET,
     compile::CompiledRoute,
-    document::{Destination, SecretReference, TokenExchange},
+    document::{SecretReference, TokenExchange},
     key_header::KeyHeader,
 };
 use serde_json::json;
@@ -95,30 +95,35 @@ pub(crate) async fn read(
     Ok(())
 }
 
-/// The response of a token exchange or key set route, or `None` for any other route.
+/// The response of a token exchange route.
+///
+/// # Errors
+/// If the issuer cannot sign, or the caller may not have a token.
 pub(crate) fn answer(
     context: &RequestContext,
     route: &CompiledRoute,
+    exchange: &TokenExchange,
     identity: Option<&Identity>,
-) -> Option<Result<Response<ResponseBody>, Rejection>> {
-    let issuer = |name: &Name| {
-        let mut issuers = context.record.snapshot.plan.compiled.issuers.iter();
-        let issuer = issuers.find(|issuer| issuer.settings.name == *name).filter(|issuer| !issuer.keys.is_empty());
-        issuer.ok_or(Rejection::new(ProblemType::IdentityUnavailable, Reason::NoSigningKey))
-    };
-    match route.destination() {
-        Destination::Exchange(exchange) => {
-            Some(issuer(&exchange.issuer).and_then(|issuer| give(context, route, exchange, issuer, identity)))
-        }
-        Destination::KeySet(name) => Some(issuer(name).map(|issuer| {
-            let mut response = Response::new(ResponseBody::text(Bytes::from(issuer.keys.to_json())));
-            let headers = response.headers_mut();
-            headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/jwk-set+json"));
-            headers.insert(header::CACHE_CONTROL, KEYS_CACHE_CONTROL);
-            response
-        })),
-        _ => None,
-    }
+) -> Result<Response<ResponseBody>, Rejection> {
+    give(context, route, exchange, signing_issuer(context, &exchange.issuer)?, identity)
+}
+
+/// The response of a key set route.
+///
+/// # Errors
+/// If the issuer has no keys.
+pub(crate) fn key_set(context: &RequestContext, issuer: &Name) -> Result<Response<ResponseBody>, Rejection> {
+    let mut response = Response::new(ResponseBody::text(Bytes::from(signing_issuer(context, issuer)?.keys.to_json())));
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/jwk-set+json"));
+    headers.insert(header::CACHE_CONTROL, KEYS_CACHE_CONTROL);
+    Ok(response)
+}
+
+fn signing_issuer<'c>(context: &'c RequestContext, name: &Name) -> Result<&'c TrustedIssuer, Rejection> {
+    let mut issuers = context.record.snapshot.plan.compiled.issuers.iter();
+    let issuer = issuers.find(|issuer| issuer.settings.name == *name).filter(|issuer| !issuer.keys.is_empty());
+    issuer.map(|issuer| &**issuer).ok_or(Rejection::new(ProblemType::IdentityUnavailable, Reason::NoSigningKey))
 }
 
 /// Signs a token for the caller.

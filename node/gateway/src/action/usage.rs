@@ -13,27 +13,26 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, header};
 use jiff::Timestamp;
 use machine::{Name, allowance::BucketId};
-use resources::{
-    document::Destination,
-    subject::{self, SubjectInputs},
-};
+use resources::subject::{self, SubjectInputs};
 use serde_json::{Value, json};
 
-/// The response of a `usage` route, or `None` for any other route.
+/// The response of a `usage` route that lists these limits.
+///
+/// # Errors
+/// If the document of one cannot be read.
 pub(crate) fn answer(
     context: &RequestContext,
     access: &AuthorizedRequest<'_>,
+    names: &[Name],
     headers: &HeaderMap,
-) -> Option<Result<Response<ResponseBody>, Rejection>> {
-    let Destination::Usage(names) = access.route.destination() else { return None };
+) -> Result<Response<ResponseBody>, Rejection> {
     let traits = access.traits(&context.facts, &context.record, headers);
     let limits: Option<Vec<Value>> = names.iter().map(|name| use_of(context, access, &traits, name)).collect();
-    Some(limits.ok_or(UNREADABLE).map(|limits| {
-        let mut response = Response::new(ResponseBody::text(Bytes::from(json!({ "limits": limits }).to_string())));
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        response
-    }))
+    let body = json!({ "limits": limits.ok_or(UNREADABLE)? }).to_string();
+    let mut response = Response::new(ResponseBody::text(Bytes::from(body)));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    Ok(response)
 }
 
 fn use_of(

@@ -16,7 +16,7 @@ pub(crate) use own::OwnFields;
 pub(crate) use to_client::{
     add_key_expiry_header, add_ours, clean_answer, is_required_by, may_name_caller, may_pass, pass_fields,
 };
-pub(crate) use to_upstream::{ForwardedRequest, add_subject, count_hop, for_upstream, frame_body};
+pub(crate) use to_upstream::{ForwardedRequest, add_subject, count_hop, for_upstream, frame_body, join_cookies};
 pub(crate) use trace::{SpanPlace, Trace, hex_id, trace};
 pub(crate) use trailers::clean_trailers;
 

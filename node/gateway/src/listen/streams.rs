@@ -46,7 +46,8 @@ pub(super) fn spawn(
         tokio::spawn(Box::pin(served.connect(parts, body)));
         return;
     }
-    let body = if body.is_over() { ClientBody::Whole(Bytes::new()) } else { ClientBody::Http2(body) };
+    // A declared length of 0 is no body, even if a later frame ends the stream.
+    let body = if body.bytes_left() == Some(0) { ClientBody::Whole(Bytes::new()) } else { ClientBody::Http2(body) };
     // Boxed: the runtime copies a task ten times before it runs.
     tokio::spawn(Box::into_pin(memory::boxed(|| async move {
         let Some(response) = served.response(&mut parts, body).await else { return };

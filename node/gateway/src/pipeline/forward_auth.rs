@@ -188,15 +188,17 @@ fn describe(
     headers::remove_where(headers, |name| settings.supplies(name) && !is_credential(name));
     // The service must judge the request that was routed, whatever a proxy in front has passed on.
     headers.insert(FORWARDED_HOST, routed.authority.clone());
+    // The service gets one spelling of each parameter, so that another one cannot evade its rules.
+    let spelled = context.facts.path();
     for (name, variable) in &DESCRIBING {
         let mut text = Vec::new();
-        RequestValues { context, routed, headers, path }.write(variable, &mut text);
+        RequestValues { context, routed, headers, path, spelled }.write(variable, &mut text);
         let value =
             HeaderValue::from_bytes(&text).map_err(|_| Rejection::new(ProblemType::BadRequest, Reason::Path))?;
         headers.insert(name, value);
     }
     headers::remove_listed(headers, &pool.upstream().remove_headers);
-    header_rules::apply(&settings.headers, context, routed, headers, path, &[])?;
+    header_rules::apply(&settings.headers, context, routed, headers, (path, spelled), &[])?;
     if let Some(credential) = pool.targets().credential() {
         credential.write(headers)?;
     }

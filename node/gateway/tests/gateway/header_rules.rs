@@ -91,6 +91,18 @@ async fn every_variable_has_its_value() {
 }
 
 #[tokio::test]
+async fn a_path_parameter_is_spelled_as_in_the_upstreams_path() {
+    let upstream = Upstream::echo().await;
+    let rules = "authenticate: [none], headers: { request: { set: { X-Id: { from: 'param:id' } } } }";
+    let cluster = Cluster::start(&file(&upstream.url(), rules)).await;
+    for id in ["ann%40example.com%3A1", "ann@example.com:1"] {
+        let reply = ask(cluster.address(), get(&format!("/a/{id}"), "")).await;
+        assert_eq!(reply.json()["target"], format!("/a/{id}"));
+        assert_eq!(reply.received("x-id").as_deref(), Some(id));
+    }
+}
+
+#[tokio::test]
 async fn a_client_cannot_supply_a_computed_header_in_another_spelling_or_as_a_trailer() {
     let upstream = Upstream::start(|request: Request<Incoming>| async move {
         let (head, body) = request.into_parts();

@@ -67,5 +67,6 @@ mod upstream_logins;
 mod upstreams;
 mod validation;
 mod vary;
+mod versions_alike;
 mod waits;
 mod websockets;

@@ -113,6 +113,27 @@ async fn a_browser_stays_on_its_first_target_when_its_session_cookie_appears_and
     assert_eq!((of_new.len(), of_named.len()), (2, 2));
 }
 
+#[tokio::test]
+async fn the_hosts_of_a_cookie_domain_share_a_target() {
+    let (cluster, _) = scene(&[200; 4], "balance: 'hash:cookie:sid', cookie_domain: example.com").await;
+    let visit = async |host: &str, cookies: &str| {
+        let request = Request::get("/").header("host", host).header("cookie", cookies);
+        let reply = ask(cluster.address(), request.body(full("")).unwrap()).await;
+        let set = reply.headers.get("set-cookie").map_or("", |cookie| cookie.to_str().unwrap());
+        (reply.body, set.split(';').next().unwrap().to_owned(), set.contains("; Domain=example.com"))
+    };
+    for earlier in 0..10 {
+        // A cookie for one host keeps its target, and then yields to that of the domain.
+        let (own, other) = (format!("quorate-sid={earlier}"), format!("quorate-sid={}", earlier + 1));
+        let (target, shared, has_domain) = visit("WWW.example.com:8080", &own).await;
+        assert!(has_domain);
+        assert_eq!(visit("example.com", &format!("{other}; {shared}")).await, (target.clone(), String::new(), false));
+        assert_eq!(visit("other.test", &own).await, (target, String::new(), false));
+    }
+    let (_, own, has_domain) = visit("badexample.com", "a=1").await;
+    assert!(!own.is_empty() && !has_domain, "a browser would reject the cookie");
+}
+
 /// Every mix of three targets that serve, decline, close or refuse. New browsers try them in random orders.
 #[tokio::test]
 async fn no_mix_of_targets_hides_a_response_misleads_a_cookie_or_divides_the_cache() {

@@ -47,6 +47,8 @@ pub struct CompiledUpstream {
     pub names: Vec<CompiledName>,
     /// The load balancing strategy.
     pub balance: Balance,
+    /// The domain whose hosts share the cookie of [`Balance::Cookie`].
+    pub cookie_domain: Option<String>,
     /// The HTTP version that the servers speak.
     pub protocol: UpstreamProtocol,
     /// The PROXY protocol version that tells servers the client's address, if they expect it.
@@ -230,6 +232,7 @@ impl CompiledUpstream {
             targets,
             names,
             balance: upstream.balance.clone(),
+            cookie_domain: upstream.cookie_domain.clone(),
             protocol: upstream.protocol,
             proxy_protocol: upstream.proxy_protocol,
             retries: upstream.retries.unwrap_or(RETRIES),

@@ -47,6 +47,9 @@ pub struct Upstream {
     /// Which `Host` the upstream sees.
     #[serde(skip_serializing_if = "HostHeader::is_default")]
     pub host: HostHeader,
+    /// The domain whose hosts share the cookie of [`Balance::Cookie`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cookie_domain: Option<String>,
     /// Whether the servers tell paths apart by letter case and a final slash.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub exact_paths: bool,

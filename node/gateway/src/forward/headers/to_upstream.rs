@@ -89,9 +89,7 @@ pub(crate) fn for_upstream(headers: &mut HeaderMap, lines: Option<&mut Vec<u8>>,
         // The map would otherwise grow up to three times.
         let _ = headers.try_reserve(HEADERS_ADDED);
     }
-    if headers.len() > headers.keys_len() {
-        join_cookies(headers);
-    }
+    join_cookies(headers);
     if scan.has_expect {
         // `Expect` was meant for this gateway, which has decided to accept the body.
         headers.remove(header::EXPECT);
@@ -188,7 +186,11 @@ fn takes_trailers(headers: &HeaderMap) -> bool {
 
 /// Joins the cookie headers. Browsers send each cookie separately over HTTP/2, but HTTP/1.1 has one header for all (RFC
 /// 9113, 8.2.3).
-fn join_cookies(headers: &mut HeaderMap) {
+#[inline]
+pub(crate) fn join_cookies(headers: &mut HeaderMap) {
+    if headers.len() == headers.keys_len() {
+        return;
+    }
     let cookies: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1
         && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))

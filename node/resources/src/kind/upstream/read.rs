@@ -43,6 +43,13 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             "`least-busy`, `round-robin`, or `hash:` and a value of the request.",
         )
         .or("`least-busy`"),
+        FieldSpec::new(
+            "cookie_domain",
+            Is::Text,
+            "The domain whose hosts share the [affinity cookie](upstreams.md#affinity-by-cookie).",
+        )
+        .or("each host has its own")
+        .since(Feature::CookieDomains),
         FieldSpec::new("protocol", Is::Choice(&["http1", "http2", "auto"]), "The HTTP version that the targets speak.")
             .or("`http1`"),
         FieldSpec::new(
@@ -188,6 +195,8 @@ impl DocumentReader<'_> {
                 })
             }),
             host: self.field(&fields, path, "host", Self::host_header).unwrap_or_default(),
+            cookie_domain: self
+                .field(&fields, path, "cookie_domain", |reader, node, path| reader.parsed(node, path, cookie_domain)),
             exact_paths: self.field(&fields, path, "exact_paths", Self::switch).unwrap_or_default(),
             forward_token: self.field(&fields, path, "forward_token", Self::switch).unwrap_or_default(),
             identity_token: self.field(&fields, path, "identity_token", Self::name),
@@ -216,6 +225,10 @@ impl DocumentReader<'_> {
         };
         if upstream.targets.is_empty() && fields.get("targets").is_some() && self.places.len() == before {
             self.wrong(node.position, &Path::Key(path, "targets"), "at least one target is required");
+        }
+        if upstream.cookie_domain.is_some() && !matches!(upstream.balance, Balance::Cookie(_)) {
+            let message = "has no effect without `balance: hash:cookie:NAME`";
+            self.wrong(node.position, &Path::Key(path, "cookie_domain"), message);
         }
         if upstream.retries == Some(0) && !upstream.retry_on.is_empty() {
             self.wrong(node.position, &Path::Key(path, "retry_on"), "has no effect with `retries: 0`");
@@ -336,6 +349,14 @@ fn host_and_port(text: &str) -> Result<String, String> {
     } else {
         Err("must be a host with an optional port: write api.example.com".into())
     }
+}
+
+/// Browsers ignore a leading dot, and reject a domain of one label.
+fn cookie_domain(text: &str) -> Result<String, String> {
+    let name = text.strip_prefix('.').unwrap_or(text).to_ascii_lowercase();
+    let is_domain =
+        rustls_pki_types::DnsName::try_from(name.as_str()).is_ok() && name.contains('.') && !name.ends_with('.');
+    if is_domain { Ok(name) } else { Err(format!("{text:?} is not a domain: write example.com")) }
 }
 
 fn balance(text: &str) -> Result<Balance, String> {
