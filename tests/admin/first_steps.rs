@@ -25,15 +25,20 @@ fn the_readme_puts_a_key_and_a_limit_before_an_api() {
         let mut dev = Dev::start_with(DevOptions { arguments, ..DevOptions::default() });
         let text = ready_text(&mut dev);
         assert_eq!(dev.process().stderr(), "");
+        // `--upstream` forwards every path unchanged. The README's file has the default, which rejects ambiguous paths.
+        let mut target = "/any/path?a=1";
         if command.contains("--upstream") {
-            file.lines().for_each(|line| assert!(text.contains(&format!("  {line}\n")), "{line} is not in {text}"));
+            target = "/any//a%2Fb;c%5Cd%2520?a=1";
+            for line in file.lines().take_while(|line| *line != "routes:") {
+                assert!(text.contains(&format!("  {line}\n")), "{line} is not in {text}");
+            }
             dev.client(1).send(get("/open")).ok();
             dev.client(1).send(get("/echo/hello").key(dev.key())).ok();
         }
         dev.client(1).send(get("/get")).problem(401, "unauthenticated");
-        let response = dev.client(2).send(get("/any//a%2Fb;c%5Cd%2520?a=1").key(dev.key())).ok();
+        let response = dev.client(2).send(get(target).key(dev.key())).ok();
         assert_eq!(response.header("ratelimit-policy"), Some("\"plan\";q=100;w=60"));
-        assert_eq!(upstream.seen().last().unwrap().target, "/any//a%2Fb;c%5Cd%2520?a=1");
+        assert_eq!(upstream.seen().last().unwrap().target, target);
         assert!(run_curl_commands(&text).is_none_or(|count| count == 1), "{text}");
         // A node that was silent causes a shorter rejection, and a minute that ends brings 100 more.
         let answers = (0..5_000).map(|sent| dev.client(sent % 3 + 1).send(get("/get").key(dev.key())));

@@ -75,7 +75,8 @@ fn the_lists_of_releases_and_features_are_current() {
         // Only from 0.3.0 on does a version identify a release.
         let by_commit = first.commit.filter(|_| ["0.1.0", "0.2.0"].contains(&first.version));
         let first = by_commit.map_or_else(|| first.version.to_owned(), |commit| format!("`{commit}`"));
-        ("Feature levels", row(&[&feature.level().to_string(), &first, enables, below]))
+        ("Features by level", row(&[&feature.level().to_string(), &first, enables, below]))
     });
-    assert_current("upgrade.md", &Vec::from_iter(releases.chain(features)));
+    assert_current("upgrade.md", &Vec::from_iter(releases));
+    assert_current("older-releases.md", &Vec::from_iter(features));
 }
