@@ -41,6 +41,10 @@ static CHANGING: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&patterns.join("|")).unwrap()
 });
 
+/// The comment with which the billing guide waits until the nodes have reported their use, and what the test runs for it.
+const REPORTS_ARRIVE: &str = "# Wait for the reports.";
+const REPORTS_ARRIVE_SCRIPT: &str =
+    "for try in $(seq 100); do quoratectl limits report monthly --csv | grep -q 'Z,3,' && break; sleep 0.2; done";
 /// The comment with which the billing guide lets a month end.
 const MONTH_ENDS: &str = "# Wait until the 17th.";
 /// Moves all clocks, also that of `quoratectl`, to 01:00 on the next 17th, and waits for the month's record. The step
@@ -248,6 +252,7 @@ fn type_steps(stage: &Stage, steps: &[Step]) -> Vec<String> {
         match command.strip_prefix("cat ") {
             Some(file) => write!(script, "cat > {file} <<'END'\n{}\nEND\ncat {file}", prints.trim_end()).unwrap(),
             None if command == MONTH_ENDS => script.push_str("end_month >/dev/null 2>&1"),
+            None if command == REPORTS_ARRIVE => script.push_str(REPORTS_ARRIVE_SCRIPT),
             None => script.push_str(command),
         }
         // Preserve the exit status, because the next command may read `$?`.
