@@ -127,7 +127,8 @@ fn the_guides_to_sign_ups_and_owners_work_as_described() {
 
 #[test]
 fn the_guides_to_traffic_access_and_limits_work_as_described() {
-    let pages = ["routes", "upstreams", "headers", "authentication", "keys", "limits", "in-flight", "costs"];
+    let Some(_) = programs::installed("openssl") else { return };
+    let pages = ["routes", "upstreams", "headers", "authentication", "keys", "tokens", "limits", "in-flight", "costs"];
     let pages = pages.map(|page| format!("{page}.md"));
     type_tours(&Dev::start(), &pages.each_ref().map(|page| (page.as_str(), "## Example")));
 }
