@@ -78,9 +78,9 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
                 Is::Suggested(&["key", "consumer", "route", ALL, "ip", ISSUER]),
                 Is::List(&Is::Suggested(&["key", "consumer", "route", "ip", ISSUER])),
             ]),
-            "What to count by: `key`, `consumer`, `route`, `ip`, `issuer`, `attribute:NAME`, `header:NAME` or \
-         `claim:NAME`. With a list, each combination is counted separately. `all` is one count for all routes with the \
-         limit.",
+            "What to count by: `key`, `consumer`, `route`, `ip`, `issuer`, `attribute:NAME`, `header:NAME`, \
+         `claim:NAME` or `forward_auth:NAME`. With a list, each combination is counted separately. `all` is one count for \
+         all routes with the limit.",
         )
         .required(),
         FieldSpec::new("scope", Is::Choice(&["cluster", "node"]), "One count across all nodes, or one on each node.")
@@ -132,7 +132,7 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
         FieldSpec::new(
             "keep_windows",
             Is::Integer(0, WINDOWS_KEPT_MAX as u64),
-            "For a quota: how many closed windows of each subject are kept for reports.",
+            "For a quota: how many closed windows of each subject are kept for reports and as billing records. 0 writes none.",
         )
         .or("13")
         .since(Feature::Plans),
