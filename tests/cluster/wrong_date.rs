@@ -235,6 +235,24 @@ fn a_short_excursion_of_all_clocks_leaves_no_trace() {
 }
 
 #[test]
+fn a_revocation_covers_a_step_of_up_to_an_hour() {
+    let upstream = Upstream::echo();
+    let (cluster, _) = with_spent_quota(&upstream, "month");
+    let (ctl, step_ms) = (cluster.ctl_at(cluster.leader()), 50 * MINUTE_MS);
+    tell_all(&cluster, step_ms);
+    wait_for_status(&cluster, &with_token(0), 401);
+    let stolen = with_token(step_ms);
+    wait_for_status(&cluster, &stolen, 200);
+    let revoked = ctl.json_soon(&["tokens", "revoke", "--issuer", "app", "--subject", "alice"]);
+    assert!(revoked["notices"].to_string().contains("next 50min are rejected too"), "{revoked}");
+    assert_eq!([1, 2, 3].map(|place| status(&cluster, place, &stolen)), [401; 3]);
+
+    // The revocation ends at the new date.
+    tell_all(&cluster, step_ms + 10 * MINUTE_MS);
+    wait_for_status(&cluster, &with_token(step_ms + 10 * MINUTE_MS), 200);
+}
+
+#[test]
 fn one_slow_clock_does_not_steer_the_date_while_a_voter_is_down() {
     let mut cluster = Cluster::start_changed(3, crate::dated::obey_faults);
     let leader = cluster.leader();

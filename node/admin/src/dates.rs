@@ -74,8 +74,16 @@ pub(super) fn notice(step: DateStep) -> String {
     )
 }
 
-/// The failure of a revocation of all tokens "until now" during a step. The earlier date may miss tokens, and the later
-/// one may reject new tokens until that date, which cannot be undone.
+/// The notice on a revocation of all tokens "until now" that includes a step.
+pub(super) fn revoked_ahead(step: DateStep) -> String {
+    format!(
+        "tokens are revoked up to the new date: if the clocks return, those issued in the next {} are rejected too",
+        size(step.ahead_ms)
+    )
+}
+
+/// The failure of such a revocation during a large step. The earlier date may miss tokens, and the later one may reject
+/// new tokens until that date, which cannot be undone.
 pub(super) fn revoked_in_part(step: DateStep) -> Problem {
     let message = format!(
         "the voters' clocks have jumped {} ahead: tokens are revoked up to the cluster's date, but not up to the new one",

@@ -13,6 +13,10 @@ use resources::{
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
+/// The largest pending step of the date up to which "now" revokes. If the step is wrong, new tokens are rejected for as
+/// long, and that cannot be undone.
+const STEP_COVERED_MAX_MS: u64 = 60 * 60 * 1_000;
+
 #[tonic::async_trait]
 impl Revocations for Admin {
     async fn revoke_tokens(
@@ -34,16 +38,20 @@ impl Revocations for Admin {
         let is_by_time = request.id.is_empty();
         // A token that exists now can have an `iat` in the future, by as much as its issuer's clock may be ahead.
         let skew = trusted.iter().filter(|one| !one.has_own_keys()).map(Issuer::skew).max();
-        let skew = skew.filter(|skew| is_by_time && request.issued_before_ms == 0 && !skew.is_zero());
-        let step = self.raft().pending_date();
-        let ahead =
-            skew.map(|skew| self.raft().time().wall.plus_ms(u64::try_from(skew.as_millis()).unwrap_or(u64::MAX)));
+        let is_until_now = is_by_time && request.issued_before_ms == 0;
+        let skew = skew.filter(|skew| is_until_now && !skew.is_zero());
+        let date = self.raft().date();
+        let covered = date.step.filter(|step| is_until_now && step.ahead_ms <= STEP_COVERED_MAX_MS);
+        let skew_ms = skew.map_or(0, |skew| u64::try_from(skew.as_millis()).unwrap_or(u64::MAX));
+        let ahead_ms = skew_ms.saturating_add(covered.map_or(0, |step| step.ahead_ms));
+        let ahead = (ahead_ms > 0).then(|| date.at.wall.plus_ms(ahead_ms));
         let (issued_before, ends) = (given(request.issued_before_ms).or(ahead), given(request.ends_at_ms));
         let done = self.write(&caller, &write, Command::Revoke { what, issued_before, ends }).await?;
-        if let Some(step) = step.or(done.step).filter(|_| is_by_time && request.issued_before_ms == 0) {
+        if let Some(step) = date.step.or(done.step).filter(|_| is_until_now && covered.is_none()) {
             return Err(super::dates::revoked_in_part(step).into());
         }
         let mut result = done.result();
+        result.notices.extend(covered.map(super::dates::revoked_ahead));
         result.notices.extend(skew.map(|skew| {
             format!("the issuer's clock may be ahead by its clock_skew, so tokens issued in the next {skew:?} are revoked too")
         }));

@@ -62,7 +62,7 @@ fn withdraws_access(command: &Command) -> bool {
     match command {
         // An empty import asks for the outcome of an earlier attempt.
         Command::ImportKeys(keys) => keys.is_empty(),
-        // No token can be revoked until a step of the date is accepted.
+        // Tokens cannot be revoked up to a large step of the date until it is accepted.
         Command::PutNote { name, .. } => [PENDING_NOTE, ACCEPTED_NOTE].contains(&name.as_str()),
         Command::SetConsumerEnabled { enabled, .. } => !enabled,
         Command::RotateKey { overlap_ms, .. } => *overlap_ms == 0,
