@@ -1,13 +1,14 @@
 //! Lets a node join in the place of a pool's member that has died. Such a member would otherwise keep its name and its
-//! place in the pool until the learner expiry.
+//! place, in the pool and among the cluster's members, until the learner expiry.
 //!
-//! The leader acts only after the state machine has rejected the admission for one of those two reasons, so the join
+//! The leader acts only after the state machine has rejected the admission for one of those reasons, so the join
 //! token is valid and the request is no retry. It removes the member as the learner expiry does. If the member was
 //! only cut off, it has no lease, and joins again as a new node.
 
 use crate::{batch::BatchError, codec, node::Node, session::leader_state::LeaderState};
 use machine::{
     Actor, Command, Outcome, Proposal, ProposalRejection,
+    cap::MEMBERS_MAX,
     member::{Member, MemberStanding, NodeId},
     outcome::ObjectKind,
 };
@@ -33,13 +34,19 @@ impl Node {
         let deadline = Instant::now() + within;
         loop {
             let (outcome, index) = self.batcher.propose(proposal.clone(), bytes, within).await?;
+            let is_at_cap =
+                matches!(outcome, Outcome::Refused(ProposalRejection::CapReached { object: ObjectKind::Member, .. }));
+            if is_at_cap && self.place_comes_free(deadline).await {
+                continue;
+            }
             let view = self.view();
+            let is_namesake = |member: &Member| member.pool.is_some() && member.name == spec.name;
             let is_in_the_way = |member: &&Arc<Member>| match &outcome {
                 Outcome::Refused(ProposalRejection::PoolFull { .. }) => member.pool == Some(*token),
                 Outcome::Refused(ProposalRejection::AlreadyExists { object: ObjectKind::Member, .. }) => {
-                    member.pool.is_some() && member.name == spec.name
+                    is_namesake(member)
                 }
-                _ => false,
+                _ => is_at_cap && (member.pool == Some(*token) || is_namesake(member)),
             };
             let staying = view.registry.members.values().filter(|member| !member.is_leaving());
             let mut members: Vec<Arc<Member>> = staying.filter(is_in_the_way).cloned().collect();
@@ -60,6 +67,22 @@ impl Node {
             let removal_bytes = codec::encode(&removal).map_or(bytes, |encoded| encoded.len());
             self.batcher.propose(removal, removal_bytes, within).await?;
         }
+    }
+
+    /// Waits until the cluster has room for a member, while a pool's member is leaving. A removed member counts until it
+    /// is forgotten, and without this wait one successor would remove several.
+    async fn place_comes_free(&self, deadline: Instant) -> bool {
+        while Instant::now() < deadline {
+            let view = self.view();
+            if view.registry.members.len() < MEMBERS_MAX {
+                return true;
+            }
+            if !view.registry.members.values().any(|member| member.pool.is_some() && member.is_leaving()) {
+                break;
+            }
+            sleep(self.timing.report / 4).await;
+        }
+        false
     }
 
     /// Waits until one of these members has been silent for longer than its lease. `None` once each has reported since

@@ -1,10 +1,11 @@
 //! Adding, changing and removing members.
 
-use crate::harness::{Cluster, done, link::Held, operator, request, until};
+use crate::harness::{Cluster, done, link::Held, name, operator, request, token, until};
 use machine::{
-    Command,
+    Actor, Command, Outcome,
+    cap::MEMBERS_MAX,
     command::Precondition,
-    member::{MemberStanding, NodeId},
+    member::{MemberSpec, MemberStanding, NodeId},
     settings::Settings,
 };
 use raft::{Fence, ProposeError, SessionStatus};
@@ -181,4 +182,30 @@ async fn a_voter_that_lags_follows_a_leader_that_it_does_not_know() {
     cluster.links.isolate(2, false);
     until("the new node to lead", async || (cluster.node(2).local().leader == Some(fourth)).then_some(())).await;
     cluster.write(fourth).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_dead_pool_member_yields_its_place_in_a_full_cluster() {
+    let mut cluster = Cluster::of_one().await;
+    let (token, Command::CreateJoinToken(spec)) = token() else { panic!("not a join token") };
+    let pool = Command::CreatePoolToken { spec, nodes_max: u32::try_from(MEMBERS_MAX).unwrap() };
+    done(cluster.node(1).propose(request(), operator(), pool, Fence::None).await.unwrap());
+    let admit = async |cluster: &Cluster, id: NodeId| {
+        cluster.links.isolate(id, true);
+        let spec = MemberSpec { name: name(&format!("n{id}")), ..cluster.spec(1) };
+        let command = Command::AdmitMember { token, spec, public_key: Vec::new(), learner: true };
+        let written = cluster.node(1).propose(request(), Actor::Node(1), command, Fence::None).await.ok()?;
+        matches!(written.outcome, Outcome::Admitted { .. }).then_some(())
+    };
+    let last = MEMBERS_MAX as NodeId;
+    for id in 2..=last {
+        admit(&cluster, id).await.unwrap();
+    }
+    // Only the leader that has admitted a member gives it time to start.
+    cluster.stop(1).await;
+    cluster.start(1).await;
+
+    until("the successor to be admitted", async || admit(&cluster, last + 1).await).await;
+    let view = cluster.node(1).read().await.unwrap();
+    assert_eq!(view.registry.members.values().filter(|member| !member.is_leaving()).count(), MEMBERS_MAX);
 }

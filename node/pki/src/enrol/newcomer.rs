@@ -133,12 +133,13 @@ async fn admission(
     loop {
         pause.tick().await;
         // A removed node may send any response, so a rejection counts only if no other peer admits this node.
-        let mut refusal = None;
+        let (mut refusal, mut full) = (None, None);
         for peer in &join.peers {
             let request = request(spec, join, signed_outside, &begun)?;
             match ask(peer, &join.token, request).await {
                 Ok(reply) => return Ok((begun, reply)),
                 Err(JoinAttempt::Again(error)) => why = format!("{peer}: {error}"),
+                Err(JoinAttempt::Full(error)) => why.clone_from(full.insert(error)),
                 Err(JoinAttempt::Outdated(cluster_ms)) if cluster_ms > 0 => {
                     begun = begin(spec, store, join, clock, Some(cluster_ms))?;
                     "this machine's clock differs from the cluster's".clone_into(&mut why);
@@ -151,7 +152,7 @@ async fn admission(
             return Err(JoinError::Refused(refusal));
         }
         if tokio::time::Instant::now() >= deadline {
-            return Err(JoinError::Unreachable(why));
+            return Err(full.map_or(JoinError::Unreachable(why), JoinError::Refused));
         }
         tracing::info!(%why, "trying again to join");
     }
@@ -214,6 +215,8 @@ fn request(
 enum JoinAttempt {
     /// A temporary failure: try another peer, or retry.
     Again(String),
+    /// The cluster has its maximum of members. One may be about to leave, so the join is tried again.
+    Full(String),
     /// The request's timestamp is too old or too new. Holds the cluster's time in milliseconds.
     Outdated(u64),
     /// A permanent rejection.
@@ -250,6 +253,7 @@ fn judge(status: &Status) -> JoinAttempt {
     let problem = Problem::decode(status.details()).ok().filter(|problem| !problem.r#type.is_empty());
     match (status.code(), problem) {
         (_, Some(problem)) if problem.r#type == "outdated_request" => JoinAttempt::Outdated(problem.cluster_wall_ms),
+        (_, Some(problem)) if problem.r#type == "cap_reached" => JoinAttempt::Full(problem.message),
         (_, None) | (Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Internal, _) => {
             JoinAttempt::Again(status.message().to_owned())
         }
