@@ -211,9 +211,12 @@ impl<'j> Judged<'j> {
             let is_mapped = intent.method == "POST" && route.has(Opt::CookiePaths);
             let seen = (cookies.contains("quorate-auth="), cookies.contains("Path=/a"));
             require!("model: cookies", seen == (route.has(Opt::Sticky), is_mapped), "it sets {cookies}");
-            let (location, own) =
-                (self.seen.heard.header("location"), if route.has(Opt::Rewrite) { "" } else { "/v2" });
-            require!("model: redirect", intent.method != "POST" || location == format!("{own}/a/new"), "to {location}");
+            // Beside another catch-all, the mapped path may lead elsewhere, and is then not mapped.
+            let is_alone = self.seen.state.routes.iter().all(|it| it == route || !model::fits(&it.path, "/new"));
+            let (location, has_rewrite) = (self.seen.heard.header("location"), route.has(Opt::Rewrite));
+            let is_right =
+                if location == "/new" { has_rewrite } else { location == "/v2/new" && !(has_rewrite && is_alone) };
+            require!("model: redirect", intent.method != "POST" || is_right, "to {location}");
         }
         Ok(())
     }

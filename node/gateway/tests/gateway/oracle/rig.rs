@@ -345,7 +345,7 @@ fn content(step: &RequestStep, number: usize, head: CancellationToken) -> Respon
     }
     let mut response = Response::builder().header("date", NOW_DATE).header("cache-control", "max-age=60");
     if step.intent.method == "POST" {
-        response = response.header("set-cookie", "seen=1; Path=/v2/a").header("location", "/v2/a/new");
+        response = response.header("set-cookie", "seen=1; Path=/v2/a").header("location", "/v2/new");
     }
     if step.is_personal {
         response = response.header("vary", "x-quorate-consumer, x-quorate-subject");
