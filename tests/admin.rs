@@ -15,6 +15,7 @@ mod history;
 mod leaving;
 mod listings;
 mod owners;
+mod policy_tests;
 mod requests;
 mod resources;
 mod saved_settings;

@@ -6,6 +6,7 @@ mod counted;
 mod customized;
 #[cfg(test)]
 mod documented;
+mod head;
 mod routing;
 mod suspended;
 mod team;
@@ -18,10 +19,10 @@ use crate::{
     decide::{Access, AccessRequest, Denied, Rules, Stage, decide},
     identify::{ClientCertificate, Identity, Presented, TokenCache},
     mcp::McpMessage,
-    problem::ProblemType,
-    target::{self, RequestTarget},
+    problem::{ProblemType, Rejection},
+    target::RequestTarget,
 };
-use http::{HeaderValue, Method, Uri};
+use http::{Method, Uri};
 use machine::{Name, Registry, View, Wall};
 use parking_lot::Mutex;
 use policy::PolicyDecision;
@@ -52,9 +53,23 @@ pub struct HypotheticalRequest<'a> {
     pub client: Option<IpAddr>,
 }
 
+/// How much an explanation says about the guards of a route.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ExplanationBasis {
+    /// The request cannot be sent, or its caller does not exist.
+    #[default]
+    NoRequest,
+    /// The gateway would reject the request whatever the guards say: it is malformed, or its caller is suspended.
+    NoDecision,
+    /// The routes, authentication or policies have decided.
+    Decision,
+}
+
 /// How a request would be handled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Explanation {
+    /// What `allowed` rests on.
+    pub basis: ExplanationBasis,
     /// Whether the request would be forwarded.
     pub allowed: bool,
     /// The deciding stage: `route`, `identify`, `authorize` or `forward`. The remaining capacity of limits is not
@@ -127,18 +142,20 @@ fn explained(
     headers: &[String],
     (team, tool): (Option<&Name>, Option<&str>),
 ) -> Result<Explanation, String> {
-    let uri: Uri = request.url.parse().map_err(|error| format!("{:?} is not a URL: {error}", request.url))?;
-    let method: Method = request.method.parse().map_err(|_| format!("{:?} is not a method", request.method))?;
-    if tool.is_some() && method != Method::POST {
+    let mut parts = head::written(request, headers)?;
+    if tool.is_some() && parts.method != Method::POST {
         return Err("a tool is called with POST".to_owned());
     }
     let message = tool.map(McpMessage::calling);
-    let host = match uri.authority() {
-        Some(authority) => target::host_of(authority.as_str()).ok_or("the URL has no host")?.into_owned(),
-        None => String::new(),
+    let overridden = match crate::method_override::take(&parts.method, &mut parts.headers, false) {
+        Ok(overridden) => overridden,
+        Err(rejection) => return Ok(Explanation::malformed(&rejection)),
     };
-    let canonical = path::canonical(uri.path()).map_err(|error| format!("400 bad-request: {error}"))?;
-    let target = RequestTarget::new(HeaderValue::from_static(""), host.into(), &uri, canonical);
+    let target = match head::target(&parts) {
+        Ok(target) => target,
+        Err(rejection) => return Ok(Explanation::malformed(&rejection)),
+    };
+    let (uri, method, headers) = (&parts.uri, &parts.method, &parts.headers);
     let rules = Rules {
         view,
         compiled,
@@ -153,13 +170,10 @@ fn explained(
     let scheme = uri.scheme_str().unwrap_or("http");
     let presented = request.credential;
     let client = request.client.unwrap_or(LOOPBACK);
-    let mut headers = routing::header_map(headers)?;
-    let overridden = crate::method_override::take(&method, &mut headers, false)
-        .map_err(|rejection| format!("400 bad-request: {}", rejection.detail()))?;
-    let (headers, certificate) = (&headers, request.certificate);
+    let certificate = request.certificate;
     let asked = AccessRequest {
         target: &target,
-        method: overridden.as_ref().unwrap_or(&method),
+        method: overridden.as_ref().unwrap_or(method),
         presented,
         headers,
         scheme,
@@ -169,12 +183,21 @@ fn explained(
         mcp: message.as_ref(),
     };
     let registry = &view.registry;
+    if let Some(route) = head::preflight_route(compiled, &asked) {
+        let reason = "the gateway itself responds to the CORS preflight".to_owned();
+        let (basis, stage) = (ExplanationBasis::Decision, Stage::Route.name());
+        let answered =
+            Explanation { basis, allowed: true, stage, reason, route: Some(route.clone()), ..Explanation::default() };
+        let caller = ExplainedCaller { client: request.client, identity: None, route: Some(route), base: None, team };
+        return Ok(caller.unless_suspended(registry, compiled, now, answered));
+    }
     let mut decided = decide(rules, asked, || now);
     if overridden.is_some()
         && let Ok(access) = &decided
-        && !access.route.takes_method_override()
+        && let Err(rejection) = crate::method_override::check(access.route)
     {
-        return Err(format!("400 bad-request: the route {} needs `method_override: true`", access.route.name));
+        let reason = format!("400 bad-request: the route {} needs `method_override: true`", access.route.name);
+        return Ok(Explanation { reason, ..Explanation::malformed(&rejection) });
     }
     let policy = decided.as_mut().map_or_else(|denied| denied.policy.as_mut(), |access| access.policy.as_mut());
     if let Some((policy, team)) = policy.zip(team) {
@@ -187,7 +210,7 @@ fn explained(
     let explanation = match decided {
         Ok(access) => {
             let (identity, route) = (access.identity.as_ref(), Some(&access.route.name));
-            let mut explanation = permitted(view, &access, &target, &uri, request.client);
+            let mut explanation = permitted(view, &access, &target, uri, request.client);
             explanation.reason.push_str(match (access.route.mcp(), tool) {
                 (None, Some(_)) => "; the route has no `mcp`, so it does not check the tool",
                 (Some(_), None) => "; a tool call is decided by the route of its tool",
@@ -225,6 +248,14 @@ impl Explanation {
     fn none(reason: String) -> Self {
         Self { stage: Stage::Route.name(), reason, ..Self::default() }
     }
+
+    /// The explanation for a request whose head the gateway rejects.
+    fn malformed(rejection: &Rejection) -> Self {
+        let (problem, detail) = (rejection.problem, rejection.detail());
+        let detail = if detail.is_empty() { rejection.reason.code() } else { detail };
+        let reason = format!("{} {}: {detail}", problem.status().as_u16(), problem.name());
+        Self { basis: ExplanationBasis::NoDecision, ..Self::none(reason) }
+    }
 }
 
 fn permitted(
@@ -249,6 +280,7 @@ fn permitted(
         reason.push_str(&format!("; the gateway itself responds with {answer}"));
     }
     Explanation {
+        basis: ExplanationBasis::Decision,
         allowed: true,
         stage: Stage::Forward.name(),
         reason,
@@ -320,7 +352,12 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
         _ => format!(": {}", rejection.detail()),
     };
     let because = because + &customized::note(compiled, denied.route, rejection.problem);
+    // Only these are decisions, so that a new kind of rejection cannot pass a test.
+    let is_decision = denied.pending.is_none()
+        && (matches!(rejection.problem, ProblemType::Unauthenticated | ProblemType::Forbidden)
+            || matches!(rejection.reason, Reason::NoMatch | Reason::OtherMethods));
     Explanation {
+        basis: if is_decision { ExplanationBasis::Decision } else { ExplanationBasis::NoDecision },
         stage: denied.stage.name(),
         reason: format!("{} {}{because}", rejection.problem.status().as_u16(), rejection.problem.name()),
         route: route.map(|route| route.name.clone()),

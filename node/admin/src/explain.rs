@@ -5,9 +5,11 @@ use super::{Admin, CallingOperator, cluster::now, resource_files::URL_BYTES_MAX,
 use access::{
     ClientCertificate, Presented,
     credential::{Credential, Malformed, hash_of_text},
-    explain::{AppliedLimit, Explanation, HypotheticalRequest, explain_with, is_for_team, registry_of_team},
+    explain::{
+        AppliedLimit, Explanation, ExplanationBasis, HypotheticalRequest, explain_with, is_for_team, registry_of_team,
+    },
 };
-use machine::{Name, Registry, key::KeyId};
+use machine::{Name, Registry, key::KeyId, outcome::ObjectKind};
 use pki::problem::Problem;
 use proto::admin::{ExplainReply, ExplainRequest, LimitUse};
 use resources::compile::Compiled;
@@ -68,7 +70,12 @@ impl Admin {
                 explain_with(&compiled, registry, now, &imagined, &request.headers, (team, tool))
             };
             let real = explain(latest.compiled(&view.registry), &view.registry, None);
-            let Some(team) = &team else { return Ok(real) };
+            let Some(team) = &team else {
+                return match key_id.filter(|id| view.registry.keys.get(id).is_none()) {
+                    Some(id) => Err(Problem::not_found(ObjectKind::Key, &id.to_string())),
+                    None => Ok(real),
+                };
+            };
             let seen = registry_of_team(&view.registry, team);
             if !has_keys(&seen, key_id, &request.key) {
                 return Err(outside(format!("the key is not among those of the team {team}")));
@@ -77,6 +84,9 @@ impl Admin {
             if is_for_team(&view.registry, team, url, &own, &real) { Ok(own) } else { Err(outside(foreign_url(team))) }
         };
         let explained = self.jobs.run(caller, explain).await??;
+        if explained.basis == ExplanationBasis::NoRequest {
+            return Err(Problem::invalid(redacted(&explained.reason)));
+        }
         Ok(self.with_live_state(explained).await)
     }
 }

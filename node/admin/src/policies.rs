@@ -11,13 +11,14 @@ use super::{
 };
 use access::{
     AccessImpact,
-    explain::{AssumedCaller, AssumedRequest, Explainer, is_for_team},
+    explain::{AssumedCaller, AssumedRequest, Explainer, Explanation, ExplanationBasis, is_for_team},
 };
 use machine::{Name, ProposalRejection, Registry, View, Wall, resource::Change};
-use pki::problem::Problem;
-use proto::admin::{ExplainReply, PolicyCase, TestPoliciesReply, TestPoliciesRequest};
+use pki::problem::{PLACES_MAX, Problem};
+use proto::admin::{ExplainReply, Place, PolicyCase, TestPoliciesReply, TestPoliciesRequest};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
+use units::credentials::redacted;
 
 /// Maximum test cases per request. Each takes roughly ten microseconds, after the resources have been compiled once.
 const CASES_MAX: usize = 1_000;
@@ -43,11 +44,14 @@ impl Admin {
             let registry = view.registry.preview(&changes, view.at.tick)?;
             decide(&registry, team.as_ref(), now, &requests, abandoned)
         };
-        Ok(TestPoliciesReply {
-            results: self.jobs.run(caller, decide).await??,
-            warnings: remarks,
-            knows_variables: true,
-        })
+        let results = self.jobs.run(caller, decide).await??;
+        // It may be meant, but a mistyped host or path has the same result.
+        let unrouted = results.iter().zip(1_usize..).filter(|(result, _)| result.route.is_empty());
+        let warnings = unrouted
+            .take(PLACES_MAX)
+            .map(|(result, number)| at_case(number, format!("tests no authentication or policy: {}", result.reason)));
+        let warnings = warnings.chain(remarks).collect();
+        Ok(TestPoliciesReply { results, warnings, knows_variables: true })
     }
 
     /// Computes which consumers gain or lose access to which routes through a change.
@@ -86,7 +90,7 @@ fn decide(
     let of_team = team.map(|team| (team, Explainer::of_team(registry, team, now)));
     let decide = |(request, number): (&AssumedRequest, usize)| {
         let real = explainer.explain(request);
-        let Some((team, explainer)) = &of_team else { return Ok(explain_reply(real)) };
+        let Some((team, explainer)) = &of_team else { return Ok(real) };
         if !explainer.knows(&request.caller) {
             return Err(outside(format!(
                 "case {number}: the consumer or issuer is not among those of the team {team}"
@@ -94,11 +98,28 @@ fn decide(
         }
         let own = explainer.explain(request);
         match is_for_team(registry, team, &request.url, &own, &real) {
-            true => Ok(explain_reply(own)),
+            true => Ok(own),
             false => Err(outside(format!("case {number}: {}", foreign_url(team)))),
         }
     };
-    requests.iter().zip(1..).take_while(|_| !abandoned.is_cancelled()).map(decide).collect()
+    let decided = requests.iter().zip(1..).take_while(|_| !abandoned.is_cancelled()).map(decide);
+    results(decided.collect::<Result<_, _>>()?)
+}
+
+/// Fails unless every case was decided, because a client takes any result that is not `allowed` for a denial.
+fn results(explained: Vec<Explanation>) -> Result<Vec<ExplainReply>, Problem> {
+    let undecided = explained.iter().zip(1_usize..).filter(|(one, _)| one.basis != ExplanationBasis::Decision);
+    let places = Vec::from_iter(undecided.map(|(one, number)| at_case(number, redacted(&one.reason))));
+    if places.is_empty() {
+        return Ok(explained.into_iter().map(explain_reply).collect());
+    }
+    let message = format!("{} of {} cases cannot be tested", places.len(), explained.len());
+    Err(Problem::invalid_places(message, places)
+        .hint("a case needs a caller that exists, and a request that the gateway can read"))
+}
+
+fn at_case(number: usize, message: String) -> Place {
+    Place { field: format!("case {number}"), message, ..Place::default() }
 }
 
 fn read_cases(cases: &[PolicyCase]) -> Result<Vec<AssumedRequest>, Problem> {

@@ -84,6 +84,9 @@ impl Explainer {
 
     fn explained(&self, request: &AssumedRequest) -> Result<Explanation, String> {
         let AssumedRequest { caller, method, url, client, headers, tool } = request;
+        if caller.consumer.is_none() && !caller.scopes.is_empty() {
+            return Err("`scopes` are those of a consumer's key: add `consumer`, or use the token's claims".to_owned());
+        }
         let mut view = self.view.clone();
         let mut certificate = None;
         let mut credentials = Vec::new();

@@ -63,6 +63,7 @@ fn the_examples_decide_as_they_say() {
         let cases: Value = serde_saphyr::from_str(&cases).unwrap();
         for case in cases["cases"].as_array().unwrap() {
             let explained = explainer.explain(&request(case));
+            assert_eq!(explained.basis, super::ExplanationBasis::Decision, "{title}: {case}: {explained:?}");
             assert_eq!(explained.allowed, case["expect"] == "allow", "{title}: {case}: {explained:?}");
             if let Some(policy) = case["policy"].as_str() {
                 assert!(

@@ -1,6 +1,6 @@
 //! Checks whether the caller of a hypothetical request is suspended.
 
-use super::{Explanation, team::FOREIGN_RULE};
+use super::{Explanation, ExplanationBasis, team::FOREIGN_RULE};
 use crate::{decide::Stage, identify::Identity, manual_suspension, problem::ProblemType};
 use machine::{Name, Registry, Wall, suspension::Suspended};
 use resources::compile::{Compiled, suspended_address};
@@ -54,7 +54,8 @@ impl ExplainedCaller<'_> {
         let route = compiled.routes.iter().find(|route| kind != "ip" && Some(&route.name) == self.route);
         let route = route.map(|route| route.index);
         let reason = reason + &super::customized::note(compiled, route, problem);
-        Explanation { allowed: false, stage: stage.name(), reason, limits: Vec::new(), ..explanation }
+        let basis = ExplanationBasis::NoDecision;
+        Explanation { basis, allowed: false, stage: stage.name(), reason, limits: Vec::new(), ..explanation }
     }
 
     fn by_operator<'r>(&self, registry: &'r Registry, now: Wall) -> Option<ExplainedSuspension<'r>> {

@@ -1,0 +1,64 @@
+//! The head of a hypothetical request. The gateway's own checks, [`target::read`], accept or reject it.
+
+use super::{HypotheticalRequest, routing};
+use crate::{
+    decide::AccessRequest,
+    fields::FieldsSeen,
+    problem::Rejection,
+    target::{self, HeadLimits, RequestTarget},
+};
+use http::{Method, Request, Uri, Version, header, request::Parts};
+use machine::Name;
+use resources::{compile::Compiled, table::RouteMatch};
+
+/// Each node has its own bounds, and the size of a hypothetical request is bounded where it is read.
+const ANY_SIZE: HeadLimits = HeadLimits { fields_max: usize::MAX, bytes_max: usize::MAX };
+
+/// The head that a client would send.
+///
+/// # Errors
+/// No client could send this URL, method or header.
+pub(super) fn written(request: &HypotheticalRequest<'_>, headers: &[String]) -> Result<Parts, String> {
+    let HypotheticalRequest { url, method, .. } = request;
+    let no_url = |why: &str| format!("{url:?} is not a URL ({why}): write /PATH or https://HOST/PATH");
+    let uri: Uri = url.parse().map_err(|error: http::uri::InvalidUri| no_url(&error.to_string()))?;
+    let (mut parts, ()) = Request::new(()).into_parts();
+    parts.uri = match (uri.scheme_str(), uri.authority(), uri.query()) {
+        // A client sends `/?query` for a URL without a path.
+        (Some(scheme @ ("http" | "https")), Some(authority), Some(query)) => {
+            format!("{scheme}://{authority}{}?{query}", uri.path()).parse().map_err(|_| no_url("invalid query"))?
+        }
+        (Some("http" | "https"), ..) => uri,
+        (None, None, _) if url.starts_with('/') => uri,
+        _ => return Err(no_url("no HTTP scheme")),
+    };
+    parts.method = method.parse().map_err(|_| format!("{method:?} is not a method"))?;
+    parts.headers = routing::header_map(headers)?;
+    // For this version, `target::read` also makes the checks of the HTTP/1 parser.
+    parts.version = Version::HTTP_2;
+    Ok(parts)
+}
+
+/// The host and path. A request without a host matches the routes that have no `hosts`.
+///
+/// # Errors
+/// The gateway rejects the head.
+pub(super) fn target(parts: &Parts) -> Result<RequestTarget<'_>, Rejection> {
+    let seen = FieldsSeen::of(&parts.headers);
+    if parts.uri.authority().is_some() || parts.headers.contains_key(header::HOST) {
+        return target::read(parts, seen, ANY_SIZE);
+    }
+    let mut with_host = parts.clone();
+    with_host.headers.insert(header::HOST, http::HeaderValue::from_static("localhost"));
+    let target = target::read(&with_host, seen, ANY_SIZE)?.detached(&parts.uri);
+    Ok(RequestTarget { authority: http::HeaderValue::from_static(""), host: "".into(), ..target })
+}
+
+/// The route whose `cors` responds, if the request is a preflight.
+pub(super) fn preflight_route<'c>(compiled: &'c Compiled, request: &AccessRequest<'_>) -> Option<&'c Name> {
+    let origin = request.headers.get(header::ORIGIN).filter(|_| request.method == Method::OPTIONS)?;
+    let method = Method::from_bytes(request.headers.get(header::ACCESS_CONTROL_REQUEST_METHOD)?.as_bytes()).ok()?;
+    let announced = AccessRequest { method: &method, ..*request };
+    let RouteMatch::Route(index) = announced.announced_route(compiled, origin) else { return None };
+    compiled.routes.get(index).filter(|route| route.cors.is_some()).map(|route| &route.name)
+}
