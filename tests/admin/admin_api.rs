@@ -214,3 +214,14 @@ fn schemathesis(api: &Api) {
         .unwrap();
     assert!(ran.status.success(), "{}\n{}", String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
 }
+
+#[test]
+fn a_long_list_is_rejected_before_it_is_decoded() {
+    let Some(_) = programs::installed("curl") else { return };
+    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let api = Api { node: cluster.node(1).cluster.clone(), identity: Identity::of(&cluster.ctl(), folder.path()) };
+    let file = folder.path().join("body.json");
+    fs::write(&file, format!(r#"{{ "cases": [{}{{}}] }}"#, "{},".repeat(100_000))).unwrap();
+    let reply = api.curl("/v1/resources/test-policies", &["--json", &format!("@{}", file.display())]);
+    assert!(text(&refused(reply, 413, "too_large"), "detail").starts_with("cases: "));
+}

@@ -5,11 +5,11 @@
 
 mod openapi;
 mod problem;
-mod reader;
+pub(crate) mod reader;
 mod unread;
-mod writer;
+pub(crate) mod writer;
 
-use crate::{FILES_REQUEST_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::request_bounds::{bytes_max, too_large};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{
     FutureExt,
@@ -42,7 +42,7 @@ const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 const OCTETS: HeaderValue = HeaderValue::from_static("application/octet-stream");
 /// The prefix of each gRPC message: a compression flag (never set here) and the length.
-const FRAME_HEAD_BYTES: usize = 5;
+pub(crate) const FRAME_HEAD_BYTES: usize = 5;
 
 /// The layer that adds the JSON API in front of the admin services. Clones share state.
 #[derive(Clone)]
@@ -116,8 +116,8 @@ impl JsonApi {
             let message = if method.is_safe {
                 reader::from_query(method.request, &query)?
             } else {
-                let text = Limited::new(body.take(), text_bytes_max(method)).collect().await;
-                let text = text.map_err(|error| unreadable(&*error, text_bytes_max(method)))?.to_bytes();
+                let text = Limited::new(body.take(), bytes_max(method.request)).collect().await;
+                let text = text.map_err(|error| unreadable(&*error, bytes_max(method.request)))?.to_bytes();
                 identified(method.request, reader::from_json(method.request, &text)?, &raft)?
             };
             frame(&message).map(http_body::Frame::data)
@@ -164,15 +164,9 @@ fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// Maximum size of a method's JSON body: the same as for its gRPC messages.
-fn text_bytes_max(method: &MethodDescription) -> usize {
-    let holds_files = method.request.fields.iter().any(|field| field.name == "files");
-    if holds_files { FILES_REQUEST_BYTES_MAX } else { REQUEST_BYTES_MAX }
-}
-
 fn unreadable(error: &(dyn std::error::Error + Send + Sync + 'static), most: usize) -> Problem {
     if error.is::<http_body_util::LengthLimitError>() {
-        return Problem::new(Code::OutOfRange, "too_large", format!("the request has more than {most} bytes"));
+        return too_large(format!("the request has more than {most} bytes"));
     }
     Problem::new(Code::Cancelled, "cancelled", "the request body was interrupted")
 }

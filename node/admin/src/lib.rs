@@ -35,6 +35,7 @@ mod passwords;
 mod pasted;
 mod policies;
 mod provisioners;
+mod request_bounds;
 mod resource_files;
 mod revocations;
 mod secrets;
@@ -51,6 +52,7 @@ pub use health::{ClusterHealth, HealthSource, cluster_health};
 pub use json_api::{JsonApi, WithJson};
 pub use key_uses::{KeyUseSource, NodeKeyUse};
 pub use operators::admins_end;
+pub use request_bounds::bounded_body;
 
 use jobs::Jobs;
 use machine::{Name, Registry, View, Wall, operator::Role};

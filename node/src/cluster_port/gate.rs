@@ -157,6 +157,9 @@ impl Gate {
                     request.extensions_mut().insert(life);
                 }
                 request.extensions_mut().insert(caller.clone());
+                if let Some(method) = method {
+                    *request.body_mut() = admin::bounded_body(method, std::mem::take(request.body_mut()));
+                }
                 let raft = self.raft.clone();
                 let check = move || Ok(caller.check(&raft.view().registry, raft.date().presumed(), role)?);
                 Ok(method.is_some_and(Method::is_server_streaming).then(|| Box::new(check) as AccessCheck))

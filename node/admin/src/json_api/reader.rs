@@ -14,6 +14,9 @@ use tonic::Code;
 /// 2^53: up to this value, an `f64` represents every integer exactly.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
+/// Maximum entries of a map, whose keys are kept to find duplicates. Far more than any service accepts.
+const MAP_ENTRIES_MAX: usize = 10_000;
+
 /// Encodes a message from JSON. Empty input gives an empty message.
 pub(super) fn from_json(description: &'static MessageDescription, text: &[u8]) -> Result<Vec<u8>, Problem> {
     let mut message = Vec::new();
@@ -88,7 +91,7 @@ const fn most(kind: FieldKind) -> u64 {
 }
 
 /// Appends a length-delimited field.
-pub(super) fn put_bytes(into: &mut Vec<u8>, number: u32, bytes: &[u8]) {
+pub(crate) fn put_bytes(into: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     put_varint(into, u64::from(number) << 3 | 2);
     put_varint(into, bytes.len() as u64);
     into.extend_from_slice(bytes);
@@ -164,6 +167,9 @@ impl FieldVisitor<'_> {
     fn text_map<'de, A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
         let mut seen = BTreeSet::new();
         while let Some(key) = entries.next_key::<String>()? {
+            if seen.len() == MAP_ENTRIES_MAX {
+                return Err(A::Error::custom(format_args!("too many entries (maximum {MAP_ENTRIES_MAX})")));
+            }
             let value = entries.next_value_seed(MapValueVisitor);
             let value = value.map_err(|error| A::Error::custom(format_args!("{key:?}: {error}")))?;
             let mut entry = Vec::new();

@@ -52,12 +52,12 @@ pub(super) fn field(mut message: &[u8], wanted: u32) -> Option<&[u8]> {
 }
 
 /// A field's value on the wire.
-enum WireValue<'a> {
+pub(crate) enum WireValue<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
-fn next<'a>(message: &mut &'a [u8]) -> Option<(u32, WireValue<'a>)> {
+pub(crate) fn next<'a>(message: &mut &'a [u8]) -> Option<(u32, WireValue<'a>)> {
     let key = varint(message)?;
     let number = u32::try_from(key >> 3).ok()?;
     match key & 7 {
@@ -68,7 +68,12 @@ fn next<'a>(message: &mut &'a [u8]) -> Option<(u32, WireValue<'a>)> {
             *message = rest;
             Some((number, WireValue::Bytes(bytes)))
         }
-        // Fixed-width numbers and groups: none of our messages uses them.
+        // Fixed-width numbers: only a field of a later release can be one.
+        wire @ (1 | 5) => {
+            *message = message.get(if wire == 1 { 8 } else { 4 }..)?;
+            Some((number, WireValue::Number(0)))
+        }
+        // Groups, which proto3 does not have.
         _ => None,
     }
 }
@@ -86,7 +91,7 @@ fn varint(message: &mut &[u8]) -> Option<u64> {
     None
 }
 
-const fn is_number(kind: FieldKind) -> bool {
+pub(crate) const fn is_number(kind: FieldKind) -> bool {
     matches!(kind, FieldKind::Bool | FieldKind::U32 | FieldKind::U64 | FieldKind::I64)
 }
 
