@@ -18,8 +18,9 @@ const ADDED_BYTES_MAX: usize = TEXT_BYTES_MAX / 4;
 /// Maximum trial readings of a file. A field can hide the errors of the fields below it, so one is not always enough.
 const TRIALS_MAX: usize = 3;
 
-/// The lines and columns of filled values that spell a number or a boolean.
-type Spelled = HashSet<(u32, u32)>;
+/// The fields whose filled values spell a number or a boolean, by line and column. All values behind an alias have the
+/// position of the alias.
+type Spelled = HashMap<(u32, u32), HashSet<String>>;
 
 /// Fills the files of one call.
 pub(super) struct VariableFiller<'v> {
@@ -60,25 +61,28 @@ impl<'v> VariableFiller<'v> {
         if !file.reader.places.is_empty() {
             return Err(file.reader.places);
         }
-        let mut retyped = Vec::new();
+        let (mut retyped, mut rejected) = (Vec::new(), Spelled::new());
         for _ in 0..TRIALS_MAX {
-            if file.spelled.is_empty() {
+            if file.spelled == rejected {
                 break;
             }
             let mut trial = DocumentReader::with_attached(name, attached, std::mem::take(&mut self.budget));
             trial.file(root);
             self.budget = trial.budget;
-            let mut rejected = Spelled::new();
+            let known = retyped.len();
             for place in trial.places {
-                if let Some(at) = file.spelled.take(&(place.line, place.column)) {
-                    rejected.insert(at);
+                let at = (place.line, place.column);
+                let Some(fields) = file.spelled.get(&at) else { continue };
+                // An error may name the field otherwise than the tree does, which matters only behind an alias.
+                let field = fields.get(&place.field).or_else(|| fields.iter().next().filter(|_| fields.len() == 1));
+                if field.is_some_and(|field| rejected.entry(at).or_default().insert(field.clone())) {
                     retyped.push(place);
                 }
             }
-            if rejected.is_empty() {
+            if retyped.len() == known {
                 break;
             }
-            retype(root, &rejected);
+            retype(root, &Path::Root, &rejected);
         }
         Ok(retyped)
     }
@@ -110,7 +114,10 @@ impl<'v> VariableFiller<'v> {
                     // A schema accepts any type in `const` or `enum`, so only quotes can tell.
                     Some(value) if is_plain && matches!(section, "schemas" | "apis") => value,
                     value => {
-                        file.spelled.extend(value.map(|_| (node.position.line, node.position.column)));
+                        if value.is_some() {
+                            let at = (node.position.line, node.position.column);
+                            file.spelled.entry(at).or_default().insert(path.to_string());
+                        }
                         Value::Text(filled)
                     }
                 };
@@ -165,9 +172,10 @@ fn variable_in(text: &str) -> Option<&str> {
 
 /// A field that wants text rejects a retyped value for its type. The trial's error says what is really wrong.
 pub(super) fn restore_messages(places: &mut [Diagnostic], retyped: &[Diagnostic]) {
-    let first: HashMap<_, _> = retyped.iter().map(|place| ((place.line, place.column), &place.message)).collect();
+    let first: HashMap<_, _> =
+        retyped.iter().map(|place| ((place.line, place.column, place.field.clone()), &place.message)).collect();
     for place in places.iter_mut().filter(|place| place.message.starts_with("must be text")) {
-        if let Some(message) = first.get(&(place.line, place.column)) {
+        if let Some(message) = first.get(&(place.line, place.column, place.field.clone())) {
             place.message.clone_from(message);
         }
     }
@@ -200,15 +208,37 @@ fn scalar(text: &str) -> Option<Value> {
     Some(number.as_i64().map_or_else(|| Value::Number(text.to_owned()), Value::Integer))
 }
 
-fn retype(node: &mut YamlNode, values: &Spelled) {
+fn retype(node: &mut YamlNode, path: &Path<'_>, values: &Spelled) {
+    let here = values.get(&(node.position.line, node.position.column));
     match &mut node.value {
-        Value::Map(entries) => entries.iter_mut().for_each(|entry| retype(&mut entry.value, values)),
-        Value::List(items) => items.iter_mut().for_each(|item| retype(item, values)),
-        Value::Text(text) if values.contains(&(node.position.line, node.position.column)) => {
+        Value::Map(entries) => {
+            entries.iter_mut().for_each(|entry| retype(&mut entry.value, &Path::Key(path, &entry.key), values));
+        }
+        Value::List(items) => {
+            items.iter_mut().enumerate().for_each(|(index, item)| retype(item, &Path::Item(path, index), values));
+        }
+        Value::Text(text) if here.is_some_and(|fields| fields.contains(&path.to_string())) => {
             if let Some(value) = scalar(text) {
                 node.value = value;
             }
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FileVariables;
+    use crate::ResourceFile;
+
+    #[test]
+    fn each_value_behind_an_alias_gets_the_type_of_its_field() {
+        let text = "routes:
+  a: { paths: [/a], respond: &same { status: '${CODE}', body: '${CODE}' } }
+  b: { paths: [/b], respond: *same }";
+        let variables = FileVariables::new([("CODE".to_owned(), "410".to_owned())]).unwrap();
+        let filled = ResourceFile::parse_with([("f", text)], |_, _| Err(String::new()), Some(&variables)).unwrap();
+        let written = text.replace("status: '${CODE}'", "status: 410").replace("${CODE}", "410");
+        assert_eq!(filled.resources, crate::parse("f", &written).unwrap().resources);
     }
 }
