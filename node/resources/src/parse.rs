@@ -3,15 +3,13 @@
 mod variables;
 
 use super::{
-    Diagnostic, Removal, ResourceKind,
+    Diagnostic, ResourceKind,
     budget::WorkBudget,
     document::Resource,
     read::{DocumentReader, PLACES_MAX, POLICY_TEXT, Path},
-    resource_set::WRONG_POLICIES_MAX,
     tree::{self, Position, TEXT_BYTES_MAX},
 };
-use machine::{Name, Registry};
-use policy::Policy;
+use machine::Name;
 use std::{
     cell::Cell,
     collections::{BTreeMap, HashMap},
@@ -212,29 +210,6 @@ impl ResourceFile {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.resources.is_empty()
-    }
-
-    /// The error of a file that would exceed the compile budget even in an empty cluster.
-    #[must_use]
-    pub fn budget_error(&self) -> Option<Diagnostic> {
-        WorkBudget::for_plan(None, &Registry::default(), self, &Removal::Nothing).err()
-    }
-
-    /// The errors in the text of policies. [`super::plan()`] finds them too, but needs a cluster's state.
-    #[must_use]
-    pub fn policy_errors(&self) -> Vec<Diagnostic> {
-        let kind = ResourceKind::Document(machine::resource::Kind::Policy);
-        let documents = self.policy_texts();
-        let read = documents.iter().zip(Policy::read_all(&documents));
-        let wrong = read.filter_map(|((name, _), policy)| Some((name, policy.err()?)));
-        let mut errors = Vec::new();
-        for (name, faults) in wrong.take(WRONG_POLICIES_MAX) {
-            for fault in faults {
-                let offset = fault.offset.filter(|_| errors.len() < OFFSETS_MAX);
-                errors.push(self.place(kind, name, "", offset, fault.message));
-            }
-        }
-        errors
     }
 
     /// The name and text of each policy.

@@ -6,6 +6,7 @@ pub(crate) mod adjustments;
 pub(crate) mod boundary;
 pub(crate) mod counts;
 pub(crate) mod for_team;
+mod offline;
 mod ownership;
 mod rival_issuers;
 pub(crate) mod sharing;
@@ -188,15 +189,12 @@ fn plan_with(
         return Err(PlanError::Outside(faults));
     }
     let teams = has_teams.then_some((&owners, &resource_set));
-    let callers = PlannedCallers { registry, file, removal, teams, roles: OnceCell::new() };
-    let mut findings = resource_set.check(&callers, &mut budget);
-    resource_set.check_secrets(registry, &mut findings);
-    resource_set.check_consumer_plans(file, &mut findings);
-    resource_set.check_shared_claims(file, &mut findings);
+    let callers = PlannedCallers { registry, file, removal, teams, roles: OnceCell::new(), is_offline: false };
+    let mut findings = callers.check(&resource_set, index, &mut budget);
     findings.warnings.extend(sharing::findings(&callers, &resource_set, &draft.changes));
     resource_set::check_wildcards(file, registry.feature_level, &mut findings);
-    let Findings { mut errors, warnings: suspicions } = findings;
-    errors.extend(callers.shared_certificates(index));
+    let Findings { mut errors, unresolved, warnings: suspicions } = findings;
+    errors.extend(unresolved);
     if is_partial {
         // Other teams are missing too, so `accept_teams` is left to the plan for the whole cluster.
         errors.retain(|one| owners.after(one.resource_kind, &one.name) == claim.owner() && !is_of_accepted_team(one));
@@ -518,9 +516,21 @@ struct PlannedCallers<'a> {
     teams: Option<(&'a PlannedOwners<'a>, &'a ResourceSet)>,
     /// The roles of all consumers, gathered when a policy first names one.
     roles: OnceCell<BTreeSet<&'a str>>,
+    /// Whether `registry` is empty because there is no cluster to ask.
+    is_offline: bool,
 }
 
 impl PlannedCallers<'_> {
+    /// The checks of the planned documents and consumers, for a plan and for a file without a cluster.
+    fn check(&self, after: &ResourceSet, index: Option<&ResourceIndex>, budget: &mut WorkBudget) -> Findings {
+        let mut findings = after.check(self, budget);
+        after.check_secrets(self.registry, &mut findings);
+        after.check_consumer_plans(self.file, &mut findings);
+        after.check_shared_claims(self.file, &mut findings);
+        findings.errors.extend(self.shared_certificates(index));
+        findings
+    }
+
     /// Whether a consumer in the registry is neither deleted nor redefined by the file.
     fn stays(&self, name: &Name) -> bool {
         !self.removal.removes(self.file, ResourceKind::Consumer, name)
@@ -555,6 +565,10 @@ impl PlannedCallers<'_> {
 }
 
 impl Callers for PlannedCallers<'_> {
+    fn is_offline(&self) -> bool {
+        self.is_offline
+    }
+
     fn attributes(&self) -> Option<BTreeSet<&Name>> {
         let written = self.file.resources.values().filter_map(|resource| match resource {
             Resource::Consumer(spec) => Some(Vec::from_iter(spec.attributes.keys())),

@@ -52,7 +52,7 @@ use std::{
 };
 
 /// Checking stops after this many unparsable policies. Each costs milliseconds, and more would not be reported.
-pub(crate) const WRONG_POLICIES_MAX: usize = 100;
+const WRONG_POLICIES_MAX: usize = 100;
 
 /// Documents by kind and name. A document that this release cannot read is kept as the reason why.
 #[derive(Debug, Default)]
@@ -85,6 +85,9 @@ pub struct Finding {
 pub struct Findings {
     /// Errors, which block the change.
     pub errors: Vec<Finding>,
+    /// Errors that a resource outside the set could cure, such as an unknown name. They block the change too, but a
+    /// check without a cluster cannot report them.
+    pub unresolved: Vec<Finding>,
     /// Warnings, which do not block the change.
     pub warnings: Vec<Finding>,
 }
@@ -102,6 +105,10 @@ pub trait Callers {
     /// The team that owns a document after the change.
     fn team_of(&self, _kind: Kind, _name: &Name) -> Option<&Name> {
         None
+    }
+    /// Whether the cluster may have other routes and consumers than these.
+    fn is_offline(&self) -> bool {
+        false
     }
     /// What the change does to the text of a policy.
     fn text_change(&self, policy: &Name, text: &str) -> PolicyTextChange;
@@ -228,7 +235,7 @@ impl ResourceSet {
         for (name, route) in self.routes() {
             for (upstream, field) in route.upstreams() {
                 if !self.has(Kind::Upstream, upstream) {
-                    findings.error(Kind::Route, name, &field, format!("unknown upstream {upstream:?}"));
+                    findings.missing(Kind::Route, name, &field, format!("unknown upstream {upstream:?}"));
                 }
             }
             if let Some((issuer, field)) = route.destination.issuer() {
@@ -237,14 +244,19 @@ impl ResourceSet {
             if let Some(RequestValidation { description, .. }) = &route.validate {
                 let (kind, document) = description.document();
                 if !self.has(kind, document) {
-                    findings.error(Kind::Route, name, description.field(), format!("unknown {kind} {document:?}"));
+                    findings.missing(Kind::Route, name, description.field(), format!("unknown {kind} {document:?}"));
                 }
             }
             if !route.accept_teams.is_empty() && route.authenticate.is_open() {
                 findings.error(Kind::Route, name, "accept_teams", "an open route identifies no callers".to_owned());
             }
             for (index, team) in route.accept_teams.iter().enumerate().filter(|(_, team)| !self.has(Kind::Team, team)) {
-                findings.error(Kind::Route, name, &format!("accept_teams[{index}]"), format!("unknown team {team:?}"));
+                findings.missing(
+                    Kind::Route,
+                    name,
+                    &format!("accept_teams[{index}]"),
+                    format!("unknown team {team:?}"),
+                );
             }
             Self::check_answers(name, route, findings);
             Self::check_masks(name, route, findings);
@@ -255,7 +267,7 @@ impl ResourceSet {
                 let field = format!("authenticate[{index}]");
                 match method.issuer() {
                     Some(issuer) if !self.has(Kind::Issuer, issuer) => {
-                        findings.error(Kind::Route, name, &field, format!("unknown issuer {issuer:?}"));
+                        findings.missing(Kind::Route, name, &field, format!("unknown issuer {issuer:?}"));
                     }
                     None if method.is_token() && !has_issuers => {
                         let message = "no issuer is defined, so no token is accepted: add one under issuers".to_owned();
@@ -274,7 +286,8 @@ impl ResourceSet {
             let message = format!(
                 "no issuer {issuer:?} has its tokens signed by the cluster: define one with jwks_url: {OWN_KEYS}"
             );
-            findings.error(kind, name, field, message);
+            let list = if named.is_some() { &mut findings.errors } else { &mut findings.unresolved };
+            list.push(finding(kind, name, field, message));
         }
     }
 
@@ -329,7 +342,7 @@ impl ResourceSet {
             } else if !registry.secrets.contains_key(secret) {
                 let message =
                     format!("unknown secret {secret:?}: set it first, with `quoratectl secrets set {secret}`");
-                findings.error(kind, name, &field, message);
+                findings.missing(kind, name, &field, message);
             }
         }
     }
@@ -425,7 +438,7 @@ impl ResourceSet {
                 PolicyReference::Route(id) => {
                     let is_there = Name::new(id).is_ok_and(|route| self.has(Kind::Route, &route));
                     if !is_there {
-                        findings.errors.push(found(format!("unknown route {id:?}")));
+                        findings.unresolved.push(found(format!("unknown route {id:?}")));
                     }
                 }
                 PolicyReference::Action(id) => {
@@ -474,6 +487,10 @@ impl ResourceSet {
 impl Findings {
     fn error(&mut self, kind: Kind, name: &Name, field: &str, message: String) {
         self.errors.push(finding(kind, name, field, message));
+    }
+
+    fn missing(&mut self, kind: Kind, name: &Name, field: &str, message: String) {
+        self.unresolved.push(finding(kind, name, field, message));
     }
 
     fn warning(&mut self, kind: Kind, name: &Name, field: &str, message: String) {

@@ -341,7 +341,7 @@ fn aliases_that_expand_to_too_much_get_a_plain_error() {
 fn errors_in_policies_are_found_without_a_cluster() {
     let text =
         format!("policies:\n  good: permit(principal, action, resource);\n  deep: permit{}\n", "(".repeat(5_000));
-    let errors = resources::parse("f", &text).unwrap().policy_errors();
+    let errors = resources::parse("f", &text).unwrap().offline_errors();
     assert_eq!(errors.iter().map(|error| (error.line, &*error.field)).collect::<Vec<_>>(), [(3, "policies.deep")]);
 }
 

@@ -135,8 +135,7 @@ fn check_resources(files: &[(&Path, String)], variables: Option<&FileVariables>)
     let line = |place: &resources::Diagnostic| units::text::escaped(&place.to_string()).replace('\n', " ");
     let errors = |places: Vec<_>| FileErrors(places.iter().map(line).collect());
     let resources = resources::ResourceFile::parse_with(texts, attached, variables).map_err(errors)?;
-    let mut places = resources.policy_errors();
-    places.extend(resources.budget_error());
+    let places = resources.offline_errors();
     if !places.is_empty() {
         return Err(errors(places));
     }

@@ -47,7 +47,7 @@ fn a_table_that_is_too_large_is_refused_before_it_is_built() {
     let memory = allocation_counter::measure(|| {
         let errors = crate::plan(&Registry::default(), &file, false).unwrap_err();
         assert_eq!(Vec::from_iter(errors.iter().map(|error| &error.field)), ["routes.b.paths"]);
-        assert_eq!(file.budget_error().as_ref(), errors.first());
+        assert_eq!(file.offline_errors(), errors);
     });
     assert!(memory.bytes_max < 1 << 20, "{memory:?}");
 }

@@ -124,16 +124,15 @@ impl ResourceSet {
 
     fn check_limits_of(&self, name: &Name, route: &Route, findings: &mut Findings) {
         for (field, limit_name) in named_by(route) {
-            let mut wrong = |message: String| {
-                findings.errors.push(Finding {
-                    other: Some((ResourceKind::Document(Kind::Limit), limit_name.clone())),
-                    ..finding(Kind::Route, name, &field, message)
-                });
+            let about = |message: String| Finding {
+                other: Some((ResourceKind::Document(Kind::Limit), limit_name.clone())),
+                ..finding(Kind::Route, name, &field, message)
             };
             let Some(limit) = self.documents.get(&(Kind::Limit, limit_name.clone())) else {
-                wrong(format!("unknown limit {limit_name:?}"));
+                findings.unresolved.push(about(format!("unknown limit {limit_name:?}")));
                 continue;
             };
+            let mut wrong = |message: String| findings.errors.push(about(message));
             let Ok(Resource::Limit(limit)) = limit else { continue };
             uncountable(limit_name, limit, route, &field).into_iter().for_each(&mut wrong);
             if field.starts_with("usage") {
@@ -154,10 +153,7 @@ impl ResourceSet {
                 ));
             } else if let Some(message) = route.cost.of(limit_name).and_then(|cost| too_small(limit_name, limit, cost))
             {
-                findings.warnings.push(Finding {
-                    other: Some((ResourceKind::Document(Kind::Limit), limit_name.clone())),
-                    ..finding(Kind::Route, name, &field, message)
-                });
+                findings.warnings.push(about(message));
             }
         }
         if route.cost.fixed() > 1 && route.charged_limits().next().is_none() {

@@ -128,7 +128,7 @@ fn check_base(
                 "has no base route on the path {path:?}: add a route with the same hosts and path that takes POST, and has \
                  `mcp` without `tools`{of_team}"
             );
-            findings.error(Kind::Route, name, "mcp.tools", message);
+            findings.missing(Kind::Route, name, "mcp.tools", message);
         } else if let Some((base, _)) =
             bases().find(|(_, it)| it.forward_auth.is_some() && group.forward_auth.is_none())
         {
@@ -161,7 +161,9 @@ fn check_callers(
     for group in groups {
         if let Some((base, field)) = bases().find_map(|base| Some((base.0, differing_field(*base, *group, callers)?))) {
             let message = format!("a group must identify callers like its base route: copy `{field}` from {base:?}");
-            findings.errors.push(involving((Kind::Route, base), group.0, field, message));
+            // A route also accepts its own team, which the files may not name.
+            let list = if field == "accept_teams" { &mut findings.unresolved } else { &mut findings.errors };
+            list.push(involving((Kind::Route, base), group.0, field, message));
         }
     }
 }

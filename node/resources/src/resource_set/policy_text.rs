@@ -4,7 +4,7 @@
 
 use super::{Callers, Finding, Findings, ResourceSet, finding};
 use machine::{Name, resource::Kind};
-use policy::{Policy, PolicyChecker, PolicyTextError, Vocabulary};
+use policy::{Policy, PolicyChecker, PolicyReference, PolicyTextError, Vocabulary};
 use std::collections::BTreeSet;
 
 /// What a change does to the text of a policy.
@@ -23,9 +23,12 @@ impl ResourceSet {
         let attributes =
             |names: &mut dyn Iterator<Item = &Name>| names.map(ToString::to_string).collect::<BTreeSet<_>>();
         let routes = || self.routes().map(|(_, route)| route).chain(self.routes_elsewhere());
-        let has_routes = routes().next().is_some();
+        let has_routes = routes().next().is_some() && !callers.is_offline();
         PolicyChecker::new(Vocabulary {
-            consumer_attributes: callers.attributes().map(|names| attributes(&mut names.into_iter())),
+            consumer_attributes: callers
+                .attributes()
+                .filter(|_| !callers.is_offline())
+                .map(|names| attributes(&mut names.into_iter())),
             route_attributes: has_routes.then(|| attributes(&mut routes().flat_map(|route| route.attributes.keys()))),
             methods: routes()
                 .flat_map(|route| {
@@ -49,7 +52,17 @@ pub(super) fn check_schema(
     let report = checker.check(policy, text);
     let found =
         |fault: PolicyTextError| Finding { offset: fault.offset, ..finding(Kind::Policy, name, "", fault.message) };
-    let errors = if change == PolicyTextChange::Written { &mut findings.errors } else { &mut findings.warnings };
-    errors.extend(report.errors.into_iter().map(found));
+    // A name that looks like a misspelt method is valid if a route lists it.
+    let actions = policy.references().into_iter().filter(|one| matches!(one, PolicyReference::Action(_)));
+    let actions =
+        BTreeSet::from_iter(actions.take_while(|_| !report.errors.is_empty()).map(|one| text.find(&one.literal())));
+    for fault in report.errors {
+        let list = match change {
+            PolicyTextChange::Written if actions.contains(&fault.offset) => &mut findings.unresolved,
+            PolicyTextChange::Written => &mut findings.errors,
+            PolicyTextChange::Absent | PolicyTextChange::Unchanged => &mut findings.warnings,
+        };
+        list.push(found(fault));
+    }
     findings.warnings.extend(report.warnings.into_iter().map(found));
 }

@@ -28,7 +28,7 @@ impl ResourceSet {
             for (index, route) in suspension.except.routes.iter().enumerate() {
                 if !self.has(Kind::Route, route) {
                     let field = format!("except.routes[{index}]");
-                    findings.error(Kind::Suspension, name, &field, format!("unknown route {route:?}"));
+                    findings.missing(Kind::Suspension, name, &field, format!("unknown route {route:?}"));
                 }
             }
         }
