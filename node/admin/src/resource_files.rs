@@ -274,6 +274,7 @@ impl Admin {
                 let against = view.registry.plan_revision().min(write.if_revision.unwrap_or(u64::MAX));
                 let (changes, planned) = plan(Arc::clone(&view)).await?;
                 self.check_keys(&view.registry, &changes)?;
+                books::check_records(self.raft(), &view, &changes)?;
                 self.check_change_rules(caller, &view, &changes).await?;
                 (self.apply_changes(caller, &write, against, changes).await, Some(planned))
             };

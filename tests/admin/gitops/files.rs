@@ -110,6 +110,24 @@ fn a_preview_fails_for_what_only_the_state_machine_checks() {
 }
 
 #[test]
+fn a_limit_without_a_team_cannot_take_the_records_of_a_team() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    let limit = "limits: { m: { quota: 5/month, per: route } }";
+    let route = "routes: { a: { hosts: [shop.test], paths: [/], authenticate: [none], respond: { status: 200 }, limits: [m] } }";
+    ctl.apply("teams: { shop: { hosts: [shop.test] } }");
+    ctl.run_file("apply", &[limit, route].join("\n"), &["--owner", "shop"]).done();
+    cluster.node(1).client().send(get("/").host("shop.test")).ok();
+    ctl.run_file("apply", "consumers: { c: {} }", &["--owner", "shop", "--prune", "--yes"]).done();
+    eventually("the name is taken", || match typed(&ctl, "diff", limit) {
+        ran if ran.code != 0 && ran.stderr.contains("usage records of a deleted limit") => Ok(()),
+        ran => Err(ran),
+    });
+    ctl.run_file("apply", limit, &["--owner", "platform"]).refused(5);
+    ctl.run_file("apply", limit, &["--owner", "shop"]).done();
+}
+
+#[test]
 fn a_refusal_names_its_cause_and_stays_small() {
     let (cluster, top) = (Cluster::start(1), tempfile::tempdir().unwrap());
     let save = |name: &str, text: &str| {

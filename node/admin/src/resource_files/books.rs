@@ -1,7 +1,8 @@
 //! Holds back the edit of a quota until all its accounts have their books, which takes a while after an upgrade.
+//! Also keeps a new limit from taking the records of a team's deleted one.
 
 use machine::{
-    Name,
+    Name, ProposalRejection, View,
     owner::Ownable,
     resource::{Change, Kind},
 };
@@ -26,6 +27,29 @@ pub(super) async fn wait(raft: &raft::Handle, changes: &[Change]) -> Result<(), 
                 return Err(Problem::new(Code::Unavailable, "overloaded", message).hint("try again in a minute"));
             }
             tokio::time::sleep(PAUSE).await;
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a limit without a team that has the name of a team's deleted limit, while its records are kept. The state
+/// machine rejects only a limit of another team, and must go on applying old entries as it did.
+pub(super) fn check_records(raft: &raft::Handle, view: &View, changes: &[Change]) -> Result<(), Problem> {
+    let registry = &view.registry;
+    let mut after = None;
+    for resource in changes.iter().filter_map(Change::resource) {
+        let Ownable::Document(Kind::Limit, name) = resource else { continue };
+        let is_deleted = registry.document(Kind::Limit, &name).is_none() && registry.team_of_limit(&name).is_some();
+        if !is_deleted || !raft.state().buckets.ledger.knows_limit(&name) {
+            continue;
+        }
+        let after = match &mut after {
+            Some(after) => after,
+            none => none.insert(registry.preview(changes, view.at.tick)?),
+        };
+        if after.document(Kind::Limit, &name).is_some() && after.team_of_document(Kind::Limit, &name).is_none() {
+            let hint = "give the limit another name, or create it for the team that had it";
+            return Err(Problem::from(ProposalRejection::LimitHasRecords { name }).hint(hint));
         }
     }
     Ok(())

@@ -58,6 +58,7 @@ impl Admin {
         if compare_access {
             self.check_keys(&view.registry, &plan.changes)?;
         }
+        super::books::check_records(self.raft(), &view, &plan.changes)?;
         self.rehearse(caller, &view, commands(&view.registry, &plan.changes)).await?;
         let result = WriteResult { revision: view.registry.revision, ..WriteResult::default() };
         let violations = self.violations_by(caller, &view, &plan.changes).await?.into_iter();
