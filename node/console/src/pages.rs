@@ -301,6 +301,12 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
         }
     };
     let (health, content) = futures::join!(visit.console.recent.health(&visit.admin), content);
+    let content = match content {
+        Err(denied) if denied.status == StatusCode::FORBIDDEN && !is_form => {
+            resource::shared(&visit, path).await.ok_or(denied)
+        }
+        content => content,
+    };
     let shown = content.unwrap_or_else(|trouble| PageContent::from(trouble.to_html()).failed(Some(&trouble)));
     let title = shown.title.as_deref().unwrap_or(title);
     page(shown.status, layout::inside(&visit, place, title, health.as_deref(), &shown))

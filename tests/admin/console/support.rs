@@ -250,6 +250,22 @@ fn links(page: &str) -> Vec<String> {
 }
 
 #[test]
+fn a_team_can_open_what_it_shares_and_nothing_else_of_that_name() {
+    let company = Company::start();
+    company.dev.ctl().apply(
+        "teams: { shop: { hosts: [shop.test], targets: [127.0.0.0/8], uses: [upstream/common] } }
+upstreams: { common: { targets: ['http://127.0.0.1:1'] } }
+limits: { common: { rate: 5/s, per: route } }",
+    );
+    let browser = Browser::of(&company.dev, &company.shop);
+    let page = browser.showing("/upstreams?name=common", &["The upstream common is shared"]);
+    assert!(!page.contains("127.0.0.1:1"), "{page}");
+    assert_eq!(browser.get("/limits?name=common").status, 403);
+    let change = &company.dev.ctl().json(["cluster", "status"])["revision"];
+    assert_ne!(browser.get(&format!("/change?do=rollback&id={change}")).status, 403);
+}
+
+#[test]
 fn no_page_shows_a_team_the_data_of_others() {
     let company = Company::start();
     let issuer = "issuers: { zebra-login: { issuer: 'https://zebra.test', jwks_url: 'http://127.0.0.1:1/keys', audiences: [a] } }";

@@ -186,7 +186,12 @@ pub(super) async fn revision(visit: &Visit, revision: &str) -> Result<PageConten
 pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let revision = number(visit.fields.get("id"))?;
     let request = RollbackRequest { revision, dry_run: true, ..RollbackRequest::default() };
-    let reply = read(visit.admin.history(ReadAt::Cluster).rollback(request)).await?;
+    let reply = read(visit.admin.history(ReadAt::Cluster).rollback(request)).await.map_err(|trouble| {
+        // The operator may roll back, but this revision conflicts with the team's present boundary.
+        let is_outside =
+            trouble.status == http::StatusCode::FORBIDDEN && visit.operator.may_write && visit.team().is_some();
+        if is_outside { ApiFailure { status: http::StatusCode::CONFLICT, ..trouble } } else { trouble }
+    })?;
     let title = format!("Roll back revision {revision}");
     if reply.changes.is_empty() {
         let same = notice("idle", "This changes nothing", &html!("Nothing of {} is left to undo.", to(revision)));

@@ -149,6 +149,18 @@ pub(super) async fn get(visit: &Visit, at: ReadAt, kind: &str, name: &str) -> Re
     read(visit.admin.resources(at).get(request)).await
 }
 
+/// The page of a resource in the team's `uses`. The team's routes and requests link to it, but the team cannot read it.
+pub(super) async fn shared(visit: &Visit, path: &str) -> Option<super::PageContent> {
+    let (team, name) = (visit.team()?, visit.fields.get("name"));
+    let document: serde_json::Value =
+        serde_json::from_str(&get(visit, ReadAt::Here, "team", team).await.ok()?.json).ok()?;
+    let mut uses = document.get("uses")?.as_array()?.iter().filter_map(|item| item.as_str()?.split_once('/'));
+    let (kind, _) = uses.find(|(kind, used)| *used == name && view(kind).is_ok_and(|view| view.path == path))?;
+    let text = html!("The team {} may use it. Ask an operator without a team for its settings and state.", team);
+    let content = crate::parts::notice("idle", &format!("The {kind} {name} is shared"), &text);
+    Some(super::PageContent::titled(format!("Shared {kind} {name}"), content))
+}
+
 /// Renders one page of the list of a kind, with the form that searches and sorts it.
 pub(super) async fn list(visit: &Visit, kind: &'static str) -> Result<Html, ApiFailure> {
     list_with(visit, kind, |_| Vec::new()).await
