@@ -1,6 +1,7 @@
 //! Every line that `quoratectl requests` prints as a remedy: a trial causes the failure, adds the printed line where
-//! the remedy says, and repeats the request.
+//! the remedy says, and repeats the request. Other requests must gain nothing that the remedy does not name.
 
+mod bystanders;
 mod capacity;
 
 use reasons::{Reason, ReasonCure};
@@ -29,6 +30,7 @@ const RULES: &str = "SecRule ARGS \"@contains select\" \"id:10,phase:2,deny,t:no
     SecRule RESPONSE_BODY \"@contains traceback\" \"id:11,phase:4,deny,t:none\"\n";
 /// How long the slow upstream pauses. A trial is repeated until the gateway's shorter timeout has come first.
 const PAUSE: Duration = Duration::from_millis(300);
+const PASSWORD_OF_ANN: &str = "Basic YW5uOmEgbG9uZyBwYXNzd29yZCBvZiBhbm4=";
 const MIB: usize = 1 << 20;
 const HANDSHAKE: &str = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
     sec-websocket-key: MDEyMzQ1Njc4OWFiY2RlZg==\r\n\r\n";
@@ -46,11 +48,13 @@ struct CureBench {
     /// What the operator writes for a word in capitals.
     values: Vec<(&'static str, String)>,
     tried: Vec<Reason>,
+    bystanders: Vec<bystanders::Bystander>,
 }
 
 #[test]
-fn the_printed_line_cures_each_reason_that_has_one() {
+fn the_printed_line_cures_each_reason_and_opens_only_what_it_names() {
     let mut bench = CureBench::start();
+    bench.add_bystanders();
     bench.paths();
     bench.bodies();
     bench.upstreams();
@@ -181,10 +185,17 @@ impl CureBench {
         self.with(&[keyed]).cure(Reason::SignedHeaderRemoved, &signed);
         self.with(&[keyed]).cure(Reason::OtherTeamKey, &get("/a").key(&ctl.key("guest")));
 
-        let create = "-o json keys create --consumer it --basic-user ann --password-stdin";
-        ctl.run_with_input(create.split(' '), "a long password of ann").done();
-        let basic = get("/login").header("authorization", "Basic YW5uOmEgbG9uZyBwYXNzd29yZCBvZiBhbm4=");
-        self.with(&[keyed]).cure(Reason::NoCredential, &basic);
+        self.with(&[keyed]).cure(Reason::NoCredential, &get("/login").header("authorization", PASSWORD_OF_ANN));
+        let preflight = call("OPTIONS", "/a").host("localhost").header("origin", "https://app.test");
+        let preflight = preflight.header("access-control-request-method", "GET");
+        for (reason, methods) in
+            [(Reason::NoCredential, "routes.methods: "), (Reason::OtherMethods, "routes.methods: [GET]")]
+        {
+            self.with(&[keyed, methods]).cure_by(reason, &|bench| {
+                let answer = bench.cluster.node(1).client().try_send(preflight.clone());
+                answer.is_ok_and(|it| it.status == 204 && it.header("access-control-allow-origin").is_some())
+            });
+        }
 
         let client = |name| Client::new(&self.secure).tls_with_certificate(&self.file("server"), &self.file(name));
         let ([own, guest], login) = (["own", "guest"].map(client), get("/login").bearer("of-the-api"));
@@ -274,8 +285,9 @@ owners: {{ it: [upstream/owned] }}"
             command.envs(tight.iter().map(|(name, value)| (format!("QUORATE_GATEWAY_{name}"), value)));
         });
         node.wait_ready();
-        let failures = trials.iter().map(|(reason, passes)| self.failure(*reason, passes));
-        let lines = BTreeSet::from_iter(failures.flat_map(|failure| self.lines(&failure)).map(|line| line + "\n"));
+        let failures = Vec::from_iter(trials.iter().map(|(reason, passes)| self.failure(*reason, passes)));
+        let before = self.gains();
+        let lines = BTreeSet::from_iter(failures.iter().flat_map(|it| self.lines(it)).map(|line| line + "\n"));
         let is_printed = |name: &str| lines.iter().any(|line| line.to_uppercase().starts_with(name));
         assert!(tight.iter().all(|(name, _)| is_printed(name)), "{lines:?}");
         let node = self.cluster.node_mut(1);
@@ -287,6 +299,7 @@ owners: {{ it: [upstream/owned] }}"
         for (reason, passes) in trials {
             eventually("the line cures it", || if passes(self) { Ok(()) } else { Err(reason) });
         }
+        self.assert_names_gains(&String::from_iter(failures.iter().map(|it| text(it, "remedy"))), &before);
         self.tried.extend(trials.iter().map(|(reason, _)| *reason));
     }
 
@@ -370,7 +383,7 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
         values.push(("URL", format!("'{}/introspect'", upstream.url())));
         values.push(("FOLDER", cluster.node(1).directory.join("crs").display().to_string()));
         values.push(("PEM", json!(pairs[0].1).to_string()));
-        Self { cluster, upstream, secure, fields: BTreeMap::new(), values, tried: Vec::new() }
+        Self { cluster, upstream, secure, fields: BTreeMap::new(), values, tried: Vec::new(), bystanders: Vec::new() }
     }
 
     /// Begins a trial with these fields, each after the name of its section. An empty value omits a field.
@@ -422,6 +435,7 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
 
     fn cure_by(&mut self, reason: Reason, passes: CureAttempt<'_>) -> Value {
         let failure = self.fail(reason, passes);
+        let before = self.gains();
         let place = text(&failure, "remedy").split_once("` to the ").unwrap_or_else(|| panic!("no line: {failure}")).1;
         let section = format!("{}s", place.split([' ', '.']).next().unwrap());
         for line in self.lines(&failure) {
@@ -440,6 +454,7 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
         eventually("the line cures it", || {
             if passes(self) { Ok(()) } else { Err(format!("{failure}, then {}", self.latest())) }
         });
+        self.assert_names_gains(text(&failure, "remedy"), &before);
         self.tried.push(reason);
         failure
     }

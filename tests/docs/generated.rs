@@ -34,7 +34,7 @@ fn the_page_of_reasons_is_current() {
     let rows = reasons::Reason::ALL.iter().map(|reason| {
         let words = reason.description();
         let remedy = match reason.cure() {
-            reasons::ReasonCure::Line(_, line) => format!("{} `{line}`", words.remedy),
+            reasons::ReasonCure::Line(_, line) => format!("{} `{line}`{}", words.remedy, reasons::side_effects(line)),
             _ => words.remedy.to_owned(),
         };
         (words.section, row(&[&format!("`{reason}`"), words.status, words.cause, &remedy]))

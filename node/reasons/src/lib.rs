@@ -45,8 +45,10 @@ macro_rules! reasons {
     };
 }
 
+mod effects;
 mod table;
 
+pub use effects::side_effects;
 pub use table::Reason;
 
 /// Whether a setting cures a reason. Every row of the table must say so.

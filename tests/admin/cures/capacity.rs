@@ -82,8 +82,10 @@ impl CureBench {
 
     fn cure_by_command(&mut self, reason: Reason, passes: CureAttempt<'_>) {
         let command = self.filled(text(&self.fail(reason, passes), "command")).replace(" N", " 50");
+        let before = self.gains();
         self.cluster.ctl().json_soon(&Vec::from_iter(command.split(' ').skip(1)));
         eventually("the command cures it", || if passes(self) { Ok(()) } else { Err(&command) });
+        self.assert_names_gains(&command, &before);
         self.tried.push(reason);
     }
 

@@ -25,6 +25,7 @@ pub(crate) fn of_rejection(
 ) -> Option<FailureClue> {
     match rejection.reason {
         Reason::Path => Some(rejection.path_error.map_or(FailureClue::Incurable, |error| of_path(context, error))),
+        Reason::NoCredential | Reason::OtherMethods if is_preflight(context, headers) => Some(FailureClue::Preflight),
         Reason::NoCredential | Reason::UnknownKey => of_authorization(context.record.route()?, headers),
         Reason::DeclaredLengthOverLimit => {
             let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
@@ -45,6 +46,7 @@ pub(super) fn at_end(
     match reason {
         Reason::Path
         | Reason::NoCredential
+        | Reason::OtherMethods
         | Reason::UnknownKey
         | Reason::DeclaredLengthOverLimit
         | Reason::SignedHeaderRemoved => record.clue,
@@ -97,6 +99,15 @@ pub(crate) fn of_signature(
         |name: &str| headers.contains_key(name) || WRITTEN_LATER.contains(&name) || (forwards_key && is_key(name));
     let missing = listed.split(';').find(|name| !is_sent(name))?;
     Some(if is_key(missing) { FailureClue::SignedKey } else { FailureClue::SignedHeader })
+}
+
+/// The decisions listener responds to no preflight, so `cors` cures none there.
+fn is_preflight(context: &RequestContext, headers: &HeaderMap) -> bool {
+    let facts = &context.facts;
+    facts.method == http::Method::OPTIONS
+        && facts.seen.origin
+        && facts.asked.is_none()
+        && headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
 }
 
 fn of_path(context: &RequestContext, error: PathError) -> FailureClue {

@@ -34,6 +34,7 @@ fn cause(request: &FailedRequest, clue: FailureClue) -> Option<String> {
             return Some(format!("The gRPC call was forwarded over HTTP/1.1, and failed with {}.", request.status));
         }
         FailureClue::PathOfOtherRoute(_) => "An upstream may read the path as one that belongs to another route.",
+        FailureClue::Preflight => "The request is a browser's CORS preflight, which never has a credential.",
         FailureClue::ForeignPassword => "Authorization has the scheme Basic, but the route accepts only API keys.",
         FailureClue::ForeignAuthorization => {
             "Authorization has another scheme or a foreign token, and no key of this cluster."
@@ -75,6 +76,10 @@ fn exact(request: &FailedRequest, reason: Reason, clue: FailureClue) -> Option<S
             "Send the plain path. If the upstream tells the two apart, add `allow_in_path: {needed}` to the route of the \
              plain path, which must also take this method."
         )),
+        FailureClue::Preflight => {
+            let owner = if request.route.is_empty() { LineOwner::OtherRoute } else { LineOwner::Route };
+            with("If the page should call the API, add", owner, "cors: { origins: [ORIGIN] }")
+        }
         FailureClue::ForeignPassword => with(
             &format!("{OWN_LOGIN} If the client cannot, give its consumer a copy of the password, and add"),
             LineOwner::Route,
@@ -97,7 +102,7 @@ fn exact(request: &FailedRequest, reason: Reason, clue: FailureClue) -> Option<S
     }
 }
 
-/// The end of a sentence with a line and its place. `None` if the request has no such place.
+/// The end of a sentence with a line and its place, and what else the line opens. `None` if the request has no such place.
 fn placed(request: &FailedRequest, owner: LineOwner, line: &str) -> Option<String> {
     let named = |kind: &str, name: &str| (!name.is_empty()).then(|| format!("the {kind} {name}"));
     let place = match owner {
@@ -114,5 +119,5 @@ fn placed(request: &FailedRequest, owner: LineOwner, line: &str) -> Option<Strin
         LineOwner::Team => format!("the team of {}", named("upstream", &request.upstream)?),
         LineOwner::Node => "the settings of each node, under [gateway]".to_owned(),
     };
-    Some(format!("`{line}` to {place}."))
+    Some(format!("`{line}` to {place}.{}", reasons::side_effects(line)))
 }

@@ -12,6 +12,8 @@ pub enum FailureClue {
     PathSyntax(PathError, Ambiguities),
     /// Another reading of the path matches a route that may lack this `allow_in_path`.
     PathOfOtherRoute(Ambiguities),
+    /// The request is a CORS preflight, and its route has no `cors`.
+    Preflight,
     /// `Authorization` has a user name and a password, and the route takes none.
     ForeignPassword,
     /// `Authorization` has a token or a signature that is not the gateway's.
