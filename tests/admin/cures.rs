@@ -49,6 +49,8 @@ struct CureBench {
     values: Vec<(&'static str, String)>,
     tried: Vec<Reason>,
     bystanders: Vec<bystanders::Bystander>,
+    /// What bystanders have gained although the remedy did not say so.
+    unnamed: Vec<String>,
 }
 
 #[test]
@@ -67,6 +69,7 @@ fn the_printed_line_cures_each_reason_and_opens_only_what_it_names() {
     bench.node_settings();
     bench.node_capacity();
     bench.team_targets();
+    assert!(bench.unnamed.is_empty(), "{:#?}", bench.unnamed);
     let with_line =
         Reason::ALL.iter().filter(|reason| matches!(reason.cure(), ReasonCure::Line(..) | ReasonCure::Command));
     assert_eq!(BTreeSet::from_iter(with_line.filter(|reason| !bench.tried.contains(reason))), BTreeSet::new());
@@ -299,7 +302,7 @@ owners: {{ it: [upstream/owned] }}"
         for (reason, passes) in trials {
             eventually("the line cures it", || if passes(self) { Ok(()) } else { Err(reason) });
         }
-        self.assert_names_gains(&String::from_iter(failures.iter().map(|it| text(it, "remedy"))), &before);
+        self.note_unnamed_gains(&String::from_iter(failures.iter().map(|it| text(it, "remedy"))), &before);
         self.tried.extend(trials.iter().map(|(reason, _)| *reason));
     }
 
@@ -383,7 +386,16 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
         values.push(("URL", format!("'{}/introspect'", upstream.url())));
         values.push(("FOLDER", cluster.node(1).directory.join("crs").display().to_string()));
         values.push(("PEM", json!(pairs[0].1).to_string()));
-        Self { cluster, upstream, secure, fields: BTreeMap::new(), values, tried: Vec::new(), bystanders: Vec::new() }
+        Self {
+            cluster,
+            upstream,
+            secure,
+            fields: BTreeMap::new(),
+            values,
+            tried: Vec::new(),
+            bystanders: Vec::new(),
+            unnamed: Vec::new(),
+        }
     }
 
     /// Begins a trial with these fields, each after the name of its section. An empty value omits a field.
@@ -454,7 +466,7 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
         eventually("the line cures it", || {
             if passes(self) { Ok(()) } else { Err(format!("{failure}, then {}", self.latest())) }
         });
-        self.assert_names_gains(text(&failure, "remedy"), &before);
+        self.note_unnamed_gains(text(&failure, "remedy"), &before);
         self.tried.push(reason);
         failure
     }

@@ -24,12 +24,14 @@ fn only_a_decision_satisfies_a_case() {
         fs::write(&file, format!("cases: [{{ url: /open, expect: allow }}, {{ {case}, expect: deny }}]")).unwrap();
         ctl.run(["policies", "test", "-f", file.to_str().unwrap()])
     };
-    for decided in ["url: /page", "url: /page, consumer: acme", "url: /page, method: PUT"] {
+    for decided in ["url: /page", "url: /page, consumer: acme"] {
         let ran = test(decided);
         assert!(ran.code == 0 && ran.stderr.is_empty(), "{decided}: {ran}");
     }
-    let unrouted = test("url: /pgae");
-    assert!(unrouted.code == 0 && unrouted.stderr.contains("case 2: tests no authentication"), "{unrouted}");
+    for unrouted in ["url: /pgae", "url: /page, method: PUT"] {
+        let ran = test(unrouted);
+        assert!(ran.code == 0 && ran.stderr.contains("case 2: tests no authentication"), "{ran}");
+    }
     for (mistake, cause) in [
         ("url: /page, consumer: Acme", "no consumer"),
         ("url: /page, token: { issuer: corp }", "no issuer"),

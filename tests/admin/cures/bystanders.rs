@@ -104,7 +104,7 @@ impl CureBench {
         gains.collect()
     }
 
-    pub(super) fn assert_names_gains(&self, remedy: &str, before: &[BystanderGains]) {
+    pub(super) fn note_unnamed_gains(&mut self, remedy: &str, before: &[BystanderGains]) {
         let says = |text: &str| remedy.contains(text);
         let mut unnamed = Vec::new();
         for ((one, before), after) in self.bystanders.iter().zip(before).zip(self.gains()) {
@@ -122,6 +122,6 @@ impl CureBench {
             };
             unnamed.extend(after.difference(before).filter(|gain| !is_named(gain)).map(|gain| (*gain, &one.call)));
         }
-        assert!(unnamed.is_empty(), "{remedy}: {unnamed:?}");
+        self.unnamed.extend(unnamed.iter().map(|gain| format!("{remedy}: {gain:?}")));
     }
 }

@@ -85,7 +85,7 @@ impl CureBench {
         let before = self.gains();
         self.cluster.ctl().json_soon(&Vec::from_iter(command.split(' ').skip(1)));
         eventually("the command cures it", || if passes(self) { Ok(()) } else { Err(&command) });
-        self.assert_names_gains(&command, &before);
+        self.note_unnamed_gains(&command, &before);
         self.tried.push(reason);
     }
 
