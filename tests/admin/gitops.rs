@@ -123,6 +123,11 @@ consumers: { buyer: { roles: [reader] } }";
     let whole = typed(&ctl, "diff --owner shop", file);
     assert!(whole.stdout.contains("outsider gains cart") && !whole.stdout.contains("teller"), "{whole}");
     assert_eq!(text(&viewer.json(["teams", "list"])[0], "name"), "shop");
+    ctl.apply("routes: { hidden: { paths: ['/{area}/private'], respond: { status: 200 }, authenticate: [none] } }");
+    let moved = typed(&viewer, "diff", &file.replace("[/cart]", "['/cart/{id}']"));
+    assert_says(&moved, 0, "requests move from a route outside the team to the route cart");
+    let notes = Vec::from_iter(moved.stderr.lines().filter(|line| line.starts_with("note:"))).concat();
+    assert!(!notes.contains("hidden") && !notes.contains("private"), "{moved}");
     ctl.json(["teams", "delete", "shop"]);
 }
 
@@ -155,7 +160,7 @@ routes:
         ("Role::\"a", "Role::\"b", "tokens of id may gain the route api"),
         ("[token]", "[token], accept_teams: [shop]", "tokens of id, own may gain the route api"),
         ("[token]", "[token, api_key]", "with `api_key` may gain the route api"),
-        ("/api/x", "/x", "requests move from api to rest"),
+        ("/api/x", "/x", "GET /api/x move from api to the route rest"),
         ("1MiB", "1KiB", restricted),
         (", body_bytes_max: 1MiB", "", restricted),
         ("serve", "deny", restricted),

@@ -1,8 +1,16 @@
 //! Finds which consumers gain or lose access to which routes when resources change, by comparing each decision before
 //! and after. A decision that reads the request is not guessed: it is reported as depending on the request.
+//!
+//! This file compares the two versions of each route. `moves.rs` finds the requests that change their route. Whatever is
+//! not compared gets a note, so an empty result means that nothing is gained.
 
+mod content;
 mod forward_auth;
 mod mcp;
+mod moves;
+mod samples;
+#[cfg(test)]
+mod tests;
 mod undo;
 mod weakened;
 
@@ -22,6 +30,7 @@ use resources::{
 };
 use std::{
     cell::LazyCell,
+    cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -40,6 +49,10 @@ const NOTES_MAX: usize = 100;
 const ANONYMOUS: &str = "anonymous";
 /// The methods that are tested on a route that accepts every method.
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
+/// The action that decides for [`samples::OTHER_METHOD`]. No policy can name it.
+const UNNAMED_METHOD: &str = "";
+/// Maximum names in one note.
+const NAMES_MAX: usize = 5;
 /// Further methods that are tested because a policy names them.
 const NAMED_METHODS_MAX: usize = 16;
 
@@ -48,7 +61,7 @@ const NAMED_METHODS_MAX: usize = 16;
 pub struct AccessImpact {
     /// Sorted by route, then consumer.
     pub differences: Vec<AccessDifference>,
-    /// Notes on what was not compared, and why.
+    /// Notes on other gains, and on what was not compared.
     pub notes: Vec<String>,
 }
 
@@ -155,14 +168,22 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         .values()
         .take_while(|_| !stop())
         .flat_map(|versions| weakened::of_route(scope, [old, &new], *versions, (&widened, has_moved)));
-    let mut notes = weakened::of_callers(scope, has_moved).into_iter().chain(of_routes);
+    let mut moves = moves::MoveSearch::new(scope, [old, &new], &routes);
+    impact.notes.extend(moves.run(&stop));
+    let sampled = || &*sample;
+    let of_content =
+        routes.values().filter_map(|[old, new]| Some(content::notes((*old)?, (*new)?, &policies))).flatten();
+    let notes = moves.notes(&sampled).take_while(|_| !stop()).chain(weakened::of_callers(scope, has_moved));
+    let mut notes = notes.chain(of_routes).chain(of_content);
     impact.notes.extend(notes.by_ref().take(NOTES_MAX));
     impact.notes.extend(Some(notes.count()).filter(|more| *more > 0).map(|more| format!("and {more} more such notes")));
-    for (name, [old_route, new_route]) in routes {
+    for (&name, &[old_route, new_route]) in &routes {
         if stop() {
             return impact;
         }
-        let differs = has_moved || differ(before, after, &policies, name, old_route, new_route);
+        let differs = has_moved
+            || differ(before, after, &policies, name, old_route, new_route)
+            || old_route.zip(new_route).is_some_and(|(old, new)| content::has_other_mask_rules(old, new, &policies));
         let compared = if differs { &*sample } else { &changed };
         let has_anonymous = old_route.into_iter().chain(new_route).any(|route| route.authenticate.may_lack_caller());
         let anonymous = Name::new(ANONYMOUS).ok().filter(|_| differs && has_anonymous);
@@ -171,14 +192,21 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         }
         let old_side = old_route.and_then(|route| RouteVersion::new(before, old, route));
         let new_side = new_route.and_then(|route| RouteVersion::new(after, &new, route));
-        if impact.notes.len() <= 2 * NOTES_MAX {
-            impact.notes.extend(new_side.iter().chain(&old_side).find_map(RouteVersion::untested_methods));
-        }
         pairs += compared.len();
         evaluations += compared.len() * old_side.iter().chain(&new_side).map(RouteVersion::evaluations).sum::<usize>();
         if pairs > PAIRS_MAX || evaluations > EVALUATIONS_MAX {
             impact.notes.push(format!("only routes before {name} were compared, by name: more would take too long"));
             return impact;
+        }
+        let sides = old_side.as_ref().zip(new_side.as_ref());
+        let lifted = sides.and_then(|(old, new)| content::lifted_masks([old, new], compared, &policies));
+        for note in lifted.into_iter().chain(new_side.iter().chain(&old_side).find_map(RouteVersion::untested_methods))
+        {
+            match impact.notes.len().cmp(&(2 * NOTES_MAX)) {
+                Ordering::Less => impact.notes.push(note),
+                Ordering::Equal => impact.notes.push(format!("further notes are not listed, from the route {name} on")),
+                Ordering::Greater => {}
+            }
         }
         let consumers = compared.iter().map(|(name, pair)| (*name, *pair));
         for (consumer, (was, is)) in anonymous.iter().map(|name| (name, (None, None))).chain(consumers) {
@@ -203,6 +231,15 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         }
     }
     impact
+}
+
+/// The first names, and the number of the others. `None` if there are none.
+fn listed(mut names: impl Iterator<Item = String>) -> Option<String> {
+    let first = Vec::from_iter(names.by_ref().take(NAMES_MAX)).join(", ");
+    match names.count() {
+        0 => Some(first).filter(|first| !first.is_empty()),
+        more => Some(format!("{first} and {more} more")),
+    }
 }
 
 /// Consumers by name, before and after. `None` on the side where one does not exist.
@@ -294,7 +331,7 @@ fn compare(
         depends: Vec::new(),
         policies: Vec::new(),
     };
-    let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteVersion::methods).collect();
+    let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteVersion::compared_methods).collect();
     let is_anonymous = difference.is_anyone;
     // A condition that reads the request can also read these.
     let has_same_inputs = was.map(|was| (&was.roles, &was.attributes)) == is.map(|is| (&is.roles, &is.attributes))
@@ -303,7 +340,8 @@ fn compare(
     let has_other_conditions = old.zip(new).is_some_and(|(old, new)| {
         old.document.conditions != new.document.conditions || old.document.tools() != new.document.tools()
     });
-    for method in methods {
+    let unnamed = methods.get(UNNAMED_METHOD).copied();
+    for method in methods.into_iter().filter(|method| *method != UNNAMED_METHOD).chain(unnamed) {
         let decide = |side: Option<&RouteVersion>, consumer: Option<&Consumer>| {
             side.map_or((Outlook::Denied, Vec::new()), |side| side.decide(consumer, is_anonymous, method))
         };
@@ -322,7 +360,7 @@ fn compare(
             (then, now) if then == now && now != Outlook::Depends => continue,
             _ => &mut difference.depends,
         };
-        list.push(method.to_owned());
+        list.push(if method == UNNAMED_METHOD { samples::OTHER_METHOD } else { method }.to_owned());
         // If no policy applies any more, name the ones that applied before.
         difference.policies.extend(if new_policies.is_empty() { old_policies } else { new_policies });
     }
@@ -382,6 +420,12 @@ impl RouteVersion {
         self.methods.iter().map(String::as_str).collect()
     }
 
+    /// The tested methods, and one for all others if the route takes them.
+    fn compared_methods(&self) -> impl Iterator<Item = &str> {
+        let takes_any = self.document.methods.is_empty() && self.document.tools().is_empty();
+        self.methods.iter().map(String::as_str).chain(takes_any.then_some(UNNAMED_METHOD))
+    }
+
     /// A note, if the route's policies may name methods that are not tested.
     pub(crate) fn untested_methods(&self) -> Option<String> {
         let last =
@@ -394,7 +438,8 @@ impl RouteVersion {
 
     /// The most evaluations of a statement that one consumer takes.
     fn evaluations(&self) -> usize {
-        self.methods().len() * self.outlook.as_ref().map_or(0, PolicyOutlook::statements)
+        self.compared_methods().count() * self.outlook.as_ref().map_or(0, PolicyOutlook::statements)
+            + content::evaluations(&self.route)
     }
 
     /// A consumer that does not exist can use only routes that ask for no credential.
@@ -442,209 +487,5 @@ impl RouteVersion {
             RequiredCredential::Key | RequiredCredential::Password | RequiredCredential::Nothing => true,
         };
         consumer.enabled && authenticate.methods().iter().any(|method| method.each().iter().all(can_show))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use machine::Tick;
-
-    const BEFORE: &str = r#"
-upstreams: { u: { targets: [http://a] } }
-consumers:
-  acme: { roles: [reader] }
-  beta: { roles: [reader, writer] }
-routes:
-  orders: { paths: [/orders], upstream: u, methods: [GET, POST] }
-  billing: { paths: [/billing], upstream: u }
-policies:
-  readers: permit(principal in Role::"reader", action == Action::"GET", resource);
-  writers: permit(principal in Role::"writer", action, resource == Route::"orders");
-"#;
-
-    pub(super) fn changed(registry: &Registry, text: &str) -> Registry {
-        let file = resources::parse("f", text).unwrap();
-        let plan = resources::plan(registry, &file, false).unwrap_or_else(|places| panic!("{places:#?}"));
-        registry.preview(&plan.changes, Tick(0)).unwrap()
-    }
-
-    fn access_impact(before: &Registry, after: &Registry, stop: impl Fn() -> bool) -> AccessImpact {
-        super::access_impact(&Compiled::new(before, &Compiled::default()), before, after, stop)
-    }
-
-    fn told(change: &str) -> Vec<String> {
-        let before = changed(&Registry::default(), BEFORE);
-        let impact = access_impact(&before, &changed(&before, change), || false);
-        let told = impact.differences.iter().map(|one| {
-            let AccessDifference { consumer, route, gains, loses, depends, policies, .. } = one;
-            format!("{consumer} {route} +{gains:?} -{loses:?} ?{depends:?} {policies:?}").replace('"', "")
-        });
-        told.chain(impact.notes.iter().cloned()).collect()
-    }
-
-    #[test]
-    fn methods_beyond_the_maximum_get_a_note() {
-        for (last, expected) in [('O', 0), ('Z', 1)] {
-            let actions = Vec::from_iter(('A'..=last).map(|letter| format!(r#"Action::"X{letter}""#))).join(", ");
-            let told = told(&format!("policies: {{ many: 'permit(principal, action in [{actions}], resource);' }}"));
-            let notes = Vec::from_iter(told.iter().filter(|line| line.contains("were tested")));
-            assert_eq!(notes.len(), expected, "{told:?}");
-            assert!(notes.iter().all(|note| note.contains("up to XP") && note.ends_with("billing")), "{notes:?}");
-        }
-    }
-
-    #[test]
-    fn access_changes_are_reported_per_consumer_and_route() {
-        for (change, expected) in [
-            ("limits: { l: { rate: 5/s, per: key } }", vec![]),
-            (
-                r#"policies: { no: 'forbid(principal == Consumer::"beta", action == Action::"POST", resource);' }"#,
-                vec!["beta orders +[] -[POST] ?[] [no]"],
-            ),
-            (
-                r#"policies: { writers: 'permit(principal in Role::"writer", action, resource);' }"#,
-                vec!["beta billing +[DELETE, PATCH, POST, PUT] -[] ?[] [writers]"],
-            ),
-            (
-                r#"policies: { rare: 'permit(principal in Role::"writer", action in [Action::"HEAD", Action::"PROPFIND"], resource);' }"#,
-                vec!["beta billing +[HEAD, PROPFIND] -[] ?[] [rare]"],
-            ),
-            (
-                "consumers: { acme: { roles: [writer] } }",
-                vec!["acme billing +[] -[GET] ?[] [readers]", "acme orders +[POST] -[] ?[] [writers]"],
-            ),
-            (
-                r#"policies: { hours: 'forbid(principal, action, resource == Route::"billing") when { context.path like "/x*" };' }"#,
-                vec!["acme billing +[] -[] ?[GET] [hours]", "beta billing +[] -[] ?[GET] [hours]"],
-            ),
-            (
-                "routes: { billing: { paths: [/billing], upstream: u, authenticate: [client_certificate] } }",
-                vec![
-                    "acme billing +[] -[GET] ?[] [readers]",
-                    "beta billing +[] -[GET] ?[] [readers]",
-                    "callers that authenticate with `client_certificate` may gain the route billing",
-                ],
-            ),
-            (
-                "routes: { new: { paths: [/new], upstream: u, methods: [GET] } }",
-                vec!["acme new +[GET] -[] ?[] [readers]", "beta new +[GET] -[] ?[] [readers]"],
-            ),
-            (
-                "routes: { new: { paths: [/new], upstream: u, methods: [GET], match: { role: writer } } }",
-                vec!["beta new +[GET] -[] ?[] [readers]"],
-            ),
-            ("routes: { billing: { paths: [/billing], upstream: u, authenticate: [api_key, anonymous] } }", vec![]),
-            (
-                "routes: { orders: { paths: [/orders], upstream: u, methods: [GET, POST], authenticate: [none] } }",
-                vec!["anonymous orders +[GET, POST] -[] ?[] []"],
-            ),
-            (
-                r#"routes: { billing: { paths: [/billing], upstream: u, authenticate: [api_key, anonymous] } }
-policies: { guests: 'permit(principal is Anonymous, action == Action::"GET", resource);' }"#,
-                vec!["anonymous billing +[GET] -[] ?[] [guests]"],
-            ),
-            (
-                "routes: { billing: { paths: [/billing], upstream: u, match: { scheme: https } } }",
-                vec![
-                    "acme billing +[] -[] ?[GET] [readers]",
-                    "beta billing +[] -[] ?[GET] [readers]",
-                    "the conditions of the route billing change, so some requests move to or from other routes: \
-                     check them with `quoratectl policies test`",
-                ],
-            ),
-        ] {
-            assert_eq!(told(change), expected, "{change}");
-        }
-    }
-
-    #[test]
-    fn a_deleted_consumer_loses_its_routes_and_a_created_one_gains_them() {
-        let open = "routes: { open: { paths: [/open], upstream: u, authenticate: [none], policies: off } }";
-        let without = changed(&changed(&Registry::default(), BEFORE), open);
-        let with = changed(&without, "consumers: { carl: { roles: [reader] }, idle: {} }");
-        let told =
-            |before, after| {
-                let differences = access_impact(before, after, || false).differences.into_iter();
-                Vec::from_iter(differences.map(|one| {
-                    format!("{} {} +{} -{}", one.consumer, one.route, one.gains.join(","), one.loses.join(","))
-                }))
-            };
-        assert_eq!(told(&with, &without), ["carl billing + -GET", "carl orders + -GET"]);
-        assert_eq!(told(&without, &with), ["carl billing +GET -", "carl orders +GET -"]);
-    }
-
-    #[test]
-    fn protection_that_no_consumer_shows_gets_a_note() {
-        let text = "upstreams: { u: { targets: [http://a] } }
-consumers: { ann: {} }
-issuers: { corp: { issuer: 'https://id.example', audiences: [a] } }
-routes:
-  both: { paths: [/both], upstream: u, policies: off, authenticate: [{ all: [api_key, token] }] }
-  inner: { paths: ['/pre{*r}'], upstream: u, policies: off }
-  rest: { paths: ['/{*r}'], upstream: u, authenticate: [none] }";
-        let before = changed(&Registry::default(), text);
-        for (from, to, note) in [
-            (
-                "{ all: [api_key, token] }",
-                "api_key",
-                "the route both no longer needs two credentials: api_key is enough",
-            ),
-            ("/pre{*r}", "/pre/{*r}", "requests such as GET /pre move from inner to the open route rest"),
-            ("[a] }", "[a], as_consumer: ann }", "every token of the issuer corp gains the access of the consumer ann"),
-        ] {
-            let after = changed(&before, &text.replace(from, to));
-            let impact = access_impact(&before, &after, || false);
-            assert_eq!(impact.notes, [note]);
-        }
-    }
-
-    #[test]
-    fn many_statements_for_many_consumers_are_not_compared() {
-        let consumers = (0..900).map(|number| format!("c{number}: {{}}")).collect::<Vec<_>>().join(", ");
-        let before = changed(&changed(&Registry::default(), BEFORE), &format!("consumers: {{ {consumers} }}"));
-        let statement = |number| format!("p{number}: 'permit(principal in Role::\"r{number}\", action, resource);'");
-        let policies = (0..1_200).map(statement).collect::<Vec<_>>().join(", ");
-        let impact = access_impact(&before, &changed(&before, &format!("policies: {{ {policies} }}")), || false);
-        assert!(impact.notes.iter().any(|note| note.ends_with("more would take too long")), "{:?}", impact.notes);
-    }
-
-    #[test]
-    fn many_consumers_are_sampled() {
-        let mut text = String::from(
-            "consumers:
-",
-        );
-        for number in 0..2_500 {
-            text.push_str(&format!(
-                "  c{number:04}: {{ roles: [guest] }}
-"
-            ));
-        }
-        let before = changed(&changed(&Registry::default(), BEFORE), &text);
-        let permit = r#"policies: { guests: 'permit(principal in Role::"guest", action == Action::"GET", resource == Route::"orders");' }"#;
-        let impact = access_impact(&before, &changed(&before, permit), || false);
-        assert_eq!(
-            impact.notes,
-            ["one in 3 of the 2502 consumers was compared, in name order, plus every consumer that changes"]
-        );
-        assert_eq!(impact.differences.len(), 834 - 1, "all of the sample but acme");
-        assert!(access_impact(&before, &changed(&before, permit), || true).differences.is_empty());
-    }
-
-    #[test]
-    fn a_changed_attribute_that_a_condition_compares_with_the_request_is_reported() {
-        let text = r#"
-upstreams: { u: { targets: [http://a] } }
-consumers: { acme: { network: "10.0.0.0/8" } }
-routes: { orders: { paths: [/orders], upstream: u, methods: [GET], attributes: { site: a } } }
-policies:
-  office: permit(principal, action, resource) when { context.client.isInRange(ip(principal.network)) && context.host == resource.site };
-"#;
-        let before = changed(&Registry::default(), text);
-        for (from, to, expected) in [("10.0.0.0/8", "0.0.0.0/0", 1), ("site: a", "site: b", 1), ("/orders", "/o", 0)] {
-            let impact = access_impact(&before, &changed(&before, &text.replace(from, to)), || false);
-            assert_eq!(impact.differences.iter().filter(|one| one.depends == ["GET"]).count(), expected, "{to}");
-        }
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct PathReading {
     path: String,
     /// Index of the route that guards it, which is the request's own if no other does. `None` if the routes there do not
     /// take the request.
-    route: Option<usize>,
+    pub(crate) route: Option<usize>,
     /// Whether it has another letter case or ending.
     is_respelled: bool,
 }

@@ -1,17 +1,14 @@
 //! Notes on the gains of access that no consumer's decision shows: those of tokens, of other credentials and of other
-//! teams, and requests that move to another route.
+//! teams.
 
 use super::{ComparedScope, forward_auth, mcp};
 use machine::{Name, Registry, resource::Kind};
 use resources::{
     compile::{Compiled, CompiledRoute},
     lost_requests::{
-        is_narrowed,
         revocations::{StatementChange, issuers},
-        takers,
         touched::changed_keys,
     },
-    table::RouteMatch,
 };
 use std::{
     cell::LazyCell,
@@ -28,22 +25,9 @@ pub(super) fn of_route(
     (widened, has_moved): (&BTreeSet<&str>, bool),
 ) -> Vec<String> {
     let mut notes = Vec::from_iter(forward_auth::note(old, new).into_iter().chain(mcp::note(old, new)));
-    let is_edited = old.map(|route| route.revision()) != new.map(|route| route.revision());
-    if let Some(old) = old.filter(|_| is_edited) {
-        notes.extend(new.and_then(|new| credentials(old, new)));
-        notes.extend(requests(scope, old, before, after).or_else(|| handover(scope, old, new, after, false)));
-    }
     let Some(new) = new else { return notes };
     let name = &new.name;
-    if let Some(old) = old.filter(|_| is_edited) {
-        notes.extend(handover(scope, new, Some(old), before, true));
-        if old.conditions() != new.conditions() {
-            notes.push(format!(
-                "the conditions of the route {name} change, so some requests move to or from other routes: \
-                 check them with `quoratectl policies test`"
-            ));
-        }
-    }
+    notes.extend(old.and_then(|old| credentials(old, new)));
     let teams = new.written().accept_teams.iter().filter(|team| old.is_none_or(|old| !old.accepts_team(Some(team))));
     notes.extend(teams.map(|team| format!("the callers of the team {team} may gain the route {name}")));
     if !new.authenticate.takes_tokens() {
@@ -120,24 +104,6 @@ pub(super) fn of_callers(scope: ComparedScope<'_>, has_moved: bool) -> Vec<Strin
     notes
 }
 
-/// Tells of requests that `route` has and its other `version` lacks, if another route of that version's `state` has them.
-fn handover(
-    scope: ComparedScope<'_>,
-    route: &CompiledRoute,
-    version: Option<&Arc<CompiledRoute>>,
-    state: &Compiled,
-    is_gain: bool,
-) -> Option<String> {
-    if !is_narrowed(route.written(), version.map(|it| it.written())) {
-        return None;
-    }
-    let mut others = takers(&state.table, route.written()).into_iter().filter_map(|index| state.routes.get(index));
-    let other = others.find(|other| other.name != route.name)?;
-    let other = if scope.has(Kind::Route, &other.name) { other.name.as_str() } else { "a route outside the team" };
-    let (from, to) = if is_gain { (other, route.name.as_str()) } else { (route.name.as_str(), other) };
-    Some(format!("requests move from {from} to {to}, whose callers gain them"))
-}
-
 /// Tells of a credential that was not accepted, or only together with another.
 fn credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
     let before = old.authenticate.methods();
@@ -148,32 +114,4 @@ fn credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
     let added = Vec::from_iter(added.iter().map(|method| format!("`{method}`"))).join(" or ");
     (!added.is_empty() && !old.authenticate.is_open())
         .then(|| format!("callers that authenticate with {added} may gain the route {}", new.name))
-}
-
-/// Tells of a request that a protected route took, and an open route takes now. `route` is the route before the change.
-fn requests(scope: ComparedScope<'_>, route: &CompiledRoute, old: &Compiled, new: &Compiled) -> Option<String> {
-    let document = (!route.authenticate.is_open()).then(|| route.written())?;
-    let hosts = document.hosts.iter().map(|host| host.to_string().replace('*', "x"));
-    let hosts: Vec<String> = hosts.chain(document.hosts.is_empty().then(String::new)).collect();
-    let any = [http::Method::GET, http::Method::POST];
-    let methods = if document.methods.is_empty() { any.as_slice() } else { &document.methods };
-    let shapes = document.paths.iter().map(|path| path.shape().replace("{p}", "x"));
-    shapes.flat_map(|shape| ["", "x"].map(|rest| shape.replace("{*r}", rest))).find_map(|path| {
-        hosts.iter().flat_map(|host| methods.iter().map(move |method| (host, method))).find_map(|(host, method)| {
-            route_of(old, host, &path, method).filter(|taken| taken.name == route.name)?;
-            let open = route_of(new, host, &path, method).filter(|taken| taken.name != route.name)?;
-            let kind = if open.authenticate.is_open() { "open" } else { "anonymous" };
-            let heir = match scope.has(Kind::Route, &open.name) {
-                true => format!("the {kind} route {}", open.name),
-                false => format!("an {kind} route outside the team"),
-            };
-            let note = format!("requests such as {method} {host}{path} move from {} to {heir}", route.name);
-            open.authenticate.may_lack_caller().then_some(note)
-        })
-    })
-}
-
-fn route_of<'c>(compiled: &'c Compiled, host: &str, path: &str, method: &http::Method) -> Option<&'c CompiledRoute> {
-    let RouteMatch::Route(index) = compiled.table.find(host, path, method) else { return None };
-    compiled.routes.get(index).map(|route| &**route)
 }

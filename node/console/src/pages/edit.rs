@@ -149,7 +149,11 @@ pub(super) fn changes(reply: &ApplyReply) -> Html {
     };
     let rows: Vec<Vec<Html>> = reply.access.iter().map(row).collect();
     let columns = ["Consumer", "Route", "Gains", "Loses", "Depends on the request"];
-    let none = html!("<p class=\"quiet\">No consumer gains or loses a route.</p>");
+    // A note tells of a gain, or of something that was not compared.
+    let none = match reply.access_notes.is_empty() {
+        true => html!("<p class=\"quiet\">No consumer gains or loses a route.</p>"),
+        false => html!("<p class=\"quiet\">Access may change: read the notes below.</p>"),
+    };
     let notes = reply.access_notes.iter().map(|note| html!("<p class=\"quiet\">{}</p>", sentence(note)));
     html!(
         "{}{}{}{}",

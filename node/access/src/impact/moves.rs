@@ -1,0 +1,449 @@
+//! Finds the requests that reach another route after a change, or lose the guard of a neighbouring route. The route
+//! table and the search for readings decide each sample, before and after. A move gets a note unless it is shown to gain
+//! nothing. What changes for requests that stay on their route is compared in `impact.rs` and `content.rs`.
+
+use super::{
+    ComparedScope, Pairs, RouteVersion, UNNAMED_METHOD, content, listed,
+    samples::{self, OTHER_METHOD, SampleFiller},
+};
+use crate::{
+    AccessRequest, Presented, RouteLookup, Rules,
+    readings::{self, ReadingError},
+    target::RequestTarget,
+};
+use http::{HeaderMap, HeaderValue, Method};
+use machine::{Name, Registry, View, Wall, resource::Kind};
+use policy::Outlook;
+use resources::{
+    compile::{Compiled, CompiledRoute},
+    route::{conditions::ConditionOutcome, guards::RouteGuard, spellings::Respelling},
+    table::RouteMatch,
+};
+use std::{
+    cell::{LazyCell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+    sync::Arc,
+};
+
+/// Maximum steps of the search. A step compares two patterns, and costs on the order of 10 nanoseconds.
+const STEPS_MAX: usize = 60_000_000;
+/// The steps of deriving the samples of two patterns, or of deciding one sample before and after.
+const SAMPLE_STEPS: usize = 100;
+/// Maximum evaluations of a statement to name the consumers that gain moved requests.
+const EVALUATIONS_MAX: usize = 500_000;
+
+/// A route before and after the change.
+pub(super) type RouteVersions<'c> = [Option<&'c Arc<CompiledRoute>>; 2];
+
+/// The search for moved requests, and what it has found.
+pub(super) struct MoveSearch<'c> {
+    scope: ComparedScope<'c>,
+    states: [(&'c Compiled, View); 2],
+    changed: &'c BTreeMap<&'c Name, RouteVersions<'c>>,
+    /// Those of the changed routes whose change can affect routing or guards.
+    edited: BTreeSet<&'c Name>,
+    steps_left: usize,
+    /// By the route that the requests reach now, and the one that had or guarded them.
+    found: BTreeMap<(&'c Name, Option<&'c Name>), MovedRequests<'c>>,
+    /// Routes with conditions that may have stopped guarding other spellings of their paths.
+    unknown_guards: BTreeSet<&'c Name>,
+}
+
+#[derive(Clone, Copy)]
+struct SampleRequest<'s> {
+    host: &'s str,
+    path: &'s str,
+    method: &'s Method,
+    /// Whether it is derived from a route that the operator may not see.
+    is_hidden: bool,
+}
+
+struct MovedRequests<'c> {
+    from: Option<&'c Arc<CompiledRoute>>,
+    to: &'c Arc<CompiledRoute>,
+    /// Whether the requests stay on their route, and `from` guarded them.
+    is_unguarded: bool,
+    /// Whether a guard rejected some of them, so that the decision of `from` does not tell who had them.
+    was_blocked: bool,
+    /// Whether every sample had to assume that it meets conditions.
+    is_assumed: bool,
+    example: Option<String>,
+    methods: BTreeSet<String>,
+}
+
+/// The other routes that must admit a request, because an upstream may read its path as theirs.
+#[derive(Default)]
+struct SampleGuards<'c> {
+    routes: Vec<&'c Arc<CompiledRoute>>,
+    /// Whether the request is rejected for every caller.
+    is_rejected: bool,
+}
+
+impl<'c> MoveSearch<'c> {
+    pub(super) fn new(
+        scope: ComparedScope<'c>,
+        [old, new]: [&'c Compiled; 2],
+        changed: &'c BTreeMap<&'c Name, RouteVersions<'c>>,
+    ) -> Self {
+        let view = |registry: &Registry| View { registry: registry.clone(), ..View::default() };
+        let states = [(old, view(scope.before)), (new, view(scope.after))];
+        let edited = edited(old, changed);
+        Self {
+            scope,
+            states,
+            changed,
+            edited,
+            steps_left: STEPS_MAX,
+            found: BTreeMap::new(),
+            unknown_guards: BTreeSet::new(),
+        }
+    }
+
+    /// Decides the samples of each changed route. Returns the notes on what was not compared.
+    pub(super) fn run(&mut self, stop: &dyn Fn() -> bool) -> Vec<String> {
+        let (changed, mut notes) = (self.changed, Vec::new());
+        let edited = Vec::from_iter(changed.iter().filter(|(name, _)| self.edited.contains(**name)));
+        if let Some((name, _)) = edited.into_iter().find(|(_, versions)| self.sample_route(**versions, stop).is_none())
+        {
+            notes.push(format!(
+                "requests that move between routes were not compared from the route {name} on, by name: more would \
+                 take too long"
+            ));
+        }
+        let names = self.unknown_guards.iter().filter(|name| self.scope.has(Kind::Route, name));
+        notes.extend(
+            listed(names.map(ToString::to_string)).map(|names| {
+                format!("other spellings of the paths of routes with conditions were not compared: {names}")
+            }),
+        );
+        notes
+    }
+
+    /// One note for each pair of routes between which requests move.
+    pub(super) fn notes<'s>(&'s self, consumers: &'s dyn Fn() -> &'s Pairs<'s>) -> impl Iterator<Item = String> + 's {
+        let mut evaluations_left = EVALUATIONS_MAX;
+        self.found.values().map(move |moved| self.note(moved, consumers, &mut evaluations_left))
+    }
+
+    /// Pairs each version of a route with itself, and with its neighbours on the other side of the change. Returns `None`
+    /// at the bound.
+    fn sample_route(&mut self, [old, new]: RouteVersions<'c>, stop: &dyn Fn() -> bool) -> Option<()> {
+        let [before, after] = [self.states[0].0, self.states[1].0];
+        let is_in_place = old.zip(new).is_some_and(|(old, new)| {
+            let (was, is) = (old.written(), new.written());
+            (&was.hosts, &was.paths, &was.methods) == (&is.hosts, &is.paths, &is.methods)
+        });
+        for (route, other_side) in [(old, after), (new.filter(|_| !is_in_place), before)] {
+            let Some(route) = route else { continue };
+            let (own, mut neighbours) = (route.written(), Vec::new());
+            for other in other_side.routes.iter() {
+                let theirs = other.written();
+                self.spend(own.paths.len() * theirs.paths.len() + own.hosts.len() * theirs.hosts.len())?;
+                neighbours.extend((samples::may_overlap(own, theirs) && other.name != route.name).then_some(other));
+            }
+            // Indexes differ between nodes, and the examples must not.
+            neighbours.sort_by_key(|other| &other.name);
+            neighbours.splice(..0, old.and(new).map(|_| route));
+            let seen = Vec::from_iter(neighbours.iter().copied().filter(|other| self.sees(other)));
+            // An example must tell nothing about a route outside the team.
+            let all = (seen.len() < neighbours.len()).then_some((neighbours, true));
+            for (others, is_hidden) in [(seen, false)].into_iter().chain(all) {
+                let filler = SampleFiller::new(others.iter().map(|other| other.written()).chain([own]));
+                for other in others {
+                    (!stop()).then_some(())?;
+                    self.spend(SAMPLE_STEPS)?;
+                    self.sample_pair(&filler, [route, other], is_hidden)?;
+                }
+            }
+        }
+        Some(())
+    }
+
+    fn sample_pair(&mut self, filler: &SampleFiller, pair: [&CompiledRoute; 2], is_hidden: bool) -> Option<()> {
+        let [one, other] = pair.map(CompiledRoute::written);
+        let (hosts, methods) = (filler.hosts(one, other), samples::methods(one, other));
+        let shapes = one.paths.iter().flat_map(|own| other.paths.iter().map(move |it| (own.shape(), it.shape())));
+        for (own, theirs) in shapes.filter(|(own, theirs)| samples::may_share_path(own, theirs)) {
+            self.spend(SAMPLE_STEPS)?;
+            for path in &filler.paths(own, theirs) {
+                for (host, method) in hosts.iter().flat_map(|host| methods.iter().map(move |it| (host, it))) {
+                    self.decide(SampleRequest { host, path, method, is_hidden })?;
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// Decides a sample as meeting no conditions, those of one route, and those of a changed route and another. Meeting
+    /// more leads to no further pair of routes.
+    fn decide(&mut self, sample: SampleRequest<'_>) -> Option<()> {
+        let mut conditional = Vec::from_iter(self.states.iter().flat_map(|state| conditional_routes(state.0, sample)));
+        conditional.sort_by_key(|route| (&route.name, route.revision()));
+        conditional.dedup_by_key(|route| (&route.name, route.revision()));
+        let steps = SAMPLE_STEPS + conditional.len() * SAMPLE_STEPS / 10;
+        self.spend(steps)?;
+        self.compare(sample, &[]);
+        for one in &conditional {
+            let is_changed = self.edited.contains(&one.name);
+            for other in conditional.iter().filter(|other| is_changed || other.name == one.name) {
+                self.spend(steps)?;
+                self.compare(sample, &[one, other]);
+            }
+        }
+        Some(())
+    }
+
+    /// Compares a sample that meets the conditions of the routes in `met`.
+    fn compare(&mut self, sample: SampleRequest<'_>, met: &[&CompiledRoute]) {
+        let [from, to] = [self.states[0].0, self.states[1].0].map(|state| route_of(state, sample, met));
+        let Some(to) = to.filter(|to| to.upstream.is_ok()) else { return };
+        let now = guards(&self.states[1], to, sample);
+        if now.is_rejected {
+            return;
+        }
+        let then = from.map(|from| guards(&self.states[0], from, sample)).unwrap_or_default();
+        let was_guarded = then.is_rejected || !then.routes.is_empty();
+        let (from, is_unguarded) = match from {
+            Some(from) if from.name == to.name => {
+                self.find_unknown_guards([from, to], sample);
+                let lost = then.routes.iter().find(|guard| now.routes.iter().all(|it| it.name != guard.name));
+                // The own route identifies the caller that a guard decides on.
+                if lost.is_none() && !then.is_rejected && (!was_guarded || from.identifies_like(to)) {
+                    return;
+                }
+                (lost.or(then.routes.first()).copied(), true)
+            }
+            Some(from) if !was_guarded && self.sees(from) && self.sees(to) && gives_all_of(from, to) => return,
+            // The differences of a new route say who gains it.
+            None if matches!(self.changed.get(&to.name), Some([None, _])) => return,
+            _ => (from, false),
+        };
+        if !self.sees(to) && from.is_some_and(|from| !self.sees(from)) {
+            return;
+        }
+        let (is_assumed, SampleRequest { host, path, method, is_hidden }) = (!met.is_empty(), sample);
+        let first = MovedRequests {
+            from,
+            to,
+            is_unguarded,
+            was_blocked: false,
+            is_assumed,
+            example: None,
+            methods: BTreeSet::new(),
+        };
+        let moved = self.found.entry((&to.name, from.map(|from| &from.name))).or_insert(first);
+        moved.was_blocked |= then.is_rejected || (was_guarded && !is_unguarded);
+        moved.methods.insert(method.to_string());
+        // The plainest sample describes the move.
+        if (is_unguarded, is_assumed) < (moved.is_unguarded, moved.is_assumed) {
+            (moved.is_unguarded, moved.is_assumed, moved.example) = (is_unguarded, is_assumed, None);
+        }
+        if moved.example.is_none() && !is_hidden && is_unguarded == moved.is_unguarded {
+            moved.example = Some(format!("{method} {host}{path}"));
+        }
+    }
+
+    /// The search for readings sees a sample without headers or a caller, so it misses guards that have conditions.
+    fn find_unknown_guards(&mut self, [from, to]: [&CompiledRoute; 2], sample: SampleRequest<'_>) {
+        let before = self.states[0].0;
+        if from.respelling == Respelling::None || !before.table.may_respell(sample.path) {
+            return;
+        }
+        let is_changed = |name: &Name| self.edited.contains(name);
+        for path in &before.spellings(sample.host, sample.path) {
+            let routes = conditional_routes(before, SampleRequest { path, ..sample }).into_iter();
+            let guards = routes.filter(|it| it.name != to.name && (is_changed(&to.name) || is_changed(&it.name)));
+            self.unknown_guards.extend(guards.map(|guard| &guard.name));
+        }
+    }
+
+    fn note<'s>(
+        &self,
+        moved: &MovedRequests<'_>,
+        consumers: &dyn Fn() -> &'s Pairs<'s>,
+        evaluations_left: &mut usize,
+    ) -> String {
+        let MovedRequests { from, to, is_unguarded, is_assumed, example, .. } = moved;
+        let outside = || "a route outside the team".to_owned();
+        let requests = example.as_ref().map_or("requests".to_owned(), |it| format!("requests such as {it}"));
+        let source = from.map(|from| if self.sees(from) { from.name.to_string() } else { outside() });
+        let kind = if to.authenticate.is_open() { "open " } else { "" };
+        let target = if self.sees(to) { format!("the {kind}route {}", to.name) } else { outside() };
+        let may = if *is_assumed { "may " } else { "" };
+        let mut note = match (source, is_unguarded) {
+            (Some(source), false) => format!("{requests} {may}move from {source} to {target}"),
+            (None, false) => format!("{requests} had no route, and {may}now reach {target}"),
+            (Some(source), true) => format!("{requests} were guarded by {source}, and {may}now reach {target}"),
+            (None, true) => format!("{requests} were rejected for their spelling, and {may}now reach {target}"),
+        };
+        if !self.sees(to) || from.is_some_and(|from| !self.sees(from)) {
+            return note;
+        }
+        let mut gains = Vec::from_iter(self.gainers(moved, consumers, evaluations_left));
+        if let Some(from) = from {
+            let upstreams = content::other_upstreams(from, to).filter(|_| !is_unguarded);
+            gains.extend(upstreams.map(|upstreams| format!("they go to {upstreams}")));
+            gains.extend(content::may_lose_masks(from, to).then(|| "a mask may no longer apply".to_owned()));
+        }
+        if !gains.is_empty() {
+            note = format!("{note}: {}", gains.join("; "));
+        }
+        note
+    }
+
+    /// Names the callers that the earlier route did not admit for certain, and the present one may admit.
+    fn gainers<'s>(
+        &self,
+        moved: &MovedRequests<'_>,
+        consumers: &dyn Fn() -> &'s Pairs<'s>,
+        evaluations_left: &mut usize,
+    ) -> Option<String> {
+        let [(before, old), (after, new)] = &self.states;
+        let from =
+            moved.from.filter(|_| !moved.was_blocked).and_then(|from| RouteVersion::new(&old.registry, before, from));
+        let to = RouteVersion::new(&new.registry, after, moved.to)?;
+        let gains = |was, is, is_anyone| {
+            moved.methods.iter().map(|it| if it == OTHER_METHOD { UNNAMED_METHOD } else { it }).any(|method| {
+                to.decide(is, is_anyone, method).0 != Outlook::Denied
+                    && from.as_ref().is_none_or(|from| from.decide(was, is_anyone, method).0 != Outlook::Allowed)
+            })
+        };
+        if gains(None, None, true) {
+            return Some("anyone may gain them, without a credential".to_owned());
+        }
+        let cost = moved.methods.len() + to.evaluations() + from.as_ref().map_or(0, RouteVersion::evaluations);
+        let Some(left) = evaluations_left.checked_sub(cost * consumers().len()) else {
+            return Some("who gains them was not compared, because it would take too long".to_owned());
+        };
+        *evaluations_left = left;
+        let names = consumers().iter().filter(|(_, (was, is))| gains(*was, *is, false)).map(|it| it.0.to_string());
+        let tokens = moved.to.authenticate.takes_tokens().then(|| "tokens".to_owned());
+        listed(tokens.into_iter().chain(names)).map(|names| format!("{names} may gain them"))
+    }
+
+    fn sees(&self, route: &CompiledRoute) -> bool {
+        self.scope.has(Kind::Route, &route.name)
+    }
+
+    fn spend(&mut self, steps: usize) -> Option<()> {
+        self.steps_left = self.steps_left.checked_sub(steps)?;
+        Some(())
+    }
+}
+
+/// The routes that change their document or a default, or that may stop sharing servers with another route. Policies
+/// affect neither routing nor guards.
+fn edited<'c>(before: &Compiled, changed: &BTreeMap<&'c Name, RouteVersions<'_>>) -> BTreeSet<&'c Name> {
+    let settings = |route: &Arc<CompiledRoute>| {
+        let defaults = (route.cuts_on_revoke, route.serves_isolated, route.isolated_max, route.body_bytes_max);
+        (route.revision(), route.respelling, defaults)
+    };
+    let forwarding = LazyCell::new(|| {
+        let routes = before.routes.iter().filter(|route| matches!(route.upstream, Ok(Some(_))));
+        BTreeMap::from_iter(routes.map(|route| (receivers(route), route)))
+    });
+    let mut sharing = BTreeMap::new();
+    let is_edited = |&(_, &[old, new]): &(&&Name, &RouteVersions<'_>)| {
+        let Some((old, new)) = old.zip(new).filter(|(old, new)| settings(old) == settings(new)) else { return true };
+        let own = receivers(old);
+        let shares = || forwarding.iter().any(|(theirs, other)| *theirs != own && !other.forwards_apart_from(old));
+        own != receivers(new) && *sharing.entry(own.clone()).or_insert_with(shares)
+    };
+    changed.iter().filter(is_edited).map(|(name, _)| *name).collect()
+}
+
+/// The upstreams that get a route's requests, with their revisions.
+fn receivers(route: &CompiledRoute) -> Vec<(Name, u64)> {
+    let weighted = route.split.iter().chain(&route.mirror).map(|(upstream, _)| upstream);
+    route.upstream.iter().flatten().chain(weighted).map(|upstream| (upstream.name.clone(), upstream.revision)).collect()
+}
+
+/// Whether `from` gave anyone all that `to` gives.
+fn gives_all_of(from: &CompiledRoute, to: &CompiledRoute) -> bool {
+    from.authenticate.is_open()
+        && from.policies.is_none()
+        && from.upstream.is_ok()
+        && (from.destination(), from.rewrite()) == (to.destination(), to.rewrite())
+        && to.has_guards_of(from, RouteGuard::OF_CONTENT)
+        && !content::may_lose_masks(from, to)
+}
+
+/// The routes with conditions that a lookup of the sample can try.
+fn conditional_routes<'c>(state: &'c Compiled, sample: SampleRequest<'_>) -> Vec<&'c CompiledRoute> {
+    let tried = RefCell::new(Vec::new());
+    let counts = |route: &CompiledRoute| {
+        tried.borrow_mut().extend(route.conditions().map(|_| route.index));
+        route.conditions().is_none()
+    };
+    let _ = state.find_among((sample.host, sample.path, sample.method), &counts, &mut |_| ConditionOutcome::Met);
+    tried.into_inner().into_iter().filter_map(|index| state.routes.get(index)).map(|route| &**route).collect()
+}
+
+fn route_of<'c>(
+    state: &'c Compiled,
+    sample: SampleRequest<'_>,
+    met: &[&CompiledRoute],
+) -> Option<&'c Arc<CompiledRoute>> {
+    let counts = |route: &CompiledRoute| {
+        route.conditions().is_none() || met.iter().any(|one| one.conditions() == route.conditions())
+    };
+    let found = state.find_among((sample.host, sample.path, sample.method), &counts, &mut |_| ConditionOutcome::Met)?;
+    if let RouteMatch::Route(index) = found.0 { state.routes.get(index) } else { None }
+}
+
+fn guards<'c>(
+    (state, view): &(&'c Compiled, View),
+    own: &CompiledRoute,
+    sample: SampleRequest<'_>,
+) -> SampleGuards<'c> {
+    let compiled: &'c Compiled = state;
+    let target = RequestTarget {
+        authority: HeaderValue::from_static(""),
+        host: sample.host.into(),
+        path: sample.path.into(),
+        query: None,
+        holds: Default::default(),
+        spelled: None,
+    };
+    let request = AccessRequest {
+        target: &target,
+        method: sample.method,
+        presented: Presented::Nothing,
+        headers: &HeaderMap::new(),
+        scheme: "http",
+        is_trusted: false,
+        client: Ipv4Addr::LOCALHOST.into(),
+        certificate: None,
+        mcp: None,
+    };
+    let rules = Rules {
+        view,
+        compiled,
+        cache: None,
+        keys: None,
+        tokens: None,
+        resolved: None,
+        proofs: None,
+        is_exchange: false,
+        has_lease: true,
+    };
+    let mut guards = SampleGuards::default();
+    let readings =
+        match readings::find(RouteLookup { rules: &rules, request: &request, now: &|| Wall(0) }, (own, own.index)) {
+            Ok(readings) => readings,
+            Err(error) => return SampleGuards { is_rejected: matches!(error, ReadingError::Path(_)), ..guards },
+        };
+    for reading in readings.iter().filter(|reading| reading.route != Some(own.index)) {
+        let guard = reading.route.and_then(|index| compiled.routes.get(index));
+        let rejects = guard.is_none_or(|guard| {
+            !own.has_guards_of(guard, RouteGuard::OF_CONTENT)
+                || (own.authenticate.is_open() && !guard.authenticate.may_lack_caller())
+        });
+        guards.is_rejected |= rejects;
+        guards
+            .routes
+            .extend(guard.filter(|guard| rejects || !guard.authenticate.is_open() || guard.policies.is_some()));
+    }
+    guards
+}
