@@ -17,7 +17,7 @@ exceptions! {
     IDLE_ROUTE: "gitops.md" "Removes a method of `authenticate`, or a key header, from a busy route",
     VIEWER: "admin-api.md" "A viewer may call `resources/apply` with `dry_run`.",
     TOKENS: "resources.md" "as if each had a key",
-    PATHS: "resources.md" "It compares each consumer's access to each route",
+    PATHS: "gitops.md" "Leaves requests of a busy route without a route",
     TEAM: "gitops.md" "A team's operator sees only the team's own routes and consumers in it.",
     // Retry
     OBJECT_GONE: "admin-api.md" "A retry of an `apply`, a rollback, a deletion or a member change gets the outcome",

@@ -14,6 +14,7 @@ mod exceptions;
 mod files;
 mod generate;
 mod model;
+mod neighbours;
 mod reach;
 mod run;
 mod shrink;

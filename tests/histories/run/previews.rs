@@ -74,7 +74,8 @@ impl Run {
                     exceptions::TOKENS,
                     (new != 200 || is_edited) && credential.is_some() && consumer.is_none(),
                 )
-                || self.reach.excuses(exceptions::PATHS, routes.iter().flatten().any(|route| route.is_mistyped))
+                || (old == 404 && new == 200 && is_reached(preview, route))
+                || self.reach.excuses(exceptions::PATHS, new != 200 && routes[1].is_some_and(|it| it.is_mistyped))
                 || self.reach.excuses(
                     exceptions::TEAM,
                     is_hidden(Id::Route(route)) || consumer.map(Id::Consumer).is_some_and(is_hidden),
@@ -137,6 +138,12 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Whether a note says that requests without a route now reach this one.
+fn is_reached(preview: &Value, route: Name) -> bool {
+    let notes = preview["access_notes"].to_string();
+    ["", "open "].iter().any(|kind| notes.contains(&format!("had no route, and now reach the {kind}route {route}")))
 }
 
 /// Whether a note names the route, or a token's issuer or consumer. A row on that consumer stands for its tokens too.
