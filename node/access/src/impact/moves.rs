@@ -51,7 +51,7 @@ pub(super) struct MoveSearch<'c> {
 }
 
 #[derive(Clone, Copy)]
-struct SampleRequest<'s> {
+struct RoutedSample<'s> {
     host: &'s str,
     path: &'s str,
     method: &'s Method,
@@ -168,7 +168,7 @@ impl<'c> MoveSearch<'c> {
             self.spend(SAMPLE_STEPS)?;
             for path in &filler.paths(own, theirs) {
                 for (host, method) in hosts.iter().flat_map(|host| methods.iter().map(move |it| (host, it))) {
-                    self.decide(SampleRequest { host, path, method, is_hidden })?;
+                    self.decide(RoutedSample { host, path, method, is_hidden })?;
                 }
             }
         }
@@ -177,7 +177,7 @@ impl<'c> MoveSearch<'c> {
 
     /// Decides a sample as meeting no conditions, those of one route, and those of a changed route and another. Meeting
     /// more leads to no further pair of routes.
-    fn decide(&mut self, sample: SampleRequest<'_>) -> Option<()> {
+    fn decide(&mut self, sample: RoutedSample<'_>) -> Option<()> {
         let mut conditional = Vec::from_iter(self.states.iter().flat_map(|state| conditional_routes(state.0, sample)));
         conditional.sort_by_key(|route| (&route.name, route.revision()));
         conditional.dedup_by_key(|route| (&route.name, route.revision()));
@@ -195,7 +195,7 @@ impl<'c> MoveSearch<'c> {
     }
 
     /// Compares a sample that meets the conditions of the routes in `met`.
-    fn compare(&mut self, sample: SampleRequest<'_>, met: &[&CompiledRoute]) {
+    fn compare(&mut self, sample: RoutedSample<'_>, met: &[&CompiledRoute]) {
         let [from, to] = [self.states[0].0, self.states[1].0].map(|state| route_of(state, sample, met));
         let Some(to) = to.filter(|to| to.upstream.is_ok()) else { return };
         let now = guards(&self.states[1], to, sample);
@@ -222,7 +222,7 @@ impl<'c> MoveSearch<'c> {
         if !self.sees(to) && from.is_some_and(|from| !self.sees(from)) {
             return;
         }
-        let (is_assumed, SampleRequest { host, path, method, is_hidden }) = (!met.is_empty(), sample);
+        let (is_assumed, RoutedSample { host, path, method, is_hidden }) = (!met.is_empty(), sample);
         let first = MovedRequests {
             from,
             to,
@@ -245,14 +245,14 @@ impl<'c> MoveSearch<'c> {
     }
 
     /// The search for readings sees a sample without headers or a caller, so it misses guards that have conditions.
-    fn find_unknown_guards(&mut self, [from, to]: [&CompiledRoute; 2], sample: SampleRequest<'_>) {
+    fn find_unknown_guards(&mut self, [from, to]: [&CompiledRoute; 2], sample: RoutedSample<'_>) {
         let before = self.states[0].0;
         if from.respelling == Respelling::None || !before.table.may_respell(sample.path) {
             return;
         }
         let is_changed = |name: &Name| self.edited.contains(name);
         for path in &before.spellings(sample.host, sample.path) {
-            let routes = conditional_routes(before, SampleRequest { path, ..sample }).into_iter();
+            let routes = conditional_routes(before, RoutedSample { path, ..sample }).into_iter();
             let guards = routes.filter(|it| it.name != to.name && (is_changed(&to.name) || is_changed(&it.name)));
             self.unknown_guards.extend(guards.map(|guard| &guard.name));
         }
@@ -370,7 +370,7 @@ fn gives_all_of(from: &CompiledRoute, to: &CompiledRoute) -> bool {
 }
 
 /// The routes with conditions that a lookup of the sample can try.
-fn conditional_routes<'c>(state: &'c Compiled, sample: SampleRequest<'_>) -> Vec<&'c CompiledRoute> {
+fn conditional_routes<'c>(state: &'c Compiled, sample: RoutedSample<'_>) -> Vec<&'c CompiledRoute> {
     let tried = RefCell::new(Vec::new());
     let counts = |route: &CompiledRoute| {
         tried.borrow_mut().extend(route.conditions().map(|_| route.index));
@@ -382,7 +382,7 @@ fn conditional_routes<'c>(state: &'c Compiled, sample: SampleRequest<'_>) -> Vec
 
 fn route_of<'c>(
     state: &'c Compiled,
-    sample: SampleRequest<'_>,
+    sample: RoutedSample<'_>,
     met: &[&CompiledRoute],
 ) -> Option<&'c Arc<CompiledRoute>> {
     let counts = |route: &CompiledRoute| {
@@ -392,11 +392,7 @@ fn route_of<'c>(
     if let RouteMatch::Route(index) = found.0 { state.routes.get(index) } else { None }
 }
 
-fn guards<'c>(
-    (state, view): &(&'c Compiled, View),
-    own: &CompiledRoute,
-    sample: SampleRequest<'_>,
-) -> SampleGuards<'c> {
+fn guards<'c>((state, view): &(&'c Compiled, View), own: &CompiledRoute, sample: RoutedSample<'_>) -> SampleGuards<'c> {
     let compiled: &'c Compiled = state;
     let target = RequestTarget {
         authority: HeaderValue::from_static(""),
