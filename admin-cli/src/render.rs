@@ -198,6 +198,14 @@ impl Printer {
         err(&ended(&harmless(text)));
     }
 
+    /// Replaces the line that shows a person how far a command is. An empty text removes it. Pipes and programs get
+    /// nothing.
+    pub fn progress(&self, text: &str) {
+        if self.format == Format::Table && io::stdout().is_terminal() && io::stderr().is_terminal() {
+            err(&format!("\r\x1b[K{}", one_line(text)));
+        }
+    }
+
     /// Prints a yes/no prompt without a newline.
     pub fn question(&self, text: &str) {
         err(&format!("{} [y/N] ", one_line(text)));

@@ -13,6 +13,7 @@ mod accounts;
 mod exceptions;
 mod files;
 mod generate;
+mod mistakes;
 mod model;
 mod neighbours;
 mod reach;

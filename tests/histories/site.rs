@@ -156,7 +156,7 @@ impl Site {
             assert_ne!(certificate, FIRST_ADMIN, "{error}");
             requests
                 .iter()
-                .map(|_| Response { status: 401, retry_after: None, body: error.to_string().into() })
+                .map(|_| Response { status: 401, retry_after: None, head: Vec::new(), body: error.to_string().into() })
                 .collect()
         })
     }

@@ -22,6 +22,8 @@ pub struct Wire {
 pub struct Response {
     pub status: u16,
     pub retry_after: Option<u64>,
+    /// The lines of the headers.
+    pub head: Vec<String>,
     pub body: Vec<u8>,
 }
 
@@ -41,6 +43,11 @@ impl Wire {
             });
         }
         Ok(responses)
+    }
+
+    /// Repeats no request, whatever its status.
+    pub fn ask_once(&mut self, request: String) -> Result<Response> {
+        Ok(self.pipeline(&[request])?.remove(0))
     }
 
     pub fn ask(&mut self, request: String) -> Response {
@@ -103,7 +110,8 @@ impl Response {
 
 fn read(stream: &mut impl BufRead) -> Result<Response> {
     let status = line(stream)?[9..12].parse().map_err(Error::other)?;
-    let (mut length, mut retry_after, mut body) = (None, None, Vec::new());
+    let (mut length, mut retry_after, mut body) = ((status == 204).then_some(0), None, Vec::new());
+    let mut head = Vec::new();
     loop {
         let header = line(stream)?;
         if header.is_empty() {
@@ -111,6 +119,7 @@ fn read(stream: &mut impl BufRead) -> Result<Response> {
         }
         retry_after = retry_after.or(header.strip_prefix("retry-after: ").and_then(|text| text.parse().ok()));
         length = length.or(header.strip_prefix("content-length: ").and_then(|text| text.parse().ok()));
+        head.push(header);
     }
     loop {
         let size = length.map_or_else(|| usize::from_str_radix(&line(stream)?, 16).map_err(Error::other), Ok)?;
@@ -118,7 +127,7 @@ fn read(stream: &mut impl BufRead) -> Result<Response> {
         stream.read_exact(&mut piece)?;
         body.append(&mut piece);
         if length.is_some() || (line(stream)?.is_empty() && size == 0) {
-            return Ok(Response { status, retry_after, body });
+            return Ok(Response { status, retry_after, head, body });
         }
     }
 }

@@ -3,6 +3,8 @@
 //! this process.
 
 mod judgement;
+mod ledger;
+mod volume;
 
 use crate::duration;
 use crate::exit::{Exit, Failure};
@@ -11,16 +13,18 @@ use crate::render::Block;
 use crate::resources::resources;
 use crate::session::Session;
 use crate::written::Written;
-use judgement::{Regression, TrafficVerdict, WatchedCounts, WatchedRoute, judge};
+use judgement::{Regression, TrafficVerdict, WatchedRoute, judge};
+use ledger::{CountsByRoute, OutcomeLedger, counts, pooled, since};
 use proto::admin::{
-    ApplyReply, BrokenRoute, CauseCount, Place, ResourceChange, RollbackRequest, TouchedRoute, WatchReply,
-    WatchRequest, WriteOptions,
+    ApplyReply, BrokenRoute, Place, ResourceChange, RollbackRequest, TouchedRoute, WatchReply, WatchRequest,
+    WriteOptions,
 };
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
+use volume::{EarlierTraffic, VanishedTraffic};
 
 /// How long traffic is counted directly before the change. An outage that has just begun shows only there.
 const LEAD_IN_MAX: Duration = Duration::from_secs(2);
@@ -29,20 +33,24 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The traffic after a rollback is counted for as long as the failures took to show, up to this time.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(20);
+/// A node that misses the last count is asked this many more times, so that one late report does not decide the verdict.
+const EXTRA_COUNTS_MAX: u32 = 2;
 /// Maximum routes that a message names.
 const NAMED_MAX: usize = 3;
-
-/// Counts by route.
-type CountsByRoute = BTreeMap<String, WatchedCounts>;
+/// Maximum routes that are counted although the change does not touch them. The busiest ones are chosen.
+const UNTOUCHED_MAX: usize = 2_000;
 
 /// A watch whose change is about to be applied.
 pub struct TrafficWatch {
     time: Duration,
     /// The cluster's revision before the change.
     revision: u64,
-    /// The last five minutes, the last minute and the lead-in.
-    before: [CountsByRoute; 3],
+    before: EarlierTraffic,
     ledger: OutcomeLedger,
+    /// When the ledger began to count for the change.
+    began: Instant,
+    /// A team does not see failed handshakes, so a silence after such a change is the only sign of them.
+    deletes_certificate: bool,
     /// What was being watched when the traffic broke.
     broken: Option<(WatchRequest, Vec<TouchedRoute>)>,
 }
@@ -50,7 +58,8 @@ pub struct TrafficWatch {
 /// How a watch ended.
 #[derive(Default, Serialize)]
 pub struct WatchData {
-    /// `passed`, `too_little_traffic`, `nothing_to_watch`, `superseded`, `rolled_back`, `not_rolled_back` or `unfinished`.
+    /// `passed`, `inconclusive`, `too_little_traffic`, `nothing_to_watch`, `superseded`, `rolled_back`, `not_rolled_back`
+    /// or `unfinished`.
     verdict: &'static str,
     message: String,
     /// The requests that were judged.
@@ -88,7 +97,10 @@ impl TrafficWatch {
     pub async fn begin(session: &Session, time: Duration) -> Result<Self, Failure> {
         let mut ledger = OutcomeLedger::default();
         ledger.add(&ask(session, WatchRequest::default()).await?);
+        let first = Instant::now();
+        session.printer.progress("Counting the traffic before the change");
         sleep(LEAD_IN_MAX.min(time / 2)).await;
+        session.printer.progress("");
         let reply = ask(session, WatchRequest::default()).await?;
         ledger.add(&reply);
         let (mut recent, mut latest) = (CountsByRoute::new(), CountsByRoute::new());
@@ -96,10 +108,18 @@ impl TrafficWatch {
             recent.entry(route.route.clone()).or_default().add(&counts(&route.recent));
             latest.entry(route.route.clone()).or_default().add(&counts(&route.latest));
         }
-        let before = [recent, latest, ledger.sums()];
+        let before = EarlierTraffic { counts: [recent, latest, ledger.sums()], lead_in: first.elapsed() };
         ledger.restart();
         session.client.restart();
-        Ok(Self { time, revision: reply.revision, before, ledger, broken: None })
+        Ok(Self {
+            time,
+            revision: reply.revision,
+            before,
+            ledger,
+            began: Instant::now(),
+            deletes_certificate: false,
+            broken: None,
+        })
     }
 
     /// Watches an applied change, and rolls it back if it has to. Returns the result, notices, and how the command fails.
@@ -110,6 +130,7 @@ impl TrafficWatch {
         interruption: impl Future<Output = Failure>,
     ) -> (WatchData, Vec<String>, Option<Failure>) {
         let revision = applied.result.as_ref().map_or(0, |result| result.revision);
+        self.deletes_certificate = applied.changes.iter().any(|it| it.action == "delete" && it.kind == "certificate");
         let (mut notes, began) = (BTreeSet::new(), Instant::now());
         let mut interruption = std::pin::pin!(interruption);
         // Without a change, the revision is that of another write.
@@ -122,14 +143,18 @@ impl TrafficWatch {
                 end = self.count(session, revision, &mut notes) => end,
             }
         };
+        session.printer.progress("");
         let (mut data, mut failure) = conclude(session, revision, self.time, end).await;
+        notes.extend(std::mem::take(&mut data.notes));
         let time = began.elapsed();
         // The failures of the routing half can hide those of the access half, which then needs a second rollback.
         while data.verdict == "rolled_back" {
+            session.printer.progress("Rolled back. Checking that traffic recovers");
             let afterwards = tokio::select! {
                 verdict = self.recovery(session, &data.regressions, time) => verdict,
                 _ = &mut interruption => None,
             };
+            session.printer.progress("");
             let is_partial =
                 data.rollback.as_ref().is_some_and(|it| (1..applied.changes.len()).contains(&it.changes.len()));
             match afterwards {
@@ -154,6 +179,9 @@ impl TrafficWatch {
                         format!("traffic still fails without the change: {}", sentences(&left))
                     }
                     Some(TrafficVerdict::Unharmed { .. }) => "traffic has recovered".to_owned(),
+                    Some(TrafficVerdict::Doubtful { doubts, .. }) => {
+                        format!("traffic may not have recovered: {}", some_of(doubts, "; "))
+                    }
                     _ => "too few requests were counted to confirm that traffic has recovered".to_owned(),
                 }]),
             }
@@ -169,8 +197,12 @@ impl TrafficWatch {
 
     async fn count(&mut self, session: &Session, revision: u64, notes: &mut BTreeSet<String>) -> WatchEnd {
         let (end, pause) = (Instant::now() + self.time, (self.time / 20).clamp(PAUSE_MIN, PAUSE_MAX));
-        let mut request = WatchRequest { revision, ..WatchRequest::default() };
-        let (mut touched, mut was_broken) = (Vec::<TouchedRoute>::new(), false);
+        let mut untouched = self.before.busiest(UNTOUCHED_MAX);
+        // The empty name has the failures before routing.
+        let routes = untouched.iter().cloned().chain([String::new()]).collect();
+        let mut request = WatchRequest { revision, routes, ..WatchRequest::default() };
+        let (mut touched, mut was_broken, mut first) = (Vec::<TouchedRoute>::new(), false, None);
+        let mut extra_counts = 0;
         loop {
             let is_last = Instant::now() >= end;
             match ask(session, request.clone()).await {
@@ -182,9 +214,13 @@ impl TrafficWatch {
                             return WatchEnd::NothingTouched;
                         }
                         let named = touched.iter().flat_map(|one| one.controls.iter().chain([&one.route]));
-                        request.routes = named.cloned().collect::<BTreeSet<_>>().into_iter().collect();
+                        let all: BTreeSet<&String> = named.chain(&request.routes).collect();
+                        request.routes = all.into_iter().cloned().collect();
                     }
                     request.checked_revision = reply.revision;
+                    for route in touched.iter().map(|one| &one.route).chain(&reply.touched_later) {
+                        untouched.remove(route);
+                    }
                     notes.extend(leave_out_later(&mut touched, &reply));
                     if touched.is_empty() {
                         return WatchEnd::Superseded(reply.revision);
@@ -193,10 +229,17 @@ impl TrafficWatch {
                     notes
                         .extend(silent.map(|node| format!("the node {} did not always report its traffic", node.node)));
                     self.ledger.add(&reply);
-                    let verdict = judge(&self.watched(&touched, &self.ledger.sums()));
+                    let after = self.ledger.sums();
+                    self.show_progress(session, &touched, &after, end);
+                    // Requests that were served while the change was being applied must not hide a later silence.
+                    let (at, earlier) = first.get_or_insert_with(|| (Instant::now(), after.clone()));
+                    let vanished = self.before.vanished(&touched, &since(&after, earlier), at.elapsed());
+                    let verdict = self.verdict(&touched, &untouched, &after, vanished);
                     // A second count lets an outage show on the routes that it is compared with.
                     let is_broken = matches!(verdict, TrafficVerdict::Broken(_));
-                    if (is_broken && was_broken) || (!is_broken && is_last) {
+                    let waits = is_last && extra_counts < EXTRA_COUNTS_MAX && self.ledger.gaps().next().is_some();
+                    extra_counts += u32::from(waits);
+                    if (is_broken && was_broken) || (!is_broken && is_last && !waits) {
                         self.broken = is_broken.then_some((request, touched));
                         return WatchEnd::Judged(verdict);
                     }
@@ -210,21 +253,53 @@ impl TrafficWatch {
         }
     }
 
+    /// Judges the failures of the touched routes, and then all else that speaks against `passed`.
+    fn verdict(
+        &self,
+        touched: &[TouchedRoute],
+        untouched: &BTreeSet<String>,
+        after: &CountsByRoute,
+        vanished: Vec<VanishedTraffic>,
+    ) -> TrafficVerdict {
+        let time = self.began.elapsed();
+        let verdict = judge(&self.watched(touched, after, time));
+        if matches!(verdict, TrafficVerdict::Broken(_)) {
+            return verdict;
+        }
+        let is_blamed = |one: &VanishedTraffic| one.is_blamed || (one.is_silent && self.deletes_certificate);
+        // The requests of a node that does not report are missing too.
+        let (lost, missing): (Vec<_>, Vec<_>) =
+            vanished.into_iter().partition(|one| is_blamed(one) && self.ledger.is_complete());
+        if !lost.is_empty() {
+            return TrafficVerdict::Broken(lost.into_iter().map(|one| one.regression).collect());
+        }
+        let others = untouched.iter().map(|route| TouchedRoute { route: route.clone(), ..TouchedRoute::default() });
+        let others = self.watched(&Vec::from_iter(others), after, time);
+        let missing = missing.iter().map(|one| one.regression.sentence());
+        verdict.doubting(missing.chain(others.iter().filter_map(WatchedRoute::side_effect)).chain(self.ledger.gaps()))
+    }
+
+    fn show_progress(&self, session: &Session, touched: &[TouchedRoute], after: &CountsByRoute, end: Instant) {
+        let all = pooled(after, touched.iter().map(|one| &one.route));
+        let left = end.saturating_duration_since(Instant::now()).min(self.time).as_secs();
+        session.printer.progress(&format!(
+            "Watching: {} requests, {} failed, {left}s left",
+            all.requests(),
+            all.failed()
+        ));
+    }
+
     /// Judges the traffic after a rollback, counted for `time`. `None` if the cluster does not respond.
     async fn recovery(&mut self, session: &Session, failed: &[Regression], time: Duration) -> Option<TrafficVerdict> {
         let (request, mut touched) = self.broken.clone()?;
         // Requests from before the rollback are still ending.
         sleep(PAUSE_MIN).await;
         self.ledger.add(&ask(session, request.clone()).await.ok()?);
-        let earlier = self.ledger.sums();
+        let (earlier, began) = (self.ledger.sums(), Instant::now());
         sleep(time.min(CONFIRMATION_MAX)).await;
         self.ledger.add(&ask(session, request).await.ok()?);
-        let mut since = self.ledger.sums();
-        for (route, counts) in &mut since {
-            let earlier = pooled(&earlier, [route]);
-            counts.0.iter_mut().for_each(|(cause, requests)| *requests = requests.saturating_sub(earlier.of(cause)));
-        }
-        if let broken @ TrafficVerdict::Broken(_) = judge(&self.watched(&touched, &since)) {
+        let (since, time) = (since(&self.ledger.sums(), &earlier), began.elapsed());
+        if let broken @ TrafficVerdict::Broken(_) = judge(&self.watched(&touched, &since, time)) {
             return Some(broken);
         }
         // Only the routes that failed can show a recovery, and those that have their requests back.
@@ -232,16 +307,19 @@ impl TrafficWatch {
         let names: BTreeSet<String> =
             failed.flat_map(|one| one.predecessors.iter().chain([&one.route])).cloned().collect();
         touched.retain(|one| names.contains(&one.route));
-        Some(judge(&self.watched(&touched, &since)))
+        Some(judge(&self.watched(&touched, &since, time)))
     }
 
-    fn watched(&self, touched: &[TouchedRoute], after: &CountsByRoute) -> Vec<WatchedRoute> {
+    /// `after` has the requests of `time`.
+    fn watched(&self, touched: &[TouchedRoute], after: &CountsByRoute, time: Duration) -> Vec<WatchedRoute> {
+        let [recent, ..] = &self.before.counts;
         let watched = touched.iter().map(|TouchedRoute { route, causes, predecessors, controls }| WatchedRoute {
             name: route.clone(),
             causes: causes.clone(),
-            before: self.before.iter().map(|all| pooled(all, predecessors.iter().chain([route]))).collect(),
+            before: self.before.counts.each_ref().map(|all| pooled(all, predecessors.iter().chain([route]))),
+            lead_ins: time.div_duration_f64(self.before.lead_in),
             after: pooled(after, [route]),
-            controls: pooled(after, controls),
+            controls: [recent, after].map(|all| pooled(all, controls)),
         });
         watched.collect()
     }
@@ -271,6 +349,7 @@ fn leave_out_later(touched: &mut Vec<TouchedRoute>, reply: &WatchReply) -> Optio
 
 async fn conclude(session: &Session, revision: u64, time: Duration, end: WatchEnd) -> (WatchData, Option<Failure>) {
     let time = duration::text(duration::millis(time));
+    let mut notes = Vec::new();
     let (verdict, requests, message) = match end {
         WatchEnd::Judged(TrafficVerdict::Broken(regressions)) => {
             return roll_back(session, revision, regressions).await;
@@ -280,7 +359,15 @@ async fn conclude(session: &Session, revision: u64, time: Duration, end: WatchEn
             requests,
             format!("Watched {requests} requests for {time}: the change did not make more of them fail."),
         ),
-        WatchEnd::Judged(TrafficVerdict::TooLittle { requests, failed }) => {
+        WatchEnd::Judged(TrafficVerdict::Doubtful { requests, doubts }) => {
+            let why = some_of(doubts, "; ");
+            let message = format!(
+                "Watched {requests} requests for {time}, but cannot confirm that traffic is unharmed: {why}. The change stays."
+            );
+            ("inconclusive", requests, message)
+        }
+        WatchEnd::Judged(TrafficVerdict::TooLittle { requests, failed, doubts }) => {
+            notes.extend((!doubts.is_empty()).then(|| some_of(doubts, "; ")));
             let counts = format!("{requests} requests in {time}, of which {failed} failed");
             let message = format!(
                 "There was too little traffic to judge, before or after the change: {counts}. The change stays."
@@ -302,14 +389,14 @@ async fn conclude(session: &Session, revision: u64, time: Duration, end: WatchEn
             return (WatchData { verdict: "unfinished", message, ..WatchData::default() }, Some(failure));
         }
     };
-    (WatchData { verdict, message, requests, ..WatchData::default() }, None)
+    (WatchData { verdict, message, requests, notes, ..WatchData::default() }, None)
 }
 
 async fn roll_back(session: &Session, revision: u64, regressions: Vec<Regression>) -> (WatchData, Option<Failure>) {
     let why = sentences(&regressions);
     let broken = regressions
         .iter()
-        .map(|one| BrokenRoute { route: one.route.clone(), causes: vec![one.cause.clone()] })
+        .map(|one| BrokenRoute { route: one.route.clone(), causes: vec![one.cause_for_rollback().to_owned()] })
         .collect();
     let message = format!("apply --watch: {why}");
     let request = RollbackRequest { revision, keep_revocations: true, broken, message, ..RollbackRequest::default() };
@@ -368,61 +455,4 @@ fn some_of(mut texts: Vec<String>, separator: &str) -> String {
     texts.truncate(NAMED_MAX);
     texts.extend((more > 0).then(|| format!("and {more} more")));
     texts.join(separator)
-}
-
-fn pooled<'r>(all: &CountsByRoute, routes: impl IntoIterator<Item = &'r String>) -> WatchedCounts {
-    let mut sum = WatchedCounts::default();
-    routes.into_iter().filter_map(|route| all.get(route)).for_each(|counts| sum.add(counts));
-    sum
-}
-
-fn counts(listed: &[CauseCount]) -> WatchedCounts {
-    WatchedCounts(listed.iter().map(|one| (one.cause.clone(), one.requests)).collect())
-}
-
-/// Turns the nodes' totals into the requests since a moment. A process that reports for the first time starts at its
-/// totals, so neither a restart nor a node that was silent brings in earlier requests.
-#[derive(Default)]
-struct OutcomeLedger {
-    processes: BTreeMap<u64, BTreeMap<String, LedgerEntry>>,
-}
-
-#[derive(Default)]
-struct LedgerEntry {
-    start: WatchedCounts,
-    total: WatchedCounts,
-    /// Replaces the difference of the other two, for its causes.
-    since_revision: WatchedCounts,
-}
-
-impl OutcomeLedger {
-    fn add(&mut self, reply: &WatchReply) {
-        for node in reply.nodes.iter().filter(|node| node.process != 0) {
-            let is_new = !self.processes.contains_key(&node.process);
-            let routes = self.processes.entry(node.process).or_default();
-            for route in &node.routes {
-                let entry = routes.entry(route.route.clone()).or_default();
-                entry.total = counts(&route.total);
-                // The record of failed requests forgets, so a cause that it has reported once is kept.
-                entry.since_revision.0.extend(counts(&route.since_revision).0);
-                if is_new {
-                    entry.start = entry.total.clone();
-                }
-            }
-        }
-    }
-
-    /// Counts from the last totals on.
-    fn restart(&mut self) {
-        self.processes.values_mut().flatten().for_each(|(_, entry)| entry.start = entry.total.clone());
-    }
-
-    fn sums(&self) -> CountsByRoute {
-        let mut sums = CountsByRoute::new();
-        for (route, LedgerEntry { start, total, since_revision }) in self.processes.values().flatten() {
-            let since = total.0.iter().map(|(cause, total)| (cause.clone(), total.saturating_sub(start.of(cause))));
-            sums.entry(route.clone()).or_default().add(&WatchedCounts(since.chain(since_revision.0.clone()).collect()));
-        }
-        sums
-    }
 }

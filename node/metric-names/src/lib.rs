@@ -52,6 +52,8 @@ metrics! {
             "Requests that the gateway itself rejected, by the problem reported to the client and the underlying [reason](reasons.md).";
         ROUTE_ERRORS_TOTAL: "quorate_route_errors_total", ["route", "status", "reason"],
             "Responses with a status of 400 or more, responses whose body failed upstream, and gRPC calls that ended with a server error (`grpc-error`). `reason` is the gateway's [reason](reasons.md), and empty if the status is the upstream's own. An unregistered status is counted as `4xx` or `5xx`.";
+        PREFLIGHTS_DENIED_TOTAL: "quorate_preflights_denied_total", ["route"],
+            "Preflights whose origin, method or headers the route's `cors` does not allow. The browser then sends no request.";
         HTTP2_FLOODS_TOTAL: "quorate_http2_floods_total", [],
             "HTTP/2 connections closed for sending too many frames that request nothing.";
         KEY_NOTICES_TOTAL: "quorate_key_notices_total", ["result"],

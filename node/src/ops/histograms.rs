@@ -27,9 +27,11 @@ const SUM_SCALE: f64 = 1e6;
 
 /// The counters and gauges that consoles and health reports read. They have an exporter of their own, so that a reading
 /// does not render the six counters that even an idle route has.
-const WATCHED: [&str; 4] = [
+const WATCHED: [&str; 6] = [
     metric_names::GATEWAY_CERTIFICATES_UNUSABLE,
     metric_names::ROUTE_ERRORS_TOTAL,
+    metric_names::PREFLIGHTS_DENIED_TOTAL,
+    metric_names::TLS_HANDSHAKES_FAILED_TOTAL,
     metric_names::GATEWAY_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS,
     metric_names::ISSUER_KEYS_FETCHED_TIMESTAMP_SECONDS,
 ];

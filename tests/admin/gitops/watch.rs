@@ -14,8 +14,10 @@ use tests::{
     client::{Call, call, get},
     cluster::Node,
     eventually,
+    free_port::free_port,
     json::number,
     load::Load,
+    programs,
     upstream::Reply,
 };
 
@@ -58,9 +60,10 @@ fn a_team_rolls_back_what_breaks_on_any_node_and_revives_no_credential() {
     let call = get("/orders").host("shop.test").key(&key(&ctl, "acme"));
     let _load = traffic(cluster.node(2), std::slice::from_ref(&call));
 
+    let closed = format!("http://127.0.0.1:{}", free_port());
     for (from, to, why) in [
         ("/orders", "/ordres", "requests to orders found no route"),
-        (echo.url().as_str(), "http://127.0.0.1:9", "failed to reach the upstream"),
+        (echo.url().as_str(), closed.as_str(), "failed to reach the upstream"),
         ("permit", "forbid", "were rejected as forbidden"),
     ] {
         let ran = typed(&ctl, "apply --prune --watch 5s", &file.replace(from, to));
@@ -146,8 +149,8 @@ policies: {{ {} }}",
 
 #[test]
 fn a_watch_without_a_verdict_says_why_and_leaves_the_change() {
-    let cluster = Cluster::start(1);
-    let (ctl, file) = (cluster.ctl(), |path: &str| routes("http://127.0.0.1:9", &["orders"]).replace("/orders", path));
+    let (cluster, echo) = (Cluster::start(1), Upstream::echo());
+    let (ctl, file) = (cluster.ctl(), |path: &str| routes(&echo.url(), &["orders"]).replace("/orders", path));
     assert_says(&typed(&ctl, "apply --watch 100ms", &file("/a")), 0, "too little traffic to judge");
     assert_eq!(
         ctl.run_file("apply", &file("/a"), &["--watch", "100ms"]).done()["watch"]["verdict"],
@@ -340,4 +343,123 @@ routes: { a: { hosts: [shop.test], paths: [/v1], respond: { status: 200 }, authe
         load = Some(traffic(cluster.node(1), &calls));
     });
     assert_says(&ran, 1, "and was rolled back");
+}
+
+#[test]
+fn a_rejection_of_any_kind_is_rolled_back() {
+    let secret = "a_secret_of_more_than_thirty_two_bytes";
+    let cluster = Cluster::start_with(1, &[("APP_SECRET", secret), ("OTHER_SECRET", &secret.replace('a', "b"))]);
+    let file = "issuers: { id: { issuer: id, audiences: [api], shared_secret: 'env:APP_SECRET' } }
+consumers: { a: {} }\nlimits: { free: { rate: 1/hour, per: ip, scope: node } }
+routes:
+  keyed: { paths: [/keyed], respond: { status: 200 }, policies: off, cors: { origins: ['https://a.test'] } }
+  page: { paths: [/page], respond: { status: 200 }, policies: off, cors: { origins: ['https://b.test'] } }
+  login: { paths: [/login], respond: { status: 200 }, policies: off, authenticate: ['token in cookie:auth'], cors: { origins: ['https://c.test'], credentials: true } }
+  tier: { paths: [/tier], respond: { status: 200 }, policies: off, authenticate: [api_key, anonymous], key_headers: [apikey], anonymous_limits: [free] }
+  token: { paths: [/token], respond: { status: 200 }, policies: off, authenticate: [token] }";
+    let ctl = cluster.ctl();
+    ctl.apply(file);
+    let claims =
+        serde_json::json!({ "iss": "id", "aud": "api", "sub": "ann", "exp": tests::admin::now_ms() / 1000 + 900 });
+    let token = tests::token::hs256(secret, claims);
+    let preflight =
+        |path, origin| call("OPTIONS", path).header("origin", origin).header("access-control-request-method", "PUT");
+    let login = call("POST", "/login").header("origin", "https://c.test").header("cookie", &format!("auth={token}"));
+    for (request, from, to, said, status) in [
+        (
+            preflight("/keyed", "https://a.test"),
+            ", cors: { origins: ['https://a.test'] }",
+            "",
+            "and was rolled back",
+            204,
+        ),
+        (preflight("/page", "https://b.test"), "b.test", "typo.test", "preflights that `cors` does not allow", 204),
+        (login, "c.test", "typo.test", "and was rolled back", 200),
+        (get("/tier").header("apikey", &key(&ctl, "a")), "[apikey]", "[api-key]", "rejected by a limit", 200),
+        // The earlier secret may have leaked, so it does not return.
+        (get("/token").bearer(&token), "APP_SECRET", "OTHER_SECRET", "NOT rolled back", 401),
+    ] {
+        assert_eq!(watched(&cluster, &ctl, &request, &file.replace(from, to), said), status, "{from}");
+    }
+}
+
+#[test]
+fn what_the_watch_cannot_blame_on_a_change_neither_passes_nor_rolls_it_back() {
+    let (mut cluster, status) = (Cluster::start(3), Arc::new(AtomicU16::new(200)));
+    let reply = Arc::clone(&status);
+    let upstream = Upstream::with(move |_| Reply { status: reply.load(Relaxed), ..Reply::default() });
+    let ctl = cluster.ctl_at(1);
+    ctl.apply(&(routes(&upstream.url(), &["orders"]).replace(", policies: off", "") + "consumers: { a: {} }"));
+    let permit = |name: &str| format!("policies: {{ {name}: 'permit(principal, action, resource);' }}");
+    ctl.apply(&permit("first"));
+    let _load = traffic(cluster.node(1), &[get("/orders").key(&key(&ctl, "a"))]);
+
+    cluster.node_mut(3).stop();
+    assert_says(&typed(&ctl, "apply --watch 2s", &permit("second")), 0, "does not report its traffic");
+
+    // A policy cannot make an upstream fail.
+    let ran = apply_while(&ctl, "--watch 6s", &permit("third"), || status.store(500, Relaxed));
+    assert_says(&ran, 0, "requests to orders failed at the upstream");
+    assert_says(&ran, 0, "The change stays");
+}
+
+#[test]
+fn requests_that_fail_before_routing_are_missed_on_their_route() {
+    let cluster = Cluster::start(1);
+    let file = "routes: { a: { paths: ['/{*rest}'], respond: { status: 200 }, authenticate: [none], policies: off } }";
+    cluster.ctl().apply(file);
+    let hidden = file.replace("respond: { status: 200 }", "decide_only: true");
+    assert_eq!(watched(&cluster, &cluster.ctl(), &get("/a"), &hidden, "expected requests to a did not arrive"), 200);
+}
+
+#[test]
+fn only_a_terminal_shows_the_progress_of_a_watch() {
+    let (cluster, echo) = (Cluster::start(1), Upstream::echo());
+    let (ctl, file) = (cluster.ctl(), |path: &str| routes(&echo.url(), &["orders"]).replace("/orders", path));
+    let piped = typed(&ctl, "apply --watch 100ms", &file("/a"));
+    assert!(piped.code == 0 && !piped.to_string().contains("Watching"), "{piped}");
+    let Some(script) = programs::installed("script") else { return };
+    for (format, shows_progress) in [("table", true), ("json", false)] {
+        let path = cluster.node(1).config().with_file_name("watched.yaml");
+        std::fs::write(&path, file(&format!("/{format}"))).unwrap();
+        let [program, context, path] =
+            [&programs::quoratectl(), ctl.context(), &path].map(|it| it.display().to_string());
+        let line = format!("{program} --context {context} -o {format} apply -f {path} --watch 100ms");
+        let output = std::process::Command::new(&script).args(["-qc", &line, "/dev/null"]).output().unwrap();
+        let shown = String::from_utf8(output.stdout).unwrap();
+        assert!(shown.contains("too little traffic"), "{shown}");
+        assert_eq!(shown.contains("Watching: 0 requests, 0 failed, 0s left"), shows_progress, "{shown}");
+    }
+}
+
+#[test]
+fn a_deleted_certificate_is_restored_when_the_requests_for_its_host_vanish() {
+    let address = format!("127.0.0.1:{}", free_port());
+    let cluster = Cluster::first(&format!("gateway_tls.bind = \"{address}\"\n"));
+    let (ctl, own) = (cluster.ctl(), rcgen::generate_simple_self_signed(["shop.test".to_owned()]).unwrap());
+    let file = |body: &str| {
+        format!(
+            "routes:
+  shop: {{ paths: [/], respond: {{ status: 200 }}, authenticate: [none], policies: off }}
+  other: {{ paths: [/other], respond: {{ body: {body} }}, authenticate: [none], policies: off }}\n"
+        )
+    };
+    assert_eq!(ctl.run_with_input(["secrets", "set", "shop"], &own.signing_key.serialize_pem()).code, 0);
+    let chain = serde_json::json!(own.cert.pem());
+    ctl.apply(&format!("{}certificates: {{ shop: {{ key: 'secret:shop', chain: {chain} }} }}", file("old")));
+    let authority = cluster.node(1).config().with_file_name("shop.pem");
+    std::fs::write(&authority, own.cert.pem()).unwrap();
+    let secure = Load::start(1, |_| {
+        let client = tests::Client::new(&address).tls(&authority).asking_for("shop.test");
+        move || {
+            thread::sleep(Duration::from_millis(30));
+            client.try_send(get("/").host("shop.test")).map(drop)
+        }
+    });
+    secure.wait_for_more(60);
+    let _plain = traffic(cluster.node(1), &[get("/other")]);
+    let ran = typed(&ctl, "apply --prune --yes --watch 30s", &file("new"));
+    assert_says(&ran, 1, "and was rolled back");
+    assert_says(&ran, 1, "expected requests to shop did not arrive");
+    secure.wait_for_more(1);
 }

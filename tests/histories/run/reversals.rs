@@ -7,9 +7,9 @@ use crate::{
         Model,
         requests::{Cell, UNDEFINED},
     },
-    step::{Action, File, Id, Owner, Spec, Step},
+    step::{Action, File, Id, Owner, Spec, Step, Who},
 };
-use std::{thread, time::Duration};
+use std::{collections::BTreeMap, thread, time::Duration};
 use tests::json::{Value, json, list};
 
 /// Every client that is served sends ten requests a second during a watch.
@@ -117,7 +117,21 @@ impl Run {
             let step = Step { action: Action::Apply(File::of(owner, resources)), ..*step };
             self.model.after(&step).as_ref().unwrap_or(&self.model).matrix()
         });
-        for (cell, new) in self.observe(left) {
+        let after = self.observe(left);
+        // For each route: the callers that it served, and those that it has lost without an excuse.
+        let mut routes = BTreeMap::<_, [usize; 2]>::new();
+        for (cell, new) in &after {
+            if let (Cell::Request(_, route), 200) = (cell, self.matrix[cell]) {
+                let is_lost = *new == 404 || (*new != 200 && !names_callers(&self.model, &parts.concat()));
+                let [served, lost] = routes.entry(*route).or_default();
+                (*served, *lost) = (*served + 1, *lost + usize::from(is_lost));
+            }
+        }
+        for (route, [served, lost]) in routes {
+            let is_admitted = verdict != "passed" || lost * 4 < served;
+            ensure!(is_admitted, Law::Watch, "lost traffic never passes", "{route} lost {lost} of {served} callers");
+        }
+        for (cell, new) in after {
             let (old, [withdrawn, meant, changed]) = (self.matrix[&cell], matrices.each_ref().map(|it| it[&cell]));
             if [withdrawn, meant].contains(&UNDEFINED) {
                 continue;
@@ -130,7 +144,7 @@ impl Run {
             let is_known = [old, meant, changed].iter().any(|status| (*status == 200) == (new == 200));
             ensure!(is_known, Law::Watch, "a cell is as before or after the change", "{seen}");
             let is_lost = old == 200 && meant == 200 && new == 404;
-            let claims_health = ["rolled_back", "nothing_to_watch"].contains(&verdict);
+            let claims_health = ["passed", "rolled_back", "nothing_to_watch"].contains(&verdict);
             ensure!(!is_lost || !claims_health, Law::Watch, "the verdict admits a lost route", "{seen}");
         }
         Ok(())
@@ -154,4 +168,13 @@ impl Run {
             serde_json::Deserializer::from_str(&ran.stdout).into_iter::<Value>().flatten().next().unwrap_or_default();
         output["watch"]["verdict"].as_str().unwrap_or_else(|| panic!("no verdict: {ran}")).to_owned()
     }
+}
+
+/// Whether resources may withdraw access in a way that the watch ignores. A policy can also lose a name that it had.
+fn names_callers(model: &Model, resources: &[(Id, Spec)]) -> bool {
+    let is_name = |who| matches!(who, Some(Who::Consumer(_) | Who::Subject(..)));
+    resources.iter().flat_map(|(id, spec)| model.spec(*id).into_iter().chain([spec])).any(|spec| match spec {
+        Spec::Policy(statements) => statements.iter().any(|it| is_name(it.who) || is_name(it.except)),
+        other => matches!(other, Spec::Consumer(_)),
+    })
 }

@@ -12,7 +12,7 @@ use resources::{
         is_narrowed,
         revocations::{StatementChange, withdraws_by_name},
         takers,
-        touched::{RouteExposure, changed_keys, exposed_routes, recompiled},
+        touched::{RouteExposure, changed_keys, recompiled, watched_routes},
     },
 };
 use std::{
@@ -51,7 +51,7 @@ impl RollbackStates {
     /// The failures that the rollback can end.
     #[must_use]
     pub fn undone(&self) -> BTreeMap<Name, RouteExposure> {
-        exposed_routes((&self.result.registry, &self.result.compiled), (&self.now.registry, &self.now.compiled))
+        watched_routes((&self.result.registry, &self.result.compiled), (&self.now.registry, &self.now.compiled))
     }
 
     /// Why the result must not be left behind, if there is a reason.

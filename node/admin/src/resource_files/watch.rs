@@ -19,7 +19,7 @@ use resources::{
     ChangePlan, Diagnostic,
     compile::Compiled,
     history::{RollbackDraft, Timeline},
-    lost_requests::touched::{RouteExposure, acts_only_through_routes, exposed_routes, routes_by_upstream},
+    lost_requests::touched::{FailureCause, RouteExposure, exposed_routes, routes_by_upstream, watched_routes},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -127,8 +127,12 @@ impl Admin {
             );
             let undone = states.undone();
             let explained = broken.iter().filter(|one| {
-                let mut causes = undone.get(one.route.as_str()).into_iter().flat_map(|exposure| &exposure.causes);
-                causes.any(|cause| one.causes.iter().any(|seen| seen == cause.as_str()))
+                let Some(exposure) = undone.get(one.route.as_str()) else { return false };
+                // If the guards are as they were, the access half is the likelier cause of these two.
+                let is_of_access = |cause| matches!(cause, FailureCause::Forbidden | FailureCause::Token);
+                let may_end =
+                    |cause: &&FailureCause| !keeps_access || exposure.has_other_guards || !is_of_access(**cause);
+                exposure.causes.iter().filter(may_end).any(|cause| one.causes.iter().any(|seen| seen == cause.as_str()))
             });
             let explained = explained.count();
             let objection = match explained {
@@ -166,8 +170,9 @@ struct WatchScope {
 }
 
 impl WatchScope {
+    /// The empty name stands for the requests without a route, which belong to no team.
     fn has_route(&self, name: &str) -> bool {
-        Name::new(name).is_ok_and(|name| self.has(Kind::Route, &name))
+        (name.is_empty() && self.team.is_none()) || Name::new(name).is_ok_and(|name| self.has(Kind::Route, &name))
     }
 
     /// Whether the document is the caller's, or was until the watched change deleted it.
@@ -197,13 +202,8 @@ impl WatchScope {
         };
         if checked == 0 {
             let before = timeline.without(revision..);
-            let mut exposed =
-                exposed_routes((&before, &Compiled::new(&before, &known_compiled)), (&known, &known_compiled));
-            // Without proof that no request can fail, the verdict has to come from traffic.
-            if exposed.is_empty() && !acts_only_through_routes(&before, &known) {
-                exposed
-                    .extend(known_compiled.routes.iter().map(|route| (route.name.clone(), RouteExposure::default())));
-            }
+            let exposed =
+                watched_routes((&before, &Compiled::new(&before, &known_compiled)), (&known, &known_compiled));
             reply.touched = self.touched(&exposed, &known_compiled);
         }
         reply
@@ -215,7 +215,7 @@ impl WatchScope {
             routes.retain(|route| !exposed.contains_key(*route) && self.has(Kind::Route, route));
         }
         let own = exposed.iter().filter(|(name, _)| self.has(Kind::Route, name));
-        let touched = own.map(|(name, RouteExposure { causes, predecessors, steady_upstreams })| {
+        let touched = own.map(|(name, RouteExposure { causes, predecessors, steady_upstreams, .. })| {
             let controls = steady_upstreams.iter().filter_map(|upstream| controls.get(upstream)).flatten();
             let predecessors = predecessors.iter().filter(|route| self.has(Kind::Route, route));
             TouchedRoute {

@@ -66,6 +66,9 @@ pub(crate) fn preflight(
         }
         headers.insert(header::ACCESS_CONTROL_MAX_AGE, cors.max_age.clone());
     }
+    if let Some(route) = plan.compiled.routes.get(index).filter(|_| !satisfies(response.headers(), asked, parts)) {
+        metrics::counter!(metric_names::PREFLIGHTS_DENIED_TOTAL, "route" => route.name.to_string()).increment(1);
+    }
     Some(response)
 }
 
@@ -86,6 +89,25 @@ fn overridden<'c>(
     usual.iter().chain(listed).filter_map(|method| policy(compiled, route_of(method))).find(|(index, cors)| {
         cors.allows(origin) && compiled.routes.get(*index).is_some_and(|route| route.takes_method_override())
     })
+}
+
+/// Whether a browser sends its request after this response to its preflight.
+fn satisfies(response: &HeaderMap, method: &HeaderValue, preflight: &Parts) -> bool {
+    fn items(list: Option<&HeaderValue>) -> impl Iterator<Item = &[u8]> {
+        let all = list.into_iter().flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
+        all.map(<[u8]>::trim_ascii).filter(|item| !item.is_empty())
+    }
+    let lists = |name: &header::HeaderName, wanted: &[u8]| {
+        items(response.get(name)).any(|item| item == b"*" || item.eq_ignore_ascii_case(wanted))
+    };
+    let wanted = preflight.headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS);
+    // Only an allowed origin is told the methods. A browser needs no permission for three of them.
+    response.contains_key(header::ACCESS_CONTROL_ALLOW_METHODS)
+        && (matches!(method.as_bytes(), b"GET" | b"HEAD" | b"POST")
+            || lists(&header::ACCESS_CONTROL_ALLOW_METHODS, method.as_bytes()))
+        // An echoed list is as long as the client likes, so it is not searched for each of its items.
+        && (response.get(header::ACCESS_CONTROL_ALLOW_HEADERS) == wanted
+            || items(wanted).all(|name| lists(&header::ACCESS_CONTROL_ALLOW_HEADERS, name)))
 }
 
 /// Removes the upstream's CORS headers.

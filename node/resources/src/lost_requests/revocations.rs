@@ -92,6 +92,14 @@ pub(super) fn revokes_tokens(before: &Registry, after: &Registry, name: &Name) -
         || (1..audiences.len()).contains(&audiences.iter().filter(|one| new.audiences.contains(one)).count())
 }
 
+/// Whether an issuer gets its keys from another place. That can be a typo too, so it is kept, but its rejections count.
+pub(super) fn replaces_keys(before: &Registry, after: &Registry, name: &Name) -> bool {
+    let versions = [before, after].map(|registry| read(registry, Kind::Issuer, name));
+    let [Some(Resource::Issuer(old)), Some(Resource::Issuer(new))] = versions else { return false };
+    (&old.jwks_url, &old.shared_secret, &old.saml) != (&new.jwks_url, &new.shared_secret, &new.saml)
+        || new.public_keys.iter().any(|key| !old.public_keys.contains(key))
+}
+
 /// The issuers that this release can read.
 pub fn issuers(registry: &Registry) -> impl Iterator<Item = (&Name, Issuer)> {
     registry.documents_of(Kind::Issuer).filter_map(|(name, _)| match read(registry, Kind::Issuer, name)? {

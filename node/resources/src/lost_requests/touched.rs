@@ -1,14 +1,14 @@
-//! The routes whose traffic a change can affect, and how. `apply --watch` blames a change only for failures that it can
-//! cause: a new policy cannot make an upstream fail, and a new header cannot make it refuse connections.
+//! The routes whose traffic a change can affect. `apply --watch` counts every failure. The causes here only choose what it
+//! rolls back: an edit of routing may cause any failure, and an edit of access only rejections.
 
 use super::{
     is_narrowed,
-    revocations::{read, revokes_tokens},
+    revocations::{read, replaces_keys, revokes_tokens},
     takers,
 };
 use crate::{
     compile::{Compiled, CompiledRoute},
-    document::{Resource, Route},
+    document::Resource,
     route::mcp::OTHER_TOOLS,
 };
 use imbl::{OrdMap, ordmap::DiffItem};
@@ -35,21 +35,31 @@ pub enum FailureCause {
     Invalid,
     /// No target of the upstream took it.
     Unreachable,
-    /// The upstream's response was an error, late or broken.
+    /// The upstream's response was an error, late or broken. Also any failure that has no other cause.
     Upstream,
+    /// The response to a preflight keeps the browser from sending its request.
+    Preflight,
+    /// Its credential is unknown or wrong.
+    Credential,
+    /// Its credential was revoked or has expired, or its caller is disabled or suspended.
+    Revoked,
+    /// The watched change edits its consumer, or excludes its caller by name.
+    Excluded,
+    /// The node was overloaded, or had lost contact with the cluster.
+    Cluster,
 }
 
 impl FailureCause {
-    /// All causes.
-    pub const ALL: [Self; 8] = [
+    /// What an edit of a route, or of anything that it uses, may cause.
+    const OF_ROUTING: [Self; 8] = [
         Self::NoRoute,
         Self::Unauthenticated,
         Self::Token,
         Self::Forbidden,
         Self::Limited,
         Self::Invalid,
-        Self::Unreachable,
         Self::Upstream,
+        Self::Preflight,
     ];
 
     /// The name in the admin API.
@@ -64,6 +74,11 @@ impl FailureCause {
             Self::Invalid => "invalid",
             Self::Unreachable => "unreachable",
             Self::Upstream => "upstream",
+            Self::Preflight => "preflight",
+            Self::Credential => "credential",
+            Self::Revoked => "revoked",
+            Self::Excluded => "excluded",
+            Self::Cluster => "cluster",
         }
     }
 }
@@ -71,18 +86,44 @@ impl FailureCause {
 /// What a change can do to one route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteExposure {
-    /// The failures that it can cause.
+    /// The failures that its rollback may end.
     pub causes: BTreeSet<FailureCause>,
+    /// Whether the requests meet other guards than before, apart from edited policies and issuers.
+    pub has_other_guards: bool,
     /// The routes that had some of its requests before.
     pub predecessors: BTreeSet<Name>,
     /// Its upstreams, if neither they nor their choice changed. Their failures on other routes are not the change's.
     pub steady_upstreams: Vec<Name>,
 }
 
-/// Whether two states differ only in documents that act through the routes that use them. Only then does an empty
-/// [`exposed_routes`] prove that no request can fail.
+impl RouteExposure {
+    /// Anything can happen to requests that come from another route.
+    fn add_new_requests(&mut self) {
+        self.causes.extend(FailureCause::OF_ROUTING);
+        self.causes.extend([FailureCause::Unreachable, FailureCause::Credential]);
+        self.has_other_guards = true;
+        self.steady_upstreams.clear();
+    }
+}
+
+/// The routes whose traffic decides the verdict on a change: the [`exposed_routes`], or all if the change also acts in
+/// other ways. The result is empty only if no request can fail.
 #[must_use]
-pub fn acts_only_through_routes(before: &Registry, after: &Registry) -> bool {
+pub fn watched_routes(before: (&Registry, &Compiled), after: (&Registry, &Compiled)) -> BTreeMap<Name, RouteExposure> {
+    let mut exposed = exposed_routes(before, after);
+    // Without its certificate, the requests for a host reach no route.
+    let edits_certificate = changed_keys(&before.0.documents, &after.0.documents).any(|key| key.0 == Kind::Certificate);
+    if edits_certificate || (exposed.is_empty() && !acts_only_through_routes(before.0, after.0)) {
+        for route in after.1.routes.iter() {
+            let exposure = exposed.entry(route.name.clone()).or_default();
+            exposure.causes.extend(edits_certificate.then_some(FailureCause::NoRoute));
+        }
+    }
+    exposed
+}
+
+/// Whether two states differ only in documents that act through the routes that use them.
+fn acts_only_through_routes(before: &Registry, after: &Registry) -> bool {
     let is_of_routes = |(kind, _): &(Kind, Name)| match kind {
         Kind::Route | Kind::Policy | Kind::Upstream | Kind::Limit | Kind::Schema | Kind::Api => true,
         Kind::Defaults | Kind::Issuer | Kind::Team | Kind::Suspension | Kind::Certificate => false,
@@ -134,7 +175,9 @@ pub fn exposed_routes(before: (&Registry, &Compiled), after: (&Registry, &Compil
             let kept = others(after.1, new);
             let givers = others(before.1, new).into_iter().filter(|giver| !kept.contains(giver));
             moves.extend(givers.map(|giver| (giver, name.clone())));
-            exposure.causes.extend(FailureCause::ALL.into_iter().filter(|_| old.is_none()));
+            if old.is_none() {
+                exposure.add_new_requests();
+            }
         }
         if !exposure.causes.is_empty() {
             exposed.insert(name.clone(), exposure);
@@ -142,9 +185,8 @@ pub fn exposed_routes(before: (&Registry, &Compiled), after: (&Registry, &Compil
     }
     for (from, to) in moves {
         let heir = exposed.entry(to).or_default();
-        heir.causes.extend(FailureCause::ALL);
+        heir.add_new_requests();
         heir.predecessors.insert(from);
-        heir.steady_upstreams.clear();
     }
     exposed
 }
@@ -192,6 +234,7 @@ pub fn recompiled<'c>(
 /// The documents that differ between two states, or that have another team.
 struct DocumentChange<'r> {
     documents: BTreeSet<(Kind, &'r Name)>,
+    edits_defaults: bool,
     policies: BTreeSet<&'r str>,
     /// The issuers that can take or reject tokens that passed before. Without those that revoke tokens on purpose.
     issuers: Vec<&'r Name>,
@@ -208,27 +251,16 @@ impl<'r> DocumentChange<'r> {
             Some(Resource::Issuer(new)) if before.document(Kind::Issuer, name).is_none() => {
                 super::revocations::issuers(before).any(|(_, old)| old.issuer == new.issuer)
             }
-            _ => !revokes_tokens(before, after, name),
+            _ => replaces_keys(before, after, name) || !revokes_tokens(before, after, name),
         };
         let policies = of_kind(Kind::Policy).map(Name::as_str).collect();
         let issuers = of_kind(Kind::Issuer).filter(has_effect).collect();
-        Self { documents, policies, issuers }
+        let edits_defaults = of_kind(Kind::Defaults).next().is_some();
+        Self { documents, edits_defaults, policies, issuers }
     }
 
     fn exposure(&self, states: [&Compiled; 2], old: &CompiledRoute, new: &CompiledRoute) -> RouteExposure {
-        use FailureCause::{Forbidden, Invalid, Limited, NoRoute, Token, Unreachable, Upstream};
-        let mut causes = causes_of_fields(old, new);
-        let references = new.source.1.references().into_iter();
-        for (_, kind, _) in references.filter(|(_, kind, name)| self.documents.contains(&(*kind, *name))) {
-            causes.extend(match kind {
-                Kind::Limit => [Limited].as_slice(),
-                Kind::Schema | Kind::Api => &[Invalid, Upstream],
-                // Compared below.
-                Kind::Upstream | Kind::Issuer | Kind::Policy | Kind::Route => &[],
-                // No route refers to these.
-                Kind::Defaults | Kind::Team | Kind::Suspension | Kind::Certificate => &[],
-            });
-        }
+        use FailureCause::{Credential, Forbidden, Limited, Token, Unauthenticated, Unreachable};
         let has_changed =
             |route: &CompiledRoute| route.policies.as_ref().is_some_and(|it| it.are_of_any(&self.policies));
         let [before, after] = states;
@@ -239,61 +271,30 @@ impl<'r> DocumentChange<'r> {
                 |name: &Name| state.upstreams.get(state.upstreams.binary_search_by(|it| it.name.cmp(name)).ok()?);
             Vec::from_iter(route.source.1.upstreams().map(|(name, _)| find(name).map(Arc::as_ptr)))
         };
+        let (was, is) = (old.written(), new.written());
+        let has_other_targets = upstreams(before, old) != upstreams(after, new) || was.destination != is.destination;
+        let has_other_guards =
+            !new.is_guarded_like(old) || (&old.team, &old.respelling) != (&new.team, &new.respelling);
+        let uses_changed = |(_, kind, name): &(_, Kind, &Name)| {
+            !matches!(kind, Kind::Issuer | Kind::Policy) && self.documents.contains(&(*kind, *name))
+        };
+        let is_rerouted = has_other_targets
+            || has_other_guards
+            || self.edits_defaults
+            || self.documents.contains(&(Kind::Route, &new.name))
+            || is.references().iter().any(uses_changed)
+            || old.upstream.is_ok() != new.upstream.is_ok();
+        let mut causes = BTreeSet::new();
         for (applies, more) in [
-            // Every edited route is watched, so that the verdict counts its traffic.
-            (self.documents.contains(&(Kind::Route, &new.name)), [NoRoute].as_slice()),
-            (has_changed(old) || has_changed(new), &[Forbidden]),
-            (self.issuers.iter().any(takes), &[Token, Forbidden]),
-            (upstreams(before, old) != upstreams(after, new), &[Unreachable, Upstream]),
-            (old.source.1.headers.request != new.source.1.headers.request, &[Invalid, Upstream]),
+            (is_rerouted, FailureCause::OF_ROUTING.as_slice()),
+            (has_other_targets, &[Unreachable]),
+            ((&old.authenticate, &old.key_headers) != (&new.authenticate, &new.key_headers), &[Credential]),
+            (has_changed(old) || has_changed(new), &[Unauthenticated, Forbidden]),
+            (self.issuers.iter().any(takes), &[Token, Credential, Forbidden, Limited]),
         ] {
             causes.extend(more.iter().filter(|_| applies));
         }
-        let steady = new.source.1.upstreams().filter(|_| !causes.contains(&Unreachable));
-        let steady_upstreams = steady.map(|(name, _)| name.clone()).collect();
-        RouteExposure { causes, predecessors: BTreeSet::new(), steady_upstreams }
+        let steady_upstreams = is.upstreams().filter(|_| !has_other_targets).map(|(name, _)| name.clone()).collect();
+        RouteExposure { causes, has_other_guards, predecessors: BTreeSet::new(), steady_upstreams }
     }
-}
-
-/// The failures that the differing fields of two versions of a route can cause.
-///
-/// INVARIANT: every field is named, so that a new one does not compile until its effect is stated.
-fn causes_of_fields(old: &CompiledRoute, new: &CompiledRoute) -> BTreeSet<FailureCause> {
-    let mut causes = BTreeSet::new();
-    macro_rules! compare {
-        ($kind:ident($old:expr, $new:expr) $([$($field:ident),+] => $($cause:ident),+;)+ except $($other:ident),+) => {
-            let $kind { $($($field,)+)+ $($other: _),+ } = $old;
-            $(if $(*$field != $new.$field)||+ {
-                causes.extend([$(FailureCause::$cause),+]);
-            })+
-        };
-    }
-    compare! {
-        CompiledRoute(old, new)
-        [authenticate] => Unauthenticated, Token, Forbidden, Limited, Upstream;
-        [key_headers] => Unauthenticated;
-        [team, respelling] => Forbidden;
-        [allowance_wait] => Limited;
-        [body_bytes_max, response_timeout, paths_may_hold] => Invalid, Upstream;
-        // These act only during an isolation or a revocation.
-        except serves_isolated, isolated_max, cuts_on_revoke,
-        // These follow from the document and from what it refers to.
-        name, index, source, policies, limits, anonymous_limits, cost, upstream, split, mirror, masks, mask_policies,
-        cache, cors, deprecated, validation
-    }
-    compare! {
-        Route(&*old.source.1, new.source.1)
-        [destination, split_by, split_return, priority] => Invalid, Unreachable, Upstream;
-        [policies, attributes] => Forbidden;
-        [forward_auth] => Forbidden, Unreachable, Upstream;
-        [limits, anonymous_limits, limit_messages, cost] => Limited, Invalid;
-        [hosts, paths, methods, conditions, mcp, validate, firewall, translate, cors] => Invalid, Upstream;
-        [mirror, rewrite, mask, cache, compress, forward_key, keep_request_id, method_override] => Invalid, Upstream;
-        // These change only responses, or withdraw access by name.
-        except errors, deprecated, accept_teams,
-        // These are compared in their compiled form, or by the caller.
-        authenticate, key_headers, body_bytes_max, response_timeout, paths_may_hold, when_isolated, isolated_max,
-        on_revoke, headers, exact_paths
-    }
-    causes
 }

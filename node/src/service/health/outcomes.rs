@@ -30,8 +30,6 @@ const STEP: Duration = Duration::from_secs(20);
 /// Maximum former routes, and requests without a route, that are compared with each other in one report.
 const LOSSES_MAX: usize = 200;
 const UNROUTED_MAX: usize = 2_000;
-/// The status of a request whose client left.
-const CLIENT_CLOSED: &str = "499";
 
 /// Requests by their cause of failure; `None` for those that were served.
 type CauseCounts = BTreeMap<Option<FailureCause>, u64>;
@@ -89,7 +87,7 @@ impl OutcomeWatch {
                 since_revision: listed(&since.unwrap_or_default()),
             })
         });
-        NodeOutcomes { node: String::new(), process: self.process, routes: outcomes.collect() }
+        NodeOutcomes { node: String::new(), process: self.process, routes: outcomes.collect(), counts_all: true }
     }
 }
 
@@ -124,7 +122,7 @@ fn listed(counts: &CauseCounts) -> Vec<CauseCount> {
     counts.iter().map(|(cause, requests)| CauseCount { cause: name(*cause), requests: *requests }).collect()
 }
 
-/// The requests of each route since the process started.
+/// The requests of each route since the process started. The empty name has the failures before routing.
 fn totals() -> BTreeMap<String, CauseCounts> {
     let mut totals: BTreeMap<String, CauseCounts> = BTreeMap::new();
     let Some(metrics) = start_metrics() else { return totals };
@@ -137,49 +135,46 @@ fn totals() -> BTreeMap<String, CauseCounts> {
         }
     });
     for line in read(&metrics.render_watched()) {
-        let MetricLine::Sample(MetricSample { name: metric_names::ROUTE_ERRORS_TOTAL, labels, value }) = line else {
-            continue;
-        };
+        let MetricLine::Sample(MetricSample { name, labels, value }) = line else { continue };
         let label = |wanted: &str| labels.iter().find(|(name, _)| name == wanted).map_or("", |(_, value)| value);
-        let (Some(counts), requests) = (totals.get_mut(label("route")), value as u64) else { continue };
-        counts.entry(None).and_modify(|served| *served = served.saturating_sub(requests));
-        let cause = match (label("status"), label("reason")) {
-            (CLIENT_CLOSED, _) => None,
-            (_, "") => Some(FailureCause::Upstream),
-            (status, code) => Reason::find(code, status.parse().ok()).and_then(cause_of),
+        let cause = match name {
+            metric_names::ROUTE_ERRORS_TOTAL => {
+                Reason::find(label("reason"), label("status").parse().ok()).map_or(FailureCause::Upstream, cause_of)
+            }
+            metric_names::PREFLIGHTS_DENIED_TOTAL => FailureCause::Preflight,
+            metric_names::TLS_HANDSHAKES_FAILED_TOTAL => FailureCause::NoRoute,
+            _ => continue,
         };
-        if cause.is_some() {
-            *counts.entry(cause).or_default() += requests;
-        }
+        let (counts, requests) = (totals.entry(label("route").to_owned()).or_default(), value as u64);
+        counts.entry(None).and_modify(|served| *served = served.saturating_sub(requests));
+        *counts.entry(Some(cause)).or_default() += requests;
     }
     totals
 }
 
-/// `None` for what no change of resources causes, or causes on purpose: an invalid or revoked credential, a suspension,
-/// and a problem of the cluster or the client.
-fn cause_of(reason: Reason) -> Option<FailureCause> {
-    use FailureCause::{Forbidden, Invalid, Limited, Token, Unauthenticated, Unreachable, Upstream};
-    Some(match (reason.description().section, reason.code()) {
-        ("Keys, passwords and certificates", "no-credential" | "several-credentials" | "mistyped-key") => {
-            Unauthenticated
+/// Every reason has a cause, so a new one counts as a failure unless it is added to the first two lists.
+fn cause_of(reason: Reason) -> FailureCause {
+    use Reason as R;
+    let description = reason.description();
+    match (reason, description.section, description.status) {
+        (R::RevokedKey | R::ExpiredKey | R::RevokedCertificate | R::ExpiredCertificate | R::RevokedToken, ..)
+        | (R::DisabledConsumer | R::CredentialEnded, ..) => FailureCause::Revoked,
+        _ if reason.code().starts_with("suspended-") => FailureCause::Revoked,
+        (R::UnknownKey | R::WrongSecret | R::UnknownUser | R::UnknownCertificate, ..)
+        | (R::ExpiredToken | R::InactiveToken | R::UnknownSigningKey | R::WrongSignature, ..) => {
+            FailureCause::Credential
         }
-        (_, "not-permitted" | "not-permitted-as-read" | "guarded-as-read" | "forward-auth-denied") => Forbidden,
-        (_, "mcp-tool-not-listed") => FailureCause::NoRoute,
-        (_, "used-up" | "no-place" | "over-the-limit") => Limited,
-        (_, "forward-auth-status" | "forward-auth-timeout" | "forward-auth-unreachable") => Unreachable,
-        (_, "requests-of-upstream" | "upstream-saturated") => Unreachable,
-        (_, "no-answer-in-time" | "server-error" | "upstream-error" | "grpc-error" | "fixed-error") => Upstream,
-        (_, "no-cost" | "no-price" | "ambiguous-match" | "redirect-target") => Invalid,
-        (_, "revoked-token" | "inactive-token" | "expired-token" | "wrong-signature" | "unknown-signing-key") => {
-            return None;
-        }
-        (_, "client-stalled" | "body-broke-off" | "idle") => return None,
-        ("Tokens", _) => Token,
-        ("Request syntax" | "Request content", _) => Invalid,
-        ("Upstreams", _) | (_, "upstream-leads-back") => Unreachable,
-        ("Upstream responses", _) => Upstream,
-        _ => return None,
-    })
+        (R::NoLease | R::LeaseEnded | R::IsolatedMax | R::Removed | R::NoAllowance | R::ChangedWhileWaiting, ..)
+        | (R::RequestsInFlight | R::WorkerLate | R::Memory | R::Stopping, ..) => FailureCause::Cluster,
+        (R::NoTarget | R::ConnectRefused | R::ConnectTimeout, ..) => FailureCause::Unreachable,
+        (R::NoMatch | R::OtherMethods | R::McpToolNotListed, ..) => FailureCause::NoRoute,
+        (_, "Keys, passwords and certificates", _) => FailureCause::Unauthenticated,
+        (_, "Tokens", _) => FailureCause::Token,
+        (_, "Policies, limits and suspensions", "403") | (R::ForwardAuthDenied, ..) => FailureCause::Forbidden,
+        (_, _, "429") => FailureCause::Limited,
+        (_, "Request syntax" | "Request content" | "MCP", _) | (_, _, "400") => FailureCause::Invalid,
+        _ => FailureCause::Upstream,
+    }
 }
 
 /// What only the record of failed requests can tell about the time since a revision: the requests that lost a route,
@@ -206,19 +201,17 @@ fn since_revision(gateway: &GatewayHandle, history: &ResourceHistory, revision: 
         failure.consumer.as_ref().is_some_and(of_consumer)
             || failure.subject.as_ref().is_some_and(|name| excluded.contains(&NamedCaller::Subject(name.to_string())))
     };
-    let (mut mixed, mut unintended) = (BTreeSet::new(), BTreeMap::<(&Name, FailureCause), u64>::new());
+    let (mut excluded, mut unintended) = (BTreeMap::new(), BTreeMap::new());
     for (_, one) in failures.iter().take_while(|(at_ms, _)| *at_ms >= change.at.0) {
         let cause =
-            cause_of(one.reason).filter(|cause| matches!(cause, FailureCause::Forbidden | FailureCause::Limited));
+            Some(cause_of(one.reason)).filter(|it| matches!(it, FailureCause::Forbidden | FailureCause::Limited));
         let Some(key) = one.route.as_ref().zip(cause) else { continue };
-        if is_withdrawn(one) {
-            mixed.insert(key);
-        } else {
-            *unintended.entry(key).or_default() += 1;
-        }
+        *if is_withdrawn(one) { &mut excluded } else { &mut unintended }.entry(key).or_insert(0_u64) += 1;
     }
-    for key @ (route, cause) in mixed {
-        counts.entry(route.to_string()).or_default().insert(Some(cause), unintended.get(&key).copied().unwrap_or(0));
+    for (key @ (route, cause), requests) in excluded {
+        let counts = counts.entry(route.to_string()).or_default();
+        counts.insert(Some(cause), unintended.get(&key).copied().unwrap_or(0));
+        *counts.entry(Some(FailureCause::Excluded)).or_default() += requests;
     }
 
     // A team does not see the routes without a team, such as a default route. Requests that fail there are lost to it.
@@ -271,13 +264,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_cause_has_a_reason_and_no_revocation_has_a_cause() {
-        let causes: BTreeSet<FailureCause> = Reason::ALL.iter().copied().filter_map(cause_of).collect();
-        assert_eq!(causes.len(), FailureCause::ALL.len());
-        for code in
-            ["revoked-key", "unknown-key", "disabled-consumer", "revoked-token", "suspended-consumer", "no-lease"]
-        {
-            assert_eq!(cause_of(Reason::find(code, None).unwrap()), None, "{code}");
+    fn only_reasons_about_the_caller_itself_are_excused() {
+        let is_excused =
+            |reason: &&Reason| matches!(cause_of(**reason), FailureCause::Revoked | FailureCause::Credential);
+        for reason in Reason::ALL.iter().filter(is_excused) {
+            let has_status = ["401", "429"].iter().any(|status| reason.description().status.starts_with(status));
+            assert!(has_status, "{reason}");
+        }
+        for (reason, cause) in [
+            (Reason::RevokedKey, FailureCause::Revoked),
+            (Reason::SuspendedConsumer, FailureCause::Revoked),
+            (Reason::NoLease, FailureCause::Cluster),
+            (Reason::CrossSiteCookie, FailureCause::Unauthenticated),
+            (Reason::OtherAudience, FailureCause::Token),
+            (Reason::NotPermitted, FailureCause::Forbidden),
+            (Reason::UsedUp, FailureCause::Limited),
+            (Reason::McpOrigin, FailureCause::Invalid),
+            (Reason::ClientLeft, FailureCause::Upstream),
+        ] {
+            assert_eq!(cause_of(reason), cause, "{reason}");
         }
     }
 
