@@ -116,6 +116,7 @@ pub const EDITS: &[FieldEdit] = &[
     omitted("upstream.server_name", NO_TLS),
     omitted("upstream.client_certificate", NO_TLS),
     breaks("upstream.host", "", "'host': 'target'", "GET /v1/x\nx-needs: host=api.example.com"),
+    omitted("upstream.cookie_domain", "it only chooses among targets, and the upstream has one"),
     harmless("upstream.exact_paths", "", "'exact_paths': true"),
     harmless("upstream.forward_token", "", "'forward_token': true"),
     omitted("upstream.identity_token", "calls fail only until the new node has a signing key"),
