@@ -31,7 +31,7 @@ use access::{
     problem::{ProblemType, Rejection},
     target::RequestTarget,
 };
-use admit::Admitted;
+use admit::AdmitResult;
 use decide::Decided;
 use http::{Response, StatusCode, request::Parts};
 use reasons::Reason;
@@ -114,8 +114,8 @@ async fn pass(
     check_head(context, &routed, parts, incoming.as_ref())?;
     let (read, passed) =
         match admit::admit(context, &connection.worker, &mut routed, &mut repriced, &target, parts, incoming).await? {
-            Admitted::Passed(read, passed) => (read, passed),
-            Admitted::Refused(response) => return Ok(*response),
+            AdmitResult::Passed(read, passed) => (read, passed),
+            AdmitResult::Refused(response) => return Ok(*response),
         };
     if let Some(question) = context.facts.asked.filter(|_| routed.pool.is_none()) {
         outgoing::clean_for_decision(context, &routed, parts);

@@ -14,7 +14,7 @@ use access::{problem::Rejection, target::RequestTarget};
 use http::{Response, request::Parts};
 
 /// The result of [`admit`].
-pub(super) enum Admitted {
+pub(super) enum AdmitResult {
     /// With the body, if its cost depends on it.
     Passed(Option<UploadBody>, LimitsPassed),
     /// The response of the authorization service.
@@ -35,12 +35,12 @@ pub(super) async fn admit<'s>(
     target: &RequestTarget<'_>,
     parts: &Parts,
     incoming: &mut Option<ClientBody>,
-) -> Result<Admitted, Rejection> {
+) -> Result<AdmitResult, Rejection> {
     // If a limit counts by what the service says, ask that first.
     if routed.access.limits.follows_service
         && let Some(refusal) = Box::pin(forward_auth::check_first(context, routed, target, parts)).await?
     {
-        return Ok(Admitted::Refused(refusal));
+        return Ok(AdmitResult::Refused(refusal));
     }
     if let Some(cost) = context.facts.asked.and_then(|asked| asked.cost) {
         let limits = repriced.insert(Box::new(routed.access.limits.clone()));
@@ -63,7 +63,7 @@ pub(super) async fn admit<'s>(
         && !routed.access.limits.follows_service
         && let Some(refusal) = Box::pin(forward_auth::check(context, routed, service, target, parts, passed)).await?
     {
-        return Ok(Admitted::Refused(refusal));
+        return Ok(AdmitResult::Refused(refusal));
     }
-    Ok(Admitted::Passed(read, passed))
+    Ok(AdmitResult::Passed(read, passed))
 }
