@@ -359,6 +359,7 @@ async fn every_method_admits_exactly_the_callers_in_the_access_table() {
             let got_through = match status.code() {
                 // The call passed the gate and failed at decoding.
                 Code::Internal if status.message().contains("decode") => true,
+                Code::InvalidArgument if status.message().contains("Protocol Buffers message") => true,
                 Code::Unauthenticated | Code::PermissionDenied | Code::NotFound => false,
                 code => panic!("{method:?} by {kind:?}: {code:?} {}", status.message()),
             };
