@@ -26,7 +26,7 @@ const PATTERNS: [&str; 7] = ["/{*rest}", "/{*rest}", "/a/{*rest}", "/a/{id}", "/
 const HOST_PATTERNS: [&[&str]; 5] = [&[], &[], &[], &["www.example.com"], &["*.example.com"]];
 const ACTIONS: [&[&str]; 5] =
     [&[], &["GET"], &["GET", "SEE-CARDS"], &["GET", "POST"], &["GET", "POST", "PUT", "PATCH", "DELETE"]];
-const FIELDS: [&str; 8] = ["hosts", "hosts", "paths", "paths", "methods", "upstream", "authenticate", "mask"];
+const FIELDS: [&str; 9] = ["match", "hosts", "hosts", "paths", "paths", "methods", "upstream", "authenticate", "mask"];
 
 const HOSTS: [&str; 3] = ["www.example.com", "api.example.com", "example.org"];
 /// Each path, and the spelling that routes name.
@@ -42,7 +42,7 @@ const PATHS: [(&str, &str); 8] = [
 ];
 /// No route and no policy names the last.
 const METHODS: [&str; 3] = ["GET", "POST", "PROPFIND"];
-const CARD: &str = "4711";
+const CARD: &str = "4111111111114711";
 
 #[derive(Clone, Copy, Debug)]
 struct Probe {
@@ -91,12 +91,14 @@ fn run(seed: u64) -> Result<Vec<&'static str>, String> {
             let Some(new) = new else { continue };
             for gain in gains_between(old.as_ref(), new) {
                 let [route, named] = [probe.path.0, probe.path.1].map(|path| {
-                    let key = (probe.method, probe.host, path);
+                    let key = (probe.method, probe.host, path, probe.consumer);
                     routes.entry(key).or_insert_with(|| world.route_of(key)).clone()
                 });
                 let notes = list(&preview, "access_notes").iter().filter_map(Value::as_str);
+                let moves = notes.clone().any(|it| it.contains("may move to or from") && names_caller(it, probe));
                 let mut notes = notes.filter(|note| note.contains(&format!("route {route}")));
                 let is_announced = match gain {
+                    _ if moves => true,
                     "upstream" => notes.any(|it| it.contains(&format!("the upstream {}", text(new, "upstream")))),
                     "mask" => notes.any(|it| it.contains("mask") && names_caller(it, probe)),
                     // A request in another spelling also needs the route that names its path.
@@ -123,8 +125,8 @@ fn run(seed: u64) -> Result<Vec<&'static str>, String> {
 /// `old` is `None` if the request was rejected.
 fn gains_between(old: Option<&Value>, new: &Value) -> Vec<&'static str> {
     let Some(old) = old else { return vec!["admission"] };
-    let gains =
-        [("upstream", old["upstream"] != new["upstream"]), ("mask", old["card"] != CARD && new["card"] == CARD)];
+    let digits = |body: &Value| text(body, "card").matches(char::is_numeric).count();
+    let gains = [("upstream", old["upstream"] != new["upstream"]), ("mask", digits(new) > digits(old))];
     gains.into_iter().filter_map(|(gain, is_gained)| is_gained.then_some(gain)).collect()
 }
 
@@ -191,7 +193,7 @@ impl Neighbourhood {
             _ if file["routes"][name].is_null() => file["routes"][name] = self.route(),
             0 => drop(file["routes"].as_object_mut().unwrap().remove(name)),
             1..=3 => file["policies"][consumer] = self.permit(consumer),
-            4 => file["consumers"][consumer] = self.pick(&[json!({}), json!({ "roles": ["staff"] })]),
+            4 | 6 => file["consumers"][consumer] = self.pick(&[json!({}), json!({ "roles": ["staff"] })]),
             5 => {
                 file["upstreams"][upstream]["exact_paths"] = (file["upstreams"][upstream]["exact_paths"] != true).into()
             }
@@ -212,6 +214,7 @@ impl Neighbourhood {
         let mask = |unless: &str, value: Value| json!([{ "fields": ["card"], unless: value }]);
         route[field] = match field {
             "hosts" => json!(self.pick(&HOST_PATTERNS)),
+            "match" => self.pick(&[json!([]), json!([]), json!([]), json!({ "role": "staff" })]),
             "paths" => json!([self.pick(&PATTERNS)]),
             "methods" => self.pick(&[json!([]), json!([]), json!([]), json!(["GET"]), json!(["POST"])]),
             "upstream" => json!(self.pick(&[UPSTREAMS[0], UPSTREAMS[0], UPSTREAMS[1]])),
@@ -220,6 +223,7 @@ impl Neighbourhood {
                 json!([]),
                 json!([]),
                 json!([{ "fields": ["card"] }]),
+                json!([{ "fields": ["card"], "with": "last4" }, { "fields": ["card"] }]),
                 mask("unless_roles", json!(["staff"])),
                 mask("unless_permitted", json!("SEE-CARDS")),
                 mask("unless_permitted", json!("SEE-CARDS")),
@@ -257,8 +261,9 @@ impl Neighbourhood {
         responses.iter().map(|response| (response.status == 200).then(|| response.json())).collect()
     }
 
-    fn route_of(&mut self, (method, host, path): (&str, &str, &str)) -> String {
-        let body = json!({ "method": method, "url": format!("http://{host}{path}") });
+    fn route_of(&mut self, (method, host, path, consumer): (&str, &str, &str, Option<&str>)) -> String {
+        let key = consumer.map_or("", |name| &self.keys[name]);
+        let body = json!({ "method": method, "url": format!("http://{host}{path}"), "key": key });
         text(&self.site.call(FIRST_ADMIN, "resources/explain", &body).1, "route").to_owned()
     }
 

@@ -200,8 +200,9 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         }
         let sides = old_side.as_ref().zip(new_side.as_ref());
         let lifted = sides.and_then(|(old, new)| content::lifted_masks([old, new], compared, &policies));
-        for note in lifted.into_iter().chain(new_side.iter().chain(&old_side).find_map(RouteVersion::untested_methods))
-        {
+        let moved = old_side.iter().chain(&new_side).find_map(|side| content::moving_callers(side, &changed));
+        let untested = new_side.iter().chain(&old_side).find_map(RouteVersion::untested_methods);
+        for note in [lifted, moved, untested].into_iter().flatten() {
             match impact.notes.len().cmp(&(2 * NOTES_MAX)) {
                 Ordering::Less => impact.notes.push(note),
                 Ordering::Equal => impact.notes.push(format!("further notes are not listed, from the route {name} on")),

@@ -16,7 +16,10 @@ use std::{cell::Cell, collections::BTreeSet};
 pub(super) fn notes(old: &CompiledRoute, new: &CompiledRoute, policies: &BTreeSet<&str>) -> Vec<String> {
     let (name, mut notes) = (&new.name, Vec::new());
     notes.extend(other_upstreams(old, new).map(|upstreams| format!("the route {name} now forwards to {upstreams}")));
-    if old.mask_settings().iter().any(|mask| !new.mask_settings().iter().any(|other| hides_all_of(other, mask))) {
+    let (masks, present) = (old.mask_settings(), new.mask_settings());
+    if masks.iter().any(|mask| !present.iter().any(|other| other.hides_all_of(mask)))
+        || Mask::are_overtaken(masks, present)
+    {
         notes.push(format!("every caller of the route {name} may see values that a mask hid"));
     } else if new.authenticate.takes_tokens() && has_other_mask_rules(old, new, policies) {
         notes.push(format!("tokens on the route {name} may see values that a mask hid"));
@@ -40,7 +43,7 @@ pub(super) fn lifted_masks(
 ) -> Option<String> {
     let (masks, present) = (old.route.mask_settings(), new.route.mask_settings());
     // A mask that is gone has a note for every caller.
-    if masks.is_empty() || !masks.iter().all(|mask| present.iter().any(|other| hides_all_of(other, mask))) {
+    if masks.is_empty() || !masks.iter().all(|mask| present.iter().any(|other| other.hides_all_of(mask))) {
         return None;
     }
     let has_other_rules = has_other_mask_rules(&old.route, &new.route, policies);
@@ -52,12 +55,24 @@ pub(super) fn lifted_masks(
         }
         let then = applying(old, was, |outlook| outlook == Outlook::Allowed);
         let now = applying(new, is, |outlook| outlook != Outlook::Denied);
-        then.iter().any(|mask| !now.iter().any(|other| hides_all_of(other, mask)))
+        then.iter().any(|mask| !now.iter().any(|other| other.hides_all_of(mask)))
             && new.compared_methods().any(|method| new.decide(Some(is), false, method).0 != Outlook::Denied)
     };
     let names = consumers.iter().filter(|(_, (was, is))| was.zip(*is).is_some_and(|(was, is)| gains(was, is)));
     let names = listed(names.map(|(name, _)| name.to_string()))?;
     Some(format!("{names} may see values that a mask of the route {} hid", new.route.name))
+}
+
+/// Names the changed consumers that begin or cease to meet a route's conditions, so that their requests move.
+pub(super) fn moving_callers(side: &RouteVersion, consumers: &Pairs<'_>) -> Option<String> {
+    side.route.conditions()?;
+    let moves = |(was, is): (&Consumer, &Consumer)| side.may_choose(was) != side.may_choose(is);
+    let names = consumers.iter().filter(|(_, (was, is))| was.zip(*is).is_some_and(moves));
+    let names = listed(names.map(|(name, _)| name.to_string()))?;
+    Some(format!(
+        "{names} may move to or from the route {} by its `match`: what that gains was not compared",
+        side.route.name
+    ))
 }
 
 /// Whether the same caller can get other masks from the two versions of a route.
@@ -91,6 +106,7 @@ fn over_mask_policies(route: &CompiledRoute, of: impl Fn(&RoutePolicies) -> usiz
 /// Whether a request may lose a mask if it moves to another route. An exception may hold on one route only.
 pub(super) fn may_lose_masks(from: &CompiledRoute, to: &CompiledRoute) -> bool {
     from.mask_settings().iter().any(|mask| has_exception(mask) || !to.mask_settings().contains(mask))
+        || Mask::are_overtaken(from.mask_settings(), to.mask_settings())
 }
 
 fn has_exception(mask: &Mask) -> bool {
@@ -121,14 +137,6 @@ fn applying<'r>(side: &'r RouteVersion, consumer: &Consumer, lifts: fn(Outlook) 
     );
     let masks = (0..u64::BITS).zip(route.mask_settings());
     masks.filter(|(index, _)| (active >> index) & 1 == 1).map(|(_, mask)| mask).collect()
-}
-
-fn hides_all_of(one: &Mask, other: &Mask) -> bool {
-    let (own, theirs) = (&one.rule, &other.rule);
-    own.with == theirs.with
-        && theirs.fields.iter().all(|it| own.fields.contains(it))
-        && theirs.find.iter().all(|it| own.find.contains(it))
-        && theirs.headers.iter().all(|it| own.headers.contains(it))
 }
 
 /// The changed fields that can admit a request or alter what it reaches, and whose effect is not compared.
@@ -201,6 +209,7 @@ fn uncompared(before: &CompiledRoute, after: &CompiledRoute) -> Vec<&'static str
         ("hosts", is_group && *hosts != old.hosts),
         ("paths", (is_group || may_test_parameters) && *paths != old.paths),
         ("match", is_group && *conditions != old.conditions),
+        ("split", matches!(old.destination, Destination::Split(_)) && *destination != old.destination),
         ("exchange", serves(|it| matches!(it, Destination::Exchange(_)))),
         ("usage", serves(|it| matches!(it, Destination::Usage(_)))),
         ("decide_only", serves(|it| matches!(it, Destination::DecideOnly))),

@@ -16,6 +16,7 @@ use machine::{Name, Registry, View, Wall, resource::Kind};
 use policy::Outlook;
 use resources::{
     compile::{Compiled, CompiledRoute},
+    document::Route,
     route::{conditions::ConditionOutcome, guards::RouteGuard, spellings::Respelling},
     table::RouteMatch,
 };
@@ -29,7 +30,7 @@ use std::{
 /// Maximum steps of the search. A step compares two patterns, and costs on the order of 10 nanoseconds.
 const STEPS_MAX: usize = 60_000_000;
 /// The steps of deriving the samples of two patterns, or of deciding one sample before and after.
-const SAMPLE_STEPS: usize = 100;
+const SAMPLE_STEPS: usize = 200;
 /// Maximum evaluations of a statement to name the consumers that gain moved requests.
 const EVALUATIONS_MAX: usize = 500_000;
 
@@ -337,7 +338,7 @@ impl<'c> MoveSearch<'c> {
 fn edited<'c>(before: &Compiled, changed: &BTreeMap<&'c Name, RouteVersions<'_>>) -> BTreeSet<&'c Name> {
     let settings = |route: &Arc<CompiledRoute>| {
         let defaults = (route.cuts_on_revoke, route.serves_isolated, route.isolated_max, route.body_bytes_max);
-        (route.revision(), route.respelling, defaults)
+        (route.respelling, defaults)
     };
     let forwarding = LazyCell::new(|| {
         let routes = before.routes.iter().filter(|route| matches!(route.upstream, Ok(Some(_))));
@@ -345,12 +346,28 @@ fn edited<'c>(before: &Compiled, changed: &BTreeMap<&'c Name, RouteVersions<'_>>
     });
     let mut sharing = BTreeMap::new();
     let is_edited = |&(_, &[old, new]): &(&&Name, &RouteVersions<'_>)| {
-        let Some((old, new)) = old.zip(new).filter(|(old, new)| settings(old) == settings(new)) else { return true };
+        let versions = old.zip(new).filter(|(old, new)| settings(old) == settings(new) && routes_alike(old, new));
+        let Some((old, new)) = versions else { return true };
         let own = receivers(old);
         let shares = || forwarding.iter().any(|(theirs, other)| *theirs != own && !other.forwards_apart_from(old));
         own != receivers(new) && *sharing.entry(own.clone()).or_insert_with(shares)
     };
     changed.iter().filter(is_edited).map(|(name, _)| *name).collect()
+}
+
+/// Whether two versions of a route differ at most in fields that neither select nor guard a request.
+fn routes_alike(old: &CompiledRoute, new: &CompiledRoute) -> bool {
+    let is = new.written();
+    let with_those_fields = || Route {
+        compress: is.compress.clone(),
+        errors: is.errors.clone(),
+        deprecated: is.deprecated.clone(),
+        keep_request_id: is.keep_request_id,
+        response_timeout: is.response_timeout,
+        priority: is.priority,
+        ..old.written().clone()
+    };
+    old.revision() == new.revision() || with_those_fields() == *is
 }
 
 /// The upstreams that get a route's requests, with their revisions.

@@ -245,6 +245,7 @@ fn what_requests_gain_beside_other_routes_gets_a_note() {
             "ann may see values that a mask of the route cards",
         ),
         ("unless_permitted: SEE-CARDS", "unless_roles: [staff]", "ann may see values that a mask of the route cards"),
+        ("mask: [", "mask: [{ fields: [pan], with: last4 }, ", "every caller of the route cards may see values"),
         ("[pan]", "[cvc]", "every caller of the route cards may see values"),
         (
             "policies: off",
@@ -271,6 +272,13 @@ fn a_change_that_gains_nothing_gets_no_note() {
 }
 
 #[test]
+fn other_weights_get_a_note() {
+    let text = NEIGHBOURS.replace("[/health], upstream: v", "[/health], split: { u: 99, v: 1 }");
+    let notes = impact_of(&text, "u: 99, v: 1", "u: 1, v: 99").notes;
+    assert_eq!(notes, ["the change of `split` on the route health was not compared"]);
+}
+
+#[test]
 fn exact_paths_lift_the_policies_from_other_spellings() {
     let text = format!(
         r#"{NEIGHBOURS}  keys: forbid(principal, action, resource) when {{ context.path like "/admin/keys*" }};"#
@@ -280,11 +288,27 @@ fn exact_paths_lift_the_policies_from_other_spellings() {
 }
 
 #[test]
+fn a_changed_schema_gets_a_note() {
+    let text = NEIGHBOURS.replace("policies: off", "policies: off, validate: { body: order }");
+    let text = format!("{text}schemas: {{ order: {{ type: object, required: [id] }} }}");
+    let notes = impact_of(&text, ", required: [id]", "").notes;
+    assert!(notes.iter().any(|note| note.ends_with("order on the route shop was not compared")), "{notes:#?}");
+}
+
+#[test]
 fn a_method_that_no_policy_names_is_compared() {
     let five = Vec::from_iter(METHODS.map(|method| format!(r#"Action::"{method}""#))).join(", ");
     let text = NEIGHBOURS.replace(r#"== Action::"GET""#, &format!("in [{five}]"));
     let differences = impact_of(&text, &format!(" in [{five}]"), "").differences;
     assert!(differences.iter().any(|one| one.route.as_str() == "admin" && one.gains == ["OTHER"]), "{differences:?}");
+}
+
+#[test]
+fn a_consumer_that_leaves_a_route_by_its_conditions_gets_a_note() {
+    let route = "routes:\n  trial: { paths: ['/admin/{*r}'], upstream: v, match: { role: trial } }";
+    let text = NEIGHBOURS.replace("routes:", route).replace("[staff]", "[staff, trial]");
+    let notes = impact_of(&text, "[staff, trial]", "[staff]").notes;
+    assert_eq!(notes, ["ann may move to or from the route trial by its `match`: what that gains was not compared"]);
 }
 
 #[test]

@@ -28,6 +28,13 @@ pub(super) fn of_route(
     let Some(new) = new else { return notes };
     let name = &new.name;
     notes.extend(old.and_then(|old| credentials(old, new)));
+    if let Some(validate) = old.and_then(|old| old.written().validate.as_ref()) {
+        let (kind, document) = validate.description.document();
+        let [was, is] = [scope.before, scope.after].map(|state| state.document(kind, document).map(|it| &it.bytes));
+        notes.extend(
+            (was != is).then(|| format!("the change of the {kind} {document} on the route {name} was not compared")),
+        );
+    }
     let teams = new.written().accept_teams.iter().filter(|team| old.is_none_or(|old| !old.accepts_team(Some(team))));
     notes.extend(teams.map(|team| format!("the callers of the team {team} may gain the route {name}")));
     if !new.authenticate.takes_tokens() {

@@ -157,3 +157,19 @@ async fn a_caller_without_a_credential_gets_few_readings_listed() {
     scene.expect(false, 400, many).await;
     scene.expect(false, 200, "/free/a%2Fb//c;d").await;
 }
+
+#[tokio::test]
+async fn a_weaker_mask_in_front_does_not_stand_for_a_full_one() {
+    for (masks, status) in
+        [("{ fields: [card], with: last4 }, FULL", 403), ("FULL, { fields: [card], with: last4 }", 200)]
+    {
+        let routes = format!(
+            "  all: {{ paths: ['/{{*rest}}'], OPEN, mask: [{masks}] }}
+  cards: {{ paths: [/cards], OPEN, mask: [FULL] }}"
+        );
+        Neighbours::start(&routes.replace("FULL", "{ fields: [card] }"), "")
+            .await
+            .expect(false, status, "/Cards")
+            .await;
+    }
+}

@@ -2,6 +2,7 @@
 //! path is ambiguous, it fetches a tool's result, or the routes changed while it waited.
 
 use super::{CompiledRoute, HeaderChanges, Route};
+use crate::document::Mask;
 use machine::Name;
 
 /// One way in which a route can be stricter than another.
@@ -131,6 +132,7 @@ impl CompiledRoute {
             && changes(&own.headers.always, &headers.always)
             // Policies may lift a mask on one route and not on the other.
             && mask.iter().all(|mask| mask.unless_permitted.is_none() && own.mask.contains(mask))
+            && !Mask::are_overtaken(mask, &own.mask)
             && (validate.is_none() || own.validate == *validate)
             && (firewall.is_none() || own.firewall == *firewall)
             && charges(&own.limits, limits)

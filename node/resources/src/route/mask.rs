@@ -57,6 +57,30 @@ pub struct Mask {
 }
 
 impl Mask {
+    /// Whether this mask replaces all that `other` does, in the same way.
+    #[must_use]
+    pub fn hides_all_of(&self, other: &Self) -> bool {
+        let (own, theirs) = (&self.rule, &other.rule);
+        own.with == theirs.with
+            && theirs.fields.iter().all(|it| own.fields.contains(it))
+            && theirs.find.iter().all(|it| own.find.contains(it))
+            && theirs.headers.iter().all(|it| own.headers.contains(it))
+    }
+
+    /// Whether `others` have a mask that tells something about a value, such as `last4`, in front of one of `masks`. The
+    /// first mask that selects a value applies.
+    #[must_use]
+    pub fn are_overtaken(masks: &[Self], others: &[Self]) -> bool {
+        let mut telling = others.iter().enumerate().filter(|(_, it)| !matches!(it.rule.with, Replacement::Text(_)));
+        telling.any(|(index, weak)| {
+            masks.iter().enumerate().any(|(place, mask)| {
+                mask.rule.with != weak.rule.with
+                    && !masks.iter().take(place).any(|earlier| earlier == weak)
+                    && !others.iter().take(index).any(|earlier| earlier.hides_all_of(mask))
+            })
+        })
+    }
+
     /// The default replacement for a masked value.
     pub const DEFAULT: &str = "***";
 }
