@@ -31,6 +31,8 @@ struct WatchScene {
     has_default_route: bool,
     /// Whether a client without a key keeps calling the route.
     has_stranger: bool,
+    /// Whether a quiet route to the same upstream gets one 404 after the change.
+    has_stray_error: bool,
 }
 
 #[test]
@@ -50,8 +52,15 @@ impl WatchScene {
         let mix = |number: u64| (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(23);
         let mut edits = Vec::from_iter((0..).zip(EDITS).filter(|(_, it)| !matches!(it.effect, EditEffect::Omitted(_))));
         edits.sort_by_key(|(place, _)| mix(*place));
-        let [edits_neighbour, has_default_route, has_stranger] = [20, 21, 22].map(|bit| mix(seed) >> bit & 1 == 1);
-        Self { edit: edits[seed as usize % edits.len()].1, edits_neighbour, has_default_route, has_stranger }
+        let [edits_neighbour, has_default_route, has_stranger, has_stray_error] =
+            [20, 21, 22, 23].map(|bit| mix(seed) >> bit & 1 == 1);
+        Self {
+            edit: edits[seed as usize % edits.len()].1,
+            edits_neighbour,
+            has_default_route,
+            has_stranger,
+            has_stray_error,
+        }
     }
 
     fn run(&self) -> Result<(), String> {
@@ -82,7 +91,11 @@ impl WatchScene {
         let ran = thread::scope(|scope| {
             let watch = scope.spawn(|| ctl.run_file("apply", &after, &["--watch", time]));
             while !watch.is_finished() {
-                last_failure = round().err().or(last_failure.take());
+                let failure = round().err();
+                if self.has_stray_error && failure.is_some() && last_failure.is_none() {
+                    Wire::new(&site.node.gateway, None).ask_once(request("GET /favicon.ico", "")).expect("a response");
+                }
+                last_failure = failure.or(last_failure.take());
                 thread::sleep(PAUSE);
             }
             watch.join().unwrap()
@@ -149,6 +162,9 @@ impl WatchScene {
         });
         if self.has_default_route {
             file["routes"]["default"] = open("/{*rest}", 404);
+        }
+        if self.has_stray_error {
+            file["routes"]["quiet"] = json!({ "paths": ["/favicon.ico"], "upstream": "api", "authenticate": ["none"] });
         }
         if is_changed && self.edits_neighbour {
             file["routes"]["near"]["respond"]["body"] = "edited".into();

@@ -20,7 +20,7 @@ use proto::admin::{
     WriteOptions,
 };
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
@@ -313,6 +313,14 @@ impl TrafficWatch {
     /// `after` has the requests of `time`.
     fn watched(&self, touched: &[TouchedRoute], after: &CountsByRoute, time: Duration) -> Vec<WatchedRoute> {
         let [recent, ..] = &self.before.counts;
+        let mut heirs = BTreeMap::<&String, Vec<&String>>::new();
+        for one in touched {
+            one.predecessors.iter().for_each(|from| heirs.entry(from).or_default().push(&one.route));
+        }
+        let relatives = |route: &String, predecessors: &[String]| {
+            let others = predecessors.iter().filter_map(|from| heirs.get(from)).flatten().copied();
+            pooled(after, BTreeSet::from_iter(others.chain(predecessors).filter(|other| *other != route)))
+        };
         let watched = touched.iter().map(|TouchedRoute { route, causes, predecessors, controls }| WatchedRoute {
             name: route.clone(),
             causes: causes.clone(),
@@ -320,6 +328,7 @@ impl TrafficWatch {
             lead_ins: time.div_duration_f64(self.before.lead_in),
             after: pooled(after, [route]),
             controls: [recent, after].map(|all| pooled(all, controls)),
+            relatives: relatives(route, predecessors),
         });
         watched.collect()
     }

@@ -102,11 +102,31 @@ fn an_outage_or_a_revocation_is_not_blamed_on_the_change() {
     assert_says(&ran, 0, "the change did not make more of them fail");
 
     let ran = apply_while(&ctl, "--watch 2s", &edited("response_timeout: 9s"), || status.store(500, Relaxed));
-    assert_says(&ran, 0, "the change did not make more of them fail");
+    assert!(ran.code == 0 && !ran.stdout.contains("did not make more of them fail"), "{ran}");
 
     // The upstream was failing before, and no route is untouched.
     let both = file.replace("upstream: up", "upstream: up, response_timeout: 8s");
     assert_says(&typed(&ctl, "apply --watch 2s", &both), 0, "the change did not make more of them fail");
+}
+
+#[test]
+fn a_role_that_leads_to_a_broken_route_does_not_pass_beside_another_edit() {
+    let (cluster, closed) = (Cluster::start(1), free_port());
+    let file = |roles: &str, body: &str| {
+        format!(
+            "consumers: {{ acme: {{ roles: [{roles}] }} }}
+routes:
+  stable: {{ paths: [/orders], respond: {{ status: 200 }}, policies: off }}
+  canary: {{ paths: [/orders], match: {{ role: beta }}, upstream: closed, policies: off }}
+  other: {{ paths: [/other], respond: {{ body: {body} }}, authenticate: [none] }}
+upstreams: {{ closed: {{ targets: ['http://127.0.0.1:{closed}'] }} }}"
+        )
+    };
+    let ctl = cluster.ctl();
+    ctl.apply(&file("user", "old"));
+    let _load = traffic(cluster.node(1), &[get("/orders").key(&key(&ctl, "acme")), get("/other")]);
+    let ran = ctl.run_file("apply", &file("beta", "new"), &["--watch", "3s"]);
+    assert!(ran.stdout.contains("\"verdict\"") && !ran.stdout.contains("\"passed\""), "{ran}");
 }
 
 #[test]

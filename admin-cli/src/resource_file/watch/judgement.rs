@@ -52,6 +52,8 @@ pub struct WatchedRoute {
     pub after: WatchedCounts,
     /// The requests of untouched routes with the same upstream: in those five minutes, and since the change.
     pub controls: [WatchedCounts; 2],
+    /// The requests since the change of its predecessors, and of their other heirs.
+    pub relatives: WatchedCounts,
 }
 
 /// What the counts show.
@@ -102,7 +104,7 @@ pub fn judge(routes: &[WatchedRoute]) -> TrafficVerdict {
     let routes: Vec<WatchedRoute> = routes.iter().map(WatchedRoute::counted).collect();
     let blamed = routes.iter().filter_map(|route| {
         let found = route.clearest(|cause| route.causes.iter().any(|one| one == cause))?;
-        (!route.has_only_added_failures(&found)).then_some(found)
+        (!route.has_only_added_failures(&found) && !route.has_inherited(&found.1.cause)).then_some(found)
     });
     let broken = clear_among(blamed.collect());
     if !broken.is_empty() {
@@ -160,16 +162,20 @@ impl WatchedRoute {
     fn counted(&self) -> Self {
         let mut route = self.clone();
         let reads_other_credentials = self.causes.iter().any(|cause| cause == CREDENTIAL);
-        for counts in route.before.iter_mut().chain(&mut route.controls).chain([&mut route.after]) {
+        for counts in route.before.iter_mut().chain(&mut route.controls).chain([&mut route.after, &mut route.relatives])
+        {
             counts.0.retain(|cause, _| !WITHDRAWN.contains(&cause.as_str()));
             counts.0.retain(|cause, _| cause != CREDENTIAL || reads_other_credentials);
         }
         // Errors that the other routes had all along are no outage.
-        let share = |counts: &WatchedCounts| counts.share(counts.of_all(|cause| OF_UPSTREAM.contains(&cause)));
+        let errors = |counts: &WatchedCounts| counts.of_all(|cause| OF_UPSTREAM.contains(&cause));
+        let share = |counts: &WatchedCounts| counts.share(errors(counts));
         let ([longest, ..], [controls_before, controls]) = (&route.before, &route.controls);
-        if (share(controls) - share(controls_before)) * 2.0 >= (share(&route.after) - share(longest)).max(MARGIN) {
-            let errors: u64 = OF_UPSTREAM.iter().filter_map(|cause| route.after.0.remove(*cause)).sum();
-            *route.after.0.entry(SERVED.to_owned()).or_default() += errors;
+        if errors(controls) >= DOUBTED_MIN
+            && (share(controls) - share(controls_before)) * 2.0 >= (share(&route.after) - share(longest)).max(MARGIN)
+        {
+            // A scanner's 404s on those routes look the same, so the errors remain a doubt.
+            route.causes.retain(|cause| !OF_UPSTREAM.contains(&cause.as_str()));
         }
         route
     }
@@ -233,6 +239,17 @@ impl WatchedRoute {
         // A client that retries turns one lost request into several failures.
         let excess = real(evidence.failed) - evidence.expected;
         excess > 0.0 && served * 2.0 >= expected && (expected - served) * 4.0 < excess
+    }
+
+    /// Whether the route has only taken over requests that failed before, so that it and its relatives fail as usual.
+    fn has_inherited(&self, cause: &str) -> bool {
+        let [longest, ..] = &self.before;
+        let mut together = self.clone();
+        together.after.add(&self.relatives);
+        let excess = |route: &Self| {
+            route.evidence(&route.before, |one| one == cause).map_or(0.0, |(it, _)| real(it.failed) - it.expected)
+        };
+        longest.of(cause) >= FAILED_MIN && excess(&together).max(0.0) * 2.0 < excess(self)
     }
 
     /// The failures of a route that was healthy directly before the change. Earlier failures, or too few requests, can
@@ -351,6 +368,7 @@ pub mod tests {
             lead_ins: 5.0,
             after: counts(after),
             controls: <[&str; 2]>::from(controls.split_once('>').unwrap_or(("", controls))).map(counts),
+            relatives: WatchedCounts::default(),
         }
     }
 
@@ -409,7 +427,8 @@ pub mod tests {
                 "doubtful",
             ),
             ("repaired, and broken again", &["served=20 upstream=900", "served=20"], "upstream=100", "", "doubtful"),
-            ("untouched routes fail too", &["served=100"], "upstream=100", "served=2 upstream=8", "unharmed"),
+            ("untouched routes fail too", &["served=100"], "upstream=100", "served=2 upstream=8", "doubtful"),
+            ("a stray error there is no outage", &["served=100"], "upstream=100", "upstream=1", "broken"),
             ("an outage excuses no typo", &["served=100"], "no-route=100", "upstream=10", "broken"),
             ("too few failures", &["served=100"], "no-route=4", "", "too little"),
             ("no baseline", &["served=4"], "upstream=100", "", "too little"),
@@ -448,6 +467,14 @@ pub mod tests {
         for (after, is_told) in [("forbidden=100", true), ("served=100 forbidden=100", false), ("upstream=100", false)]
         {
             assert_eq!(route(&["served=900", "served=20"], after, "").side_effect().is_some(), is_told, "{after}");
+        }
+    }
+
+    #[test]
+    fn a_route_that_takes_over_routine_failures_is_not_blamed() {
+        for (relatives, expected) in [("served=40", "doubtful"), ("served=20 upstream=20", "broken")] {
+            let heir = route(&["served=200 upstream=100", "served=8 upstream=4"], "upstream=20", "");
+            assert_eq!(verdict(&[WatchedRoute { relatives: counts(relatives), ..heir }]), expected, "{relatives}");
         }
     }
 

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     compile::{Compiled, CompiledRoute},
-    document::Resource,
+    document::{Resource, Route},
     route::mcp::OTHER_TOOLS,
 };
 use imbl::{OrdMap, ordmap::DiffItem};
@@ -119,7 +119,30 @@ pub fn watched_routes(before: (&Registry, &Compiled), after: (&Registry, &Compil
             exposure.causes.extend(edits_certificate.then_some(FailureCause::NoRoute));
         }
     }
+    for (from, to) in moves_of_consumers(before.0, after) {
+        exposed.entry(from.clone()).or_default();
+        exposed.entry(to).or_default().predecessors.insert(from);
+    }
     exposed
+}
+
+/// The routes from and to which the requests of edited consumers move, because they meet other conditions.
+fn moves_of_consumers(before: &Registry, (after, compiled): (&Registry, &Compiled)) -> BTreeSet<(Name, Name)> {
+    let edited = changed_keys(&before.consumers, &after.consumers);
+    let edited = Vec::from_iter(edited.filter_map(|name| before.consumers.get(name).zip(after.consumers.get(name))));
+    let mut moves = BTreeSet::new();
+    for route in compiled.routes.iter() {
+        let Some(conditions) = route.conditions().filter(|it| it.read_caller()) else { continue };
+        let met = edited.iter().map(|(was, is)| (conditions.may_choose(was), conditions.may_choose(is)));
+        for (_, enters) in BTreeSet::from_iter(met.filter(|(was, is)| was != is)) {
+            let plain = Route { conditions: None, ..route.written().clone() };
+            for next in takers(&compiled.table, &plain).into_iter().filter_map(|at| compiled.routes.get(at)) {
+                let (own, next) = (route.name.clone(), next.name.clone());
+                moves.insert(if enters { (next, own) } else { (own, next) });
+            }
+        }
+    }
+    moves
 }
 
 /// Whether two states differ only in documents that act through the routes that use them.
