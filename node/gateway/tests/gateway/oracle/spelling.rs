@@ -159,6 +159,8 @@ impl Letter {
                     _ => format!("{query}&x=1;version={rival}"),
                 };
             }
+            // After a final slash, there is no last segment to twist.
+            Mention::Path if self.path.ends_with('/') => {}
             Mention::Path => {
                 let (start, last) = self.path.rsplit_once('/').unwrap();
                 let layers = "25".repeat(if intent.cost == 7 { LAYERS } else { 1 });
