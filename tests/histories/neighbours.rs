@@ -95,10 +95,13 @@ fn run(seed: u64) -> Result<Vec<&'static str>, String> {
                     routes.entry(key).or_insert_with(|| world.route_of(key)).clone()
                 });
                 let notes = list(&preview, "access_notes").iter().filter_map(Value::as_str);
-                let moves = notes.clone().any(|it| it.contains("may move to or from") && names_caller(it, probe));
+                let is_uncompared = notes.clone().any(|it| {
+                    (it.contains("may move to or from") && names_caller(it, probe))
+                        || (it.starts_with("other spellings") && route != named && it.contains(&named))
+                });
                 let mut notes = notes.filter(|note| note.contains(&format!("route {route}")));
                 let is_announced = match gain {
-                    _ if moves => true,
+                    _ if is_uncompared => true,
                     "upstream" => notes.any(|it| it.contains(&format!("the upstream {}", text(new, "upstream")))),
                     "mask" => notes.any(|it| it.contains("mask") && names_caller(it, probe)),
                     // A request in another spelling also needs the route that names its path.
