@@ -443,7 +443,7 @@ fn only_a_terminal_shows_the_progress_of_a_watch() {
         let path = cluster.node(1).config().with_file_name("watched.yaml");
         std::fs::write(&path, file(&format!("/{format}"))).unwrap();
         let [program, context, path] =
-            [&programs::quoratectl(), ctl.context(), &path].map(|it| it.display().to_string());
+            [programs::quoratectl(), ctl.context(), &path].map(|it| it.display().to_string());
         let line = format!("{program} --context {context} -o {format} apply -f {path} --watch 100ms");
         let output = std::process::Command::new(&script).args(["-qc", &line, "/dev/null"]).output().unwrap();
         let shown = String::from_utf8(output.stdout).unwrap();
