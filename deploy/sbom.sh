@@ -1,9 +1,9 @@
 #!/bin/sh
 # Prints the bill of materials of both programs: every crate that is linked into them, as CycloneDX 1.5.
-#   deploy/sbom.sh >quorate.cdx.json
+#   deploy/sbom.sh [FURTHER_PROGRAM] >quorate.cdx.json
 set -eu
 cd "$(dirname "$0")/.."
-cargo tree --locked --package quorate --package quoratectl --edges normal --prefix none --no-dedupe --format '{p}|{l}' |
+cargo tree --locked --package quorate --package quoratectl ${1:+--package "$1"} --edges normal --prefix none --no-dedupe --format '{p}|{l}' |
   sort -u |
   jq --raw-input --null-input '{
     bomFormat: "CycloneDX", specVersion: "1.5", version: 1,

@@ -9,13 +9,15 @@ use protox::prost_reflect::prost_types::FileDescriptorProto;
 use std::{env, fs, path::Path};
 
 /// Messages that `quoratectl -o json` prints unchanged. Others contain timestamps, which it formats as dates.
-const PRINTED: [&str; 12] = [
+const PRINTED: [&str; 14] = [
     "AccessChange",
     "FenceNode",
     "HealthProblem",
     "HealthReply",
     "LimitUse",
+    "ListenerStatus",
     "NodeClock",
+    "NodeListener",
     "NodeStatus",
     "Outstanding",
     "Place",
@@ -50,6 +52,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin/v1/upstreams.proto",
         "admin/v1/traffic.proto",
         "admin/v1/firewall.proto",
+        "admin/v1/listeners.proto",
         "admin/v1/requests.proto",
         "admin/v1/console.proto",
         "peer/v1/peer.proto",
@@ -98,6 +101,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".quorate.admin.v1.Outstanding.free_in_ms",
         r#"#[serde(skip_serializing_if = "Option::is_none")]"#,
     );
+    // `cluster status` prints it with the nodes.
+    builder = builder.field_attribute(".quorate.admin.v1.HealthReply.encryption", "#[serde(skip)]");
     for message in PRINTED {
         builder = builder.type_attribute(format!(".quorate.admin.v1.{message}"), "#[derive(serde::Serialize)]");
     }

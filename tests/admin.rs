@@ -2,6 +2,7 @@
 
 mod admin_api;
 mod admin_flow;
+pub mod admin_log;
 mod audit;
 mod bad_input;
 mod command_line;

@@ -5,6 +5,7 @@ mod edits;
 mod exact;
 mod records;
 mod restore;
+mod stops;
 mod stripe;
 mod who_pays;
 

@@ -18,7 +18,7 @@ use std::{
 const LINES_MAX: usize = 700;
 
 /// What a crate must not depend on, by the manifest: each foreign world is known by one crate.
-const NEVER: [(&str, &[&str]); 28] = [
+const NEVER: [(&str, &[&str]); 29] = [
     (
         "raft/machine",
         &[
@@ -42,6 +42,7 @@ const NEVER: [(&str, &[&str]); 28] = [
     ("node/firewall", &["machine", "tokio", "hyper", "tracing", "clap", "clock"]),
     ("node/gateway", &["raft", "openraft", "sled", "tonic", "proto", "storage", "cedar-policy", "clap"]),
     ("node/import", &["tokio", "hyper", "raft", "gateway", "access", "proto", "quorate"]),
+    ("node/kubernetes", &["kube", "k8s-openapi", "tokio", "hyper", "raft", "proto", "clap"]),
     ("node/masking", &["machine", "tokio", "hyper", "clap"]),
     ("node/pki", &["gateway", "resources", "access", "storage", "openraft", "clap"]),
     ("node/validation", &["machine", "tokio", "hyper", "clap"]),
@@ -56,7 +57,7 @@ const NEVER: [(&str, &[&str]); 28] = [
 ];
 
 /// Words that the sources of a folder must not hold, with the files that may all the same.
-const BANNED: [(&str, &[&str], &str, &[&str]); 4] = [
+const BANNED: [(&str, &[&str], &str, &[&str]); 7] = [
     (
         "raft/machine/src",
         &["HashMap", "HashSet", "f32", "f64", "std::time", "std::thread", "std::fs", "std::net", "std::env"],
@@ -64,10 +65,28 @@ const BANNED: [(&str, &[&str], &str, &[&str]); 4] = [
         &[],
     ),
     (
+        "raft/machine/src/usage_ledger",
+        &["legacy::", "Counted", "CountedAccount"],
+        "the older ways of counting stay behind the door of `account`",
+        &["account.rs", "restore.rs", "legacy", "legacy.rs"],
+    ),
+    (
         "raft/src",
         &["openraft::"],
         "openraft's types live behind adapt, types and the codec's forms of them",
         &["adapt", "adapt.rs", "types.rs", "form.rs"],
+    ),
+    (
+        "node",
+        &["lookup_host", "to_socket_addrs", "hickory_resolver"],
+        "names are looked up in `resolver` alone",
+        &["resolver"],
+    ),
+    (
+        "node/src",
+        &["Permissions", "fs::write", "File::create"],
+        "a file in a data directory is written through `PrivateFiles`, which encrypts it",
+        &["dev", "init.rs", "migrate.rs", "order.rs"],
     ),
     ("node/src", &["openraft::", "sled::"], "node knows neither by name", &[]),
     ("node", &["clock_gettime", "SystemTime::now"], "clocks are read in `clock` alone", &["clock"]),
@@ -208,6 +227,25 @@ fn both_programs_share_their_compiled_dependencies() {
             same.is_empty() || same.contains(&line),
             "add the difference to node/shared-features: {line}, {same:?}"
         );
+    }
+}
+
+/// Cargo unifies features among the packages of one command, so the controller needs a command of its own.
+#[test]
+fn the_default_and_the_shipped_programs_are_built_without_the_controller() {
+    let tree = |selection: &str| {
+        let line = format!("tree --offline --edges normal,build --prefix none --format {{p}}|{{f}} {selection}");
+        let output = Command::new(env!("CARGO")).args(line.split_whitespace()).current_dir(root()).output();
+        String::from_utf8(output.expect("cargo runs").stdout).expect("UTF-8")
+    };
+    let has_kube = |tree: &str| tree.lines().any(|line| line.starts_with("kube v") || line.starts_with("k8s-openapi"));
+    let shipped = tree("-p quorate -p quoratectl");
+    assert!(has_kube(&tree("-p quorate-controller")) && shipped.contains("tokio v") && !has_kube(&shipped));
+    assert_eq!(tree(""), shipped, "`cargo run` must select only these two");
+    for file in ["README.md", "docs/building.md", "deploy/pgo/build.sh"] {
+        let text = fs::read_to_string(root().join(file)).expect("a file").replace("\\\n", "");
+        let is_shared = |line: &&str| line.contains("cargo ") && line.contains("quoratectl");
+        assert_eq!(text.lines().filter(is_shared).find(|line| line.contains("quorate-controller")), None, "{file}");
     }
 }
 

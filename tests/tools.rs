@@ -11,3 +11,4 @@ pub mod packages;
 mod suites;
 mod telemetry;
 mod terraform;
+mod vault;

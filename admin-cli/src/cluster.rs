@@ -89,9 +89,18 @@ struct StatusData {
     pending_features: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     admins_end: Option<String>,
-    nodes: Vec<NodeStatus>,
+    nodes: Vec<NodeStatusData>,
     #[serde(skip_serializing_if = "Option::is_none")]
     problems: Option<Vec<HealthProblem>>,
+}
+
+#[derive(Serialize)]
+struct NodeStatusData {
+    #[serde(flatten)]
+    status: NodeStatus,
+    /// Absent if no node is encrypted, or this one has not responded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encryption_key_ids: Option<Vec<String>>,
 }
 
 async fn status(session: &Session) -> Result<CommandOutput, Failure> {
@@ -145,6 +154,14 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         let delays = |node: &NodeStatus| [node.round_trip_us, node.sync_us].map(|us| us.map_or("-".into(), delay_text));
         rows.iter_mut().zip(&reply.nodes).for_each(|(row, node)| row.extend(delays(node)));
     }
+    let encryption = health.as_ref().map_or(&[][..], |health| &health.encryption);
+    let key_ids =
+        |node: &NodeStatus| encryption.iter().find(|one| one.node == node.name).map(|one| one.key_ids.clone());
+    if !encryption.is_empty() {
+        columns.push("KEYS");
+        let text = |ids: Vec<String>| if ids.is_empty() { "none".into() } else { ids.join(",") };
+        rows.iter_mut().zip(&reply.nodes).for_each(|(row, node)| row.push(key_ids(node).map_or("-".into(), text)));
+    }
     notices.extend(members::zone_with_most_votes(reply.nodes.iter().map(|node| (&*node.role, &*node.zone))));
     let mut problems = health.as_ref().map(|health| health.problems.clone()).unwrap_or_default();
     if problems.iter().any(|problem| problem.kind() == Some(HealthCode::NoLeader)) {
@@ -187,7 +204,9 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         feature_level_max: reply.feature_level_max,
         pending_features: reply.pending_features,
         admins_end: moment::text(reply.admins_end_ms),
-        nodes: reply.nodes,
+        nodes: Vec::from_iter(
+            reply.nodes.into_iter().map(|status| NodeStatusData { encryption_key_ids: key_ids(&status), status }),
+        ),
         problems: health.map(|health| health.problems),
     };
     Ok(CommandOutput::new(data, blocks).with_notices(notices))
@@ -344,7 +363,8 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
         [] => String::new(),
         features => format!("This enables: {}. ", features.join("; ")),
     };
-    session.confirm(&format!("{pending}After this, no node can be downgraded to a lower feature level. Continue?"))?;
+    let question = format!("{pending}After this, no node can be downgraded to a lower feature level. Continue?");
+    session.confirm_after(upgrade_waits_for(&status.nodes), &question)?;
     let reply = session
         .client
         .write("quoratectl cluster status", async |channel, write| {

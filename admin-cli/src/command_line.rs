@@ -2,6 +2,7 @@
 
 mod consumers;
 mod files;
+mod help;
 mod history;
 mod keys;
 mod limits;
@@ -11,6 +12,7 @@ mod requests;
 mod routes;
 mod suspensions;
 mod usage;
+mod verbs;
 
 pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
 pub use files::{Apply, Diff, OwnerArgs, ResourceFiles, Validate, VariableArgs};
@@ -25,14 +27,28 @@ pub use requests::RequestsVerb;
 pub use routes::RoutesVerb;
 pub use suspensions::AddSuspension;
 pub use usage::{CorrectRecord, RecordsQuery, UsageVerb};
+pub use verbs::meant;
 
 use crate::render::Format;
 use crate::{audit_chain, duration, moment};
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+
+/// The command tree, with its order and its aliases.
+pub fn definition() -> Command {
+    help::ordered(verbs::with_aliases(CommandLine::command()))
+}
+
+/// Parses the arguments of the program. Only a line that ends in help or an error pays for rendering the groups.
+pub fn parse(arguments: Vec<OsString>) -> Result<CommandLine, clap::Error> {
+    let matches = definition().try_get_matches_from(&arguments);
+    let matches = matches.or_else(|_| help::grouped(definition()).try_get_matches_from(arguments))?;
+    CommandLine::from_arg_matches(&matches).map_err(|error| error.format(&mut definition()))
+}
 
 /// Manage a Quorate cluster. Any node accepts any command.
 #[derive(Debug, Parser)]
@@ -53,11 +69,12 @@ pub struct CommandLine {
 }
 
 const EXIT_CODES: &str = "\
-Exit codes: 0 success, 1 rejected by the cluster, 2 usage error, 3 no leader or unreachable,
-4 permission denied, 5 conflict (revision mismatch, already exists).
-Destructive commands ask for confirmation only on a terminal.
-Without a terminal, `apply --prune` requires --yes to delete most of the resources.
-So do `rollback` and `apply --prune --owner` to delete consumers with valid keys.";
+Exit codes: 0 success, 1 rejected by the cluster, 2 usage error,
+3 no leader or unreachable, 4 permission denied,
+5 conflict (revision mismatch, already exists).
+Destructive commands ask for confirmation only on a terminal. Without one,
+`apply --prune` requires --yes to delete most of the resources. So do `rollback`
+and `apply --prune --owner` to delete consumers with valid keys.";
 
 /// Options for every command.
 #[derive(Args, Debug)]
@@ -162,6 +179,9 @@ pub enum AdminCommand {
     /// Manage callers that are suspended after too many rejected requests.
     #[command(subcommand)]
     Suspensions(SuspensionsVerb),
+    /// Manage the further ports on which nodes accept requests.
+    #[command(subcommand)]
+    Listeners(ListenersVerb),
     /// Manage the territories of teams.
     #[command(subcommand)]
     Teams(ResourceVerb),
@@ -353,6 +373,16 @@ pub enum UpstreamsVerb {
     },
 }
 
+/// `listeners`.
+#[derive(Debug, Subcommand)]
+pub enum ListenersVerb {
+    /// The subcommands that all resource kinds share.
+    #[command(flatten)]
+    Resource(ResourceVerb),
+    /// Show whether each node has opened each listener.
+    Status,
+}
+
 /// `secrets`.
 #[derive(Debug, Subcommand)]
 pub enum SecretsVerb {
@@ -456,6 +486,9 @@ pub struct Explain {
     /// Tool that the request calls, for routes with `mcp`.
     #[arg(long, value_name = "NAME")]
     pub tool: Option<String>,
+    /// Listener on which the request arrives. [default: the ports of the node's settings]
+    #[arg(long, value_name = "NAME")]
+    pub listener: Option<String>,
     /// HTTP method of the request.
     pub method: String,
     /// URL or path of the request.
@@ -533,11 +566,10 @@ pub struct AuditPolicy {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_definition_is_consistent() {
-        CommandLine::command().debug_assert();
+        definition().debug_assert();
     }
 
     #[test]

@@ -131,7 +131,7 @@ async fn list(session: &Session, page: ConsumerPage) -> Result<CommandOutput, Fa
         request.after = found.last().map(|last| last.name.clone()).unwrap_or_default();
     }
     let more = (!request.after.is_empty()).then(|| format!("note: continue with --after {}", request.after));
-    Ok(resources::listed(KindArg::Consumer, found, wide)?.with_notices(more))
+    Ok(resources::listed(session, KindArg::Consumer, found, wide)?.with_notices(more))
 }
 
 /// A consumer in the form that a list of any resources has.

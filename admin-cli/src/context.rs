@@ -288,6 +288,11 @@ fn contexts_dir() -> Option<PathBuf> {
     Some(home.join("contexts"))
 }
 
+/// The names that `--context` accepts.
+pub fn known_names() -> Vec<String> {
+    contexts_dir().map(|dir| names(&dir)).unwrap_or_default()
+}
+
 /// Resolves a context to its file. A value that contains a slash or ends in `.toml` is a path; anything else is a name.
 fn find(chosen: Option<&str>, dir: Option<&Path>) -> Result<PathBuf, Failure> {
     if let Some(chosen) = chosen.filter(|chosen| !chosen.is_empty()) {

@@ -40,15 +40,15 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
     };
     let (key, token) = (credential(explain.key.as_deref())?, credential(explain.token.as_deref())?);
     session.client.restart();
-    let Explain { key_id, method, url, certificate, client, headers, tool, .. } = explain;
-    let tool = tool.unwrap_or_default();
+    let Explain { key_id, method, url, certificate, client, headers, tool, listener, .. } = explain;
+    let (tool, listener) = (tool.unwrap_or_default(), listener.unwrap_or_default());
     let client = client.map(|client| client.to_string()).unwrap_or_default();
     let certificate = match &certificate {
         Some(file) => file::read_text(file, CERTIFICATE_BYTES_MAX)?.0,
         None => String::new(),
     };
     let key_id = crate::keys::resolve(session, &key_id.unwrap_or_default()).await?;
-    let request = ExplainRequest { key, key_id, method, url, token, certificate, client, headers, tool };
+    let request = ExplainRequest { key, key_id, method, url, token, certificate, client, headers, tool, listener };
     let call = async |channel| ResourcesClient::new(channel).explain(request.clone()).await;
     let reply = session.client.read(call).await?;
     let named = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());

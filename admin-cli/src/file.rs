@@ -3,7 +3,7 @@
 use crate::exit::Failure;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// Reads a text file, or standard input for `-`. Fails above `bytes_max`. Returns the text and the file's name for
@@ -23,10 +23,14 @@ pub fn read_text(path: &Path, bytes_max: u64) -> Result<(String, String), Failur
 }
 
 /// Replaces a file atomically: writes a temporary file, syncs it and renames it. A symbolic link is followed, not
-/// replaced.
+/// replaced. The file keeps its owner if root replaces it, as it does with the context in a node's data directory.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let aside = StagedFile::create(&target, mode)?;
+    if let Ok(old) = fs::metadata(&target) {
+        // Other users may not give a file away, and own the new one as before.
+        let _ = std::os::unix::fs::fchown(&aside.file, Some(old.uid()), Some(old.gid()));
+    }
     aside.write(bytes)?;
     aside.publish()
 }

@@ -3,7 +3,7 @@
 
 use crate::client::NOT_VOUCHED;
 use crate::exit::{Exit, Failure};
-use crate::render::{Block, CommandOutput};
+use crate::render::{Block, CommandOutput, Tone};
 use crate::renewal;
 use crate::session::Session;
 use proto::admin::{HealthProblem, HealthReply, HealthRequest, StatusRequest, cluster_client::ClusterClient};
@@ -26,7 +26,8 @@ pub async fn run(session: &Session) -> Result<CommandOutput, Failure> {
         session.printer.answer(&CommandOutput::new(health, vec![Block::Text(text)]))?;
         return Err(failure);
     }
-    let blocks = [Block::Text(format!("The cluster is {}.", health.state))].into_iter().chain(block(&health.problems));
+    let verdict = (Tone::of_state(&health.state), format!("The cluster is {}.", health.state));
+    let blocks = [Block::Lines(vec![verdict])].into_iter().chain(block(&health.problems));
     let output = CommandOutput::new(health.clone(), blocks.collect());
     let Some(worst) = health.problems.first() else { return Ok(output) };
     session.printer.answer(&output)?;
@@ -53,10 +54,12 @@ pub async fn ask(session: &Session, is_unproved: bool) -> Result<Option<HealthRe
 /// The problems for people, with each remedy once; `None` if there are none.
 pub fn block(problems: &[HealthProblem]) -> Option<Block> {
     let lines = problems.chunk_by(|one, next| one.remedy == next.remedy).flat_map(|alike| {
-        let line = |one: &HealthProblem| format!("{} ({}): {}\n", one.severity, one.code, one.message);
-        alike.iter().map(line).chain(alike.first().map(|one| format!("  remedy: {}\n", one.remedy)))
+        let line = |one: &HealthProblem| {
+            (Tone::of_state(&one.severity), format!("{} ({}): {}", one.severity, one.code, one.message))
+        };
+        alike.iter().map(line).chain(alike.first().map(|one| (Tone::Plain, format!("  remedy: {}", one.remedy))))
     });
-    (!problems.is_empty()).then(|| Block::Text(lines.collect()))
+    (!problems.is_empty()).then(|| Block::Lines(lines.collect()))
 }
 
 async fn verdict(session: &Session) -> Result<HealthReply, Failure> {

@@ -2,7 +2,7 @@
 //! `resource_file.rs`, which also formats a rollback's preview and result.
 
 use crate::command_line::{HistoryQuery, Rollback};
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use crate::{client, moment, resource_file};
@@ -44,16 +44,21 @@ pub fn history(channel: Channel) -> HistoryClient<Channel> {
 
 /// Lists revisions, or shows one whole.
 pub async fn show(session: &Session, query: HistoryQuery) -> Result<CommandOutput, Failure> {
-    let HistoryQuery { kind, name, revision, before, limit, brief } = query;
+    let HistoryQuery { kind, name, revision, before, limit, brief, no_sign_ups } = query;
     if let Some(revision) = revision {
         let data = RevisionData::from(whole(session, revision).await?);
         let people = data.blocks();
         return Ok(CommandOutput::new(data, people));
     }
     let (kind, name) = (kind.unwrap_or_default(), name.unwrap_or_default());
-    let request =
-        ListHistoryRequest { kind, name, before: before.unwrap_or(0), limit, brief, without_consumers: false };
+    let (before, without_sign_ups) = (before.unwrap_or(0), no_sign_ups);
+    let request = ListHistoryRequest { kind, name, before, limit, brief, without_consumers: false, without_sign_ups };
     let reply = session.client.read(async |channel| history(channel).list(request.clone()).await).await?;
+    if no_sign_ups && !reply.without_sign_ups {
+        let message = "the node runs an earlier release, which cannot leave out sign-ups";
+        let hint = "name an upgraded node with --endpoint, or select one kind, such as `quoratectl history route`";
+        return Err(Failure::new(Exit::Refused, "unsupported", message, hint));
+    }
     let data = HistoryData {
         revisions: reply.revisions.into_iter().map(RevisionData::from).collect(),
         next_before: present(reply.next_before),

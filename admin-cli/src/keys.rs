@@ -3,6 +3,7 @@
 mod csv;
 mod export;
 mod import;
+mod listing;
 mod renew;
 mod users;
 mod uses;
@@ -291,23 +292,8 @@ async fn list(session: &Session, request: ListKeysRequest, limit: usize) -> Resu
         return Err(too_old("--unused-for"));
     }
     let found: Vec<KeyData> = keys.into_iter().map(KeyData::from).collect();
-    let rows = found
-        .iter()
-        .map(|key| {
-            vec![
-                key.id.clone(),
-                key.consumer.clone(),
-                key.state.clone(),
-                key.name.clone(),
-                key.scopes.join(","),
-                key.created_at.clone().unwrap_or_else(|| "-".into()),
-                key.expires_at.clone().unwrap_or_else(|| "never".into()),
-                key.last_used_on.clone().unwrap_or_else(|| "-".into()),
-            ]
-        })
-        .collect();
-    let columns = vec!["ID", "CONSUMER", "STATE", "NAME", "SCOPES", "CREATED", "EXPIRES", "LAST USED"];
-    Ok(CommandOutput::new(found, vec![Block::Table(columns, rows, "no keys")]).with_notices(notices))
+    let people = if session.printer.is_for_terminal() { listing::by_state(&found) } else { listing::by_id(&found) };
+    Ok(CommandOutput::new(found, people).with_notices(notices))
 }
 
 async fn show(session: &Session, id: String) -> Result<CommandOutput, Failure> {

@@ -23,7 +23,8 @@ pub async fn run(session: &Session, verb: MembersVerb) -> Result<CommandOutput, 
         }
         MembersVerb::Remove(LosingVote { member, force }) => {
             if session.asks() {
-                session.confirm(&format!("Remove {} from the cluster?", described(session, &member.member).await?))?;
+                let (node, warning) = described(session, &member.member).await?;
+                session.confirm_after(warning, &format!("Remove {node} from the cluster?"))?;
             }
             change(session, &member, MemberChange::Remove { force }).await
         }
@@ -58,7 +59,7 @@ async fn replace(session: &Session, replace: &Replace) -> Result<CommandOutput, 
         return Err(Failure::new(Exit::Refused, "running", message, "to replace it, stop it first"));
     }
     if session.asks() {
-        session.confirm(&format!("Replace {}? It must not be started again.", described(session, wanted).await?))?;
+        session.confirm(&format!("Replace {}? It must not be started again.", described(session, wanted).await?.0))?;
     }
     let learner = role(&node.role, &node.standing) == "learner";
     let token = join_tokens::create(session, &NewJoinToken { learner, nodes: None, expires: replace.expires }).await?;
@@ -138,12 +139,19 @@ pub async fn number(session: &Session, node: &str) -> Result<u64, Failure> {
     })
 }
 
-/// Describes a node for the confirmation prompt, so that the user removes the right one.
-async fn described(session: &Session, member: &str) -> Result<String, Failure> {
+/// Describes a node for the confirmation prompt, so that the user removes the right one. Also warns if the cluster then
+/// survives no failure.
+async fn described(session: &Session, member: &str) -> Result<(String, Option<String>), Failure> {
     let status = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
     let nodes = session.client.read(status).await?.nodes;
     let node = nodes.iter().find(|node| node.id.to_string() == member || node.name == member);
-    Ok(node.map_or_else(
+    let may_vote = |node: &&NodeStatus| matches!(role(&node.role, &node.standing), "leader" | "voter" | "spare");
+    let left = nodes.iter().filter(may_vote).count().saturating_sub(1);
+    let warning = node.filter(may_vote).filter(|_| (1..3).contains(&left)).map(|_| match left {
+        1 => "only one node that may vote remains: the cluster stops if it fails".to_owned(),
+        _ => "only two nodes that may vote remain: the cluster stops if one of them fails".to_owned(),
+    });
+    let text = node.map_or_else(
         || format!("node {member}"),
         |node| {
             let state = if node.reachable { "running" } else { "not reachable" };
@@ -152,7 +160,8 @@ async fn described(session: &Session, member: &str) -> Result<String, Failure> {
             let advice = if leaves_gap { "; no spare can take its vote, so join its replacement first" } else { "" };
             format!("{} ({}, {}, {state}{advice})", node.name, node.address, role(&node.role, &node.standing))
         },
-    ))
+    );
+    Ok((text, warning))
 }
 
 #[derive(Clone, Copy)]

@@ -61,7 +61,7 @@ pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<CommandOutput
         }
         OperatorsVerb::List => list(session).await,
         OperatorsVerb::Revoke { name } => {
-            session.confirm(&format!("Revoke operator {name}?"))?;
+            session.confirm_after(revoke::warnings(session, &name).await, &format!("Revoke operator {name}?"))?;
             revoke::run(session, &name).await
         }
     }

@@ -43,6 +43,9 @@ struct Case {
     /// The MCP tool that the request calls.
     #[serde(default)]
     tool: String,
+    /// The listener on which the request arrives.
+    #[serde(default)]
+    listener: String,
     expect: ExpectedDecision,
     /// A policy that must be among the deciding policies.
     policy: Option<String>,
@@ -141,6 +144,7 @@ impl Case {
             url: self.url.clone(),
             client: self.ip.clone(),
             tool: self.tool.clone(),
+            listener: self.listener.clone(),
             headers: self.headers.iter().map(|(name, value)| format!("{name}: {value}")).collect(),
         }
     }

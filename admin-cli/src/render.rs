@@ -1,4 +1,10 @@
 //! Prints all command output: as a table for people, or as JSON or YAML for programs. The commands decide the content.
+//! Only a terminal gets colours and fitted tables, because scripts read the tables that go into a pipe.
+
+mod fit;
+mod terminal;
+
+pub use terminal::Tone;
 
 use crate::exit::Failure;
 use clap::ValueEnum;
@@ -7,6 +13,7 @@ use proto::admin::Place;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
+use terminal::Terminal;
 use units::text::is_deceptive;
 
 /// A longer cell does not widen its column in a [`Block::Ragged`].
@@ -37,6 +44,8 @@ pub struct CommandOutput {
 pub enum Block {
     /// Plain lines of text.
     Text(String),
+    /// Lines that have a colour on a terminal.
+    Lines(Vec<(Tone, String)>),
     /// A table: column names, rows, and the text that is printed instead if there are no rows.
     Table(Vec<&'static str>, Vec<Vec<String>>, &'static str),
     /// A table in which a long cell is printed whole, but moves only the rest of its own row.
@@ -123,6 +132,12 @@ impl CommandOutput {
         Ok(text)
     }
 
+    /// The text for people on a terminal.
+    fn shown(&self, terminal: Terminal) -> String {
+        let blocks: Vec<String> = self.people.iter().map(|block| block.shown(terminal)).collect();
+        blocks.join("\n")
+    }
+
     /// Formats one item of a stream: a line of text, a line of JSON, or a YAML document.
     fn item(&self, format: Format) -> Result<String, Failure> {
         Ok(match format {
@@ -137,6 +152,7 @@ impl Block {
     fn text(&self) -> String {
         match self {
             Self::Text(text) => ended(&harmless(text)),
+            Self::Lines(lines) => lines.iter().map(|(_, line)| format!("{}\n", harmless(line))).collect(),
             Self::Table(_, rows, empty) | Self::Ragged(_, rows, empty) if rows.is_empty() => ended(empty),
             Self::Ragged(columns, rows, _) => ragged(columns, rows),
             Self::Table(columns, rows, _) => {
@@ -150,6 +166,24 @@ impl Block {
                 table.add_rows(pairs.iter().map(|(name, value)| [format!("{name}:"), one_line(value)]));
                 laid_out(&table)
             }
+        }
+    }
+
+    /// INVARIANT: only the escape sequences of colours are control characters, because the result is printed as it is
+    /// (`text_cannot_bring_its_own_colours`).
+    fn shown(&self, terminal: Terminal) -> String {
+        let is_short = |cell: &String| cell.len() <= fit::CELL_BYTES_MAX;
+        match self {
+            Self::Lines(lines) => {
+                lines.iter().map(|(tone, line)| format!("{}\n", terminal.paint(*tone, &harmless(line)))).collect()
+            }
+            Self::Table(columns, rows, _) | Self::Ragged(columns, rows, _)
+                if !rows.is_empty() && rows.iter().flatten().all(is_short) =>
+            {
+                fit::table(terminal, columns, rows)
+            }
+            Self::Pairs(pairs) if pairs.iter().all(|(_, value)| is_short(value)) => fit::pairs(terminal, pairs),
+            _ => self.text(),
         }
     }
 }
@@ -176,9 +210,17 @@ impl Printer {
         self.format == Format::Table || io::stderr().is_terminal()
     }
 
+    /// Whether the result goes to a terminal as tables, which no script reads.
+    pub fn is_for_terminal(&self) -> bool {
+        self.terminal().is_some()
+    }
+
     /// Prints the result of a command.
     pub fn answer(&self, answer: &CommandOutput) -> Result<(), Failure> {
-        out(&answer.text(self.format)?)?;
+        match self.terminal() {
+            Some(terminal) => write_out(&answer.shown(terminal))?,
+            None => out(&answer.text(self.format)?)?,
+        }
         self.notices(answer);
         Ok(())
     }
@@ -198,12 +240,17 @@ impl Printer {
         err(&ended(&harmless(text)));
     }
 
-    /// Replaces the line that shows a person how far a command is. An empty text removes it. Pipes and programs get
-    /// nothing.
+    /// Replaces the line that shows a person how far a command is. An empty text removes it. It prints nothing unless
+    /// [`Self::has_progress_line`].
     pub fn progress(&self, text: &str) {
-        if self.format == Format::Table && io::stdout().is_terminal() && io::stderr().is_terminal() {
+        if self.has_progress_line() {
             err(&format!("\r\x1b[K{}", one_line(text)));
         }
+    }
+
+    /// Whether standard error is a terminal on which a line can be replaced.
+    pub fn has_progress_line(&self) -> bool {
+        io::stderr().is_terminal() && terminal::understands_escapes()
     }
 
     /// Prints a yes/no prompt without a newline.
@@ -214,6 +261,10 @@ impl Printer {
     /// Prints why the command failed.
     pub fn failure(&self, failure: &Failure) {
         err(&failure_text(failure, self.format));
+    }
+
+    fn terminal(&self) -> Option<Terminal> {
+        (self.format == Format::Table).then(Terminal::of_stdout).flatten()
     }
 
     fn notices(&self, answer: &CommandOutput) {
@@ -339,10 +390,14 @@ fn unprintable(error: &dyn std::error::Error) -> Failure {
 }
 
 fn out(text: &str) -> Result<(), Failure> {
-    let mut stdout = io::stdout().lock();
     // JSON, YAML and scripts are data, so they must reach a file or a pipe unchanged.
-    let shown = if stdout.is_terminal() { Cow::Owned(harmless(text)) } else { Cow::Borrowed(text) };
-    match stdout.write_all(shown.as_bytes()).and_then(|()| stdout.flush()) {
+    let shown = if io::stdout().is_terminal() { Cow::Owned(harmless(text)) } else { Cow::Borrowed(text) };
+    write_out(&shown)
+}
+
+fn write_out(text: &str) -> Result<(), Failure> {
+    let mut stdout = io::stdout().lock();
+    match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Ok(()) => Ok(()),
         // The reader closed the pipe, as in `quoratectl … | head`. This is not a failure.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
@@ -409,6 +464,21 @@ mod tests {
         assert_eq!(answer.text(Format::Table).unwrap(), "X\na\u{fffd}[2Jb c\n\n\u{fffd}ok\n");
         // Bidirectional and zero-width characters can reorder a table or make two names look the same.
         assert_eq!(harmless("a\u{202e}b\u{2066}c\u{200b}d\u{feff}e\u{e0041}é\u{5d0}"), "a�b�c�d�e�é\u{5d0}");
+    }
+
+    #[test]
+    fn text_cannot_bring_its_own_colours() {
+        let text = || "\u{1b}[2J\u{9b}1m\r\u{1e}".to_owned();
+        let blocks = vec![
+            Block::Text(text()),
+            Block::Lines(vec![(Tone::Bad, text())]),
+            Block::Table(vec!["STATE"], vec![vec![text()]], ""),
+            Block::Ragged(vec!["STATE"], vec![vec![text().repeat(9_000)]], ""),
+            Block::Pairs(vec![("state", text())]),
+        ];
+        let shown = CommandOutput::new((), blocks).shown(Terminal { width: 80, has_colours: true });
+        let rest = ["\u{1b}[31m", "\u{1b}[1m", "\u{1b}[0m", "\n"].iter().fold(shown, |rest, own| rest.replace(own, ""));
+        assert!(!rest.contains(char::is_control) && rest.matches("[2J").count() == 9_004, "{rest:?}");
     }
 
     #[test]

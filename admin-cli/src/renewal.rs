@@ -18,24 +18,30 @@ const EXPECTED_RENEWAL_REJECTIONS: [&str; 4] = ["fixed_end", "signed_outside", "
 
 /// Renews the certificate if it is due. On failure it prints a warning, and the next command retries.
 pub async fn renew_if_due(session: &Session) {
+    if let Err(warning) = try_renew_if_due(session).await {
+        session.printer.notice(&format!("warning: {warning}"));
+    }
+}
+
+/// Like [`renew_if_due`], but returns the warning.
+pub async fn try_renew_if_due(session: &Session) -> Result<(), String> {
     let Some((not_before_ms, not_after_ms)) = session.context.certificates.first().and_then(|der| validity(der)) else {
-        return;
+        return Ok(());
     };
     if !is_due(not_before_ms, not_after_ms, moment::now_ms()) {
-        return;
+        return Ok(());
     }
     let renewed = tokio::time::timeout(TIMEOUT, renew(session)).await.unwrap_or_else(|_| {
         let message = format!("no response within {}", duration::text(duration::millis(TIMEOUT)));
         Err(Failure::new(Exit::Unreachable, "timed_out", message, ""))
     });
-    if let Err(failure) = renewed
-        && !EXPECTED_RENEWAL_REJECTIONS.contains(&failure.kind.as_str())
-    {
-        session.printer.notice(&format!(
-            "warning: this operator's certificate expires {} and was not renewed: {}",
+    match renewed {
+        Err(failure) if !EXPECTED_RENEWAL_REJECTIONS.contains(&failure.kind.as_str()) => Err(format!(
+            "this operator's certificate expires {} and was not renewed: {}",
             moment::text_or(not_after_ms, "never"),
             failure.message
-        ));
+        )),
+        _ => Ok(()),
     }
 }
 

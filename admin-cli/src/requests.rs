@@ -1,21 +1,24 @@
 //! `quoratectl requests`: why a recent request failed, and the latest failures. The nodes supply the words.
 
+mod summary;
+
 use crate::client::ANSWER_BYTES_MAX;
 use crate::command_line::RequestsVerb;
 use crate::exit::{Exit, Failure};
 use crate::keys::too_old;
 use crate::moment;
-use crate::render::{Block, CommandOutput};
+use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use proto::admin::requests_client::RequestsClient;
 use proto::admin::{FailedRequest, FailuresReply, ListFailuresRequest, NodeFailureRecord, ShowFailureRequest};
+use proto::failures::{LISTED_MAX, parse_statuses};
 use serde_json::{Value, json};
+use std::io::{self, IsTerminal};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 /// Runs a `requests` subcommand.
 pub async fn run(session: &Session, verb: RequestsVerb) -> Result<CommandOutput, Failure> {
-    let client = |channel| RequestsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
     match verb {
         RequestsVerb::Show { request_id, consumer } => {
             let request = ShowFailureRequest { request_id, consumer: consumer.unwrap_or_default() };
@@ -29,23 +32,62 @@ pub async fn run(session: &Session, verb: RequestsVerb) -> Result<CommandOutput,
             });
             Ok(output(&reply, blocks, "select with --consumer").with_notices(shared).with_notices(notice))
         }
-        RequestsVerb::List { route, consumer, slow, limit } => {
+        RequestsVerb::List { route, consumer, status, summary, slow, limit } => {
             let (route, consumer) = (route.unwrap_or_default(), consumer.unwrap_or_default());
-            let request = ListFailuresRequest { route, consumer, limit, slow };
-            let (reply, notice) = search(session, async |channel| client(channel).list(request.clone()).await).await?;
+            // People get the summary below the list, where it stays in view. Scripts get only what they ask for.
+            let is_read = session.printer.format() == Format::Table && io::stdout().is_terminal();
+            let summarize = summary || (is_read && !slow);
+            let request = ListFailuresRequest { route, consumer, limit, slow, status: status.join(","), summarize };
+            let (reply, notices) = list(session, request).await?;
             if slow && !reply.has_slow {
                 return Err(too_old("--slow"));
             }
-            let (last, none) = if slow {
-                ("DURATION", "no recent request was slow")
-            } else {
-                ("REASON", "no recent request has failed")
+            let (last, none) = match (slow, status.is_empty()) {
+                (true, true) => ("DURATION", "no recent request was slow"),
+                (true, false) => ("DURATION", "no recent request was slow with such a status"),
+                (false, true) => ("REASON", "no recent request has failed"),
+                (false, false) => ("REASON", "no recent request has failed with such a status"),
             };
+            if summary {
+                return Ok(summary::output(&reply, none).with_notices(notices));
+            }
             let columns = vec!["TIME", "REQUEST ID", "NODE", "ROUTE", "CALLER", "STATUS", last];
-            let table = Block::Table(columns, reply.requests.iter().map(|one| row(one, slow)).collect(), none);
-            Ok(output(&reply, vec![table], "select with --route or --consumer, or raise --limit").with_notices(notice))
+            let mut blocks =
+                vec![Block::Table(columns, reply.requests.iter().map(|one| row(one, slow)).collect(), none)];
+            blocks.extend(summary::below_list(&reply));
+            Ok(output(&reply, blocks, "select with --status, --route or --consumer, or raise --limit")
+                .with_notices(notices))
         }
     }
+}
+
+fn client(channel: Channel) -> RequestsClient<Channel> {
+    RequestsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
+/// Gets a list and its warnings. Selects and groups the requests here if the node runs a release that cannot.
+async fn list(session: &Session, request: ListFailuresRequest) -> Result<(FailuresReply, Vec<String>), Failure> {
+    let statuses = parse_statuses(&request.status).map_err(|error| Failure::usage(format!("--status {error}"), ""))?;
+    let ask = async |limit| {
+        let request = ListFailuresRequest { limit, ..request.clone() };
+        search(session, async |channel| client(channel).list(request.clone()).await).await
+    };
+    let (mut reply, notice) = ask(request.limit).await?;
+    let mut notices = Vec::from_iter(notice);
+    if reply.has_selection || (statuses.is_empty() && !request.summarize) {
+        return Ok((reply, notices));
+    }
+    if reply.omitted > 0 && request.limit < LISTED_MAX {
+        session.client.restart();
+        reply = ask(LISTED_MAX).await?.0;
+    }
+    if !reply.select(&statuses, request.summarize) {
+        notices.push(format!(
+            "warning: the node that was asked runs an earlier release, so only the latest {LISTED_MAX} entries were searched"
+        ));
+    }
+    reply.limit(request.limit);
+    Ok((reply, notices))
 }
 
 /// Makes the call. Without a majority, it accepts a node that cannot prove its membership, and returns a warning.
@@ -106,6 +148,13 @@ fn not_found(nodes: &[NodeFailureRecord]) -> Failure {
 
 /// The output with its notices. `narrow` says how to see the requests that were left out.
 fn output(reply: &FailuresReply, blocks: Vec<Block>, narrow: &str) -> CommandOutput {
+    let requests: Vec<Value> = reply.requests.iter().map(data).collect();
+    CommandOutput::new(json!({ "requests": requests, "omitted": reply.omitted, "nodes": nodes(reply) }), blocks)
+        .with_notices(node_warnings(reply))
+        .with_notices((reply.omitted > 0).then(|| format!("{} more not shown: {narrow}", reply.omitted)))
+}
+
+fn nodes(reply: &FailuresReply) -> Vec<Value> {
     let node = |node: &NodeFailureRecord| {
         json!({
             "node": node.node,
@@ -115,12 +164,12 @@ fn output(reply: &FailuresReply, blocks: Vec<Block>, narrow: &str) -> CommandOut
             "oldest": moment::text(node.oldest_ms),
         })
     };
-    let requests: Vec<Value> = reply.requests.iter().map(data).collect();
-    let nodes: Vec<Value> = reply.nodes.iter().map(node).collect();
+    reply.nodes.iter().map(node).collect()
+}
+
+fn node_warnings(reply: &FailuresReply) -> impl Iterator<Item = String> {
     let missing = reply.nodes.iter().filter(|node| !node.problem.is_empty());
-    CommandOutput::new(json!({ "requests": requests, "omitted": reply.omitted, "nodes": nodes }), blocks)
-        .with_notices(missing.map(|node| format!("warning: {} {}", node.name, node.summary)))
-        .with_notices((reply.omitted > 0).then(|| format!("{} more not shown: {narrow}", reply.omitted)))
+    missing.map(|node| format!("warning: {} {}", node.name, node.summary))
 }
 
 fn data(request: &FailedRequest) -> Value {
@@ -152,6 +201,7 @@ fn data(request: &FailedRequest) -> Value {
         "stage": request.stage,
         "problem": known(&request.problem),
         "reason": request.reason,
+        "detail": known(&request.detail),
         "cause": request.cause,
         "remedy": request.remedy,
         "command": known(&request.command),
@@ -183,6 +233,7 @@ fn details(request: &FailedRequest) -> Block {
         ("Status", status(request)),
         ("Stage", request.stage.clone()),
         ("Reason", request.reason.clone()),
+        ("Detail", request.detail.clone()),
         ("Limit", limit.name),
         ("Limit subject", limit.subject.join(",")),
         ("Firewall rules", rules.join(", ")),

@@ -10,7 +10,7 @@ use crate::command_line::{Apply, Diff, OwnerArgs, ResourceFiles, Validate, Varia
 use crate::exit::{Exit, Failure};
 use crate::file;
 use crate::history::history;
-use crate::render::{Block, CommandOutput, Format, place_text};
+use crate::render::{Block, CommandOutput, Format, Tone, place_text};
 use crate::resources::resources;
 use crate::session::Session;
 use crate::written::Written;
@@ -67,12 +67,13 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
     // The user agrees to the deletions at this revision. At a later one, the same files can delete other resources.
     let mut shown_revision = None;
     if apply.prune && session.asks() {
-        let planned = ask(session, ApplyRequest { dry_run: true, ..request.clone() }).await?;
+        let planned =
+            ask(session, ApplyRequest { dry_run: true, deletions_agreed: u64::MAX, ..request.clone() }).await?;
         shown_revision = planned.result.map(|result| result.revision);
         let gone: Vec<ResourceChange> =
             planned.changes.into_iter().filter(|change| change.action == "delete").collect();
         if !gone.is_empty() {
-            session.confirm(&question(&gone))?;
+            session.confirm_after(planned.warnings.iter().map(place_text), &question(&gone))?;
             deletions_agreed = u64::try_from(gone.len()).unwrap_or(u64::MAX);
         }
     }
@@ -347,7 +348,9 @@ pub fn shown(reply: ApplyReply) -> Result<CommandOutput, Failure> {
 
 /// One change, with its diff.
 pub fn change_block(change: &ResourceChange) -> Block {
-    Block::Text(format!("{} {} {}\n{}", change.action, change.kind, change.name, change.diff))
+    let heading = (Tone::Heading, format!("{} {} {}", change.action, change.kind, change.name));
+    let diff = change.diff.split_terminator('\n').map(|line| (Tone::of_diff(line), line.to_owned()));
+    Block::Lines([heading].into_iter().chain(diff).collect())
 }
 
 /// Formats one line for each route that a consumer gains or loses.

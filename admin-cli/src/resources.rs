@@ -14,8 +14,10 @@ use serde::Serialize;
 use serde_json::Value;
 use tonic::transport::Channel;
 
-/// Longer table cells are truncated.
+/// Longer table cells are truncated in a pipe.
 const CELL_CHARS_MAX: usize = 60;
+/// On a terminal, a cell wraps, and ends after the word or item that reaches this length.
+const WRAPPED_CHARS_MAX: usize = 200;
 
 /// A column's heading, and the function that makes its cell from a specification.
 type WideColumn = (&'static str, fn(&Value) -> String);
@@ -45,9 +47,27 @@ pub enum KindArg {
     Certificate,
     /// A team's territory.
     Team,
+    /// A further port.
+    Listener,
 }
 
 impl KindArg {
+    /// Every kind.
+    pub const ALL: [Self; 12] = [
+        Self::Consumer,
+        Self::Route,
+        Self::Upstream,
+        Self::Limit,
+        Self::Policy,
+        Self::Issuer,
+        Self::Schema,
+        Self::Api,
+        Self::Suspension,
+        Self::Certificate,
+        Self::Team,
+        Self::Listener,
+    ];
+
     /// The kind's name in the admin API.
     pub fn name(self) -> &'static str {
         match self {
@@ -62,6 +82,7 @@ impl KindArg {
             Self::Suspension => "suspension",
             Self::Certificate => "certificate",
             Self::Team => "team",
+            Self::Listener => "listener",
         }
     }
 
@@ -79,6 +100,7 @@ impl KindArg {
             Self::Suspension => "suspensions",
             Self::Certificate => "certificates",
             Self::Team => "teams",
+            Self::Listener => "listeners",
         }
     }
 
@@ -105,7 +127,15 @@ impl KindArg {
             Self::Policy => &[],
             Self::Schema => &[("TITLE", "title", "-")],
             Self::Api => &[("OPENAPI", "openapi", "-")],
-            Self::Suspension => &[("AFTER", "after", "-"), ("OF", "of", "-"), ("PER", "per", "-"), ("FOR", "for", "-")],
+            Self::Suspension => &[
+                ("AFTER", "after", "-"),
+                ("OF", "of", "-"),
+                ("PER", "per", "-"),
+                ("FOR", "for", "-"),
+                ("STATUSES", "statuses", "-"),
+                ("MODE", "mode", "enforce"),
+            ],
+            Self::Listener => &[("PORT", "port", "-"), ("TLS", "tls", "false")],
             Self::Issuer => &[("ISSUER", "issuer", "-")],
             Self::Team => &[
                 ("HOSTS", "hosts", "-"),
@@ -163,7 +193,8 @@ pub async fn run(session: &Session, kind: KindArg, verb: ResourceVerb) -> Result
                     Some(1) => " and its API key, which cannot be restored".into(),
                     Some(keys) => format!(" and its {keys} API keys, which cannot be restored"),
                 };
-                session.confirm(&format!("Delete {} {name}{keys}?", kind.name()))?;
+                let warnings = crate::confirm::deletion_warnings(session, kind.name(), &name).await;
+                session.confirm_after(warnings, &format!("Delete {} {name}{keys}?", kind.name()))?;
             }
             delete(session, kind, name).await
         }
@@ -206,10 +237,10 @@ impl CertificateData {
     }
 
     /// Label and value pairs for tables.
-    fn pairs(&self) -> Vec<(&'static str, String)> {
+    fn pairs(&self, is_for_terminal: bool) -> Vec<(&'static str, String)> {
         let or_none = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         vec![
-            ("names", cell(Some(&self.names.clone().into()), "-")),
+            ("names", shortened(self.names.join(","), is_for_terminal)),
             ("from", if self.ordered { "acme" } else { "upload" }.to_owned()),
             ("expires", or_none(&self.not_after)),
             ("problem", or_none(&self.problem)),
@@ -242,18 +273,24 @@ impl ResourceData {
 pub async fn list(session: &Session, kind: KindArg, wide: bool) -> Result<CommandOutput, Failure> {
     let request = ListResourcesRequest { kind: kind.name().into() };
     let reply = session.client.read(async |channel| resources(channel).list(request.clone()).await).await?;
-    listed(kind, reply.resources, wide)
+    listed(session, kind, reply.resources, wide)
 }
 
 /// The output of `list`. It has a column for owners only if a resource has one.
-pub fn listed(kind: KindArg, resources: Vec<ResourceInfo>, wide: bool) -> Result<CommandOutput, Failure> {
+pub fn listed(
+    session: &Session,
+    kind: KindArg,
+    resources: Vec<ResourceInfo>,
+    wide: bool,
+) -> Result<CommandOutput, Failure> {
     let found = resources
         .into_iter()
         .map(|info| ResourceData::new(kind, info))
         .collect::<Result<Vec<ResourceData>, Failure>>()?;
     let has_owners = found.iter().any(|resource| resource.owner.is_some());
     let added = added_columns(kind, found.iter().map(|resource| &resource.spec), wide);
-    let rows = found.iter().map(|resource| row(kind, resource, has_owners, &added)).collect();
+    let is_for_terminal = session.printer.is_for_terminal();
+    let rows = found.iter().map(|resource| row(kind, resource, has_owners, &added, is_for_terminal)).collect();
     let mut columns = vec!["NAME"];
     if kind == KindArg::Consumer {
         columns.extend(["ENABLED", "KEYS"]);
@@ -275,6 +312,7 @@ pub fn listed(kind: KindArg, resources: Vec<ResourceInfo>, wide: bool) -> Result
         KindArg::Schema => "no schemas",
         KindArg::Api => "no APIs",
         KindArg::Team => "no teams",
+        KindArg::Listener => "no listeners other than the ports of the nodes' settings",
         KindArg::Suspension => "no suspension rules",
         KindArg::Certificate => "no certificates other than the nodes' certificate files",
     };
@@ -288,16 +326,23 @@ fn added_columns<'a>(kind: KindArg, mut specs: impl Iterator<Item = &'a Value>, 
     wide.chain(rare.map(|(_, column)| column)).collect()
 }
 
-fn row(kind: KindArg, resource: &ResourceData, has_owners: bool, added: &[WideColumn]) -> Vec<String> {
+fn row(
+    kind: KindArg,
+    resource: &ResourceData,
+    has_owners: bool,
+    added: &[WideColumn],
+    is_for_terminal: bool,
+) -> Vec<String> {
+    let short = |text| shortened(text, is_for_terminal);
     let mut row = vec![resource.name.clone()];
     row.extend(resource.enabled.map(|enabled| if enabled { "yes".to_owned() } else { "no".to_owned() }));
     row.extend(resource.keys.map(|keys| keys.to_string()));
-    let state = resource.certificate.iter().flat_map(CertificateData::pairs);
-    row.extend(state.map(|(_, text)| cell(Some(&text.into()), "-")));
-    row.extend(kind.columns().iter().map(|(_, field, default)| cell(resource.spec.get(field), default)));
+    let state = resource.certificate.iter().flat_map(|certificate| certificate.pairs(is_for_terminal));
+    row.extend(state.map(|(_, text)| short(text)));
+    row.extend(kind.columns().iter().map(|(_, field, default)| short(cell(resource.spec.get(field), default))));
     row.push(resource.revision.to_string());
     row.extend(has_owners.then(|| resource.owner.as_deref().unwrap_or("-").to_owned()));
-    row.extend(added.iter().map(|(_, cell)| cell(&resource.spec)));
+    row.extend(added.iter().map(|(_, cell)| short(cell(&resource.spec))));
     row
 }
 
@@ -338,7 +383,7 @@ fn pairs(map: Option<&Value>, is_shown: impl Fn(&str) -> bool) -> String {
 }
 
 fn cell(value: Option<&Value>, default: &str) -> String {
-    let text = match value {
+    match value {
         None | Some(Value::Null) => default.into(),
         Some(Value::String(text)) => text.clone(),
         Some(Value::Array(items)) => {
@@ -346,7 +391,14 @@ fn cell(value: Option<&Value>, default: &str) -> String {
             items.join(",")
         }
         Some(other) => other.to_string(),
-    };
+    }
+}
+
+fn shortened(text: String, is_for_terminal: bool) -> String {
+    if is_for_terminal {
+        let end = text.char_indices().skip(WRAPPED_CHARS_MAX).find(|(_, letter)| [',', ' '].contains(letter));
+        return end.and_then(|(at, _)| text.get(..=at)).map(|start| format!("{start}…")).unwrap_or(text);
+    }
     if text.chars().count() <= CELL_CHARS_MAX {
         return text;
     }
@@ -371,7 +423,7 @@ async fn get(session: &Session, kind: KindArg, name: String) -> Result<CommandOu
     pairs.extend(resource.owner.clone().map(|owner| ("owner", owner)));
     pairs.extend(resource.enabled.map(|enabled| ("enabled", if enabled { "yes" } else { "no" }.to_owned())));
     pairs.extend(resource.keys.map(|keys| ("keys", keys.to_string())));
-    pairs.extend(resource.certificate.iter().flat_map(CertificateData::pairs));
+    pairs.extend(resource.certificate.iter().flat_map(|one| one.pairs(session.printer.is_for_terminal())));
     let retry_at = resource.certificate.as_ref().and_then(|certificate| certificate.retry_at.clone());
     pairs.extend(retry_at.map(|at| ("retried", at)));
     let spec = match &resource.spec {
@@ -416,6 +468,7 @@ mod tests {
         assert_eq!(cell(None, "-"), "-");
         assert_eq!(cell(Some(&json!(["a", "b"])), "-"), "a,b");
         assert_eq!(cell(Some(&json!({"a": 1})), "-"), "{\"a\":1}");
-        assert_eq!(cell(Some(&json!("é".repeat(99))), "-").chars().count(), CELL_CHARS_MAX);
+        assert_eq!(shortened("é".repeat(99), false).chars().count(), CELL_CHARS_MAX);
+        assert_eq!(shortened("10.0.0.1:8080,".repeat(99), true), format!("{}…", "10.0.0.1:8080,".repeat(15)));
     }
 }

@@ -50,6 +50,14 @@ impl Session {
         Ok(())
     }
 
+    /// Like [`Self::confirm`], after the warnings that may change the user's decision.
+    pub fn confirm_after(&self, warnings: impl IntoIterator<Item = String>, question: &str) -> Result<(), Failure> {
+        if self.asks() {
+            warnings.into_iter().for_each(|warning| self.printer.notice(&format!("warning: {warning}")));
+        }
+        self.confirm(question)
+    }
+
     /// `None` if the cluster has no name, or does not tell it in time. A prompt blocks this thread's runtime, so the
     /// call has a thread of its own.
     fn cluster_name(&self) -> Option<String> {

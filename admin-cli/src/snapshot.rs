@@ -5,6 +5,7 @@ use crate::exit::{Exit, Failure};
 use crate::file::StagedFile;
 use crate::render::{Block, CommandOutput, Format, Printer};
 use crate::session::Session;
+use aws_lc_rs::digest::{Context, SHA256};
 use proto::admin::SaveSnapshotRequest;
 use proto::admin::snapshots_client::SnapshotsClient;
 use serde::Serialize;
@@ -19,6 +20,8 @@ pub async fn save(session: &Session, path: PathBuf) -> Result<CommandOutput, Fai
         file: String,
         bytes: u64,
         elapsed_ms: u64,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        encrypted: bool,
     }
     if path.symlink_metadata().is_ok() {
         return Err(Failure::usage(
@@ -31,7 +34,7 @@ pub async fn save(session: &Session, path: PathBuf) -> Result<CommandOutput, Fai
     let aside = StagedFile::create(&path, 0o600)?;
     let call = async |channel| SnapshotsClient::new(channel).save(SaveSnapshotRequest {}).await;
     let mut pieces = session.client.read(call).await?;
-    let mut bytes = 0u64;
+    let (mut bytes, mut digest, mut announced) = (0u64, Context::new(&SHA256), Vec::new());
     // The timeout applies per chunk, so a snapshot of any size succeeds while data keeps arriving.
     while let Some(piece) = tokio::time::timeout(session.client.timeout(), pieces.message())
         .await
@@ -39,16 +42,22 @@ pub async fn save(session: &Session, path: PathBuf) -> Result<CommandOutput, Fai
         .map_err(|status| broken_off(&session.client.failure(&status).message))?
     {
         aside.write(&piece.data)?;
+        digest.update(&piece.data);
+        announced = piece.encrypted_sha256;
         bytes = bytes.saturating_add(piece.data.len() as u64);
     }
     if bytes == 0 {
         return Err(broken_off("it is empty"));
     }
+    let encrypted = !announced.is_empty();
+    if encrypted && digest.finish().as_ref() != announced {
+        return Err(broken_off("it does not match its checksum"));
+    }
     aside.publish()?;
     let file = path.display().to_string();
     let elapsed_ms = crate::duration::millis(began.elapsed());
-    let text = format!("{file}: {bytes} bytes ({elapsed_ms} ms).");
-    Ok(CommandOutput::new(Data { file, bytes, elapsed_ms }, vec![Block::Text(text)]))
+    let text = format!("{file}: {bytes} bytes{} ({elapsed_ms} ms).", if encrypted { ", encrypted" } else { "" });
+    Ok(CommandOutput::new(Data { file, bytes, elapsed_ms, encrypted }, vec![Block::Text(text)]))
 }
 
 /// Runs `quorate` to inspect a snapshot file and prints its output.
@@ -82,8 +91,8 @@ fn ask_quorate(verb: &[&str], file: &Path) -> Result<Vec<u8>, Failure> {
     if !ran.status.success() {
         let said = String::from_utf8_lossy(&ran.stderr);
         let message = said.trim().trim_start_matches("quorate: ").to_owned();
-        let hint =
-            "restore or keep another backup; if it was saved by a newer release, use the quorate of that release";
+        let hint = "restore or keep another backup; if it was saved by a newer release, use the quorate of that release; if it \
+             is encrypted, name its key file in QUORATE_ENCRYPTION_KEY_FILE";
         return Err(Failure::new(Exit::Refused, "bad_snapshot", message, hint));
     }
     Ok(ran.stdout)

@@ -38,6 +38,8 @@ fn answer(reply: ListSuspensionsReply) -> CommandOutput {
         until: Option<String>,
         /// The node that saw the last rejection.
         node: u64,
+        /// Whether the caller is only listed, and not rejected.
+        shadow: bool,
         #[serde(skip_serializing_if = "String::is_empty")]
         by: String,
         #[serde(skip_serializing_if = "String::is_empty")]
@@ -54,21 +56,25 @@ fn answer(reply: ListSuspensionsReply) -> CommandOutput {
             since: moment::text(one.since_ms),
             until: moment::text(one.until_ms),
             node: one.node,
+            shadow: one.shadow,
             by: one.by,
             reason: one.reason,
         })
         .collect();
     let has_manual = suspensions.iter().any(|one| !one.by.is_empty());
+    let has_shadow = suspensions.iter().any(|one| one.shadow);
     let row = |one: &Data| {
         let (since, until) = (one.since.clone().unwrap_or_default(), one.until.clone().unwrap_or_default());
         let cell = |text: &String| if text.is_empty() { "-".to_owned() } else { text.clone() };
         let mut row = vec![one.id.to_string(), one.kind.clone(), one.caller.clone(), cell(&one.rule), since, until];
         row.extend([&one.by, &one.reason].into_iter().filter(|_| has_manual).map(cell));
+        row.extend(has_shadow.then(|| if one.shadow { "shadow" } else { "enforce" }.to_owned()));
         row
     };
     let rows = suspensions.iter().map(row).collect();
     let mut columns = vec!["ID", "KIND", "CALLER", "RULE", "SINCE", "UNTIL"];
     columns.extend(["BY", "REASON"].into_iter().filter(|_| has_manual));
+    columns.extend(has_shadow.then_some("MODE"));
     CommandOutput::new(suspensions, vec![Block::Table(columns, rows, "no caller is suspended")])
 }
 

@@ -1,6 +1,7 @@
 //! `quoratectl top`: a live view of the cluster in a terminal. This file does the polling. `top/picture.rs` interprets
-//! the responses, `top/frame.rs` lays them out, and `top/screen.rs` drives the terminal.
+//! the responses, `top/frame.rs` and `top/columns.rs` lay them out, and `top/screen.rs` drives the terminal.
 
+mod columns;
 mod frame;
 mod picture;
 mod screen;
@@ -52,7 +53,7 @@ async fn once(session: &Session) -> Result<(), Failure> {
     tokio::time::sleep(ONCE_INTERVAL).await;
     let second = take_sample(session, &mut proved).await?;
     let picture = second.picture(&first);
-    let width = screen::size().map_or(WIDTH, |(width, _)| width);
+    let width = screen::size().filter(|_| io::stdout().is_terminal()).map_or(WIDTH, |(width, _)| width);
     let lines = frame::lines(&picture, usize::from(width), usize::MAX);
     let text = lines.iter().map(|line| format!("{}\n", line.text.trim_end())).collect();
     session.printer.answer(&CommandOutput::new(picture, vec![Block::Text(text)]))

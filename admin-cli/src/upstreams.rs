@@ -2,13 +2,13 @@
 
 use crate::command_line::UpstreamsVerb;
 use crate::exit::Failure;
-use crate::render::{Block, CommandOutput};
+use crate::render::{Block, CommandOutput, one_line};
 use crate::resources::{self, KindArg};
 use crate::session::Session;
 use proto::admin::upstreams_client::UpstreamsClient;
 use proto::admin::{TargetHealth, UpstreamHealthReply, UpstreamHealthRequest, UpstreamLoad};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Runs an `upstreams` subcommand.
@@ -35,9 +35,20 @@ struct SeenData {
     reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     for_ms: Option<u64>,
+    #[serde(flatten, skip_serializing_if = "Option::is_none")]
+    exact: Option<TargetCauseData>,
     /// The upstream's load on this node, if its concurrency is limited.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     load: Option<LoadData>,
+}
+
+/// What a node knows about a failed TLS handshake or name lookup.
+#[derive(Serialize, PartialEq, Eq, PartialOrd, Ord)]
+struct TargetCauseData {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    detail: String,
+    cause: String,
+    remedy: String,
 }
 
 #[derive(Serialize)]
@@ -68,6 +79,7 @@ fn answer(reply: &UpstreamHealthReply, name: Option<&str>) -> CommandOutput {
             state: "unreachable",
             reason: None,
             for_ms: None,
+            exact: None,
             load: None,
         }));
         seen.sort_by_key(|seen| seen.node);
@@ -78,6 +90,12 @@ fn answer(reply: &UpstreamHealthReply, name: Option<&str>) -> CommandOutput {
     });
     let table = Block::Table(vec!["UPSTREAM", "TARGET", "STATE", "SEEN BY"], rows.collect(), "no targets");
     let mut blocks = vec![table];
+    for ((upstream, target), seen) in &targets {
+        for exact in seen.iter().filter_map(|seen| seen.exact.as_ref()).collect::<BTreeSet<_>>() {
+            let [cause, remedy] = [&exact.cause, &exact.remedy].map(|text| one_line(text));
+            blocks.push(Block::Text(format!("{upstream}, {target}:\n  {cause}\n  {remedy}")));
+        }
+    }
     let loads = load_rows(reply, name);
     if !loads.is_empty() {
         let columns = vec!["UPSTREAM", "NODE", "MAX REQUESTS", "IN FLIGHT", "REJECTED"];
@@ -109,6 +127,11 @@ fn seen(node: u64, target: &TargetHealth, load: Option<&UpstreamLoad>) -> SeenDa
         state: if is_away { "passed_over" } else { "well" },
         reason: is_away.then(|| target.reason.clone()),
         for_ms: is_away.then_some(target.away_ms),
+        exact: (!target.cause.is_empty()).then(|| TargetCauseData {
+            detail: target.detail.clone(),
+            cause: target.cause.clone(),
+            remedy: target.remedy.clone(),
+        }),
         load: load.map(|load| LoadData {
             requests_max: load.requests_max,
             in_flight: load.in_flight,

@@ -600,9 +600,11 @@ async fn a_snapshot_is_saved_completely_or_not_at_all() {
     assert_eq!(ran.code, 2);
     assert!(ran.stderr.contains("already exists"), "{}", ran.stderr);
 
-    let node = bench.node([Act::BreakOff]).await;
-    let ran = bench.run(&format!("snapshot save b.snapshot --endpoint {} -o json", node.address)).await;
-    assert_eq!((ran.code, &ran.error()["type"]), (3, &"broken_off".into()));
+    for act in [Act::BreakOff, Act::WrongDigest] {
+        let node = bench.node([act]).await;
+        let ran = bench.run(&format!("snapshot save b.snapshot --endpoint {} -o json", node.address)).await;
+        assert_eq!((ran.code, &ran.error()["type"]), (3, &"broken_off".into()));
+    }
     let left: Vec<_> = std::fs::read_dir(bench.dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert!(!left.iter().any(|name| name.to_string_lossy().starts_with("b.")), "{left:?}");
 }
@@ -640,10 +642,10 @@ async fn audit_follow_resumes_after_the_stream_ends() {
 #[tokio::test(flavor = "multi_thread")]
 async fn completions_need_no_cluster() {
     let bench = Bench::new();
-    for shell in ["bash", "zsh", "fish"] {
+    for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let ran = bench.run(&format!("completions {shell}")).await;
-        assert_eq!(ran.code, 0);
-        assert!(ran.stdout.contains("quoratectl") && ran.stdout.contains("transfer-leader"), "{shell}");
+        let word = if ["elvish", "powershell"].contains(&shell) { "transfer-leader" } else { "QUORATECTL_COMPLETE" };
+        assert!(ran.code == 0 && ran.stdout.contains(word), "{shell}");
     }
 }
 

@@ -48,6 +48,8 @@ pub struct Options {
     pub quorate: Option<PathBuf>,
     /// The binary of an older release, with its `quoratectl` beside it. The cluster starts with it.
     pub from: Option<PathBuf>,
+    /// Whether the nodes encrypt their data and backups. If `None`, the seed decides.
+    pub encrypted: Option<bool>,
     /// Take only these steps; all if empty.
     pub only: Vec<String>,
     /// Never take these steps.
@@ -66,6 +68,7 @@ impl Options {
         for (option, program) in [("--quorate", &self.quorate), ("--from", &self.from)] {
             line.extend(program.iter().map(|program| format!(" {option} {}", program.display())));
         }
+        line.extend(self.encrypted.map(|encrypted| format!(" --encrypted {encrypted}")));
         for (option, names) in [("--only", &self.only), ("--without", &self.without)] {
             line.extend((!names.is_empty()).then(|| format!(" {option} {}", names.join(","))));
         }
@@ -93,7 +96,8 @@ pub fn run(options: &Options) -> anyhow::Result<Conclusion> {
     let folder = std::env::temp_dir().join(format!("quorate-chaos-life-{}-{}", options.seed, std::process::id()));
     fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
     let mut life = Life::new(options, &folder)?;
-    say(&format!("seed {}: {} steps; {}", options.seed, options.steps, folder.display()));
+    let form = if life.site.keys.is_empty() { "" } else { ", encrypted" };
+    say(&format!("seed {}: {} steps{form}; {}", options.seed, options.steps, folder.display()));
     for (what, need) in steps.iter().map(|step| (step.name, step.need)).chain(probe::NEEDS) {
         if let Some(why) = life.site.lacks(need) {
             say(&format!("skipped: {what}: {why}"));

@@ -85,6 +85,9 @@ struct LifeOptions {
     /// Binary of an older release, with its `quoratectl` beside it. The cluster starts with it, and is upgraded.
     #[arg(long, value_name = "PROGRAM")]
     from: Option<PathBuf>,
+    /// Whether the nodes encrypt their data and backups. [default: for seeds 2, 3, 6, 7 and so on, if the programs can]
+    #[arg(long, value_name = "true|false")]
+    encrypted: Option<bool>,
     /// Take only these steps, separated by commas. [default: all]
     #[arg(long, value_delimiter = ',', value_name = "STEPS")]
     only: Vec<String>,
@@ -196,6 +199,9 @@ struct RunOptions {
     /// Run all nodes on loopback, without network namespaces. Fewer fault kinds are available.
     #[arg(long)]
     loopback: bool,
+    /// Add a crowd under one rate: about 350 new callers a second on each node.
+    #[arg(long)]
+    crowd: bool,
     /// Parent folder for the run's folder. [default: the system's temporary folder]
     #[arg(long)]
     folder: Option<PathBuf>,
@@ -294,6 +300,7 @@ fn on_processes(options: RunOptions) -> ExitCode {
         keep: options.keep,
         faults: options.faults,
         loopback: options.loopback,
+        crowd: options.crowd,
         folder: options.folder,
     };
     match run::run(&options) {
@@ -306,9 +313,10 @@ fn on_processes(options: RunOptions) -> ExitCode {
 }
 
 fn live(options: LifeOptions) -> ExitCode {
-    let LifeOptions { seed, steps, quorate, from, only, without, patience, verbose } = options;
+    let LifeOptions { seed, steps, quorate, from, encrypted, only, without, patience, verbose } = options;
     let patience = Duration::from_secs(patience);
-    let conclusion = life::run(&life::Options { seed, steps, quorate, from, only, without, patience, verbose });
+    let conclusion =
+        life::run(&life::Options { seed, steps, quorate, from, encrypted, only, without, patience, verbose });
     let conclusion = conclusion.unwrap_or_else(|error| {
         println!("Void: {error:#}");
         run::Conclusion::Void

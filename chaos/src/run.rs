@@ -52,6 +52,8 @@ pub struct Options {
     pub faults: Vec<String>,
     /// No network namespaces, even if they are permitted.
     pub loopback: bool,
+    /// Add a crowd of callers under one rate.
+    pub crowd: bool,
     /// The parent directory of the run's folder.
     pub folder: Option<PathBuf>,
 }
@@ -93,6 +95,9 @@ impl Options {
         }
         if !self.faults.is_empty() {
             line += &format!(" --faults {}", self.faults.join(","));
+        }
+        if self.crowd {
+            line += " --crowd";
         }
         if self.loopback {
             line += " --loopback";
@@ -147,6 +152,9 @@ pub fn run(options: &Options) -> anyhow::Result<Conclusion> {
     let observers = Observers::start(&cluster.seats, &recorder);
     // An older release does not end the streams of a partitioned node.
     let mut workload = Workload::start(&cluster, &upstream.url(), options.seed, options.from.is_none())?;
+    if options.crowd {
+        workload.start_crowd(&cluster, options.seed)?;
+    }
 
     let mut report = Report::default();
     let mut schedule = Schedule::plan(options.seed, options.length, &kinds);
@@ -181,6 +189,9 @@ pub fn run(options: &Options) -> anyhow::Result<Conclusion> {
     finale::read_access_logs(&folder.join(WRITTEN_FOLDER), &workload.shared)?;
     drop((cluster, upstream));
     report.counts = workload.shared.counts();
+    if options.crowd && options.from.is_none() && !report.counts.contains_key(workload::crowd::DIVIDED) {
+        report.void.push("the crowd was too slow to divide its rate".to_owned());
+    }
     drop(workload);
     let events = recorder.end(writer)?;
     report.counts.insert("events in all".to_owned(), events);

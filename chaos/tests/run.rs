@@ -17,6 +17,7 @@ fn options(seed: u64, seconds: u64, faults: &[&str]) -> Options {
         keep: false,
         faults: faults.iter().map(|name| (*name).to_owned()).collect(),
         loopback: false,
+        crowd: false,
         folder: None,
     }
 }

@@ -48,6 +48,7 @@ cp -r --no-preserve=mode docs/. "$doc"
 install -m 644 LICENSE "$doc/copyright"
 gzip -9n <CHANGELOG.md >"$doc/changelog.gz"
 cp -r deploy/{caddy,envoy,grafana,haproxy,nginx,prometheus,traefik} "$doc/examples"
+install -D -m 644 deploy/systemd/encryption.conf "$doc/examples/systemd/encryption.conf"
 deploy/sbom.sh >"$doc/quorate.cdx.json"
 
 install -m 755 deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN"

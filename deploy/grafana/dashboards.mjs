@@ -64,6 +64,9 @@ const traffic = {
     graph('Latency p99 by route', 's',
       'Which route has become slow.',
       { '{{route}}': quantile(0.99, 'quorate_request_duration_seconds', { by: 'route', ...duration }) }),
+    graph('Routes slower than usual', 'short',
+      'Nodes that find a route much slower than usual, by where the time goes: upstream, limit or gateway. quoratectl top names the slow targets.',
+      { '{{route}}: {{cause}}': sum('route, cause', one('quorate_route_slow', `route=~"$route"`)) }, { width: 24 }),
 
     'Rejected requests',
     graph('Rejections by reason', 'reqps',
@@ -195,6 +198,9 @@ const limits = {
         '{{instance}}': sum('instance', one('quorate_limit_slots')),
         'rejected per second: {{instance}}': sum('instance', rate('quorate_limit_slots_refused_total')),
       }),
+    graph('Capacity for limits in use', 'percentunit',
+      'Many different callers use up the time of the leader or of a node, or its room for buckets. Then requests get 503. quoratectl cluster health names the limit.',
+      { '{{part}}': `max by (part) (${one('quorate_limit_capacity_used_ratio')})` }),
     graph('Requests for allowances in a log entry', 'short',
       'Concurrent allowance requests share a log entry. Higher values mean a busier leader.',
       {

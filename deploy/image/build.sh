@@ -1,9 +1,10 @@
 #!/bin/bash
 # Makes the container images, from nothing and without a daemon:
-#   deploy/image/build.sh target/dist image        # the folder with both programs, and the OCI layout to make
+#   deploy/image/build.sh target/dist image        # the folder with the programs, and the OCI layout to make
 #   skopeo copy oci:image:TAG docker://REGISTRY/quorate:TAG
 # TAG is the programs' version, with `_` for `+`, which a tag cannot contain. The chart derives the same tag from its appVersion.
-# TAG holds both programs and the libraries that they load. TAG-join has a shell, curl and jq as well: it prepares pods (deploy/helm).
+# TAG holds quorate, quoratectl, quorate-controller if the folder has it, and the libraries that they load.
+# TAG-join has a shell, curl and jq as well: it prepares pods (deploy/helm).
 # The same programs and SOURCE_DATE_EPOCH (by default the time of the last commit) make the same images, byte by byte.
 # Needs binutils, busybox-static, ca-certificates, cargo, curl and jq. VERSION and COMPRESSION (1 to 9; 1 is quick) may be set in the environment.
 set -euo pipefail
@@ -79,7 +80,13 @@ echo '{"imageLayoutVersion":"1.0.0"}' >"$layout/oci-layout"
 
 base=$work/base
 install -d "$base/usr/bin" "$base/var/lib/quorate"
-for program in quorate quoratectl; do
+included=(quorate quoratectl)
+if [ -e "$programs/quorate-controller" ]; then
+  included+=(quorate-controller)
+else
+  echo "warning: $programs has no quorate-controller, so the chart's controller.enabled will not work with these images" >&2
+fi
+for program in "${included[@]}"; do
   strip -o "$base/usr/bin/$program" "$programs/$program"
   libraries "$base" "$programs/$program"
 done
@@ -88,7 +95,7 @@ echo "quorate:x:$user:$user::/var/lib/quorate:/usr/sbin/nologin" >"$base/etc/pas
 echo "quorate:x:$user:" >"$base/etc/group"
 echo 'hosts: files dns' >"$base/etc/nsswitch.conf"
 mkdir -p "$base/usr/share/doc/quorate"
-deploy/sbom.sh >"$base/usr/share/doc/quorate/quorate.cdx.json"
+deploy/sbom.sh "${included[@]:2}" >"$base/usr/share/doc/quorate/quorate.cdx.json"
 layer base var/lib/quorate >"$work/base.layer"
 
 join=$work/join

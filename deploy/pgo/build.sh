@@ -1,8 +1,8 @@
 #!/bin/bash
-# Builds both programs in the `dist` profile, with profile-guided optimisation (PGO):
+# Builds both programs in the `dist` profile, with profile-guided optimisation (PGO), and the Kubernetes controller:
 #   deploy/pgo/build.sh target/dist        # the folder in which to put the programs
 # It builds `quorate` with counters, runs the benchmarks and train.mjs on it, and builds it again with their counts.
-# Needs two cores, what the benchmarks need (docs/install.md), and `rustup component add llvm-tools`.
+# Needs two cores, what the benchmarks need (docs/building.md), and `rustup component add llvm-tools`.
 # Without rustup, set LLVM_PROFDATA to the llvm-profdata of the LLVM version that `rustc -vV` prints.
 # Further arguments are a command that runs the cargo of the benchmarks: `.ci/warm` reuses the build of the tests.
 set -euo pipefail
@@ -62,3 +62,7 @@ profile=$work/$(sha256sum < "$work/quorate.profdata" | cut -c 1-16).profdata
 mv "$work/quorate.profdata" "$profile"
 build "-Cprofile-use=$profile"
 install "$built/quorate" "$built/quoratectl" "$programs/"
+
+# In a build of its own, so that the features of its dependencies do not reach the other programs. It serves no request.
+cargo build --locked --release --target "$host" --target-dir "$target/pgo" -p quorate-controller
+install "$target/pgo/$host/release/quorate-controller" "$programs/"

@@ -256,6 +256,21 @@ groups:
         annotations:
           summary: "route {{ $labels.route }}: {{ $value | humanizePercentage }} of the permitted requests fail"
           runbook: docs/alerts.md#quorateupstreamfailing
+      - alert: QuorateRouteSlow
+        # The nodes compare each route with its own baseline. The last minute bridges a restart.
+        expr: max by (cluster, route, cause) (max_over_time(quorate_route_slow[1m])) > 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "route {{ $labels.route }} is much slower than usual, and the time goes to the {{ $labels.cause }}: run quoratectl top"
+          runbook: docs/alerts.md#quoraterouteslow
+      - alert: QuorateTargetSlow
+        expr: max by (cluster, upstream) (max_over_time(quorate_upstream_slow_targets[1m])) > 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "upstream {{ $labels.upstream }} has a target that is much slower than usual: quoratectl top names it"
+          runbook: docs/alerts.md#quoratetargetslow
       - alert: QuorateIssuerKeysFailing
         # A fetch that fails is repeated every minute at least.
         expr: sum by (cluster, issuer) (increase(quorate_issuer_key_fetches_total{result="failed"}[15m])) > 5
@@ -312,6 +327,13 @@ groups:
         annotations:
           summary: "limit {{ $labels.limit }}: requests are refused because its state is not available in time"
           runbook: docs/alerts.md#quoratelimitunavailable
+      - alert: QuorateLimitNearCapacity
+        # No `for`: the nodes ignore short bursts, and a crowd can grow quickly.
+        expr: max by (cluster, limit, part) (max_over_time(quorate_limit_near_capacity[5m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "limit {{ $labels.limit }} has so many callers that the capacity ({{ $labels.part }}) is nearly used up: 503 follows"
+          runbook: docs/alerts.md#quoratelimitnearcapacity
       - alert: QuorateLimitOverflows
         expr: sum by (cluster, limit) (rate(quorate_limit_overflows_total[15m])) > 0.1
         for: 15m

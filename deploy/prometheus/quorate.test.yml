@@ -312,6 +312,67 @@ tests:
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 25m, exp_samples: [{ labels: '{alertname="QuorateUpstreamFailing"}', value: 1 }] }
+  - name: QuorateRouteSlow
+    interval: 30s
+    # One route for each cause. n2 finds nothing, and n1 restarts at 30m.
+    input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x120' }
+      - { series: 'quorate_route_slow{instance="n1",route="orders",cause="upstream"}', values: '0x21 1x37 stale 1x60' }
+      - { series: 'quorate_route_slow{instance="n2",route="orders",cause="upstream"}', values: '0x120' }
+      - { series: 'quorate_route_slow{instance="n3",route="search",cause="limit"}', values: '_x22 1x98' }
+      - { series: 'quorate_route_slow{instance="n3",route="login",cause="gateway"}', values: '_x22 1x68 0x30' }
+    promql_expr_test:
+      - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 15m, exp_samples: [] }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 30m, exp_samples: [{ labels: '{alertname="QuorateRouteSlow"}', value: 3 }] }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 55m, exp_samples: [{ labels: '{alertname="QuorateRouteSlow"}', value: 2 }] }
+    alert_rule_test:
+      - alertname: QuorateRouteSlow
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: { severity: warning, route: orders, cause: upstream }
+            exp_annotations:
+              summary: "route orders is much slower than usual, and the time goes to the upstream: run quoratectl top"
+              runbook: docs/alerts.md#quoraterouteslow
+          - exp_labels: { severity: warning, route: search, cause: limit }
+            exp_annotations:
+              summary: "route search is much slower than usual, and the time goes to the limit: run quoratectl top"
+              runbook: docs/alerts.md#quoraterouteslow
+          - exp_labels: { severity: warning, route: login, cause: gateway }
+            exp_annotations:
+              summary: "route login is much slower than usual, and the time goes to the gateway: run quoratectl top"
+              runbook: docs/alerts.md#quoraterouteslow
+  - name: QuorateRouteSlow stays silent
+    interval: 1m
+    # Long requests alone raise nothing: a route that is always slow, one whose streams begin late, one slow request on a
+    # quiet route, and a new route. The nodes decide these cases, which node/src/service/traffic/slowness/tests.rs checks.
+    # `brief` is slow for two minutes.
+    input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
+      - { series: 'quorate_request_duration_seconds_bucket{instance="n1",route="always",le="1"}', values: '0x40' }
+      - { series: 'quorate_request_duration_seconds_bucket{instance="n1",route="always",le="+Inf"}', values: '0+600x40' }
+      - { series: 'quorate_route_slow{instance="n1",route="always",cause="upstream"}', values: '0x40' }
+      - { series: 'quorate_request_duration_seconds_bucket{instance="n1",route="streams",le="1"}', values: '0+60x10 600x29' }
+      - { series: 'quorate_request_duration_seconds_bucket{instance="n1",route="streams",le="+Inf"}', values: '0+60x40' }
+      - { series: 'quorate_route_slow{instance="n1",route="streams",cause="upstream"}', values: '0x40' }
+      - { series: 'quorate_request_duration_seconds_bucket{instance="n1",route="quiet",le="1"}', values: '0+1x10 10x29' }
+      - { series: 'quorate_request_duration_seconds_bucket{instance="n1",route="quiet",le="+Inf"}', values: '0+1x10 11x29' }
+      - { series: 'quorate_route_slow{instance="n1",route="quiet",cause="upstream"}', values: '0x40' }
+      - { series: 'quorate_request_duration_seconds_bucket{instance="n1",route="new",le="1"}', values: '_x10 0x30' }
+      - { series: 'quorate_request_duration_seconds_bucket{instance="n1",route="new",le="+Inf"}', values: '_x10 0+600x30' }
+      - { series: 'quorate_route_slow{instance="n1",route="new",cause="upstream"}', values: '_x10 0x30' }
+      - { series: 'quorate_route_slow{instance="n1",route="brief",cause="upstream"}', values: '0x18 1 1 0x19' }
+    promql_expr_test:
+      - { expr: 'max_over_time(ALERTS{alertstate="firing"}[40m])', eval_time: 40m, exp_samples: [] }
+      - { expr: 'group by (route) (ALERTS{alertstate="pending"})', eval_time: 20m, exp_samples: [{ labels: '{route="brief"}', value: 1 }] }
+  - name: QuorateTargetSlow
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x25' }
+      - { series: 'quorate_upstream_slow_targets{instance="n1",upstream="search"}', values: '0x10 1x15' }
+      - { series: 'quorate_upstream_slow_targets{instance="n2",upstream="search"}', values: '0x25' }
+    promql_expr_test:
+      - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
+      - { expr: 'group by (alertname, upstream) (ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [{ labels: '{alertname="QuorateTargetSlow",upstream="search"}', value: 1 }] }
   - name: QuorateIssuerKeysFailing
     interval: 1m
     input_series:
@@ -371,6 +432,25 @@ tests:
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 30m, exp_samples: [{ labels: '{alertname="QuorateLimitUnavailable"}', value: 1 }] }
+  - name: QuorateLimitNearCapacity
+    interval: 1m
+    # The leader changes at 15m, and the crowd leaves at 21m.
+    input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
+      - { series: 'quorate_limit_near_capacity{instance="n1",limit="guests",part="leader"}', values: '_x10 1x4 0x15' }
+      - { series: 'quorate_limit_near_capacity{instance="n2",limit="guests",part="leader"}', values: '_x16 1x4 0x9' }
+    promql_expr_test:
+      - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 9m, exp_samples: [] }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [{ labels: '{alertname="QuorateLimitNearCapacity"}', value: 1 }] }
+      - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 30m, exp_samples: [] }
+    alert_rule_test:
+      - alertname: QuorateLimitNearCapacity
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, limit: guests, part: leader }
+            exp_annotations:
+              summary: "limit guests has so many callers that the capacity (leader) is nearly used up: 503 follows"
+              runbook: docs/alerts.md#quoratelimitnearcapacity
   - name: QuorateLimitOverflows
     interval: 1m
     input_series:

@@ -3,6 +3,7 @@
 //! node has every write that was acknowledged while it was down, unless it is alone ([`catching_up`]).
 
 mod catching_up;
+mod certificate_watch;
 mod departure;
 mod expiry;
 mod gateway_settings;
@@ -14,16 +15,18 @@ mod systemd;
 mod tasks;
 
 use crate::{
+    admin_log::{AdminLog, AdminLogError},
     certificate_files::CertificateStore,
     cluster_port::{ClusterPort, Gate},
-    config::{NodeConfig, TlsListener, value::TimingProfile},
+    config::{NodeConfig, value::TimingProfile},
     directory::{Directory, DirectoryError},
     faults,
     isolation::IsolationKeeper,
     job::{self, issuers::IssuerKeys},
+    key_file::KeyWatch,
     load, ops,
     ops::telemetry::Telemetry,
-    secrets,
+    secrets::{self, NodeSecrets},
     service::{
         cache_invalidation::CacheInvalidation,
         key_uses::{self, KeyUseReader},
@@ -32,6 +35,7 @@ use crate::{
         web_console,
     },
 };
+use certificate_watch::CertificateWatch;
 use clock::SystemClock;
 use connections::raise_file_limit;
 use console::{Console, ConsoleTls};
@@ -58,8 +62,8 @@ use pki::{
 };
 use proto::{
     admin::{
-        firewall_server::FirewallServer, logins_server::LoginsServer, requests_server::RequestsServer,
-        traffic_server::TrafficServer, upstreams_server::UpstreamsServer,
+        firewall_server::FirewallServer, listeners_server::ListenersServer, logins_server::LoginsServer,
+        requests_server::RequestsServer, traffic_server::TrafficServer, upstreams_server::UpstreamsServer,
     },
     peer::{
         key_uses_server::KeyUsesServer, node_health_server::NodeHealthServer, nodes_server::NodesServer,
@@ -131,6 +135,9 @@ pub enum BootError {
         /// The operating system's error.
         source: std::io::Error,
     },
+    /// The admin log cannot be opened.
+    #[error(transparent)]
+    AdminLog(#[from] AdminLogError),
     /// The telemetry settings cannot be used.
     #[error("telemetry: {0}")]
     Telemetry(String),
@@ -185,8 +192,12 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     let consensus = begin_consensus(&settings, &prepared, timing, &publishing, bound.cluster).await?;
     let Consensus { raft, registrar, issuers, local, answers, port, console } = consensus;
     condition.has_raft(raft.clone());
-    let isolation = IsolationKeeper::open(prepared.directory.path(), &prepared.identity, raft.clone())?;
+    if let Some(newcomers) = faults::at_start().and_then(|faults| faults.crowd_newcomers) {
+        raft.allowances().set_crowd_settings(allowances::CrowdSettings { newcomers, ..Default::default() });
+    }
+    let isolation = IsolationKeeper::open(prepared.directory.files(), &prepared.identity, raft.clone())?;
     tasks.add(tokio::spawn(Arc::clone(&isolation).keep()));
+    prepared.key_watch.iter().for_each(|watch| tasks.add(tokio::spawn(watch.clone().follow())));
     let console_tls = prepared.console_tls(&settings)?;
     // Start the console before the gateway, which waits for a leader, so that it can show why there is none.
     if let (Some(console), Some(listener)) = (console, bound.console) {
@@ -195,14 +206,14 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     tasks.add(endorse::start(registrar.clone()));
     tasks.add(renewal::start(registrar.clone()));
     let unknown_key = issuers.unknown_key();
-    let _jobs = job::start(&settings, &prepared.identity, &registrar, issuers, &local);
+    let _jobs = job::start(&settings, &prepared.identity, &registrar, issuers, &local, prepared.directory.files());
     let keys = MemberKeys::told(&prepared.identity.peers, prepared.identity.peers_revision);
     let (named, searching, identify) =
         (settings.peers.clone(), raft.clone(), pki::dial::identifier(prepared.trust.clone(), keys, raft.timing().dial));
     tasks.add(tokio::spawn(async move { searching.search(&named, &identify).await }));
 
     let traces = telemetry.as_ref().and_then(Telemetry::traces);
-    let beginning = begin_serving(&settings, &prepared, &registrar, &publishing, unknown_key, traces);
+    let beginning = begin_serving(&settings, &prepared, &local, &publishing, unknown_key, traces);
     let locked_out = locked_out::wait(
         raft.clone(),
         prepared.trust.clone(),
@@ -224,18 +235,23 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
             let [http, https, decisions] = [plain, tls, decisions].map(|one| one.map(tracing::field::display));
             tracing::info!(http, https, decisions, "the gateway is accepting requests");
             let key_arrived = Arc::new(Notify::new());
-            tasks.add(tokio::spawn(secrets::refresh(gateway.clone(), Arc::clone(&key_arrived))));
+            let secret_files = Arc::clone(&local.health.secret_files);
+            tasks.add(tokio::spawn(secrets::refresh(gateway.clone(), secret_files, Arc::clone(&key_arrived))));
             tasks.add(tokio::spawn(answers.tell(gateway.clone(), registrar.clone())));
             tasks.add(tokio::spawn(sealing::keep(registrar, key_arrived)));
             let trust = prepared.trust.clone();
             let identity = prepared.identity.clone();
+            let certificates = prepared.certificates.map(|store| CertificateWatch::new(store, &gateway, console_tls));
+            certificates.iter().for_each(|watch| tasks.add(tokio::spawn(watch.clone().follow())));
+            let data_dir = prepared.directory.path().to_owned();
+            tasks.add(tokio::spawn(certificate_watch::follow_own(identity.clone(), trust.clone(), data_dir)));
             let files = signals::Reloaded {
                 hangup: signals.hangup.take(),
-                certificates: prepared.certificates,
+                certificates,
+                keys: prepared.key_watch,
                 firewall_rules: settings.gateway.firewall_rules.clone(),
             };
-            let reloading =
-                signals::reload_on_hangup(files, identity, trust, gateway.clone(), console_tls, SystemClock);
+            let reloading = signals::reload_on_hangup(files, identity, trust, gateway.clone());
             tasks.add(tokio::spawn(reloading));
             tasks.add(tokio::spawn(expiry::warn_before_expiry(gateway.clone(), SystemClock)));
             tasks.add(tokio::spawn(load::measure(settings.gateway.workers, SystemClock)));
@@ -271,6 +287,7 @@ struct BootInputs {
     identity: NodeIdentity,
     first_entry: Option<Initialize>,
     trust: Trust,
+    key_watch: Option<KeyWatch>,
     certificates: Option<CertificateStore>,
     firewall: Option<Arc<firewall::FirewallRules>>,
 }
@@ -313,26 +330,9 @@ async fn prepare(settings: &NodeConfig, join: Option<&Join>) -> Result<BootInput
     };
     let first_entry = directory.first_entry()?;
     let trust = load_trust(&directory, &identity, SystemClock)?;
-    let certificates = settings.gateway.tls.as_ref().map(open_certificates).transpose()?;
-    Ok(BootInputs { directory, identity, first_entry, trust, certificates, firewall })
-}
-
-/// Loads the files of the HTTPS listener and serves those that are usable. One bad file must not take down the other
-/// host names when all nodes restart after a power cut.
-fn open_certificates(files: &TlsListener) -> Result<CertificateStore, BootError> {
-    let mut store = CertificateStore::new(files);
-    let errors = store.read(SystemClock.utc_ms());
-    if store.certificates().is_none() {
-        return Err(BootError::Certificates(errors));
-    }
-    for error in errors {
-        tracing::error!(
-            %error,
-            "a certificate of the HTTPS listener cannot be used, and connections for its names fail: fix it and send \
-             SIGHUP"
-        );
-    }
-    Ok(store)
+    let certificates = settings.gateway.tls.as_ref().map(certificate_watch::open).transpose()?;
+    let key_watch = KeyWatch::start(settings.encryption.as_ref(), &directory);
+    Ok(BootInputs { directory, identity, first_entry, trust, key_watch, certificates, firewall })
 }
 
 /// Loads the firewall rules, and logs those that this release cannot evaluate.
@@ -418,13 +418,14 @@ async fn begin_consensus(
     .await?;
     refuse_mixed_data(&raft, directory, identity)?;
     let registrar = Registrar::new(identity, raft.clone(), trust.clone(), dial, SystemClock)?;
-    let gate = Gate::new(raft.clone(), identity, keys);
+    let gate = Gate::new(raft.clone(), identity, keys, AdminLog::start(settings)?);
     let address = settings.cluster.bind;
     let link_local = settings.gateway.link_local_upstreams;
     let (firewall, webhook) = (prepared.firewall.is_some(), settings.key_notices.webhook.is_some());
     let allows = admin::NodeCapabilities { link_local_upstreams: link_local, firewall, webhook };
     let issuers = IssuerKeys::new(registrar.clone(), link_local);
     let local = LocalGateway::new(registrar.clone());
+    local.health.key_watch.get_or_init(|| prepared.key_watch.clone());
     let answers = CacheInvalidation::default();
     let logins = OperatorLogins::new(registrar.clone(), settings.operator_login.clone(), link_local);
     let services = routes(&raft, &registrar, &issuers, &local, logins, allows)
@@ -438,7 +439,7 @@ async fn begin_consensus(
             Arc::new(KeyUseReader::new(local.clone())),
             Arc::new(local.clone()),
         );
-        web_console::start(&settings.name, listener, &registrar, &gate, [&services, &near])
+        web_console::start(&settings.name, listener, &local, &gate, [&services, &near])
     });
     let services = services.add_service(web_console::SignIn::server(console.clone(), settings.name.clone()));
     let port = ClusterPort::serve(listener, trust.clone(), gate, services).map_err(|source| BootError::Listen {
@@ -496,6 +497,7 @@ pub(crate) fn routes(
         .add_service(TrafficServer::new(local.clone()))
         .add_service(RequestsServer::new(local.clone()))
         .add_service(FirewallServer::new(local.clone()))
+        .add_service(ListenersServer::new(local.clone()))
         .add_service(UpstreamsServer::new(local.clone()))
         .add_service(KeyUsesServer::new(uses.clone()))
         .add_service(LoginsServer::new(logins));
@@ -506,13 +508,13 @@ pub(crate) fn routes(
 async fn begin_serving(
     settings: &NodeConfig,
     prepared: &BootInputs,
-    registrar: &Registrar,
+    local: &LocalGateway,
     publishing: &Publishing,
     unknown_key: Arc<Notify>,
     traces: Option<gateway::TraceOptions>,
 ) -> Result<gateway::GatewayHandle, BootError> {
     let BootInputs { directory, identity, first_entry, certificates, firewall, .. } = prepared;
-    let raft = registrar.raft();
+    let (registrar, raft) = (&local.registrar, local.registrar.raft());
     let progress = AbortOnDropHandle::new(tokio::spawn(catching_up::log_progress(raft.clone())));
     begin_cluster(raft, directory, identity, first_entry.as_ref()).await?;
     let has_caught_up = catching_up::wait(raft).await;
@@ -524,10 +526,11 @@ async fn begin_serving(
     }
     let clock = Arc::new(NodeClock::new(SystemClock, raft.clone()));
     let certificates = certificates.as_ref().and_then(CertificateStore::certificates);
-    let sealing = registrar.sealing().clone();
+    let (folder, files) = (settings.gateway.secret_files.clone(), Arc::clone(&local.health.secret_files));
+    let secrets = NodeSecrets::new(registrar.sealing().clone(), folder, files);
     let settings = gateway::GatewayOptions {
         traces,
-        ..gateway_settings(settings, certificates, raft, unknown_key, sealing, firewall.clone())
+        ..gateway_settings(settings, certificates, raft, unknown_key, secrets, firewall.clone())
     };
     let (node, view) = (identity.node, raft.view());
     let publishing = publishing.clone();

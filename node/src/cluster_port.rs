@@ -81,8 +81,8 @@ impl ClusterPort {
         let stop = stopped.clone().drop_guard();
         let (http2, incoming_http2) = mpsc::channel(16);
         let (any, incoming) = mpsc::channel(16);
-        let accepting =
-            tokio::spawn(accept::accept(listener, trust, accept::AcceptedSender { http2, any }, stopped.clone()));
+        let ready = accept::AcceptedSender { http2, any };
+        let accepting = tokio::spawn(accept::accept(listener, trust, gate.clone(), ready, stopped.clone()));
         let serving = tokio::spawn(async move {
             let server = Server::builder()
                 .layer(gate.json_api())

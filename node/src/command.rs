@@ -6,6 +6,6 @@ pub mod inspect;
 pub mod join;
 pub mod migrate;
 pub mod operators;
-pub mod recover;
 pub mod renew;
 pub mod restore;
+pub mod start_hint;

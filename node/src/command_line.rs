@@ -1,7 +1,7 @@
 //! The command line of `quorate`. The commands are implemented in `init`, `enrol`, `boot`, `dev`, `config::check`,
 //! `import`, `inspect` and `renew`.
 
-use crate::config::WrittenSettings;
+use crate::config::{WrittenEncryption, WrittenSettings};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use units::Span;
@@ -50,7 +50,7 @@ pub enum NodeCommand {
         #[command(flatten)]
         settings: Box<WrittenSettings>,
     },
-    /// Recover from the permanent loss of a majority by making this node the only member.
+    /// Recover from the permanent loss of a majority by making this node the only member. It need not be a voter.
     Recover(Box<Recover>),
     /// Convert a stopped node's data directory from the format of commit 8528e00.
     Migrate(Box<crate::command::migrate::MigrateArgs>),
@@ -177,7 +177,8 @@ pub struct Init {
     /// Name of the first operator, who gets the admin role.
     #[arg(long, env = "QUORATE_INIT_OPERATOR", default_value = "admin", value_name = "NAME")]
     pub operator: String,
-    /// Folder for the first operator's quoratectl context. [default: `operator` in the data directory]
+    /// Folder for the first operator's quoratectl context. Required with encryption.
+    /// [default: `operator` in the data directory]
     #[arg(long, env = "QUORATE_INIT_CONTEXT_DIR", value_name = "FOLDER")]
     pub context_dir: Option<PathBuf>,
     /// Lifetime of the join token.
@@ -301,7 +302,7 @@ pub enum CertificateVerb {
         #[command(flatten)]
         settings: Box<WrittenSettings>,
     },
-    /// Verify a signed certificate and install it in the data directory. A running node loads it on SIGHUP.
+    /// Verify a signed certificate and install it in the data directory. A running node loads it within 5 seconds.
     Install {
         /// Signed certificate to install.
         #[arg(long, value_name = "FILE")]
@@ -324,6 +325,10 @@ pub struct Recover {
     /// Perform the recovery. Without this option, only show what would be lost.
     #[arg(long)]
     pub force_new_cluster: bool,
+    /// Data directory of another stopped node, a backup, or a folder of either. The longest log is continued, and the CA
+    /// key is taken from any directory that has it. Can be repeated.
+    #[arg(long = "surviving", value_name = "PATH")]
+    pub surviving: Vec<PathBuf>,
     /// Output format.
     #[arg(short, long, default_value = "text", value_name = "text|json")]
     pub output: Output,
@@ -340,6 +345,9 @@ pub enum LocalSnapshotVerb {
     Inspect {
         /// Snapshot file.
         file: PathBuf,
+        /// The keys of an encrypted backup.
+        #[command(flatten)]
+        keys: BackupKeyOptions,
         /// Output format.
         #[arg(short, long, default_value = "text", value_name = "text|json")]
         output: Output,
@@ -348,15 +356,29 @@ pub enum LocalSnapshotVerb {
     Audit {
         /// Snapshot file.
         file: PathBuf,
+        /// The keys of an encrypted backup.
+        #[command(flatten)]
+        keys: BackupKeyOptions,
     },
     /// Restore a snapshot file into an empty data directory, as the first node of a new cluster.
     Restore(Box<RestoreArgs>),
 }
 
+/// Where a command without a data directory finds the keys of an encrypted backup.
+#[derive(Clone, Debug, Args)]
+pub struct BackupKeyOptions {
+    /// Node settings file (TOML). It is read only for the key file of an encrypted backup.
+    #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The key file.
+    #[command(flatten)]
+    pub encryption: WrittenEncryption,
+}
+
 /// `quorate snapshot restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
-    /// Snapshot file, or a folder from which the newest intact snapshot is taken.
+    /// Snapshot file, data directory of a stopped node, or a folder of either, from which the newest intact one is taken.
     pub file: PathBuf,
     /// Node settings file (TOML).
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
@@ -364,8 +386,8 @@ pub struct RestoreArgs {
     /// Revision of the snapshot. Confirms that all later changes will be lost.
     #[arg(long, value_name = "REVISION")]
     pub accept_loss_after: Option<u64>,
-    /// Data directory of a stopped node of the old cluster, or a folder of them. Its revocations and quota counts are
-    /// carried over. Can be repeated.
+    /// Data directory of a stopped node of the old cluster, a later backup, or a folder of either. Its revocations and
+    /// quota counts are carried over. Can be repeated.
     #[arg(long = "surviving", value_name = "FOLDER")]
     pub surviving: Vec<PathBuf>,
     /// Count every quota as used up until its current window ends, so that none is exceeded.
@@ -377,7 +399,8 @@ pub struct RestoreArgs {
     /// Name of the first operator, who gets the admin role. Replaces an operator with the same name in the snapshot.
     #[arg(long, default_value = "admin", value_name = "NAME")]
     pub operator: String,
-    /// Folder for the operator's quoratectl context. [default: `operator` in the data directory]
+    /// Folder for the operator's quoratectl context. Required with encryption.
+    /// [default: `operator` in the data directory]
     #[arg(long, value_name = "FOLDER")]
     pub context_dir: Option<PathBuf>,
     /// Lifetime of the join token.

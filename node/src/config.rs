@@ -2,17 +2,23 @@
 //! filled in. The rest of the program only sees [`NodeConfig`]. Cluster-wide settings are replicated and not defined
 //! here.
 
+mod advertised;
 mod backup;
 pub mod check;
 mod decisions;
+mod encryption;
 mod login;
 mod position;
 mod telemetry;
 pub mod value;
+mod variables;
 pub mod written;
 
+pub use advertised::unserved_addresses;
 pub use backup::{BackupSettings, BackupTarget, BucketSettings};
 pub use decisions::DecisionSettings;
+pub use encryption::EncryptionSettings;
+use gateway::ClientCaps;
 pub use login::{LoginSettings, TeamGroup};
 use machine::{Name, member::MemberSpec};
 use std::{
@@ -24,8 +30,9 @@ use std::{
 pub use telemetry::TelemetrySettings;
 use units::Span;
 use value::{AccessLog, Address, Bind, CertificateFiles, ClientCertificates, LogFormat, TimingProfile};
-pub use written::WrittenSettings;
-use written::WrittenTelemetry;
+pub use variables::ignored_variables;
+pub use written::{WrittenEncryption, WrittenSettings};
+use written::{WrittenGateway, WrittenGatewayTls, WrittenTelemetry, bounds};
 
 /// A node's validated settings.
 #[derive(Clone, Debug)]
@@ -48,8 +55,12 @@ pub struct NodeConfig {
     pub disk_free_min: u64,
     /// Settings for the node's own log.
     pub log: LogOutputSettings,
+    /// Where the admin log goes.
+    pub admin_log: value::AdminLogTarget,
     /// Where the access log goes.
     pub access_log: AccessLog,
+    /// Its optional fields. Empty if it is off.
+    pub access_log_fields: gateway::AccessLogFields,
     /// The data plane.
     pub gateway: GatewaySettings,
     /// The listener for nodes and operators.
@@ -62,6 +73,8 @@ pub struct NodeConfig {
     pub console: Option<ListenerSettings>,
     /// Scheduled backups.
     pub backup: Option<BackupSettings>,
+    /// Encryption of the data directory and of backups.
+    pub encryption: Option<EncryptionSettings>,
     /// Export to an OpenTelemetry collector.
     pub telemetry: Option<TelemetrySettings>,
     /// Notices about expiring keys.
@@ -106,34 +119,12 @@ pub struct GatewaySettings {
     pub tls: Option<TlsListener>,
     /// Decisions for other proxies and applications.
     pub decisions: Option<DecisionSettings>,
+    /// The address for the listeners of resource files. `None` on a node that serves no clients.
+    pub listeners_bind: Option<IpAddr>,
     /// The number of worker threads. Never 0.
     pub workers: usize,
-    /// Maximum concurrent client connections.
-    pub connections_max: usize,
-    /// Maximum concurrent connections from one address.
-    pub connections_per_address_max: usize,
-    /// Maximum requests in flight.
-    pub requests_max: usize,
-    /// Maximum requests in flight from one client.
-    pub requests_per_address_max: usize,
-    /// The worker lag above which requests are rejected.
-    pub lag_max: Duration,
-    /// The memory use, in bytes, above which requests are rejected. `None` means a fraction of the available memory.
-    pub memory_max: Option<u64>,
-    /// Minimum transfer rate of a request body, in bytes per second.
-    pub body_rate_min: u64,
-    /// Maximum number of headers in a request.
-    pub headers_max: usize,
-    /// Maximum total size of a request's headers.
-    pub header_bytes_max: usize,
-    /// Maximum size of a request body.
-    pub body_bytes_max: u64,
-    /// Timeout for reading a request's headers.
-    pub header_timeout: Duration,
-    /// How long a connection may be idle.
-    pub idle_timeout: Duration,
-    /// How long a trusted proxy's connection may be idle between requests.
-    pub proxy_idle_timeout: Duration,
+    /// Caps on the resources that clients may use.
+    pub caps: ClientCaps,
     /// Proxies whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<ipnet::IpNet>,
     /// Whether trusted proxies send the client's address with the PROXY protocol.
@@ -148,7 +139,7 @@ pub struct GatewaySettings {
     pub firewall_rules: Option<PathBuf>,
     /// The only folder from which resources may read secret files.
     pub secret_files: PathBuf,
-    /// The DNS servers that resolve upstream names. Empty means the system's servers.
+    /// The DNS servers for the names of targets. Empty means only the system's servers.
     pub dns_servers: Vec<SocketAddr>,
 }
 
@@ -161,10 +152,6 @@ pub struct TlsListener {
     pub certificates: Vec<CertificateFiles>,
     /// The files for verifying client certificates.
     pub clients: Option<ClientFiles>,
-    /// Maximum concurrent handshakes.
-    pub handshakes_max: usize,
-    /// Timeout for a handshake.
-    pub handshake_timeout: Duration,
 }
 
 /// The files for verifying client certificates.
@@ -221,6 +208,14 @@ pub enum ConfigError {
         /// The error message.
         message: String,
     },
+    /// An environment variable has nearly the name of a setting.
+    #[error("the environment variable {variable} is not a setting: did you mean {meant}?")]
+    Misspelt {
+        /// The variable that is set.
+        variable: String,
+        /// The setting's variable.
+        meant: String,
+    },
     /// A setting from any source is invalid.
     #[error("{setting}: {message}")]
     Setting {
@@ -239,6 +234,7 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// # Errors
 /// The first error, with its location.
 pub fn load(file: Option<&Path>, over: WrittenSettings) -> Result<NodeConfig, ConfigError> {
+    variables::reject_misspelt()?;
     let source = file.map(|file| read(file, FILE_BYTES_MAX).map(|text| (file, text))).transpose()?;
     let under = match &source {
         Some((file, text)) => parse(file, text)?,
@@ -250,6 +246,20 @@ pub fn load(file: Option<&Path>, over: WrittenSettings) -> Result<NodeConfig, Co
         Some((file, text)) => position::in_file(error, file, text),
         None => error,
     })
+}
+
+/// Like [`load`], for a command that needs only the key file.
+///
+/// # Errors
+/// The first error, with its location.
+pub fn load_encryption(
+    file: Option<&Path>,
+    over: WrittenEncryption,
+) -> Result<Option<EncryptionSettings>, ConfigError> {
+    match file.filter(|_| over.key_file.is_none()) {
+        Some(file) => parse(file, &read(file, FILE_BYTES_MAX)?)?.encryption.settle_alone(),
+        None => over.settle_alone(),
+    }
 }
 
 /// Reads a file of bounded size.
@@ -271,31 +281,7 @@ pub fn parse(file: &Path, text: &str) -> Result<WrittenSettings, ConfigError> {
             message: position::explained(error.message(), text, line),
         }
     })?;
-    let folder = file.parent().unwrap_or(Path::new(""));
-    if let Some(data_dir) = &mut written.data_dir {
-        *data_dir = folder.join(&data_dir);
-    }
-    for path in written.gateway.secret_files.iter_mut().chain(&mut written.gateway.firewall_rules) {
-        *path = folder.join(&path);
-    }
-    if let Some(AccessLog::File(path)) = &mut written.access_log {
-        *path = folder.join(&path);
-    }
-    written.backup.resolve(folder);
-    let telemetry = &mut written.telemetry;
-    for file in telemetry.headers_file.iter_mut().chain(&mut telemetry.ca) {
-        *file = folder.join(&file);
-    }
-    if let Some(secret) = &mut written.key_notices.secret_file {
-        *secret = folder.join(&secret);
-    }
-    let tls = &mut written.gateway_tls;
-    for files in tls.certificates.iter_mut().flatten() {
-        files.resolve(folder);
-    }
-    for file in tls.client_ca.iter_mut().chain(tls.client_revoked.iter_mut().flatten()) {
-        *file = folder.join(&file);
-    }
+    written.resolve(file.parent().unwrap_or(Path::new("")));
     Ok(written)
 }
 
@@ -313,30 +299,24 @@ fn place(text: &str, byte: usize) -> (usize, usize) {
 /// The first invalid setting.
 pub fn settle(written: WrittenSettings) -> Result<NodeConfig, ConfigError> {
     let host = host_name();
-    let name = match written.name {
-        Some(name) => Name::new(&name),
+    let name = match &written.name {
+        Some(name) => Name::new(name),
         None => Name::new(host.split('.').next().unwrap_or("")),
     }
     .map_err(|error| setting("name", error.to_string()))?;
 
-    let voters = written.voters.unwrap_or(3);
-    if !matches!(voters, 1 | 3 | 5 | 7) {
-        return Err(setting("voters", format!("{voters} is not a valid number of voters: use 1, 3, 5 or 7")));
-    }
-    let level = written.log_level.unwrap_or_else(|| "info".to_owned());
-    if let Err(error) = level.parse::<tracing_subscriber::filter::Targets>() {
-        return Err(setting("log_level", format!("{level:?} is not a level or a list of directives: {error}")));
-    }
-    let zone = written.zone.filter(|zone| !zone.is_empty());
+    let voters = written.voters()?;
+    let log = LogOutputSettings { level: written.log_level()?, format: written.log_format()? };
+    let zone = written.zone.clone().filter(|zone| !zone.is_empty());
     if zone.as_ref().is_some_and(|zone| zone.len() > machine::cap::MEMBER_TEXT_BYTES_MAX) {
         return Err(setting("zone", format!("is longer than {} bytes", machine::cap::MEMBER_TEXT_BYTES_MAX)));
     }
 
-    let cluster_bind = match written.cluster.bind.unwrap_or(every_address(7400)) {
+    let cluster_bind = match written.cluster.bind()? {
         Bind::At(bind) => bind,
         Bind::Off => return Err(setting("cluster.bind", "the cluster listener cannot be off".to_owned())),
     };
-    let cluster_advertise = match written.cluster.advertise {
+    let cluster_advertise = match written.cluster.advertise.clone() {
         Some(Address(address)) => address,
         None if cluster_bind.ip().is_unspecified() => format!("{host}:{}", cluster_bind.port()),
         None => cluster_bind.to_string(),
@@ -346,36 +326,57 @@ pub fn settle(written: WrittenSettings) -> Result<NodeConfig, ConfigError> {
         return Err(setting("cluster.bind", "needs a fixed port: the other nodes store this address".to_owned()));
     }
 
-    let gateway = settle_gateway(written.gateway, written.gateway_tls, written.decisions.settle()?, &cluster)?;
-    let ops = listener(written.ops.bind.unwrap_or(OPS_DEFAULT), written.ops.advertise, &cluster);
+    let decisions = written.decisions.clone().settle()?;
+    let gateway = settle_gateway(written.gateway.clone(), written.gateway_tls.clone(), decisions, &cluster)?;
+    let ops = listener(written.ops.bind()?, written.ops.advertise.clone(), &cluster);
 
-    let console = settle_console(written.console, &gateway, &cluster)?;
+    let console = settle_console(written.console.clone(), &gateway, &cluster)?;
+
+    let access_log = written.access_log()?;
+    let access_log_fields =
+        settle_log_fields(&access_log, written.access_log_host()?, written.access_log_headers.clone())?;
 
     let settings = NodeConfig {
         name,
         // Absolute, because messages name this path and their reader may be in another working directory.
-        data_dir: std::path::absolute(written.data_dir.unwrap_or_else(|| PathBuf::from("/var/lib/quorate")))
-            .map_err(|error| setting("data_dir", error.to_string()))?,
+        data_dir: std::path::absolute(written.data_dir()?).map_err(|error| setting("data_dir", error.to_string()))?,
         zone,
-        timing: written.timing.unwrap_or_default(),
+        timing: written.timing()?,
         voters,
-        drain_delay: written.drain_delay.map_or(Duration::from_secs(5), Span::duration),
-        drain_timeout: written.drain_timeout.map_or(Duration::from_secs(30), Span::duration),
-        disk_free_min: written.disk_free_min.map_or(256 * 1024 * 1024, |bytes| bytes.0),
-        log: LogOutputSettings { level, format: written.log_format.unwrap_or_default() },
-        access_log: written.access_log.unwrap_or_default(),
+        drain_delay: written.drain_delay()?.duration(),
+        drain_timeout: written.drain_timeout()?.duration(),
+        disk_free_min: written.disk_free_min()?.0,
+        log,
+        admin_log: written.admin_log()?,
+        access_log,
+        access_log_fields,
         gateway,
         cluster,
         peers: written.cluster.peers.unwrap_or_default().into_iter().map(|Address(address)| address).collect(),
         ops,
         console,
         backup: backup::settle_backup(written.backup)?,
+        encryption: None,
         telemetry: telemetry::settle_telemetry(written.telemetry)?,
         key_notices: settle_key_notices(written.key_notices)?,
         operator_login: login::settle(written.operator_login)?,
     };
     refuse_shared_addresses(&settings)?;
-    Ok(settings)
+    Ok(NodeConfig { encryption: written.encryption.settle(&settings)?, ..settings })
+}
+
+fn settle_log_fields(
+    log: &AccessLog,
+    host: bool,
+    headers: Option<Vec<String>>,
+) -> Result<gateway::AccessLogFields, ConfigError> {
+    // An empty variable is a list of one empty entry.
+    let headers = headers.filter(|list| *list != [""]).unwrap_or_default();
+    if *log == AccessLog::Off && (host || !headers.is_empty()) {
+        let name = if host { "access_log_host" } else { "access_log_headers" };
+        return Err(setting(name, "has no effect while access_log is off: remove it, or turn the log on".to_owned()));
+    }
+    gateway::AccessLogFields::new(host, &headers).map_err(|message| setting("access_log_headers", message))
 }
 
 /// Validates the console's listener: operator sessions must use TLS or stay on loopback.
@@ -384,7 +385,7 @@ fn settle_console(
     gateway: &GatewaySettings,
     cluster: &ListenerSettings,
 ) -> Result<Option<ListenerSettings>, ConfigError> {
-    let console = listener(written.bind.unwrap_or(Bind::Off), written.advertise, cluster);
+    let console = listener(written.bind()?, written.advertise, cluster);
     // The node needs a certificate file of its own: the console starts before the cluster's certificates can be read.
     let has_certificate = gateway.tls.as_ref().is_some_and(|tls| !tls.certificates.is_empty());
     match &console {
@@ -399,7 +400,7 @@ fn settle_console(
 }
 
 fn settle_key_notices(written: written::WrittenKeyNotices) -> Result<KeyNoticeSettings, ConfigError> {
-    let before = written.before.map_or(Duration::from_secs(14 * 24 * 60 * 60), Span::duration);
+    let before = written.before()?.duration();
     let webhook = match (written.url, written.secret_file) {
         (None, None) => None,
         (Some(url), Some(secret_file)) => {
@@ -420,13 +421,13 @@ fn settle_key_notices(written: written::WrittenKeyNotices) -> Result<KeyNoticeSe
 }
 
 fn settle_gateway(
-    written: written::WrittenGateway,
-    tls: written::WrittenGatewayTls,
+    written: WrittenGateway,
+    tls: WrittenGatewayTls,
     decisions: Option<DecisionSettings>,
     cluster: &ListenerSettings,
 ) -> Result<GatewaySettings, ConfigError> {
-    let certificates = tls.certificates.unwrap_or_default();
-    let clients = match (tls.client_ca, tls.client_certificates, tls.client_revoked) {
+    let certificates = tls.certificates.clone().unwrap_or_default();
+    let clients = match (tls.client_ca.clone(), tls.client_certificates, tls.client_revoked.clone()) {
         (Some(authorities), wish, revoked) => Some(ClientFiles {
             authorities,
             revoked: revoked.unwrap_or_default(),
@@ -459,107 +460,92 @@ fn settle_gateway(
         let message = "needs certificates: set gateway_tls.certificates, or gateway_tls.bind for those of the cluster";
         return Err(setting("decisions.tls", message.to_owned()));
     }
-    let header_bytes_max = written.header_bytes_max.map_or(64 * 1024, |bytes| bytes.0);
-    if !(8 * 1024..=1024 * 1024).contains(&header_bytes_max) {
-        // hyper reads headers into one buffer, which must be at least 8 KiB.
-        return Err(setting("gateway.header_bytes_max", "must be between 8KiB and 1MiB".to_owned()));
-    }
-    let connections_max = written.connections_max.unwrap_or(10_000);
-    let headers_max = written.headers_max.unwrap_or(100);
-    let connections_per_address_max = written.connections_per_address_max.unwrap_or(connections_max.div_ceil(4));
-    let requests_max = written.requests_max.unwrap_or(10_000);
-    let requests_per_address_max = written.requests_per_address_max.unwrap_or(requests_max.div_ceil(10));
-    let handshakes_max = tls.handshakes_max.unwrap_or(1_000);
-    for (name, value) in [
-        ("gateway.connections_max", connections_max),
-        ("gateway.connections_per_address_max", connections_per_address_max),
-        ("gateway.requests_max", requests_max),
-        ("gateway.requests_per_address_max", requests_per_address_max),
-        ("gateway_tls.handshakes_max", handshakes_max),
-        ("gateway.headers_max", u32::from(headers_max)),
-    ] {
-        if value == 0 {
-            return Err(setting(name, "must be more than 0".to_owned()));
-        }
-    }
-    let header_timeout = written.header_timeout.map_or(Duration::from_secs(10), Span::duration);
-    let idle_timeout = written.idle_timeout.map_or(Duration::from_secs(75), Span::duration);
-    // Google Cloud's load balancers keep an idle connection for 600 s.
-    let proxy_idle_timeout =
-        written.proxy_idle_timeout.map_or(idle_timeout.max(Duration::from_secs(620)), Span::duration);
-    let lag_max = written.lag_max.map_or(Duration::from_secs(1), Span::duration);
-    let handshake_timeout = tls.handshake_timeout.map_or(Duration::from_secs(10), Span::duration);
-    for (name, value) in [
-        ("gateway.header_timeout", header_timeout),
-        ("gateway.idle_timeout", idle_timeout),
-        ("gateway.proxy_idle_timeout", proxy_idle_timeout),
-        ("gateway.lag_max", lag_max),
-        ("gateway_tls.handshake_timeout", handshake_timeout),
-    ] {
-        if value.is_zero() {
-            return Err(setting(name, "must be more than 0".to_owned()));
-        }
-    }
-    let workers = match written.workers.unwrap_or(0) {
+    let caps = settle_caps(&written, &tls)?;
+    let workers = match written.workers()? {
         0 => std::thread::available_parallelism().map_or(1, usize::from),
         workers => usize::from(workers),
     };
     if workers > WORKERS_MAX {
         return Err(setting("gateway.workers", format!("must be at most {WORKERS_MAX}")));
     }
-    let trusted_proxies = written.trusted_proxies.unwrap_or_default();
-    let proxy_protocol = written.proxy_protocol.unwrap_or(false);
+    let trusted_proxies = written.trusted_proxies.clone().unwrap_or_default();
+    let proxy_protocol = written.proxy_protocol()?;
     if proxy_protocol && trusted_proxies.is_empty() {
         let message = "is accepted only from trusted proxies: name them in gateway.trusted_proxies".to_owned();
         return Err(setting("gateway.proxy_protocol", message));
     }
+    let bind = written.bind()?;
+    let served_address =
+        [bind, tls_bind].into_iter().find_map(|bind| if let Bind::At(at) = bind { Some(at.ip()) } else { None });
     Ok(GatewaySettings {
-        plain: listener(written.bind.unwrap_or(every_address(8080)), written.advertise, cluster),
+        plain: listener(bind, written.advertise.clone(), cluster),
         decisions,
         tls: (tls_bind != Bind::Off || decides_over_tls).then(|| TlsListener {
             listener: listener(tls_bind, tls.advertise, cluster),
             certificates,
             clients,
-            handshakes_max: usize::try_from(handshakes_max).unwrap_or(usize::MAX),
-            handshake_timeout,
         }),
+        listeners_bind: written.listeners_bind.or(served_address),
         workers,
-        connections_max: usize::try_from(connections_max).unwrap_or(usize::MAX),
-        connections_per_address_max: usize::try_from(connections_per_address_max).unwrap_or(usize::MAX),
-        requests_max: usize::try_from(requests_max).unwrap_or(usize::MAX),
-        requests_per_address_max: usize::try_from(requests_per_address_max).unwrap_or(usize::MAX),
-        lag_max,
-        memory_max: written.memory_max.map(|bytes| bytes.0),
-        body_rate_min: written.body_rate_min.map_or(100, |bytes| bytes.0),
-        headers_max: usize::from(headers_max),
-        header_bytes_max: usize::try_from(header_bytes_max).unwrap_or(usize::MAX),
-        body_bytes_max: written.body_bytes_max.map_or(64 * 1024 * 1024, |bytes| bytes.0),
-        header_timeout,
-        idle_timeout,
-        proxy_idle_timeout,
+        caps,
         trusted_proxies,
         proxy_protocol,
         https_redirect: written.https_redirect,
-        node_header: written.node_header.unwrap_or(true),
-        link_local_upstreams: written.link_local_upstreams.unwrap_or(false),
+        node_header: written.node_header()?,
+        link_local_upstreams: written.link_local_upstreams()?,
+        secret_files: written.secret_files()?,
         firewall_rules: written.firewall_rules,
-        secret_files: written.secret_files.unwrap_or_else(|| PathBuf::from(SECRET_FILES)),
         dns_servers: written.dns_servers.unwrap_or_default(),
     })
 }
 
-/// Loopback only, because the ops listener requires no credentials. For a load balancer, configure an address that it
-/// can reach.
-const OPS_DEFAULT: Bind = Bind::At(SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9400));
+fn settle_caps(written: &WrittenGateway, tls: &WrittenGatewayTls) -> Result<ClientCaps, ConfigError> {
+    let header_bytes_max = usize::try_from(written.header_bytes_max()?.0).unwrap_or(usize::MAX);
+    let (connections_max, requests_max) = (written.connections_max()?, written.requests_max()?);
+    let connections_per_address_max =
+        written.connections_per_address_max.map_or(ClientCaps::connections_per_address(count(connections_max)), count);
+    let requests_per_address_max =
+        written.requests_per_address_max.map_or(ClientCaps::requests_per_address(count(requests_max)), count);
+    let idle_timeout = written.idle_timeout()?.duration();
+    let proxy_idle_timeout =
+        written.proxy_idle_timeout.map_or(idle_timeout.max(ClientCaps::DEFAULT.proxy_idle_timeout), Span::duration);
+    for (name, checked) in [
+        ("gateway.connections_per_address_max", bounds::positive(&connections_per_address_max)),
+        ("gateway.requests_per_address_max", bounds::positive(&requests_per_address_max)),
+        ("gateway.proxy_idle_timeout", bounds::positive(&proxy_idle_timeout)),
+    ] {
+        checked.map_err(|message| setting(name, message))?;
+    }
+    Ok(ClientCaps {
+        connections_max: count(connections_max),
+        connections_per_address_max,
+        handshakes_max: count(tls.handshakes_max()?),
+        handshake_timeout: tls.handshake_timeout()?.duration(),
+        requests_max: count(requests_max),
+        requests_per_address_max,
+        lag_max: written.lag_max()?.duration(),
+        memory_bytes_max: written.memory_max.map_or_else(gateway::memory_default, |bytes| bytes.0),
+        follows_memory_limit: written.memory_max.is_none(),
+        header_count_max: usize::from(written.headers_max()?),
+        header_bytes_max,
+        header_read_timeout: written.header_timeout()?.duration(),
+        idle_timeout,
+        proxy_idle_timeout,
+        body_rate_min: written.body_rate_min()?.0,
+        body_bytes_max: written.body_bytes_max()?.0,
+        streams_max: ClientCaps::DEFAULT.streams_max,
+    })
+}
 
-/// A folder dedicated to secret files.
-const SECRET_FILES: &str = "/etc/quorate/secrets";
+fn count(number: u32) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
 
 /// More threads than any machine has cores for.
 const WORKERS_MAX: usize = 512;
 
-/// Rejects two listeners on one address, which would otherwise fail much later with "address in use".
-fn refuse_shared_addresses(settings: &NodeConfig) -> Result<(), ConfigError> {
+/// The addresses that the settings bind to a fixed port, each with its setting.
+pub(crate) fn fixed_binds(settings: &NodeConfig) -> impl Iterator<Item = (&'static str, SocketAddr)> {
     let binds = [
         ("gateway.bind", settings.gateway.plain.as_ref().map(|listener| listener.bind)),
         ("gateway_tls.bind", settings.gateway.tls.as_ref().and_then(|tls| Some(tls.listener.as_ref()?.bind))),
@@ -568,10 +554,13 @@ fn refuse_shared_addresses(settings: &NodeConfig) -> Result<(), ConfigError> {
         ("ops.bind", settings.ops.as_ref().map(|listener| listener.bind)),
         ("console.bind", settings.console.as_ref().map(|listener| listener.bind)),
     ];
+    binds.into_iter().filter_map(|(name, bind)| Some((name, bind?))).filter(|(_, bind)| bind.port() != 0)
+}
+
+/// Rejects two listeners on one address, which would otherwise fail much later with "address in use".
+fn refuse_shared_addresses(settings: &NodeConfig) -> Result<(), ConfigError> {
     let mut taken: Vec<(&'static str, SocketAddr)> = Vec::new();
-    for (name, bind) in
-        binds.into_iter().filter_map(|(name, bind)| Some((name, bind?))).filter(|(_, bind)| bind.port() != 0)
-    {
+    for (name, bind) in fixed_binds(settings) {
         let other = taken.iter().find(|(_, other)| {
             other.port() == bind.port()
                 && (other.ip() == bind.ip() || other.ip().is_unspecified() || bind.ip().is_unspecified())

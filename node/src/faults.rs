@@ -9,7 +9,10 @@ use serde::Deserialize;
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    sync::OnceLock,
+    sync::{
+        OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
     thread,
     time::Duration,
 };
@@ -32,6 +35,8 @@ pub struct Faults {
     pub sync_delay_ms: u64,
     /// Whether those syncs fail.
     pub sync_fails: bool,
+    /// A delay added to every sync of the access log.
+    pub access_log_sync_delay_ms: u64,
     /// Take a snapshot after this many log entries, and purge the log close behind it. Only read at startup.
     pub snapshot_entries: Option<u64>,
     /// Keep the state after every this many log entries, so that `/debug/state` on the ops listener can report its
@@ -39,6 +44,16 @@ pub struct Faults {
     pub digest_entries: u64,
     /// Report a caller's unusual behaviour after this learning time instead of a day. Only read at startup.
     pub habits_after_ms: Option<u64>,
+    /// Do not look for the nodes of a restored backup, whose addresses may not be the test's. Only read at startup.
+    pub ignores_old_nodes: bool,
+    /// Show the metrics of a deleted resource for the first time, and keep them for the second. Only read at startup.
+    pub deleted_metrics_ms: Option<[u64; 2]>,
+    /// Learn usual latencies, and find slow routes, this many times as fast. Only read at startup.
+    pub slowness_speed: Option<u32>,
+    /// Count the leader's time for limits this many times, as if its cores were slower. Only read at startup.
+    pub limit_load_factor: Option<u32>,
+    /// Take this many new subjects for a crowd, so that a slow machine can make one. Only read at startup.
+    pub crowd_newcomers: Option<u64>,
 }
 
 /// Why a fault file is invalid.
@@ -50,6 +65,18 @@ pub struct InvalidFaults {
 }
 
 static AT_START: OnceLock<(PathBuf, Faults)> = OnceLock::new();
+static ACCESS_LOG_SYNC_DELAY_MS: AtomicU64 = AtomicU64::new(0);
+
+/// The disk of the access log, with the injected delay.
+#[derive(Debug)]
+pub struct DelayedLogDisk;
+
+impl gateway::LogDisk for DelayedLogDisk {
+    fn sync(&self, file: &fs::File) -> io::Result<()> {
+        thread::sleep(Duration::from_millis(ACCESS_LOG_SYNC_DELAY_MS.load(Ordering::Relaxed)));
+        file.sync_all()
+    }
+}
 
 /// Injects the faults in the file, and follows its changes.
 ///
@@ -97,6 +124,7 @@ pub fn file() -> Option<&'static Path> {
 }
 
 fn take(faults: Faults) {
+    ACCESS_LOG_SYNC_DELAY_MS.store(faults.access_log_sync_delay_ms, Ordering::Relaxed);
     SystemClock::go_wrong(ClockOffsets { utc_offset_ms: faults.utc_offset_ms, boot_rate_ppm: faults.boot_rate_ppm });
     storage::fs::go_wrong(storage::fs::DiskFault {
         sync_delay_ms: faults.sync_delay_ms,

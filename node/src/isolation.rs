@@ -12,12 +12,8 @@ use machine::{Actor, Command, Feature, Outcome, ProposalRejection, RequestId, Wa
 use metrics::{counter, gauge};
 use order::OrderReply;
 use parking_lot::Mutex;
-use pki::{PkiError, identity::NodeIdentity};
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use pki::{PkiError, identity::NodeIdentity, private_files::PrivateFiles};
+use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How often the task looks for a new lease or order.
@@ -33,7 +29,7 @@ const PERIODS_MAX: usize = 256;
 pub(crate) struct IsolationKeeper {
     raft: raft::Handle,
     outage: Arc<OutageState>,
-    folder: PathBuf,
+    files: PrivateFiles,
     /// Its local use is only filled in for writing.
     journal: Mutex<IsolationJournal>,
     /// Held from reading the state until it is on disk, so that an older state never replaces a newer one.
@@ -42,8 +38,12 @@ pub(crate) struct IsolationKeeper {
 
 impl IsolationKeeper {
     /// Restores what the previous process left. Call it before the gateway starts.
-    pub(crate) fn open(folder: &Path, identity: &NodeIdentity, raft: raft::Handle) -> Result<Arc<Self>, PkiError> {
-        let mut journal = IsolationJournal::read(folder, identity.cluster, identity.node)?;
+    pub(crate) fn open(
+        files: PrivateFiles,
+        identity: &NodeIdentity,
+        raft: raft::Handle,
+    ) -> Result<Arc<Self>, PkiError> {
+        let mut journal = IsolationJournal::read(&files, identity.cluster, identity.node)?;
         let outage = Arc::clone(raft.allowances().outage());
         outage.with_ledger(|ledger, _| *ledger = LocalLedger::restored(journal.take_use(), SystemClock.boot_us()));
         outage.set_removed(journal.is_removed);
@@ -55,8 +55,7 @@ impl IsolationKeeper {
         for name in ["when_isolated", "when_unavailable", "serve_isolated"] {
             counter!(metric_names::OPT_OUT_REQUESTS_TOTAL, "opt_out" => name).increment(0);
         }
-        let (folder, journal) = (folder.to_owned(), Mutex::new(journal));
-        Ok(Arc::new(Self { raft, outage, folder, journal, writing: Mutex::default() }))
+        Ok(Arc::new(Self { raft, outage, files, journal: Mutex::new(journal), writing: Mutex::default() }))
     }
 
     /// Runs until aborted.
@@ -125,9 +124,10 @@ impl IsolationKeeper {
                 raft::SessionStatus::Seeking => journal.is_removed,
             };
             self.outage.set_removed(is_removed);
-            let serves_all = self.outage.serves_all(&self.raft.lease());
-            gauge!(metric_names::SERVE_ISOLATED).set(u8::from(serves_all));
-            let has_ended = journal.open_period().filter(|_| !serves_all).is_some_and(|period| {
+            let lease = self.raft.lease();
+            gauge!(metric_names::SERVE_ISOLATED).set(u8::from(self.outage.serves_all(&lease)));
+            let is_over = self.outage.is_order_over(&lease);
+            let has_ended = journal.open_period().filter(|_| is_over).is_some_and(|period| {
                 (period.is_open, period.ends) = (false, period.ends.min(local.at.wall));
                 tracing::info!("serve-isolated has ended");
                 true
@@ -140,9 +140,9 @@ impl IsolationKeeper {
     }
 
     async fn take_order(self: &Arc<Self>) {
-        let folder = self.folder.clone();
+        let folder = self.files.folder().to_owned();
         let Ok(Some(order)) = tokio::task::spawn_blocking(move || order::take(&folder)).await else { return };
-        let (reply, folder) = (self.obey(order.duration()).await, self.folder.clone());
+        let (reply, folder) = (self.obey(order.duration()).await, self.files.folder().to_owned());
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || order.reply(&folder, reply)).await {
             tracing::error!(%error, "the reply to serve-isolated could not be written");
         }
@@ -236,7 +236,7 @@ impl IsolationKeeper {
             let _writing = keeper.writing.lock();
             let (version, local_use) = keeper.outage.with_ledger(|ledger, _| ledger.to_save());
             let journal = keeper.journal.lock().clone();
-            let written = journal.with_use(local_use).write(&keeper.folder);
+            let written = journal.with_use(local_use).write(&keeper.files);
             match &written {
                 Ok(()) => keeper.outage.saved(version),
                 Err(error) => tracing::error!(%error, "this node cannot record its usage while it is isolated"),

@@ -8,6 +8,8 @@ pub(crate) mod certificates;
 mod health;
 pub mod issuers;
 mod key_notices;
+mod old_nodes;
+mod peer_names;
 mod runner;
 pub mod split_rollback;
 mod usage_notices;
@@ -16,10 +18,10 @@ mod webhook;
 use crate::{
     config::NodeConfig,
     http_client::OutboundClient,
-    service::{key_uses, local_gateway::LocalGateway},
+    service::{health::capacity, key_uses, local_gateway::LocalGateway, traffic::slowness},
 };
 use machine::{Actor, Command, Outcome, RequestId, Wall};
-use pki::{enrol::Registrar, identity::NodeIdentity};
+use pki::{enrol::Registrar, identity::NodeIdentity, private_files::PrivateFiles};
 use raft::{CommittedWrite, Fence};
 pub(crate) use runner::JobRunner;
 
@@ -30,15 +32,19 @@ pub(crate) fn start(
     registrar: &Registrar,
     issuers: issuers::IssuerKeys,
     local: &LocalGateway,
+    files: PrivateFiles,
 ) -> JobRunner {
     let (raft, client) = (registrar.raft(), OutboundClient::new(settings.gateway.link_local_upstreams));
     let (mut jobs, findings) = (JobRunner::new(raft.clone()), local.health.findings.clone());
     local.health.configure(settings);
     jobs.add_task(health::export(local.clone()));
     jobs.add_task(health::sample_routes(local.clone()));
+    jobs.add_task(capacity::watch(local.clone()));
+    jobs.add_task(slowness::watch(local.clone(), files));
     jobs.add_task(key_uses::days::keep(local.clone()));
     jobs.add_task(local.clone().forget_erased());
-    jobs.add(backup::ScheduledBackups::new(raft.clone(), identity, settings, findings.clone()));
+    jobs.add_task(peer_names::keep(raft.clone(), identity.node));
+    jobs.add(backup::ScheduledBackups::new(registrar.clone(), identity, settings, findings.clone()));
     if let Some(webhook) = webhook::Webhook::new(registrar.clone(), &settings.key_notices, client.clone()) {
         jobs.add_task(webhook.clone().check_secret());
         jobs.add(Some(usage_notices::UsageNotices::new(registrar.clone(), webhook.clone(), findings.clone())));
@@ -48,6 +54,7 @@ pub(crate) fn start(
     jobs.add(Some(certificates::CertificateJob::new(registrar.clone(), client, &settings.gateway.secret_files)));
     jobs.add(Some(issuers));
     jobs.add(Some(split_rollback::SplitReturns::new(registrar.clone(), local.clone())));
+    jobs.add(old_nodes::OldNodeWatch::new(raft.clone(), local.health.findings.clone()));
     jobs.add(Some(canary::Canary::new(local.clone())));
     jobs
 }

@@ -3,20 +3,28 @@
 use clap::{CommandFactory, Parser};
 use clock::SystemClock;
 use quorate::{
-    boot,
-    command::{dev, init, inspect, join, migrate, operators, recover, renew, restore},
+    admin_log, boot,
+    command::{dev, init, inspect, join, migrate, operators, renew, restore, start_hint},
     command_line::{self, CertificateVerb, Init, LocalOperatorsVerb, LocalSnapshotVerb, NodeCommand, NodeCommandLine},
     config::{self, NodeConfig, check, value::TelemetrySignal},
     faults, isolation, logging,
     ops::telemetry,
     ownership::DirectoryOwner,
 };
-use std::{io::Write, process::ExitCode};
+use std::{
+    io::Write,
+    panic::{self, AssertUnwindSafe},
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 use units::credentials::redacted;
 
 /// mimalloc suits the workload: many small, short-lived allocations on many threads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The exit code of a Rust program that has panicked.
+const PANICKED: u8 = 101;
 
 fn main() -> ExitCode {
     let line = match NodeCommandLine::try_parse() {
@@ -24,14 +32,18 @@ fn main() -> ExitCode {
         Err(error) => return misused(&error),
     };
     let obeyed = line.unsafe_test_faults.map_or(Ok(()), faults::obey);
-    match obeyed.map_err(anyhow::Error::from).and_then(|()| perform(line.command)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // If standard error is closed, there is nowhere to report the failure.
-            let _ = writeln!(std::io::stderr(), "quorate: {}", units::text::escaped(&redacted(&error.to_string())));
-            ExitCode::FAILURE
+    let performing = || obeyed.map_err(anyhow::Error::from).and_then(|()| perform(line.command));
+    // The message of a panic may still be in the log's queue.
+    let (code, last) = match panic::catch_unwind(AssertUnwindSafe(performing)) {
+        Ok(Ok(())) => (ExitCode::SUCCESS, None),
+        Ok(Err(error)) => {
+            (ExitCode::FAILURE, Some(format!("quorate: {}\n", units::text::escaped(&redacted(&error.to_string())))))
         }
-    }
+        Err(_) => (ExitCode::from(PANICKED), None),
+    };
+    admin_log::finish();
+    logging::finish(last);
+    code
 }
 
 /// Prints help, the version or a usage error. The error may quote a join token that is in the wrong place.
@@ -46,7 +58,13 @@ fn misused(error: &clap::Error) -> ExitCode {
 fn perform(command: NodeCommand) -> anyhow::Result<()> {
     let clock = SystemClock;
     match command {
-        NodeCommand::Dev(options) => runtime()?.block_on(dev::run(&options))?,
+        NodeCommand::Dev(options) => {
+            if let Some(folder) = &options.data_dir {
+                let owner = DirectoryOwner::of(folder);
+                owner.check_run(&folder.join("dev.json"), || format!("{}quorate dev …", owner.run_as()))?;
+            }
+            runtime()?.block_on(dev::run(&options))?;
+        }
         NodeCommand::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut NodeCommandLine::command(), "quorate", &mut script);
@@ -70,12 +88,26 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
             print(&joined.report(&settings, config.as_deref(), output))?;
         }
         NodeCommand::Run(options) => {
+            logging::detach()?;
             let mut settings = config::load(options.config.as_deref(), options.settings)?;
             settings.peers.extend(options.joining.peers.iter().cloned());
             let join = join::wish(options.joining)?;
+            let (owner, joins) = (DirectoryOwner::of(&settings.data_dir), join.is_some());
+            // Machine templates start a node as root with a join token, and no operator is there to read an error.
+            if !joins {
+                owner.check_run(&settings.data_dir.join("log"), || {
+                    start_hint::here(&settings, options.config.as_deref())
+                })?;
+            }
             let sends_log =
                 settings.telemetry.as_ref().is_some_and(|told| told.signals.contains(&TelemetrySignal::Logs));
             logging::start(&settings.log, sends_log.then(telemetry::log_layer));
+            for (setting, warning) in config::unserved_addresses(&settings) {
+                tracing::warn!("{setting}: {warning}");
+            }
+            for variable in config::ignored_variables() {
+                tracing::warn!(variable, "this environment variable is not a setting: see `quorate run --help`");
+            }
             if let Some(file) = options.unsafe_test_faults {
                 faults::obey(file)?;
             }
@@ -84,6 +116,9 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
             let ran = runtime.block_on(boot::run(settings, running));
             // A read of standard input cannot be interrupted, so a stopped node does not wait for it.
             runtime.shutdown_background();
+            if joins && let Err(error) = owner.take_over() {
+                tracing::warn!(%error, "the files that root created do not belong to the data directory's owner yet");
+            }
             ran?;
         }
         NodeCommand::Check(options) => {
@@ -92,9 +127,8 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
             let checked = check::check_all(&options.files, variables.as_ref(), clock).map_err(anyhow::Error::msg)?;
             let names: Vec<String> = options.files.iter().map(|file| file.display().to_string()).collect();
             print(&format!("{}: {checked}\n", names.join(", ")))?;
-            if let check::Checked::Resources { warnings, .. } = checked {
-                warnings.iter().try_for_each(|warning| writeln!(std::io::stderr(), "warning: {warning}"))?;
-            }
+            let (check::Checked::NodeSettings { warnings, .. } | check::Checked::Resources { warnings, .. }) = checked;
+            warnings.iter().try_for_each(|warning| writeln!(std::io::stderr(), "warning: {warning}"))?;
         }
         NodeCommand::Schema => print(&resources::json_schema())?,
         NodeCommand::Import(options) => import::command::perform(&options)?,
@@ -116,11 +150,13 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
         }
         NodeCommand::Recover(options) => {
             let settings = config::load(options.config.as_deref(), options.settings)?;
-            let recovery = prepare(&settings, || Ok(recover::recover(&settings, options.force_new_cluster, clock)?))?;
-            print(&recovery.report(&settings, options.config.as_deref(), options.output))?;
+            let target = restore::RestoreTarget::SameCluster { is_confirmed: options.force_new_cluster };
+            recover(&settings, target, &options.surviving, options.config.as_deref(), options.output)?;
         }
-        NodeCommand::Snapshot(LocalSnapshotVerb::Inspect { file, output }) => print(&inspect::report(&file, output)?)?,
-        NodeCommand::Snapshot(LocalSnapshotVerb::Audit { file }) => print(&inspect::audit(&file)?)?,
+        NodeCommand::Snapshot(LocalSnapshotVerb::Inspect { file, keys, output }) => {
+            print(&inspect::report(&file, keys, output)?)?
+        }
+        NodeCommand::Snapshot(LocalSnapshotVerb::Audit { file, keys }) => print(&inspect::audit(&file, keys)?)?,
         NodeCommand::Operators(LocalOperatorsVerb::Create { operator, role, config, context_dir, settings }) => {
             let settings = config::load(config.as_deref(), *settings)?;
             let making = operators::create(&settings, &operator, role.into(), context_dir, clock);
@@ -131,22 +167,33 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
             let command_line::RestoreArgs { file, config, operator, context_dir, token_ttl, output, .. } = &*options;
             let settings = config::load(config.as_deref(), options.settings.clone())?;
             let new = init::NewCluster::from_options(operator, context_dir.clone(), *token_ttl, None)?;
-            let wish = restore::RestoreOptions {
-                file,
+            let target = restore::RestoreTarget::NewCluster {
+                backup: file,
                 accept_loss_after: options.accept_loss_after,
-                surviving: &options.surviving,
+                new: &new,
                 quotas: match (options.exhaust_quotas, options.reset_quotas) {
                     (true, _) => restore::QuotaRestore::Exhaust,
                     (false, true) => restore::QuotaRestore::Reset,
                     (false, false) => restore::QuotaRestore::Continue,
                 },
             };
-            let restored = prepare(&settings, || Ok(restore::restore(&settings, &new, &wish, clock)?))?;
-            print(&restored.report(&settings, config.as_deref(), *output))?;
-            std::io::stderr().write_all(restored.warnings().as_bytes())?;
+            recover(&settings, target, &options.surviving, config.as_deref(), *output)?;
         }
     }
     Ok(())
+}
+
+/// `quorate recover` and `quorate snapshot restore`.
+fn recover(
+    settings: &NodeConfig,
+    target: restore::RestoreTarget<'_>,
+    surviving: &[PathBuf],
+    config: Option<&Path>,
+    output: command_line::Output,
+) -> anyhow::Result<()> {
+    let outcome = prepare(settings, || Ok(restore::restore(settings, target, surviving, SystemClock)?))?;
+    print(&outcome.report(settings, config, output))?;
+    Ok(std::io::stderr().write_all(outcome.warnings().as_bytes())?)
 }
 
 /// `quorate init`, with certificates signed by the cluster or externally.

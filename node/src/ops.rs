@@ -6,14 +6,16 @@ mod help;
 mod histograms;
 mod metrics;
 mod process;
+mod resource_series;
 pub(crate) mod samples;
 pub mod telemetry;
 
 pub use condition::{Condition, NotReady};
 pub use metrics::{Metrics, start as start_metrics};
+pub(crate) use resource_series::{SeriesOwner, SeriesRetention};
 
 use bytes::Bytes;
-use connections::{ClientKey, ConnectionLimiter, ConnectionMeter, ConnectionPhase, ConnectionState};
+use connections::{ClientKey, ConnectionLimiter, ConnectionMeter, ConnectionPhase, ConnectionState, FileBudget};
 use gateway::listen::skip_proxy_header;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
@@ -37,7 +39,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// header: some load balancers send one with their health checks, while scrapers and probes send none.
 pub fn serve(listener: TcpListener, condition: Arc<Condition>, proxy_protocol: bool) -> JoinHandle<()> {
     tokio::spawn(async move {
-        let connections = ConnectionLimiter::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
+        let connections = ConnectionLimiter::new(FileBudget::current().fit(CONNECTIONS_MAX), CONNECTIONS_MAX);
         let meter = ConnectionMeter::new("ops", reasons::Reason::Connections);
         loop {
             let (stream, client) = match listener.accept().await {

@@ -10,8 +10,9 @@ use hyper_util::{
     },
     rt::TokioIo,
 };
+use resolver::RemoteHost;
 use resources::{
-    compile::{CompiledTarget, TargetBoundary},
+    compile::{CompiledTarget, HandshakeFailure, TargetBoundary},
     link_local::is_link_local,
 };
 use std::{
@@ -23,16 +24,14 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpStream, lookup_host},
+    net::TcpStream,
     time::timeout,
 };
 use tokio_rustls::TlsConnector;
 use tower::ServiceExt;
 
-/// Connect timeout for each address.
+/// Timeout for a TCP connection, once the host has addresses.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-const NO_ADDRESS: &str = "the host name has no address";
 
 static PROXIES: LazyLock<ProxyVariables> = LazyLock::new(|| proxies(|name| std::env::var(name).ok()));
 
@@ -59,17 +58,25 @@ pub(crate) async fn connect(target: &CompiledTarget, link_local: bool) -> io::Re
     let stream = match proxy_for(&PROXIES, target) {
         // The proxy would look the name up again, and could get another address.
         Some((proxy, _)) if boundary.is_some() => {
-            let address = addresses(&target.host, target.port, link_local, boundary).await?.into_iter().next();
-            let server = address.and_then(|address| format!("https://{address}").parse().ok());
-            tunnel(&proxy, server.ok_or_else(|| io::Error::other(NO_ADDRESS))?).await?
+            let (_, address) = resolve(&target.host, target.port, link_local, boundary).await?;
+            tunnel(&proxy, format!("https://{address}").parse().map_err(io::Error::other)?).await?
         }
         Some((proxy, server)) => tunnel(&proxy, server).await?,
-        None => dial(addresses(&target.host, target.port, link_local, boundary).await?).await?,
+        None => dial(&target.host, target.port, link_local, boundary).await?,
     };
     Ok(TokioIo::new(match &target.tls {
         None => Box::new(stream),
-        Some(tls) => Box::new(TlsConnector::from(Arc::clone(&tls.config)).connect(tls.name.clone(), stream).await?),
+        Some(tls) => {
+            let handshake = TlsConnector::from(Arc::clone(&tls.config)).connect(tls.name.clone(), stream);
+            Box::new(handshake.await.map_err(|error| in_words(&error))?)
+        }
     }))
+}
+
+/// The error of a handshake with its remedy. Every outside call gets it, so every log line and health problem has it.
+fn in_words(error: &io::Error) -> io::Error {
+    let failure = HandshakeFailure::of(error);
+    io::Error::new(error.kind(), format!("{failure}: {}", failure.remedy()))
 }
 
 /// An error and its causes, on one line.
@@ -121,8 +128,7 @@ fn proxy_for(variables: &ProxyVariables, target: &CompiledTarget) -> Option<(Int
 /// Asks a proxy for a tunnel to the server, with CONNECT.
 async fn tunnel(proxy: &Intercept, server: Uri) -> io::Result<TcpStream> {
     let dialer = tower::service_fn(|proxy: Uri| async move {
-        let host = proxy.host().unwrap_or_default().trim_matches(['[', ']']);
-        dial(addresses(host, proxy.port_u16().unwrap_or(80), true, None).await?).await.map(TokioIo::new)
+        dial(proxy.host().unwrap_or_default(), proxy.port_u16().unwrap_or(80), true, None).await.map(TokioIo::new)
     });
     let mut tunnel = Tunnel::new(proxy.uri().clone(), dialer);
     if let Some(credentials) = proxy.basic_auth() {
@@ -136,40 +142,42 @@ async fn tunnel(proxy: &Intercept, server: Uri) -> io::Result<TcpStream> {
     })
 }
 
-/// The addresses of a host that the node may connect to. If all are refused, the error says why.
-async fn addresses(
+/// Connects to an address of the host that the node may connect to.
+async fn dial(host: &str, port: u16, link_local: bool, boundary: Option<&TargetBoundary>) -> io::Result<TcpStream> {
+    let (remote, first) = resolve(host, port, link_local, boundary).await?;
+    let connecting = remote.connect(port, |address| check(address, link_local, boundary).is_ok());
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("connecting to {first} timed out"));
+    let stream = timeout(CONNECT_TIMEOUT, connecting).await.map_err(late)??;
+    stream.set_nodelay(true).map(|()| stream)
+}
+
+/// Resolves a host, and finds the first address that the node may connect to. If all are refused, the error says why.
+async fn resolve(
     host: &str,
     port: u16,
     link_local: bool,
     boundary: Option<&TargetBoundary>,
-) -> io::Result<Vec<SocketAddr>> {
+) -> io::Result<(RemoteHost, SocketAddr)> {
     boundary.map_or(Ok(()), TargetBoundary::check_host).map_err(io::Error::other)?;
-    let (mut allowed, mut refused) = (Vec::new(), NO_ADDRESS.to_owned());
-    for address in lookup_host((host, port)).await? {
-        if !link_local && is_link_local(address.ip()) {
-            refused = format!(
-                "{address} is link-local or a cloud's metadata service, which needs gateway.link_local_upstreams = true"
-            );
-        } else if let Some(Err(outside)) = boundary.map(|boundary| boundary.check(address.ip())) {
-            refused = outside;
-        } else {
-            allowed.push(address);
+    let remote = RemoteHost::outside(host);
+    remote.resolve().await?;
+    let mut refused = String::new();
+    for address in remote.addresses(port) {
+        match check(address.ip(), link_local, boundary) {
+            Ok(()) => return Ok((remote, address)),
+            Err(why) => refused = why,
         }
     }
-    if allowed.is_empty() { Err(io::Error::other(refused)) } else { Ok(allowed) }
+    Err(io::Error::other(refused))
 }
 
-/// Connects to the first reachable one of these addresses.
-async fn dial(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut failed = io::Error::other(NO_ADDRESS);
-    for address in addresses {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),
-            Ok(Err(error)) => failed = error,
-            Err(_) => failed = io::Error::new(io::ErrorKind::TimedOut, format!("connecting to {address} timed out")),
-        }
+fn check(address: IpAddr, link_local: bool, boundary: Option<&TargetBoundary>) -> Result<(), String> {
+    if !link_local && is_link_local(address) {
+        return Err(format!(
+            "{address} is link-local or a cloud's metadata service, which needs gateway.link_local_upstreams = true"
+        ));
     }
-    Err(failed)
+    boundary.map_or(Ok(()), |boundary| boundary.check(address))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! File ownership in a data directory. The packaged node runs as the user `quorate`, but root often prepares or repairs
 //! its directory. Files that root creates there must be given to the directory's owner, or the node could not read
-//! them.
+//! them. A running node creates files all the time, and may be killed, so root may not run another user's node.
 
 use rustix::{
     fd::OwnedFd,
@@ -8,7 +8,8 @@ use rustix::{
     process::geteuid,
 };
 use std::{
-    io,
+    fs, io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -30,6 +31,42 @@ impl DirectoryOwner {
         let found = stat(folder).ok().map(|found| (Uid::from_raw(found.st_uid), Gid::from_raw(found.st_gid)));
         let owner = found.filter(|(user, _)| geteuid().is_root() && !user.is_root());
         Self { folder: folder.to_owned(), owner }
+    }
+
+    /// The words that make root run a command as the owner, with a space after them. Empty if none are needed.
+    #[must_use]
+    pub fn run_as(&self) -> String {
+        let Some((user, group)) = self.owner.map(|(user, group)| (user.as_raw(), group.as_raw())) else {
+            return String::new();
+        };
+        let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
+        let entry = users.lines().find(|line| line.split(':').nth(2) == Some(&user.to_string()));
+        match entry.and_then(|line| line.split(':').next()) {
+            Some(name) => format!("runuser -u {name} -- "),
+            None => format!("setpriv --reuid {user} --regid {group} --clear-groups "),
+        }
+    }
+
+    /// Rejects running nodes as root in another user's directory. `remedy` is the command to use instead.
+    ///
+    /// `written` is a file, or a folder of files, that a run writes. If root has one there, root has run here before, as
+    /// earlier releases allowed. An upgrade must not stop that node.
+    ///
+    /// # Errors
+    /// This process is root, and the directory is another user's.
+    pub fn check_run(&self, written: &Path, remedy: impl FnOnce() -> String) -> io::Result<()> {
+        let Some((user, _)) = self.owner else { return Ok(()) };
+        let inside = fs::read_dir(written).into_iter().flatten().flatten().map(|entry| entry.path());
+        let is_roots = |file: PathBuf| fs::symlink_metadata(file).is_ok_and(|it| it.is_file() && it.uid() == 0);
+        if inside.chain([written.to_owned()]).any(is_roots) {
+            return Ok(());
+        }
+        let (folder, user) = (self.folder.display(), user.as_raw());
+        Err(io::Error::other(format!(
+            "{folder} belongs to the user with the id {user}, who could not open the files that root would create there: \
+             use `{}`. To always run as root, give root the directory with chown",
+            remedy()
+        )))
     }
 
     /// Gives the files that root created to the directory's owner.
@@ -56,8 +93,12 @@ fn take_over(folder: &OwnedFd, owner: (Uid, Gid), depth: usize) -> io::Result<()
         if [&b"."[..], b".."].contains(&entry.file_name().to_bytes()) {
             continue;
         }
-        let found =
-            openat(folder, entry.file_name(), OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let found = match openat(folder, entry.file_name(), flags, Mode::empty()) {
+            // A running node has removed it.
+            Err(rustix::io::Errno::NOENT) => continue,
+            found => found?,
+        };
         let status = fstat(&found)?;
         let is_folder = FileType::from_raw_mode(status.st_mode) == FileType::Directory;
         // Skip files with a second hard link, which may be system files.
@@ -82,10 +123,7 @@ fn take_over(_: &OwnedFd, _: (Uid, Gid), _: usize) -> io::Result<()> {
 #[cfg(target_os = "linux")]
 mod tests {
     use super::*;
-    use std::{
-        fs,
-        os::unix::fs::{MetadataExt, chown, symlink},
-    };
+    use std::os::unix::fs::{chown, symlink};
 
     #[test]
     fn files_created_by_root_are_given_to_the_directory_owner() {

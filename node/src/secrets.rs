@@ -1,13 +1,17 @@
 //! The sources of the secrets that resources refer to: the replicated state, files in one folder, and this node's
 //! environment.
+//!
+//! The gateway asks for secrets while it publishes a view, so a revocation would wait for every file that it reads.
+//! It therefore gets the last content of each file, and [`refresh`] reads the files beside it.
 
+use crate::outside_file::{self, FileContent, OutsideFile};
 use gateway::{GatewayHandle, SecretSource};
 use machine::{Registry, cap::SECRET_BYTES_MAX};
+use parking_lot::Mutex;
 use pki::sealing::SealingKeys;
 use resources::document::SecretReference;
 use std::{
-    fs::File,
-    io::Read,
+    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -15,8 +19,12 @@ use std::{
 use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
-/// How often secrets are reloaded, so that changed files are noticed.
-const EVERY: Duration = Duration::from_secs(5);
+/// How often secrets are reloaded, so that changed files are noticed within 5 s.
+const EVERY: Duration = Duration::from_secs(4);
+/// How long a read is waited for. The content of a slower file takes effect at the next reload.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// The wait for a file's first read while another file is late. A mount that hangs usually has many files.
+const SHORT_PATIENCE: Duration = Duration::from_millis(20);
 
 /// The secrets of this node.
 #[derive(Debug)]
@@ -25,38 +33,48 @@ pub struct NodeSecrets {
     /// The only folder from which resources may read files. Restricted because the author of a resource decides where a
     /// file's content is sent.
     folder: PathBuf,
+    files: Arc<SecretFiles>,
+}
+
+/// The files that resources name.
+#[derive(Debug, Default)]
+pub(crate) struct SecretFiles(Mutex<BTreeMap<PathBuf, NamedSecretFile>>);
+
+#[derive(Debug)]
+struct NamedSecretFile {
+    file: OutsideFile,
+    /// Whether the gateway has asked for it since the last reload began.
+    is_asked_for: bool,
+    /// Whether a resource still names it. If not, it is only kept until its read ends.
+    is_named: bool,
 }
 
 impl NodeSecrets {
     /// Takes this node's sealing keys and the folder from its settings.
-    #[must_use]
-    pub const fn new(keys: SealingKeys, folder: PathBuf) -> Self {
-        Self { keys, folder }
+    pub(crate) const fn new(keys: SealingKeys, folder: PathBuf, files: Arc<SecretFiles>) -> Self {
+        Self { keys, folder, files }
     }
 
-    fn file(&self, file: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
-        let unreadable = |error: std::io::Error| format!("the file cannot be read: {error}");
-        let allowed = || {
-            let folder = self.folder.display();
-            format!("the file is not in {folder}, the folder that the node's setting gateway.secret_files names")
-        };
-        if !file.starts_with(&self.folder) {
-            return Err(allowed());
+    /// Like [`SecretSource::value`], but reads a file now.
+    pub(crate) async fn current(
+        &self,
+        registry: &Registry,
+        reference: &SecretReference,
+    ) -> Result<Zeroizing<Vec<u8>>, String> {
+        let SecretReference::File(path) = reference else { return self.value(registry, reference) };
+        let (file, _) = self.files.named(&self.folder, Path::new(path));
+        file.read().await.map(|bytes| (*bytes).clone())
+    }
+
+    /// The last content of a file. Only its first read is waited for.
+    fn file(&self, path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
+        let (file, is_new) = self.files.named(&self.folder, path);
+        if is_new {
+            let patience = if self.files.has_late_read() { SHORT_PATIENCE } else { PATIENCE };
+            file.begin();
+            file.wait(patience);
         }
-        // Follow symlinks, because mounted secrets are symlinks, but never out of the folder.
-        let (file, folder) =
-            (file.canonicalize().map_err(unreadable)?, self.folder.canonicalize().map_err(unreadable)?);
-        if !file.starts_with(folder) {
-            return Err(allowed());
-        }
-        if !file.is_file() {
-            return Err("it is not a regular file".to_owned());
-        }
-        let most = SECRET_BYTES_MAX + 3;
-        let mut value = Zeroizing::new(Vec::with_capacity(most));
-        let opened = File::open(&file).map_err(unreadable)?;
-        opened.take(most as u64).read_to_end(&mut value).map_err(unreadable)?;
-        Ok(value)
+        file.last().map(|bytes| (*bytes).clone())
     }
 }
 
@@ -72,11 +90,81 @@ impl SecretSource for NodeSecrets {
     }
 }
 
+impl SecretFiles {
+    /// The files that cannot be read, each with the reason.
+    pub(crate) fn unreadable(&self) -> Vec<String> {
+        let files = self.0.lock();
+        let named = files.values().filter(|named| named.is_named).map(|named| &named.file);
+        named.filter_map(|file| Some(format!("{}: {}", file.path().display(), file.problem()?))).collect()
+    }
+
+    /// The file at this path, and whether it is new here.
+    fn named(&self, folder: &Path, path: &Path) -> (OutsideFile, bool) {
+        let mut files = self.0.lock();
+        if let Some(named) = files.get_mut(path) {
+            (named.is_asked_for, named.is_named) = (true, true);
+            return (named.file.clone(), false);
+        }
+        let folder = folder.to_owned();
+        let file = OutsideFile::with(path.to_owned(), move |path| read_inside(&folder, path));
+        files.insert(path.to_owned(), NamedSecretFile { file: file.clone(), is_asked_for: true, is_named: true });
+        (file, true)
+    }
+
+    fn has_late_read(&self) -> bool {
+        self.0.lock().values().any(|named| named.file.reading_for().is_some_and(|lasted| lasted >= PATIENCE))
+    }
+
+    /// Begins a reload. Blocks for at most [`PATIENCE`].
+    fn read_again(&self) {
+        let mut files = Vec::new();
+        for named in self.0.lock().values_mut().filter(|named| named.is_named) {
+            named.is_asked_for = false;
+            files.push(named.file.clone());
+        }
+        outside_file::read_all(files.iter(), PATIENCE);
+    }
+
+    /// Ends a reload, in which the gateway has asked for every file that it needs.
+    fn forget_unused(&self) {
+        self.0.lock().retain(|_, named| {
+            named.is_named = named.is_asked_for;
+            named.is_named || named.file.reading_for().is_some()
+        });
+    }
+}
+
+fn read_inside(folder: &Path, file: &Path) -> FileContent {
+    let unreadable = |error: &dyn std::fmt::Display| format!("the file cannot be read: {error}");
+    let allowed = || {
+        let folder = folder.display();
+        format!("the file is not in {folder}, the folder that the node's setting gateway.secret_files names")
+    };
+    if !file.starts_with(folder) {
+        return Err(allowed());
+    }
+    // Follow symlinks, because mounted secrets are symlinks, but never out of the folder.
+    let resolved = |path: &Path| path.canonicalize().map_err(|error| unreadable(&error));
+    let file = resolved(file)?;
+    if !file.starts_with(resolved(folder)?) {
+        return Err(allowed());
+    }
+    if !file.is_file() {
+        return Err("it is not a regular file".to_owned());
+    }
+    let bytes =
+        outside_file::read_bounded(&file, SECRET_BYTES_MAX + "\r\n".len()).map_err(|error| unreadable(&error))?;
+    if bytes.is_empty() { Err("it is empty".to_owned()) } else { Ok(bytes) }
+}
+
 /// Reloads credentials when a sealing key arrives, and periodically because files can change.
-pub async fn refresh(gateway: GatewayHandle, arrived: Arc<Notify>) {
+pub(crate) async fn refresh(gateway: GatewayHandle, files: Arc<SecretFiles>, arrived: Arc<Notify>) {
     loop {
         let _ = tokio::time::timeout(EVERY, arrived.notified()).await;
+        let read = Arc::clone(&files);
+        let _ = tokio::task::spawn_blocking(move || read.read_again()).await;
         gateway.refresh_credentials().await;
+        files.forget_unused();
     }
 }
 
@@ -95,8 +183,9 @@ mod tests {
         fs::write(folder.join("..data/orders"), "s3cr3t\n").unwrap();
         symlink("..data/orders", folder.join("orders")).unwrap();
         symlink("../node.key", folder.join("stolen")).unwrap();
-        let keys = SealingKeys::open(Store::open(home.path().join("pki")).unwrap()).unwrap();
-        let secrets = NodeSecrets::new(keys, folder.clone());
+        let keys =
+            SealingKeys::open(Store::open(home.path().join("pki"), raft::DirectoryCipher::PLAIN).unwrap()).unwrap();
+        let secrets = NodeSecrets::new(keys, folder.clone(), Arc::default());
         let value = |path: &str| {
             let reference = SecretReference::File(folder.join(path).display().to_string());
             secrets.value(&Registry::default(), &reference)

@@ -1,7 +1,10 @@
 //! The one table of health problems. Nodes, `quoratectl`, the console, the metrics and `docs/health.md` take their codes
 //! and words from it. The rules that find the problems are in `node/admin/src/health/rules.rs`.
 
-use crate::admin::{HealthProblem, HealthReply};
+use crate::{
+    admin::{HealthProblem, HealthReply},
+    peer::OutsideFault,
+};
 
 /// How much a problem harms the cluster, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +39,18 @@ macro_rules! problems {
         }
 
         impl HealthCode {
+    /// A fault with this code, for a node's report.
+    #[must_use]
+    pub fn fault(self, message: String) -> OutsideFault {
+        OutsideFault { code: self.description().code.to_owned(), message }
+    }
+
+    /// The kind with this code; `None` if only a newer release knows it.
+    #[must_use]
+    pub fn named(code: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|kind| kind.description().code == code)
+    }
+
             /// All codes. Within a severity, problems are listed in this order.
             pub const ALL: &[Self] = &[$(Self::$variant,)+];
 
@@ -81,6 +96,9 @@ problems! {
     CertificateExpired: "certificate_expired", Critical, "A certificate has expired",
         "An HTTPS listener presents an expired certificate.",
         "apply a new certificate, or replace the node's files and reload the node";
+    LogUnavailable: "log_unavailable", Critical, "Requests cannot be logged",
+        "A node cannot sync its access log, so its routes with [`log: required`](logs.md#required-lines) return 503.",
+        "set `access_log` to a regular file and restart the node; if it is one, free up space on its disk, or use a faster disk";
     ResourcesUnreadable: "resources_unreadable", Critical, "A node cannot read resources",
         "A node's release cannot read some resources, so it rejects the requests that need them.",
         "upgrade the node to the release of the others";
@@ -96,6 +114,9 @@ problems! {
     NodeSlow: "node_slow", Warning, "A node is slow",
         "A node that may vote uses more than half of [the room](operate.md#timing) that `timing` leaves for its round trip to the leader and its syncs.",
         "give the node a faster disk or network; for nodes in several regions, set `timing` to `wan` on every node";
+    LimitsNearCapacity: "limits_near_capacity", Warning, "Limits are near the cluster's capacity",
+        "So many different callers use a limit that the leader or a node is [near its capacity](capacity.md#the-ceiling). Beyond it, requests get 503.",
+        "give the named limit fewer subjects with `per` or `max_subjects`, or set `scope: node` on it; if the leader is named, faster cores help, and more nodes do not";
     NoFailureTolerance: "no_failure_tolerance", Warning, "No failure tolerance",
         "A voter is down or behind, and one more failure would stop the cluster.",
         "bring the voter back, or replace it";
@@ -132,6 +153,15 @@ problems! {
     SecretsUnreadable: "secrets_unreadable", Warning, "A node cannot decrypt secrets",
         "A node lacks the key that decrypts some secrets.",
         "start a node that has the key, or store the secrets again with `quoratectl secrets set`";
+    EncryptionMixed: "encryption_mixed", Warning, "A node is not encrypted",
+        "Some nodes [encrypt their data](encryption.md), and this one does not. The backups that it makes are not encrypted either.",
+        "remove the node, empty its data directory, and join it again with `encryption.key_file`";
+    EncryptionKeysDiffer: "encryption_keys_differ", Warning, "Encryption keys differ between nodes",
+        "Nodes use different keys from their key files, so the key that opens a backup depends on the node that made it.",
+        "give every node the same key file; during a rotation, wait until each has read it";
+    KeyFileUnusable: "key_file_unusable", Warning, "The key file cannot be used",
+        "A running node cannot read or apply `encryption.key_file`. It keeps its keys, but may not start again.",
+        "restore the key file on the node, with a key that `quoratectl cluster status` shows for it";
     CertificateNotServed: "certificate_not_served", Warning, "A certificate is not served",
         "A node cannot use a stored certificate or one of its own certificate files, or no node has an HTTPS listener.",
         "give the certificate a valid chain and its matching key on every node; a node that restarts before then may not serve it";
@@ -163,8 +193,32 @@ problems! {
         "A backup has been due for ten minutes.",
         "check the leader's log and its backup location; until then, take backups with `quoratectl snapshot save`";
     NoticesUndelivered: "notices_undelivered", Warning, "Notices are not delivered",
-        "The webhook did not accept the last notice, or a quota's notice has waited for a minute.",
+        "The webhook did not accept the last notice, or a notice of a quota or a suspension has waited for a minute.",
         "repair the webhook, or configure it under `[key_notices]` on every node that may vote";
+    SuspensionsCapped: "suspensions_capped", Warning, "A rule suspends no more callers",
+        "A suspension rule has reached its [`suspended_max`](suspensions.md#broken-upstreams). An upstream may be failing for every caller.",
+        "if an upstream is broken, set `mode: shadow` on the rule until it is repaired, which lifts the rule's suspensions; if it is an attack, raise `suspended_max`";
+    NamesUnresolved: "names_unresolved", Warning, "Names are not resolved",
+        "A node's name servers do not respond, or fail, for a name that the node needs.",
+        "repair the name servers, or name others in `/etc/resolv.conf`; until then, the node uses the last addresses that it knows";
+    LogStalled: "log_stalled", Warning, "Log lines are dropped",
+        "A node cannot write its own log or the access log, and drops lines.",
+        "restart the program that reads the node's output, or free up space on the log's disk";
+    ListenerClosed: "listener_closed", Critical, "A node cannot open a listener",
+        "A node cannot bind the port of a [listener](listeners.md), so it serves none of its requests. It tries again every second.",
+        "stop the program that uses the port, or give the listener another `port`; nodes on one host each need their own `gateway.listeners_bind`";
+    SecretFileUnreadable: "secret_file_unreadable", Warning, "A secret file cannot be read",
+        "A node cannot read a file that a resource names with `file:`.",
+        "restore the file on the node, or repair the agent that writes it";
+    IssuerWithoutKeys: "issuer_without_keys", Warning, "An issuer has no keys",
+        "The keys of an issuer have never been fetched, so its tokens are rejected.",
+        "correct the issuer's address, or let the nodes that may vote reach it";
+    CollectorFailing: "collector_failing", Warning, "Telemetry is not delivered",
+        "The collector does not accept a node's traces, metrics or logs.",
+        "repair the collector, or correct its address under `[telemetry]`";
+    OldNodesRunning: "old_nodes_running", Critical, "Nodes from before a recovery are running",
+        "A node that a recovery or restore left behind runs again. It may accept credentials that were revoked since.",
+        "unless this cluster is a drill, take these nodes out of the load balancer and stop them; to use a machine again, empty its data directory and join it";
     StatesNotCompared: "states_not_compared", Warning, "States are not compared",
         "The leader's comparison of states is three minutes late, or a running node has missed three of them.",
         "first repair full disks and nodes that do not respond; otherwise check the node's load and log, and restart it";
@@ -200,7 +254,7 @@ impl HealthProblem {
     /// The problem's kind; `None` if only a newer release knows it.
     #[must_use]
     pub fn kind(&self) -> Option<HealthCode> {
-        HealthCode::ALL.iter().copied().find(|code| code.description().code == self.code)
+        HealthCode::named(&self.code)
     }
 
     /// Whether the problem makes the cluster `failing`.
@@ -220,6 +274,6 @@ impl HealthReply {
             Some(worst) if worst.is_critical() => "failing",
             Some(_) => "degraded",
         };
-        Self { state: state.to_owned(), problems }
+        Self { state: state.to_owned(), problems, encryption: Vec::new() }
     }
 }

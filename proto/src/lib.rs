@@ -13,7 +13,9 @@ pub mod peer {
 }
 
 pub mod describe;
+pub mod failures;
 pub mod health;
+pub mod slowness;
 
 /// Domain separation prefix for signing a [`admin::MembershipStatement`]: the same keys also sign TLS handshakes and
 /// certificates.

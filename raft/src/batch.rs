@@ -14,6 +14,7 @@ use crate::{
     adapt::engine::{Engine, RaftStatus, WriteError, WriteOutcome},
     applied::AppliedState,
     disk::Disk,
+    limit_work::{EntryTimes, LimitWorkMeter},
     session::leader_state::{LeaderState, Recalls},
 };
 use acquires::{AcquireQueue, QueuedAcquire};
@@ -92,20 +93,24 @@ pub(crate) struct PendingProposal {
 pub(crate) struct Batcher {
     queue: mpsc::Sender<PendingProposal>,
     asked: Arc<AcquireQueue>,
+    /// This node's work for limits, as the leader and for its own requests.
+    pub(crate) work: Arc<LimitWorkMeter>,
 }
 
 /// The receiving side, consumed by [`run`].
 pub(crate) struct BatchReceiver {
     queue: mpsc::Receiver<PendingProposal>,
     asked: Arc<AcquireQueue>,
+    work: Arc<LimitWorkMeter>,
 }
 
 impl Batcher {
     /// Creates the sending side and the receiver for [`run`].
     pub(crate) fn new() -> (Self, BatchReceiver) {
         let (queue, receive) = mpsc::channel(QUEUE_MAX);
-        let asked = Arc::<AcquireQueue>::default();
-        (Self { queue, asked: Arc::clone(&asked) }, BatchReceiver { queue: receive, asked })
+        let (asked, work) = (Arc::<AcquireQueue>::default(), Arc::<LimitWorkMeter>::default());
+        let batcher = Self { queue, asked: Arc::clone(&asked), work: Arc::clone(&work) };
+        (batcher, BatchReceiver { queue: receive, asked, work })
     }
 
     /// Submits a node's allowance request on the leader. A request without a reply may still have been applied.
@@ -142,7 +147,7 @@ type Answers = Vec<oneshot::Sender<Result<(Outcome, u64), BatchError>>>;
 /// Batches and appends entries until the queue is closed or Raft stops.
 pub(crate) async fn run(
     engine: Engine,
-    BatchReceiver { mut queue, asked }: BatchReceiver,
+    BatchReceiver { mut queue, asked, work }: BatchReceiver,
     leader_state: watch::Receiver<Option<Arc<LeaderState>>>,
     raft_status: watch::Receiver<Arc<RaftStatus>>,
     applied: watch::Receiver<Arc<AppliedState>>,
@@ -193,7 +198,8 @@ pub(crate) async fn run(
         let asking = if serves { asked.take() } else { Vec::new() };
         let acquires = !asking.is_empty();
         let began = Instant::now();
-        if let Some(written) = append(&engine, &leads, &raft_status, applied.clone(), terms, gathered, asking).await {
+        let batch = (gathered, asking);
+        if let Some(written) = append(&engine, &leads, &raft_status, applied.clone(), terms, batch, &work).await {
             if acquires {
                 // Where commits are fast, the unsynchronized requests of many nodes would otherwise get one entry each.
                 let pause_us = ::session::pacing::entry_pause_us(raft_status.borrow().peers.len());
@@ -239,9 +245,11 @@ async fn append(
     raft_status: &watch::Receiver<Arc<RaftStatus>>,
     applied: watch::Receiver<Arc<AppliedState>>,
     terms: Terms,
-    gathered: Vec<PendingProposal>,
-    asking: Vec<QueuedAcquire>,
+    (gathered, asking): (Vec<PendingProposal>, Vec<QueuedAcquire>),
+    work: &Arc<LimitWorkMeter>,
 ) -> Option<BoxFuture<'static, bool>> {
+    let proposal_bytes: usize = gathered.iter().map(|pending| pending.bytes).sum();
+    let acquire_bytes: usize = asking.iter().map(|asking| asking.bytes).sum();
     let mut proposals = Vec::with_capacity(gathered.len());
     let mut answers: Answers = Vec::with_capacity(gathered.len());
     for pending in gathered {
@@ -266,7 +274,7 @@ async fn append(
     let entry = Arc::new(Entry { at: leads.time(&voters), terms, proposals, acquires });
     let began = Instant::now();
     let written = engine.write(leads.leader_term, Arc::clone(&entry)).await;
-    let leads = Arc::clone(leads);
+    let (leads, work) = (Arc::clone(leads), Arc::clone(work));
     Some(Box::pin(async move {
         let served = !askers.is_empty();
         let mut written = written.await;
@@ -274,6 +282,10 @@ async fn append(
             let applied = Arc::clone(&applied.borrow());
             let allowances = leads.review(&entry, &applied.state, &mut done.answers);
             leads.recall(Recalls { shares: std::mem::take(&mut done.recalls), allowances });
+            if served {
+                let times = EntryTimes { total: began.elapsed(), applying: done.took, acquire_bytes, proposal_bytes };
+                work.entry(&entry.acquires, times);
+            }
         }
         answer(answers, askers, written);
         metrics::histogram!(metric_names::RAFT_COMMIT_SECONDS).record(began.elapsed().as_secs_f64());

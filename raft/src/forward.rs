@@ -244,7 +244,8 @@ impl Node {
 
     pub(crate) fn usage_here(&self, state: &State, id: &BucketId) -> Usage {
         let at = state.at.max(self.time());
-        let Some(bucket) = state.buckets.peek(&state.registry, at, id) else {
+        let divided = state.buckets.peek_divided(&state.registry, at, id);
+        let Some(bucket) = divided.or_else(|| state.buckets.peek(&state.registry, at, id)) else {
             return crate::holdings::place_usage(state, at, id).unwrap_or_default();
         };
         let mut outstanding: BTreeMap<NodeId, u64> = BTreeMap::new();

@@ -7,6 +7,7 @@ use crate::{
     digest::Digest,
     electorate::AuthenticatedNode,
     holdings::Holdings,
+    limit_work::LimitWork,
     majority::NoMajority,
     node::Node,
     roll_call::RollCall,
@@ -147,7 +148,7 @@ pub struct AuditPage {
     pub next: u64,
 }
 
-/// A snapshot of the whole state, as the bytes of a snapshot file.
+/// A snapshot of the whole state, as the bytes of a file. It is encrypted if the node's data is.
 #[derive(Debug)]
 pub struct Backup {
     /// The index of the last log entry in the snapshot.
@@ -158,6 +159,8 @@ pub struct Backup {
     pub at: At,
     /// The size of the file.
     pub bytes: u64,
+    /// The keys that decrypt it; `None` if it is not encrypted.
+    pub keys: Option<storage::encryption::KeyRing>,
     /// The file's bytes, in order. After an error, or fewer bytes than announced, the backup is unusable.
     pub pieces: mpsc::Receiver<Result<Bytes, ReadError>>,
 }
@@ -283,6 +286,12 @@ impl Handle {
     #[must_use]
     pub fn held_by(&self, nodes: &BTreeSet<NodeId>) -> Holdings {
         self.node.held_by(nodes)
+    }
+
+    /// What this node has done for limits since the last call. Only one task may call this.
+    #[must_use]
+    pub fn take_limit_work(&self) -> LimitWork {
+        self.node.batcher.work.take()
     }
 
     /// The timing settings of consensus.
@@ -431,12 +440,22 @@ impl Handle {
         self.node.services()
     }
 
-    /// Streams a snapshot that includes every write acknowledged before this call.
+    /// Whether this node encrypts its data and its backups.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.node.state_store.cipher.data_key().is_some()
+    }
+
+    /// Streams a snapshot that includes every write acknowledged before this call. If it is encrypted, it also has what
+    /// `private` returns for its registry.
     ///
     /// # Errors
     /// [`ReadError`].
-    pub fn snapshot(&self) -> BoxFuture<'_, Result<Backup, ReadError>> {
-        Box::pin(self.node.snapshot())
+    pub fn snapshot<'h>(
+        &'h self,
+        private: impl FnOnce(&machine::Registry) -> zeroize::Zeroizing<Vec<u8>> + Send + 'h,
+    ) -> BoxFuture<'h, Result<Backup, ReadError>> {
+        Box::pin(self.node.snapshot(private))
     }
 
     /// Up to `limit` audit entries from this node's applied state, starting at number `from`. After a [`Handle::read`],
@@ -550,7 +569,7 @@ mod tests {
         is_send(|handle| async move { handle.read().await });
         is_send(|handle| async move { handle.observe().await });
         is_send(|handle| async move { handle.majority_lost().await });
-        is_send(|handle| async move { handle.snapshot().await });
+        is_send(|handle| async move { handle.snapshot(|_| Vec::new().into()).await });
         is_send(|handle| async move {
             let id = BucketId { limit: machine::Name::new("l").unwrap(), subject: [].into() };
             handle.usage(&id).await

@@ -2,12 +2,22 @@
 //! writes nothing.
 
 use crate::{
+    backup::OpenBackup,
     codec::{self, form::LogPositionForm},
     state_store::{StateStoreError, state_of_backup},
 };
-use machine::{At, audit::AuditEntry, member::NodeId, resource::Kind};
+use machine::{
+    At,
+    audit::AuditEntry,
+    lineage::{Fork, Lineage},
+    member::NodeId,
+    resource::Kind,
+};
 use std::{collections::BTreeSet, path::Path, sync::Arc};
-use storage::snapshot::{FORMAT, Reader};
+use storage::{
+    encryption::{EncryptionKeyId, KeyRing},
+    snapshot::FORMAT,
+};
 
 /// A summary of a valid snapshot file: it was read to the end, every checksum matched, and its records form a state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,8 +26,12 @@ pub struct Inspected {
     pub format: u32,
     /// The size of the file.
     pub bytes: u64,
+    /// The keys that decrypt it; none if it is not encrypted.
+    pub key_ids: Vec<EncryptionKeyId>,
     /// The cluster's id.
     pub cluster: [u8; 16],
+    /// The recovery or restore that began its history, if one is recorded.
+    pub fork: Option<Fork>,
     /// The index of the last log entry in the snapshot.
     pub index: u64,
     /// The term of that entry.
@@ -78,8 +92,8 @@ impl InspectError {
 ///
 /// # Errors
 /// [`InspectError`] if no node would accept the file.
-pub fn audit_log(file: &Path) -> Result<Vec<(u64, Arc<AuditEntry>)>, InspectError> {
-    let state = state_of_backup(Reader::open(file)?).map_err(|error| InspectError::of(file, error))?;
+pub fn audit_log(file: &Path, keys: Option<&KeyRing>) -> Result<Vec<(u64, Arc<AuditEntry>)>, InspectError> {
+    let state = state_of_backup(OpenBackup::open(file, keys)?.reader).map_err(|error| InspectError::of(file, error))?;
     Ok(state.audit.into_iter().collect())
 }
 
@@ -87,10 +101,9 @@ pub fn audit_log(file: &Path) -> Result<Vec<(u64, Arc<AuditEntry>)>, InspectErro
 ///
 /// # Errors
 /// [`InspectError`] if no node would accept the file.
-pub fn inspect(file: &Path) -> Result<Inspected, InspectError> {
+pub fn inspect(file: &Path, keys: Option<&KeyRing>) -> Result<Inspected, InspectError> {
     let content = |error: StateStoreError| InspectError::of(file, error);
-    let reader = Reader::open(file)?;
-    let bytes = reader.file_bytes()?;
+    let OpenBackup { reader, bytes, key_ids, .. } = OpenBackup::open(file, keys)?;
     let place: LogPositionForm = codec::decode(reader.head()).map_err(|error| content(error.into()))?;
     let state = state_of_backup(reader).map_err(content)?;
     let registry = &state.registry;
@@ -106,6 +119,7 @@ pub fn inspect(file: &Path) -> Result<Inspected, InspectError> {
         ("suspensions", documents(Kind::Suspension)),
         ("certificates", documents(Kind::Certificate)),
         ("teams", documents(Kind::Team)),
+        ("listeners", documents(Kind::Listener)),
         ("routes", documents(Kind::Route)),
         ("policies", documents(Kind::Policy)),
         ("operators", registry.operators.len()),
@@ -132,7 +146,9 @@ pub fn inspect(file: &Path) -> Result<Inspected, InspectError> {
     Ok(Inspected {
         format: FORMAT,
         bytes,
+        key_ids,
         cluster: place.cluster,
+        fork: Lineage::of(registry).current(registry.cluster).copied(),
         index: place.last.map_or(0, |last| last.index),
         term: place.last.map_or(0, |last| last.term),
         revision: place.revision,

@@ -253,7 +253,12 @@ mod tests {
     }
 
     fn open(disk: &SimulatedDisk, profile: Profile) -> (Arc<LeaseHorizon>, Arc<SetClock>) {
-        let folders = Folders { log: "/d/log".into(), checkpoint: "/d/c".into(), snapshots: "/d/s".into() };
+        let folders = Folders {
+            log: "/d/log".into(),
+            checkpoint: "/d/c".into(),
+            snapshots: "/d/s".into(),
+            cipher: crate::DirectoryCipher::PLAIN,
+        };
         let environment = SimulatedEnvironment {
             bug: None,
             files: Arc::new(disk.clone()),

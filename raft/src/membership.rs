@@ -6,14 +6,16 @@
 //! A removal that would break this rule waits, with a logged warning, until more nodes are up or the operator decides
 //! otherwise. A promotion waits if the cluster would be worse off should the new voter fail.
 
+mod farewell;
 mod takeover;
 
 use crate::{
     adapt::engine::ChangeError, environment::SimulatedBug, lead::CAUGHT_UP_LAG_MAX, node::Node,
     session::leader_state::LeaderState,
 };
+use farewell::Farewells;
 use machine::{
-    Actor, Command, Outcome, Registry,
+    Actor, Command, Feature, Outcome, Registry,
     member::{Member, MemberSpec, MemberStanding, NodeId},
 };
 use std::{
@@ -74,6 +76,8 @@ struct ClusterView {
     /// Members with a current endorsement, which lagging followers would accept as leader.
     endorsed: BTreeSet<NodeId>,
     silent_ms: BTreeMap<NodeId, u64>,
+    /// Removed members whose last report is still expected, if they are reachable.
+    awaited: BTreeSet<NodeId>,
     /// Members that can no longer hold a lease.
     over: BTreeSet<NodeId>,
     /// Members whose self-reported spec differs from the registry.
@@ -166,12 +170,12 @@ impl Step {
 /// Reconciles Raft's membership with the registry until Raft stops.
 pub(crate) async fn follow(node: Arc<Node>) {
     let mut leader_states = node.watch_leader_state();
-    let mut steadiness = Steadiness::default();
+    let (mut steadiness, mut farewells) = (Steadiness::default(), Farewells::default());
     loop {
         let leader_state: Option<Arc<LeaderState>> = leader_states.borrow_and_update().clone();
         let (leads, mut pause) = (leader_state.is_some(), CHECK_INTERVAL);
         if let Some(leader_state) = leader_state {
-            let mut cluster = look(&node, &leader_state, &mut steadiness);
+            let mut cluster = look(&node, &leader_state, &mut steadiness, &mut farewells);
             if matches!(plan(&cluster), Some(Step::Vote(_) | Step::MoveVote { .. })) {
                 // A report proves only that a member can dial the leader, and an idle learner gets no heartbeats.
                 let (call, undialable) = tokio::join!(node.roll_call(), node.undialable(cluster.fresh()));
@@ -186,7 +190,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
                 if leader_states.has_changed().is_ok_and(|has_changed| has_changed) {
                     continue;
                 }
-                cluster = look(&node, &leader_state, &mut steadiness);
+                cluster = look(&node, &leader_state, &mut steadiness, &mut farewells);
                 cluster.reachable.retain(|id| present.contains(id) && tried.contains(id));
             }
             match plan(&cluster) {
@@ -216,7 +220,12 @@ pub(crate) async fn follow(node: Arc<Node>) {
     }
 }
 
-fn look(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness) -> ClusterView {
+fn look(
+    node: &Node,
+    leader_state: &LeaderState,
+    steadiness: &mut Steadiness,
+    farewells: &mut Farewells,
+) -> ClusterView {
     let standing = node.raft_status();
     let registry = &node.view().registry;
     let members: BTreeSet<NodeId> = registry.members.keys().chain(standing.peers.keys()).copied().collect();
@@ -240,6 +249,13 @@ fn look(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness) ->
         let matched = if *id == node.id { standing.last_index } else { node.engine.matched(*id) };
         (*id, standing.last_index.saturating_sub(matched))
     });
+    let is_dismissed = |id: &NodeId| {
+        let is_removed = registry.members.get(id).is_some_and(|member| member.is_leaving());
+        is_removed && !standing.voters.contains(id) && registry.has(Feature::LastCloses)
+    };
+    let dismissed = standing.peers.keys().copied().filter(is_dismissed).collect();
+    let awaited =
+        farewells.observe(&dismissed, Duration::from_micros(leader_state.lease_us()), tokio::time::Instant::now());
     ClusterView {
         me: node.id,
         wanted: registry.members.iter().map(|(id, member)| (*id, member.standing)).collect(),
@@ -262,6 +278,7 @@ fn look(node: &Node, leader_state: &LeaderState, steadiness: &mut Steadiness) ->
         bug: node.bug,
         endorsed: members.iter().copied().filter(is_endorsed).collect(),
         silent_ms,
+        awaited,
         over: members.iter().copied().filter(|id| leader_state.is_over(*id)).collect(),
         respecified: members
             .iter()
@@ -337,8 +354,9 @@ fn voters(cluster: &ClusterView) -> Option<Step> {
     let keep: Vec<NodeId> = cluster.voters.iter().copied().filter(|id| cluster.is_eligible(*id)).collect();
     let voters = promote(cluster, choose(cluster, &keep, BTreeSet::new(), cluster.voters_wanted));
     if voters == cluster.voters {
-        let let_go: BTreeSet<_> =
-            cluster.known.iter().copied().filter(|id| leaves(id) && !cluster.voters.contains(id)).collect();
+        let is_awaited = |id: &NodeId| cluster.awaited.contains(id) && cluster.reachable.contains(id);
+        let goes = |id: &NodeId| leaves(id) && !cluster.voters.contains(id) && !is_awaited(id);
+        let let_go: BTreeSet<_> = cluster.known.iter().copied().filter(goes).collect();
         return (!let_go.is_empty()).then_some(Step::LetGo(let_go));
     }
     if voters.is_empty() {

@@ -35,6 +35,7 @@ use crate::{
     publish,
     session::{
         clock::FollowerClock,
+        closes_file::ClosesFile,
         date,
         leader_state::{self, LeaderState},
         refresher::{self, RequestQueue},
@@ -113,6 +114,7 @@ pub(crate) struct Node {
     remedy: String,
     allowances: Arc<Allowances>,
     request_queue: RequestQueue,
+    pub(crate) closes: Arc<ClosesFile>,
     leader_state: watch::Sender<Option<Arc<LeaderState>>>,
     pub(crate) last_leadership: LastLeadership,
     spec: watch::Sender<MemberSpec>,
@@ -165,8 +167,9 @@ impl Node {
         let Opened { log, stepping, state_store, applied } = opened;
         let was_used = log.has_vote();
         let (of, on, own, by) = (folders.clone(), environment.clone(), timing.clone(), Arc::clone(&clock));
-        let horizon = environment.blocking().run(move || LeaseHorizon::open(&of, &on, &own, by)).await;
-        let horizon = Arc::new(horizon.and_then(|opened| opened).map_err(|error| StartError::Disk(error.to_string()))?);
+        let files = move || Ok((Arc::new(LeaseHorizon::open(&of, &on, &own, by)?), ClosesFile::open(&of, &on)));
+        let files: io::Result<_> = environment.blocking().run(files).await.and_then(|opened| opened);
+        let (horizon, closes) = files.map_err(|error| StartError::Disk(error.to_string()))?;
         if let Some(stepping) = stepping {
             tokio::spawn(stepping);
         }
@@ -243,6 +246,7 @@ impl Node {
             remedy,
             allowances,
             request_queue: RequestQueue::default(),
+            closes: Arc::new(closes),
             leader_state: watch::Sender::new(None),
             last_leadership: LastLeadership::default(),
             spec: watch::Sender::new(spec),
@@ -394,7 +398,9 @@ impl Node {
         let deliver =
             |answer: &AcquireReply| self.request_queue.answered(&self.allowances, &*self.clock, request, answer);
         inject_bug!(OneTokenTooMany, return deliver(&crate::bugs::with_extra_token(answer)));
+        let began = Instant::now();
         deliver(answer);
+        self.batcher.work.accepted(began.elapsed());
     }
 
     /// Handles the leader's recalls.
@@ -525,6 +531,12 @@ impl Node {
         }
     }
 
+    /// Whether this node enforces all that its leader had committed when the session began.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        let committed = lock(&self.heard).committed;
+        committed.is_some_and(|committed| self.enforced() >= committed)
+    }
+
     pub(crate) fn heard_wall(&self) -> Option<Wall> {
         let is_known = self.leader_state().is_some() || lock(&self.heard).time.is_heard();
         is_known.then(|| self.time().wall)
@@ -565,7 +577,7 @@ impl Node {
             applied: applied.index(),
             enforced: self.enforced(),
             snapshot: standing.snapshot,
-            session,
+            session: if self.is_dismissed() { SessionStatus::Removed } else { session },
             leader_heard_ms: if leads { self.engine.quorum_heard_ms() } else { heard_ms },
             authority_ms: self.lease.remaining_us(self.clock.boot_us()) / 1000,
             at: self.time(),
@@ -626,7 +638,7 @@ impl Node {
     /// See [`crate::Handle::stop`] and [`crate::Handle::leave`]. Returns whether the cluster has removed this node.
     pub(crate) async fn stop(self: &Arc<Self>, departs: bool) -> bool {
         // Return the allowances while there is still a leader to take them. The caller has drained its workers.
-        refresher::give_back(self).await;
+        refresher::give_back(self, departs).await;
         if let Some(leader_state) = self.leader_state()
             && let Some(heir) = self.heir(&leader_state)
         {

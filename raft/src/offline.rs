@@ -7,6 +7,7 @@
 use crate::{
     adapt::lost_entries::LostEntries,
     applied::AppliedState,
+    backup::OpenBackup,
     codec::{
         self,
         form::{EntryForm, LogIdForm, LogPositionForm, MembershipForm, PayloadForm, StoredMembershipForm, VoteForm},
@@ -23,7 +24,8 @@ use std::{
     path::Path,
     sync::mpsc::sync_channel,
 };
-use storage::snapshot::Reader;
+use storage::encryption::KeyRing;
+use zeroize::Zeroizing;
 
 /// Bytes of log entries that are read at a time.
 const READ_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -56,16 +58,17 @@ impl Recovered {
         Ok(Self::of(applied))
     }
 
-    /// Reads the whole state from a snapshot file.
+    /// Reads the whole state from a backup. Also returns the private part of an encrypted one, which
+    /// [`Handle::snapshot`](crate::Handle::snapshot) was given.
     ///
     /// # Errors
     /// [`InspectError`] if no node would accept the file.
-    pub fn from_snapshot(file: &Path) -> Result<Self, InspectError> {
+    pub fn from_snapshot(file: &Path, keys: Option<&KeyRing>) -> Result<(Self, Zeroizing<Vec<u8>>), InspectError> {
         let content = |error: StateStoreError| InspectError::of(file, error);
-        let reader = Reader::open(file)?;
+        let OpenBackup { reader, private, .. } = OpenBackup::open(file, keys)?;
         let place: LogPositionForm = codec::decode(reader.head()).map_err(|error| content(error.into()))?;
         let state = state_of_backup(reader).map_err(content)?;
-        Ok(Self::new(state, place.last, &place.membership.membership))
+        Ok((Self::new(state, place.last, &place.membership.membership), private))
     }
 
     pub(crate) fn of(applied: AppliedState) -> Self {
@@ -80,6 +83,12 @@ impl Recovered {
     #[must_use]
     pub fn index(&self) -> u64 {
         index(self.last)
+    }
+
+    /// The term of that entry. Of two logs of one history, the one with the higher term is the longer one.
+    #[must_use]
+    pub fn term(&self) -> u64 {
+        self.last.map_or(0, |last| last.term)
     }
 
     /// Applies a command as the next entry, as if it had been committed. The cluster's time never goes back as a
@@ -97,15 +106,22 @@ impl Recovered {
     }
 
     /// Writes the state as that of a cluster whose only member is this node, at an index after everything that these
-    /// folders held. Repeating it after an interruption gives the same result.
+    /// folders held. That may be a longer log of an earlier term, or what an interrupted attempt has left.
     ///
     /// # Errors
     /// A disk operation fails.
     pub fn become_only_member(self, folders: &Folders, node: NodeId, address: &str) -> Result<(), StartError> {
         let log = open_log(folders)?;
-        let last = self.next();
-        if log.vote().is_none() {
-            // Write a vote for a node that never participated. Without one, the node would consider its log lost.
+        let (state_store, stored) = StateStore::open(folders, &Environment::System)?;
+        let snapshot = state_store.newest().map(|held| index(held.place.last));
+        let held = [log.last_index(), log.purged().map(|(index, _)| index), snapshot, stored.last.map(|it| it.index)];
+        drop(stored);
+        let next = self.next();
+        let after_all = held.into_iter().flatten().map(|index| index.saturating_add(1)).fold(next.index, u64::max);
+        let last = LogIdForm { index: after_all, ..next };
+        let vote = log.vote().and_then(|bytes| codec::decode::<VoteForm>(&bytes).ok());
+        if vote.is_none_or(|vote| vote.term < last.term) {
+            // Without a vote, the node would consider its log lost. After a lower one, its next term would be too low.
             let vote =
                 codec::encode(&VoteForm { term: last.term, node, committed: false }).map_err(StateStoreError::from)?;
             durable(|done| log.save_vote(vote, done))?;
@@ -115,7 +131,6 @@ impl Recovered {
             addresses: BTreeMap::from([(node, address.to_owned())]),
         };
         let membership = StoredMembershipForm { set_by: Some(last), membership };
-        let (state_store, _) = StateStore::open(folders, &Environment::System)?;
         state_store.snapshot(&AppliedState::new(self.state, Some(last), membership))?;
         // Purge only after the snapshot is written. A log that ends before the state continues after it, but a state
         // that ends before the log begins counts as damage.
@@ -127,7 +142,8 @@ impl Recovered {
 
 /// Opens the log without reserving space.
 pub(crate) fn open_log(folders: &Folders) -> Result<storage::Log, StateStoreError> {
-    let settings = storage::LogSettings { reserve_bytes: 0, ..storage::LogSettings::default() };
+    let key = folders.cipher.data_key().cloned();
+    let settings = storage::LogSettings { reserve_bytes: 0, key, ..storage::LogSettings::default() };
     Ok(storage::Log::open(&folders.log, settings)?)
 }
 

@@ -5,9 +5,10 @@
 //! table and the clocks, which all last for one leadership. [`table`] and the clocks are plain values. [`refresher`]
 //! decides which allowances the node requests. [`schedule`], [`rounds`] and [`progress`] keep an idle member cheap.
 //! [`date`] records and accepts large steps of the date. [`service`] measures how well the leader serves this node.
-//! [`succession`] passes the leases of one leader to the next.
+//! [`succession`] passes the leases of one leader to the next, and [`closes_file`] the last closes of one process.
 
 pub(crate) mod clock;
+pub(crate) mod closes_file;
 pub(crate) mod date;
 pub(crate) mod leader_state;
 pub(crate) mod progress;

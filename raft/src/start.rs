@@ -1,6 +1,7 @@
 //! The inputs that a node needs to run consensus, and the function that starts it.
 
 use crate::{
+    cipher::DirectoryCipher,
     environment::Environment,
     handle::Handle,
     timing::{Maintenance, Timing},
@@ -50,6 +51,8 @@ pub struct Folders {
     pub checkpoint: PathBuf,
     /// Snapshot files.
     pub snapshots: PathBuf,
+    /// Encrypts everything in them, and backups.
+    pub cipher: DirectoryCipher,
 }
 
 /// The node that sent a peer request, authenticated by its certificate. The server that mounts [`crate::Services`] puts

@@ -17,6 +17,7 @@ mod loading;
 
 use crate::{
     applied::AppliedState,
+    cipher::DirectoryCipher,
     codec::{
         self,
         form::{LogIdForm, LogPositionForm},
@@ -73,9 +74,6 @@ pub(crate) enum StateStoreError {
     /// The snapshot is not the one that was announced.
     #[error("the snapshot is not the one that was announced")]
     Mismatch,
-    /// The snapshot file cannot be opened any more.
-    #[error("the snapshot file: {0}")]
-    Gone(String),
     /// A snapshot does not fit on the low disk.
     #[error("the disk has no room for a snapshot of {bytes} bytes: free up space")]
     NoRoom {
@@ -112,6 +110,7 @@ pub(crate) enum IncomingSnapshot {
 
 /// The checkpoint and the snapshot files of one node.
 pub(crate) struct StateStore {
+    pub(crate) cipher: DirectoryCipher,
     snapshots: Snapshots,
     newest: Mutex<Option<CurrentSnapshot>>,
     /// Held while a snapshot file is written or installed. Both remove older files, which the other may still have to
@@ -143,18 +142,19 @@ impl StateStore {
                 Snapshots::open_on(Arc::clone(&environment.files), &folders.snapshots)?
             }
         };
+        let snapshots = snapshots.with_key(folders.cipher.data_key());
         let newest = newest(&snapshots)?;
         let (writing, ordered, installed) = (Mutex::new(()), AtomicBool::new(false), AtomicU64::new(0));
-        let (newest, blocking) = (Mutex::new(newest), environment.blocking());
+        let (newest, blocking, cipher) = (Mutex::new(newest), environment.blocking(), folders.cipher.clone());
         if let Environment::Simulated(_) = environment {
             let checkpoint = Mutex::new(None);
             return Ok((
-                Self { snapshots, newest, writing, ordered, installed, checkpoint, blocking },
+                Self { cipher, snapshots, newest, writing, ordered, installed, checkpoint, blocking },
                 AppliedState::default(),
             ));
         }
         let began = Instant::now();
-        let mut store = Checkpoint::open(&folders.checkpoint)?;
+        let mut store = Checkpoint::open_with(&folders.checkpoint, folders.cipher.data_key())?;
         tracing::info!(opening_ms = loading::ms(began.elapsed()), "the checkpoint is open");
         let (applied, last) = match load(&mut store, &codec::decode) {
             Ok(Some(applied)) => {
@@ -174,7 +174,7 @@ impl StateStore {
             }
         };
         let checkpoint = Mutex::new(Some(CheckpointSlot { store, last }));
-        Ok((Self { snapshots, newest, writing, ordered, installed, checkpoint, blocking }, applied))
+        Ok((Self { cipher, snapshots, newest, writing, ordered, installed, checkpoint, blocking }, applied))
     }
 
     /// Where blocking work runs.
@@ -182,7 +182,7 @@ impl StateStore {
         self.blocking
     }
 
-    /// Opens a snapshot file for reading its raw bytes.
+    /// Opens a snapshot file for reading its bytes, decrypted.
     pub(crate) fn file(&self, held: &CurrentSnapshot) -> Result<Box<dyn File>, StateStoreError> {
         Ok(self.snapshots.file(&held.stored)?)
     }
@@ -389,8 +389,9 @@ fn warn_if_failed<T>(written: Result<T, StateStoreError>) {
 
 /// The state in the checkpoint or in the newest snapshot file, whichever is later. Writes no state.
 pub(crate) fn newest_stored(folders: &Folders, layout: RecordDecoder<'_>) -> Result<AppliedState, StateStoreError> {
-    let applied = load(&mut Checkpoint::open(&folders.checkpoint)?, layout)?.unwrap_or_default();
-    let snapshots = Snapshots::open(&folders.snapshots)?;
+    let key = folders.cipher.data_key();
+    let applied = load(&mut Checkpoint::open_with(&folders.checkpoint, key)?, layout)?.unwrap_or_default();
+    let snapshots = Snapshots::open(&folders.snapshots)?.with_key(key);
     let Some(held) = newest(&snapshots)?.filter(|held| held.stored.index > applied.index()) else { return Ok(applied) };
     let state = state_of(snapshots.read(&held.stored)?, layout)?;
     Ok(AppliedState::new(state, held.place.last, held.place.membership))
@@ -465,7 +466,7 @@ mod tests {
 
     fn folders_in(folder: &Path) -> Folders {
         let [log, checkpoint, snapshots] = ["log", "checkpoint", "snapshots"].map(|name| folder.join(name));
-        Folders { log, checkpoint, snapshots }
+        Folders { log, checkpoint, snapshots, cipher: DirectoryCipher::PLAIN }
     }
 
     fn applied_at(index: u64) -> AppliedState {

@@ -6,7 +6,7 @@ use machine::{
     member::NodeId,
 };
 use serde::{Deserialize, Serialize};
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
 
 openraft::declare_raft_types!(
     /// How openraft is parameterised here: its default leader ids (term and node), which are the ones that its authors
@@ -32,6 +32,8 @@ pub(crate) struct EntryResult {
     pub(crate) answers: Vec<AcquireReply>,
     /// Standing shares that the leader recalls.
     pub(crate) recalls: Vec<Recall>,
+    /// How long this node took to apply the entry. It is neither stored nor sent.
+    pub(crate) took: Duration,
 }
 
 impl fmt::Display for EntryBatch {

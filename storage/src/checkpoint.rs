@@ -12,6 +12,9 @@
 //! The keys in sled: `0` is the marker, `1 key` is a record with its checksum and the first part of its value, and `2
 //! length key part` holds the other parts. Values are split because sled stores large ones in separate files.
 //!
+//! In an encrypted directory, the records and the marker are encrypted first (`checkpoint/ranges.rs`). The keys in sled,
+//! the checksums and the totals then describe the encrypted records.
+//!
 //! **Not here**: what keys and values mean, when to commit, snapshots. Calls block, so keep them off the threads that
 //! serve requests.
 
@@ -20,15 +23,22 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
+use crate::encryption::DataKey;
 use crate::{Error, KeyValue};
-use records::{Records, Total};
+use ranges::{RangeTable, RangeWriter};
+use records::{Records, Total, encode_marker};
 use tree::{SledTree, Writes, add};
 
 mod changes;
+mod cipher;
+mod ranges;
 mod records;
 mod tree;
 
 pub use changes::RecordChanges;
+
+/// Bytes of records that [`Checkpoint::replace`] encrypts at a time.
+const ENCRYPTED_PART_BYTES: usize = 4 << 20;
 
 /// A checkpoint being loaded. It is only known to be complete once all its records have been read.
 #[derive(Debug)]
@@ -49,6 +59,8 @@ pub struct Checkpoint {
     /// The totals of the tree's records; `None` until it has been loaded or replaced.
     total: Option<Total>,
     discarded: Option<String>,
+    /// `None` in a plain directory.
+    ranges: Option<RangeWriter>,
 }
 
 /// The size of a checkpoint.
@@ -56,7 +68,7 @@ pub struct Checkpoint {
 pub struct CheckpointSize {
     /// Records.
     pub records: u64,
-    /// Bytes of their keys and values.
+    /// Bytes of their keys and values, as stored.
     pub live_bytes: u64,
     /// Bytes of sled's files.
     pub disk_bytes: u64,
@@ -65,7 +77,14 @@ pub struct CheckpointSize {
 impl Checkpoint {
     /// Opens the existing checkpoint, if any. One that sled cannot open is deleted; [`Checkpoint::discarded`] says why.
     pub fn open(dir: &Path) -> Result<Checkpoint, Error> {
-        let mut checkpoint = Checkpoint { dir: dir.to_owned(), tree: None, total: None, discarded: None };
+        Checkpoint::open_with(dir, None)
+    }
+
+    /// Like `open`. With a key, the checkpoint is encrypted. One that was written with another key, or in the other
+    /// form, counts as damaged, so take the key from [`DataDir::key`](crate::DataDir::key).
+    pub fn open_with(dir: &Path, key: Option<&DataKey>) -> Result<Checkpoint, Error> {
+        let ranges = key.map(RangeWriter::new).transpose()?;
+        let mut checkpoint = Checkpoint { dir: dir.to_owned(), tree: None, total: None, discarded: None, ranges };
         if tree::exists(dir) {
             match SledTree::open(dir)? {
                 Ok(tree) => checkpoint.tree = Some(tree),
@@ -83,16 +102,21 @@ impl Checkpoint {
         let Some(tree) = &self.tree else {
             return Ok(None);
         };
-        let why = match tree.marker() {
+        let mut decryptor = self.ranges.as_ref().map(|ranges| ranges.encryptor.decryptor());
+        let why = match tree.marker(decryptor.as_mut()) {
             Ok(Some((total, marker))) => {
-                let mut loading = Loading { marker, count: total.count, records: tree.records() };
+                let records = Records::new(tree.scan(), decryptor);
+                let mut loading = Loading { marker, count: total.count.saturating_sub(records.stored_ranges), records };
                 let read = read(&mut loading);
                 match loading.records.finish() {
-                    Ok(found) if found == total => {
+                    Ok((found, table)) if found == total => {
+                        if let Some(ranges) = &mut self.ranges {
+                            ranges.table = table;
+                        }
                         self.total = Some(total);
                         return Ok(Some(read));
                     }
-                    Ok(found) => format!("it should hold {total}, but holds {found}"),
+                    Ok((found, _)) => format!("it should hold {total}, but holds {found}"),
                     Err(why) => why,
                 }
             }
@@ -111,9 +135,10 @@ impl Checkpoint {
     /// Applies changes to the records (`None` removes one) and sets the marker, on top of a loaded or replaced
     /// checkpoint. The last change to a key wins. On return, sled has written the commit and its files are synced.
     ///
-    /// A commit of up to 20,000 writes and 16 MiB is one atomic batch, so a crash during it leaves the previous
-    /// checkpoint. A larger commit is written in slices, and a crash during it loses the checkpoint. After an error the
-    /// checkpoint is gone, but nothing else is lost: continue without it, and replace it.
+    /// A commit of up to 500 changes, or of up to 1/32 of the records, is one atomic batch if it fits in 20,000 writes
+    /// and 16 MiB. A crash during it leaves the previous checkpoint. A larger commit is written in slices, and a crash
+    /// during it loses the checkpoint. After an error the checkpoint is gone, but nothing else is lost: continue
+    /// without it, and replace it.
     pub fn commit(&mut self, changes: impl Into<RecordChanges>, marker: Bytes) -> Result<(), Error> {
         self.write(changes.into(), Some(&marker))
     }
@@ -124,33 +149,11 @@ impl Checkpoint {
         self.write(changes.into(), None)
     }
 
-    fn write(&mut self, mut changes: RecordChanges, marker: Option<&[u8]>) -> Result<(), Error> {
+    fn write(&mut self, changes: RecordChanges, marker: Option<&[u8]>) -> Result<(), Error> {
         let (Some(tree), Some(total)) = (&self.tree, self.total) else {
             return Err(Error::refused("there is no complete checkpoint to change: replace it first"));
         };
-        // The lookups then follow the order of sled's pages.
-        let changes = changes.sorted();
-        let written = (|| {
-            let mut total = total;
-            let mut writes = Writes::default();
-            // A commit that cannot be atomic uses small batches, which take less memory.
-            let mut is_sliced = marker.is_none() || Writes::cannot_hold(changes.len());
-            for (key, value) in changes {
-                if writes.full() || is_sliced && writes.enough() {
-                    is_sliced = true;
-                    tree.begin(&mut writes);
-                    tree.apply(&mut writes)?;
-                }
-                tree.change(&mut writes, &mut total, key, value)?;
-            }
-            if let Some(marker) = marker {
-                tree.finish(writes, &total, marker)?;
-            } else {
-                tree.begin(&mut writes);
-                tree.apply(&mut writes)?;
-            }
-            Ok(total)
-        })();
+        let written = write(tree, self.ranges.as_mut(), total, changes, marker);
         match written {
             Ok(total) => {
                 self.total = Some(total);
@@ -167,18 +170,10 @@ impl Checkpoint {
             Ok(tree) => tree,
             Err(why) => return Err(Error::io(&self.dir, "open the new checkpoint in", std::io::Error::other(why))),
         };
-        let written = (|| {
-            let mut total = Total::default();
-            let mut writes = Writes::default();
-            for (key, value) in records {
-                if writes.enough() {
-                    tree.apply(&mut writes)?;
-                }
-                add(&mut writes, &mut total, &key, &value)?;
-            }
-            tree.finish(writes, &total, &marker)?;
-            Ok(total)
-        })();
+        let written = match &mut self.ranges {
+            Some(ranges) => fill_encrypted(&tree, ranges, records, &marker),
+            None => fill(&tree, records, &marker),
+        };
         self.tree = Some(tree);
         match written {
             Ok(total) => {
@@ -192,7 +187,8 @@ impl Checkpoint {
     /// The checkpoint's size; `None` without a complete checkpoint.
     pub fn size(&self) -> Option<CheckpointSize> {
         let (tree, total) = (self.tree.as_ref()?, self.total?);
-        Some(CheckpointSize { records: total.count, live_bytes: total.bytes, disk_bytes: tree.disk_bytes() })
+        let records = total.count.saturating_sub(self.ranges.as_ref().map_or(0, RangeWriter::stored_ranges));
+        Some(CheckpointSize { records, live_bytes: total.bytes, disk_bytes: tree.disk_bytes() })
     }
 
     fn give_up(&mut self, error: Error) -> Result<(), Error> {
@@ -214,6 +210,72 @@ impl Checkpoint {
         }
         tree::delete(&self.dir)
     }
+}
+
+/// Writes changes, and the marker if there is one. Returns the new total.
+fn write(
+    tree: &SledTree,
+    mut ranges: Option<&mut RangeWriter>,
+    mut total: Total,
+    mut changes: RecordChanges,
+    marker: Option<&[u8]>,
+) -> Result<Total, Error> {
+    if let Some(ranges) = &mut ranges {
+        changes = ranges.encrypt(tree, changes)?;
+    }
+    // The lookups then follow the order of sled's pages.
+    let changes = changes.sorted();
+    let mut writes = Writes::default();
+    // A commit that cannot be atomic uses small batches, which take less memory.
+    let mut is_sliced = marker.is_none() || Writes::cannot_hold(changes.len(), total.count);
+    for (key, value) in changes {
+        if writes.full() || is_sliced && writes.enough() {
+            is_sliced = true;
+            tree.begin(&mut writes);
+            tree.apply(&mut writes)?;
+        }
+        tree.change(&mut writes, &mut total, key, value)?;
+    }
+    if let Some(marker) = marker {
+        tree.finish(writes, encode_marker(&total, marker, ranges.map(|ranges| &mut ranges.encryptor))?)?;
+    } else {
+        tree.begin(&mut writes);
+        tree.apply(&mut writes)?;
+    }
+    Ok(total)
+}
+
+/// Writes records and the marker into an empty tree.
+fn fill(tree: &SledTree, records: impl IntoIterator<Item = KeyValue>, marker: &[u8]) -> Result<Total, Error> {
+    let mut total = Total::default();
+    let mut writes = Writes::default();
+    for (key, value) in records {
+        if writes.enough() {
+            tree.apply(&mut writes)?;
+        }
+        add(&mut writes, &mut total, &key, &value)?;
+    }
+    tree.finish(writes, encode_marker(&total, marker, None)?)?;
+    Ok(total)
+}
+
+/// Like [`fill`]. The records come in any order, so they are written as a commit in parts, which divides the ranges.
+fn fill_encrypted(
+    tree: &SledTree,
+    ranges: &mut RangeWriter,
+    records: impl IntoIterator<Item = KeyValue>,
+    marker: &[u8],
+) -> Result<Total, Error> {
+    ranges.table = RangeTable::default();
+    let (mut total, mut part) = (Total::default(), RecordChanges::default());
+    for (key, value) in records {
+        part.push(&key, Some(&value));
+        if part.bytes() >= ENCRYPTED_PART_BYTES {
+            total = write(tree, Some(ranges), total, std::mem::take(&mut part), None)?;
+        }
+    }
+    total = write(tree, Some(ranges), total, part, None)?;
+    write(tree, Some(ranges), total, RecordChanges::default(), Some(marker))
 }
 
 impl fmt::Debug for Checkpoint {

@@ -4,6 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::encryption::KeyProblem;
+
 /// A failure of this machine's storage. Cloneable, because one failed batch is reported to every caller that waited for
 /// it.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -65,6 +67,15 @@ pub enum Error {
         supported: u32,
     },
 
+    /// The given keys, or their absence, do not fit the data. No file was changed.
+    #[error("{}: {problem}", file.display())]
+    Key {
+        /// The directory or file.
+        file: PathBuf,
+        /// What does not fit.
+        problem: KeyProblem,
+    },
+
     /// An earlier write or sync failed. Data that the kernel still holds in memory may never reach the disk, even if a
     /// later sync succeeds, so nothing is acknowledged until the directory is reopened.
     #[error("stopped after an earlier failure: {cause}")]
@@ -83,10 +94,27 @@ pub enum Error {
 
 impl Error {
     pub(crate) fn io(file: &Path, action: &'static str, source: io::Error) -> Error {
+        let source = match source.downcast::<Error>() {
+            Ok(carried) => return carried,
+            Err(source) => source,
+        };
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::Full { file: file.to_owned() },
             _ => Error::Io { file: file.to_owned(), action, source: Arc::new(source) },
         }
+    }
+
+    /// Carries this error through [`File`](crate::fs::File). [`Error::io`] takes it out again.
+    pub(crate) fn into_io(self) -> io::Error {
+        let kind = match &self {
+            Error::Io { source, .. } => source.kind(),
+            _ => io::ErrorKind::InvalidData,
+        };
+        io::Error::new(kind, self)
+    }
+
+    pub(crate) fn key(file: &Path, problem: KeyProblem) -> Error {
+        Error::Key { file: file.to_owned(), problem }
     }
 
     pub(crate) fn corrupt(file: &Path, offset: u64, what: impl Into<String>) -> Error {

@@ -2,9 +2,11 @@
 //!
 //! ```text
 //! LOCK         locked while a process runs here; holds its pid
-//! VERSION      the format of this map
+//! VERSION      the format of this map: 1, or 2 if the directory is encrypted
+//! KEYS         the wrapped data key of an encrypted directory
 //! node.json    who this node is (written by the node)
 //! lease-us-N   empty; a lease of N microseconds may be out (written by consensus)
+//! closes       what a stopping node could not report; usually absent (written by consensus)
 //! log/         the write-ahead log: the truth
 //! checkpoint/  the applied state in sled: may be deleted while the node is stopped
 //! snapshots/   whole states in files
@@ -17,14 +19,17 @@ use std::io::{Read, Seek, Write};
 use std::num::NonZeroU64;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rustix::fs::{FlockOperation, flock, statvfs};
 
 use crate::Error;
+use crate::encryption::{DataKey, KeyProblem, KeyRing};
 
-/// The format that this release writes, and the newest that it reads.
-const FORMAT: u32 = 1;
+mod form;
+
+pub use form::{data_key, key_ids};
+
 /// Maximum bytes read from the pid and version files. Valid contents are far shorter.
 const SMALL_FILE_BYTES: u64 = 64;
 
@@ -37,21 +42,34 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 pub struct DataDir {
     path: PathBuf,
     lock: Arc<File>,
+    key: Option<DataKey>,
+    /// Held while `KEYS` is replaced, because its temporary file has a fixed name.
+    rewrapping: Arc<Mutex<()>>,
 }
 
 impl DataDir {
     /// Creates the directory if it is missing (accessible only to its owner), locks it, and checks that this release
     /// may use it.
     pub fn open(path: impl AsRef<Path>) -> Result<DataDir, Error> {
+        DataDir::open_with(path, None)
+    }
+
+    /// Like `open`. With `keys`, the directory is encrypted if it holds no data yet. [`Error::Key`] is returned before
+    /// any file is changed. An existing `KEYS` stays as it is: see [`DataDir::rewrap`].
+    pub fn open_with(path: impl AsRef<Path>, keys: Option<&KeyRing>) -> Result<DataDir, Error> {
         let path = path.as_ref().to_owned();
+        // Taking the lock already changes a file. Other errors are reported below, unless the directory is in use.
+        if let Err(error @ Error::Key { .. }) = data_key(&path, keys) {
+            return Err(error);
+        }
         let new: Vec<&Path> = path.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).collect();
         make_dir(&path)?;
         for parent in new.iter().filter_map(|dir| dir.parent()).filter(|dir| !dir.as_os_str().is_empty()) {
             sync_dir(parent)?;
         }
         let lock = lock(&path)?;
-        let dir = DataDir { path, lock: Arc::new(lock) };
-        dir.check_version()?;
+        let key = form::establish(&path, keys)?;
+        let dir = DataDir { path, lock: Arc::new(lock), key, rewrapping: Arc::default() };
         for part in [dir.log(), dir.checkpoint(), dir.snapshots(), dir.pki()] {
             make_dir(&part)?;
         }
@@ -62,6 +80,22 @@ impl DataDir {
     /// The directory itself.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// The data key, if the directory is encrypted.
+    pub fn key(&self) -> Option<&DataKey> {
+        self.key.as_ref()
+    }
+
+    /// Replaces `KEYS` atomically, so that exactly these keys open the directory. Returns `false`, and writes nothing,
+    /// if they already do.
+    ///
+    /// One of the keys must open the directory now. A key file that was replaced by mistake must not lock out the right
+    /// one. A lost or damaged `KEYS` is written again.
+    pub fn rewrap(&self, keys: &KeyRing) -> Result<bool, Error> {
+        let key = self.key().ok_or_else(|| Error::key(&self.path, KeyProblem::NotEncrypted))?;
+        let _rewrapping = self.rewrapping.lock().unwrap_or_else(PoisonError::into_inner);
+        form::rewrap(&self.path, key, keys)
     }
 
     /// The write-ahead log.
@@ -95,7 +129,8 @@ impl DataDir {
     }
 
     /// The first that is gone of what a running node must keep beside its log and snapshot: the lock, which keeps a
-    /// second process out, its identity, and its keys. A file that cannot be checked does not count as gone.
+    /// second process out, its identity, its keys, and its data key. A file that cannot be checked does not count as
+    /// gone.
     pub fn lost_file(&self) -> Option<PathBuf> {
         let (lock, identity, pki) = (self.path.join(LOCK), self.identity(), self.pki());
         let has_keys = match std::fs::read_dir(&pki) {
@@ -103,31 +138,8 @@ impl DataDir {
             Err(_) => pki.try_exists(),
         };
         let found = [(crate::fs::is_at(&self.lock, &lock), lock), (identity.try_exists(), identity), (has_keys, pki)];
-        found.into_iter().find_map(|(is_there, path)| matches!(is_there, Ok(false)).then_some(path))
-    }
-
-    fn check_version(&self) -> Result<(), Error> {
-        let file = self.path.join("VERSION");
-        let found = match File::open(&file) {
-            Ok(mut open) => read_small(&mut open).map_err(|error| Error::io(&file, "read", error))?,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return self.write_version(&file),
-            Err(error) => return Err(Error::io(&file, "open", error)),
-        };
-        match found.trim().parse::<u32>() {
-            Ok(FORMAT) => Ok(()),
-            Ok(newer) if newer > FORMAT => Err(Error::Newer { file, found: newer, supported: FORMAT }),
-            _ => Err(Error::corrupt(&file, 0, "expected the format number of the data directory")),
-        }
-    }
-
-    fn write_version(&self, file: &Path) -> Result<(), Error> {
-        let aside = file.with_extension("new");
-        let io = |action| move |error| Error::io(file, action, error);
-        let mut open = private().create(true).truncate(true).open(&aside).map_err(io("create"))?;
-        writeln!(open, "{FORMAT}").map_err(io("write"))?;
-        open.sync_all().map_err(io("sync"))?;
-        std::fs::rename(&aside, file).map_err(io("rename"))?;
-        sync_dir(&self.path)
+        let wrapped = self.key().map(|_| self.path.join(form::KEYS)).map(|file| (file.try_exists(), file));
+        found.into_iter().chain(wrapped).find_map(|(is_there, path)| matches!(is_there, Ok(false)).then_some(path))
     }
 }
 
@@ -233,9 +245,9 @@ mod tests {
     fn a_newer_format_is_refused() {
         let parent = tempfile::tempdir().unwrap();
         drop(DataDir::open(parent.path()).unwrap());
-        std::fs::write(parent.path().join("VERSION"), "2\n").unwrap();
+        std::fs::write(parent.path().join("VERSION"), "3\n").unwrap();
         let error = DataDir::open(parent.path()).unwrap_err();
-        assert!(matches!(error, Error::Newer { found: 2, supported: 1, .. }), "{error}");
+        assert!(matches!(error, Error::Newer { found: 3, supported: 2, .. }), "{error}");
         std::fs::write(parent.path().join("VERSION"), "one").unwrap();
         assert!(matches!(DataDir::open(parent.path()).unwrap_err(), Error::Corrupt { .. }));
     }

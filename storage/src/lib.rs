@@ -8,9 +8,11 @@
 //!   complete or discarded.
 //! - [`snapshot`] files are either intact or rejected with an error that names file and offset.
 //!
-//! Damaged data is never served: it yields an [`Error::Corrupt`] with its location.
+//! Damaged data is never served: it yields an [`Error::Corrupt`] with its location. With a key, all three are
+//! [encrypted](encryption), and promise the same.
 
 pub mod checkpoint;
+pub mod encryption;
 mod error;
 pub mod fs;
 pub mod layout;

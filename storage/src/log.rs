@@ -52,6 +52,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use crate::Error;
+use crate::encryption::DataKey;
 use crate::fs::{Fs, Real};
 use contents::{EntryLocation, LogContents};
 use segment::{EntryRun, Segment};
@@ -76,7 +77,7 @@ pub struct LogRecord {
     pub bytes: Bytes,
 }
 
-/// The limits of a log.
+/// The limits of a log, and its key.
 #[derive(Debug, Clone)]
 pub struct LogSettings {
     /// A new segment is started when the current one reaches this size. Disk space is freed one segment at a time.
@@ -90,6 +91,8 @@ pub struct LogSettings {
     pub idle_mark: Duration,
     /// Space preallocated after the newest entry, so that a full disk does not stop the log immediately; 0 for none.
     pub reserve_bytes: u64,
+    /// The data key of an encrypted directory.
+    pub key: Option<DataKey>,
 }
 
 impl Default for LogSettings {
@@ -100,6 +103,7 @@ impl Default for LogSettings {
             queue_bytes: 64 << 20,
             idle_mark: Duration::from_millis(100),
             reserve_bytes: 24 << 20,
+            key: None,
         }
     }
 }
@@ -490,7 +494,7 @@ impl fmt::Debug for Log {
 impl LogOwner {
     fn open(fs: Arc<dyn Fs>, dir: &Path, settings: LogSettings) -> Result<(writer::IoThread, LogOwner), Error> {
         fs.create_dir(dir).map_err(|error| Error::io(dir, "create", error))?;
-        let replayed = replay::replay(fs.as_ref(), dir)?;
+        let replayed = replay::replay(fs.as_ref(), dir, settings.key.as_ref())?;
         let torn_bytes = replayed.torn_bytes;
         let shortage = Shortage::default();
         let (writer, shared) = writer::IoThread::new(fs, dir, &settings, replayed, shortage.clone())?;

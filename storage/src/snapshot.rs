@@ -11,8 +11,12 @@
 //! trailer = 0 u32 | records u64 | crc u32 of every byte before the trailer | crc u32 of the trailer before it
 //! ```
 //!
+//! In an encrypted directory these bytes are stored in [encrypted chunks](crate::encryption), temporary files included.
+//! Callers see format 1 in both cases, so nodes of both kinds exchange snapshots.
+//!
 //! Not here: when to take a snapshot, and what keys and values mean.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 
 use crate::Error;
+use crate::encryption::{CHUNK_BYTES, DataKey, Decryptor, Encryptor, snapshot_content_bytes};
 use crate::fs::{File, Fs, Real};
 
 mod reader;
@@ -47,6 +52,7 @@ pub struct Snapshots {
     dir: PathBuf,
     /// A counter that makes the names of temporary files unique.
     unfinished: Arc<AtomicU64>,
+    key: Option<DataKey>,
 }
 
 /// A complete snapshot file.
@@ -56,7 +62,7 @@ pub struct Stored {
     pub index: u64,
     /// The file's path.
     pub path: PathBuf,
-    /// The file's size.
+    /// The size in format 1. An encrypted file is 0.03 % larger.
     pub bytes: u64,
 }
 
@@ -75,7 +81,13 @@ impl Snapshots {
                 fs.remove(&path).map_err(|error| Error::io(&path, "remove", error))?;
             }
         }
-        Ok(Snapshots { fs, dir: dir.to_owned(), unfinished: Arc::default() })
+        Ok(Snapshots { fs, dir: dir.to_owned(), unfinished: Arc::default(), key: None })
+    }
+
+    /// With a key, encrypts new files and accepts only encrypted ones.
+    #[must_use]
+    pub fn with_key(self, key: Option<&DataKey>) -> Snapshots {
+        Snapshots { key: key.cloned(), ..self }
     }
 
     /// Starts a snapshot of the state at this index. `head` is the caller's metadata, which can be read without the
@@ -91,12 +103,12 @@ impl Snapshots {
 
     /// Opens a snapshot of this directory.
     pub fn read(&self, stored: &Stored) -> Result<Reader, Error> {
-        Reader::open_on(self.fs.as_ref(), &stored.path)
+        Reader::from_file(&stored.path, self.file(stored)?)
     }
 
-    /// Opens a snapshot file for reading its raw bytes.
+    /// Opens a snapshot file for reading its bytes in format 1.
     pub fn file(&self, stored: &Stored) -> Result<Box<dyn File>, Error> {
-        self.fs.open(&stored.path).map_err(|error| Error::io(&stored.path, "open", error))
+        contents(&stored.path, self.fs.open(&stored.path), self.key.as_ref())
     }
 
     /// The snapshots, oldest first. Their contents are verified only when they are read.
@@ -109,6 +121,7 @@ impl Snapshots {
             let path = self.dir.join(&name);
             let length = self.fs.open(&path).and_then(|file| file.len());
             let bytes = length.map_err(|error| Error::io(&path, "open", error))?;
+            let bytes = if self.key.is_some() { snapshot_content_bytes(bytes) } else { bytes };
             found.push(Stored { index, path, bytes });
         }
         found.sort_by_key(|stored| stored.index);
@@ -139,37 +152,90 @@ impl Snapshots {
     fn aside(&self) -> Result<TemporaryFile, Error> {
         let number = self.unfinished.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{number}{UNFINISHED}"));
+        let encryptor = self.key.as_ref().map(Encryptor::for_snapshot).transpose()?;
         let file = self.fs.create(&path).map_err(|error| Error::io(&path, "create", error))?;
-        Ok(TemporaryFile { fs: self.fs.clone(), dir: self.dir.clone(), path, file, end: 0, finished: false })
+        Ok(TemporaryFile { snapshots: self.clone(), path, file, encryptor, end: 0, written: 0, finished: false })
+    }
+}
+
+/// The bytes in format 1 of a file that was just opened.
+fn contents(path: &Path, opened: io::Result<Box<dyn File>>, key: Option<&DataKey>) -> Result<Box<dyn File>, Error> {
+    let file = opened.map_err(|error| Error::io(path, "open", error))?;
+    match key {
+        Some(key) => Ok(Box::new(Decryptor::of_snapshot(path, file, key)?)),
+        None => Ok(file),
     }
 }
 
 /// A file that does not have its final name yet. It is removed if dropped unfinished.
 #[derive(Debug)]
 struct TemporaryFile {
-    fs: Arc<dyn Fs>,
-    dir: PathBuf,
+    snapshots: Snapshots,
     path: PathBuf,
     file: Box<dyn File>,
+    /// `None` in a plain directory, after the last chunk, and after a failed write, which has lost chunks.
+    encryptor: Option<Encryptor>,
+    /// Bytes of format 1 so far.
     end: u64,
+    /// Bytes in the file.
+    written: u64,
     finished: bool,
 }
 
 impl TemporaryFile {
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.file.write_at(bytes, self.end).map_err(|error| Error::io(&self.path, "write", error))?;
+        match (self.encryptor.take(), &self.snapshots.key) {
+            (None, None) => self.write(bytes)?,
+            (None, Some(_)) => return Err(Error::refused("adding to a snapshot file after a failed write")),
+            (Some(mut encryptor), _) => {
+                let mut chunks = Vec::with_capacity(bytes.len() + CHUNK_BYTES);
+                encryptor.push(bytes, &mut chunks)?;
+                self.write(&chunks)?;
+                self.encryptor = Some(encryptor);
+            }
+        }
         self.end += bytes.len() as u64;
         Ok(())
     }
 
+    /// Empties the file. It gets a new key, because the numbers of its chunks are used again.
+    fn restart(&mut self) -> Result<(), Error> {
+        self.file.truncate(0).map_err(|error| Error::io(&self.path, "cut", error))?;
+        self.encryptor = self.snapshots.key.as_ref().map(Encryptor::for_snapshot).transpose()?;
+        (self.end, self.written) = (0, 0);
+        Ok(())
+    }
+
+    /// Completes the file, and opens it for verification.
+    fn read(&mut self) -> Result<Reader, Error> {
+        self.write_last_chunk()?;
+        let Snapshots { fs, key, .. } = &self.snapshots;
+        Reader::from_file(&self.path, contents(&self.path, fs.open(&self.path), key.as_ref())?)
+    }
+
     /// Makes the contents durable, then the name.
     fn finish(mut self, index: u64) -> Result<Stored, Error> {
-        let path = self.dir.join(format!("{index:020}{SUFFIX}"));
+        self.write_last_chunk()?;
+        let Snapshots { fs, dir, .. } = &self.snapshots;
+        let path = dir.join(format!("{index:020}{SUFFIX}"));
         self.file.sync().map_err(|error| Error::io(&self.path, "sync", error))?;
-        self.fs.rename(&self.path, &path).map_err(|error| Error::io(&self.path, "rename", error))?;
+        fs.rename(&self.path, &path).map_err(|error| Error::io(&self.path, "rename", error))?;
         self.finished = true;
-        self.fs.sync_dir(&self.dir).map_err(|error| Error::io(&self.dir, "sync", error))?;
+        fs.sync_dir(dir).map_err(|error| Error::io(dir, "sync", error))?;
         Ok(Stored { index, path, bytes: self.end })
+    }
+
+    fn write_last_chunk(&mut self) -> Result<(), Error> {
+        let Some(encryptor) = self.encryptor.take() else { return Ok(()) };
+        let mut chunk = Vec::new();
+        encryptor.finish(&mut chunk)?;
+        self.write(&chunk)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        self.file.write_at(bytes, self.written).map_err(|error| Error::io(&self.path, "write", error))?;
+        self.written += bytes.len() as u64;
+        Ok(())
     }
 }
 
@@ -177,7 +243,7 @@ impl Drop for TemporaryFile {
     fn drop(&mut self) {
         if !self.finished {
             // If this fails, the file is removed when the directory is next opened.
-            drop(self.fs.remove(&self.path));
+            drop(self.snapshots.fs.remove(&self.path));
         }
     }
 }

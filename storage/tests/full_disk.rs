@@ -1,6 +1,6 @@
 //! Tests on a real file system that is full. Needs root, loop devices and ext4. The simulated disk covers the rest.
 
-#![expect(clippy::expect_used, reason = "helpers of tests fail by panicking")]
+#![expect(clippy::expect_used, clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
 #![expect(dead_code, reason = "shared with the power loss test")]
 
 use std::sync::mpsc::channel;
@@ -8,15 +8,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use storage::snapshot::Snapshots;
-use storage::{Checkpoint, DataDir, Log, LogRecord, LogSettings};
+use storage::{Checkpoint, Log, LogRecord, LogSettings};
 
 use device::Device;
+use form::{Form, in_both_forms};
 
 #[path = "torture/device.rs"]
 mod device;
+mod form;
 
-#[test]
-fn checkpoint_snapshot_and_log_report_and_survive_a_full_disk() {
+fn checkpoint_snapshot_and_log_report_and_survive_a_full_disk(form: Form) {
     let dir = tempfile::tempdir().unwrap();
     let disk = dir.path().join("disk.img");
     std::fs::File::create(&disk).unwrap().set_len(24 << 20).unwrap();
@@ -24,12 +25,10 @@ fn checkpoint_snapshot_and_log_report_and_survive_a_full_disk() {
         Ok(mounted) => mounted,
         Err(why) => return prerequisites::skip(&format!("no ext4 loop device ({why}): run as root, with e2fsprogs")),
     };
-    let data = DataDir::open(mounted.at.join("data")).unwrap();
-    let log = Log::open(
-        &data.log(),
-        LogSettings { segment_bytes: 1 << 20, reserve_bytes: 4 << 20, ..LogSettings::default() },
-    )
-    .unwrap();
+    let data = form.data_dir(mounted.at.join("data")).unwrap();
+    let usual = LogSettings { key: data.key().cloned(), ..LogSettings::default() };
+    let log = Log::open(&data.log(), LogSettings { segment_bytes: 1 << 20, reserve_bytes: 4 << 20, ..usual.clone() })
+        .unwrap();
     let append = |log: &Log, index: u64| {
         let (done, wait) = channel();
         log.append(vec![LogRecord { index, bytes: Bytes::from(vec![index as u8; 200_000]) }], move |result| {
@@ -40,7 +39,7 @@ fn checkpoint_snapshot_and_log_report_and_survive_a_full_disk() {
     append(&log, 1).unwrap();
 
     // The checkpoint fills the disk, reports the error, and frees the space.
-    let mut checkpoint = Checkpoint::open(&data.checkpoint()).unwrap();
+    let mut checkpoint = Checkpoint::open_with(&data.checkpoint(), data.key()).unwrap();
     let state = |records: u32| (0..records).map(|n| (n.to_be_bytes().to_vec(), vec![n as u8; 1000]));
     let error = checkpoint.replace(state(40_000), Bytes::from_static(b"full")).unwrap_err();
     assert!(error.is_full(), "{error}");
@@ -53,7 +52,7 @@ fn checkpoint_snapshot_and_log_report_and_survive_a_full_disk() {
     assert_eq!(checkpoint.load(|loading| loading.count).unwrap(), Some(1000));
 
     // So does a snapshot.
-    let snapshots = Snapshots::open(&data.snapshots()).unwrap();
+    let snapshots = Snapshots::open(&data.snapshots()).unwrap().with_key(data.key());
     let before = data.free_bytes().unwrap();
     let mut writer = snapshots.write(1, Bytes::new()).unwrap();
     let error = (0..).find_map(|_| writer.put(b"key", &[7; 100_000]).err()).unwrap();
@@ -84,7 +83,7 @@ fn checkpoint_snapshot_and_log_report_and_survive_a_full_disk() {
     drop((log, checkpoint));
     std::fs::remove_file(&filler).unwrap();
     std::fs::remove_dir_all(data.checkpoint()).unwrap();
-    let log = Log::open(&data.log(), LogSettings::default()).unwrap();
+    let log = Log::open(&data.log(), usual).unwrap();
     assert!(log.last_index().unwrap() >= last);
     for record in log.read(1..last + 1, usize::MAX).unwrap() {
         assert_eq!(record.bytes, vec![record.index as u8; 200_000]);
@@ -103,3 +102,5 @@ fn fill(path: &std::path::Path) {
     // Force delayed allocation: the written data takes its space now, or is lost.
     drop(file.sync_all());
 }
+
+in_both_forms!(checkpoint_snapshot_and_log_report_and_survive_a_full_disk);

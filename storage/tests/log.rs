@@ -1,6 +1,6 @@
 //! The log on the real and the simulated file system: what it returns, what it rejects, and how it fails.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
+#![expect(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "helpers of tests fail by panicking")]
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -12,13 +12,19 @@ use bytes::Bytes;
 use storage::fs::{Fs, Loss, SimulatedDisk};
 use storage::{Error, Log, LogRecord, LogSettings};
 
-fn small() -> LogSettings {
+use crate::form::{Form, in_both_forms};
+
+fn usual(form: Form) -> LogSettings {
+    LogSettings { key: form.key(), ..LogSettings::default() }
+}
+
+fn small(form: Form) -> LogSettings {
     LogSettings {
         segment_bytes: 1024,
         cache_bytes: 256,
         idle_mark: Duration::from_secs(3600),
         reserve_bytes: 0,
-        ..LogSettings::default()
+        ..usual(form)
     }
 }
 
@@ -54,10 +60,9 @@ fn segments(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-#[test]
-fn entries_vote_and_markers_survive_reopening() {
+fn entries_vote_and_markers_survive_reopening(form: Form) {
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path(), small()).unwrap();
+    let log = Log::open(dir.path(), small(form)).unwrap();
     assert_eq!((log.first_index(), log.last_index(), log.last().unwrap(), log.vote()), (None, None, None, None));
     append(&log, 1..101).unwrap();
     asked(|done| log.save_vote(Bytes::from("vote"), done)).unwrap();
@@ -75,15 +80,14 @@ fn entries_vote_and_markers_survive_reopening() {
     };
     check(&log);
     drop(log);
-    let log = Log::open(dir.path(), small()).unwrap();
+    let log = Log::open(dir.path(), small(form)).unwrap();
     assert_eq!(log.torn_bytes(), 0);
     check(&log);
 }
 
-#[test]
-fn reads_are_capped_by_bytes_but_never_empty() {
+fn reads_are_capped_by_bytes_but_never_empty(form: Form) {
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path(), small()).unwrap();
+    let log = Log::open(dir.path(), small(form)).unwrap();
     let entries = (0..10).map(|index| LogRecord { index, bytes: Bytes::from(vec![7; 100]) }).collect();
     asked(|done| log.append(entries, done)).unwrap();
     let count = |range, cap| log.read(range, cap).unwrap().len();
@@ -93,10 +97,9 @@ fn reads_are_capped_by_bytes_but_never_empty() {
     assert_eq!(count(10..20, usize::MAX), 0);
 }
 
-#[test]
-fn the_vote_and_the_markers_outlive_the_segments_that_held_them() {
+fn the_vote_and_the_markers_outlive_the_segments_that_held_them(form: Form) {
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path(), small()).unwrap();
+    let log = Log::open(dir.path(), small(form)).unwrap();
     asked(|done| log.save_vote(Bytes::from("vote"), done)).unwrap();
     log.save_committed(Bytes::from("committed"));
     append(&log, 1..101).unwrap();
@@ -107,7 +110,7 @@ fn the_vote_and_the_markers_outlive_the_segments_that_held_them() {
     assert_eq!((after.len(), log.size().segments), (1, 1));
     assert!(after[0] >= before[before.len() - 1]);
     drop(log);
-    let log = Log::open(dir.path(), small()).unwrap();
+    let log = Log::open(dir.path(), small(form)).unwrap();
     assert_eq!(log.vote(), Some(Bytes::from("vote")));
     assert_eq!(log.committed(), Some(Bytes::from("committed")));
     assert_eq!(log.purged(), Some((100, Bytes::from("purged"))));
@@ -115,23 +118,21 @@ fn the_vote_and_the_markers_outlive_the_segments_that_held_them() {
     assert_eq!(held(&log), (101..111).collect::<Vec<_>>());
 }
 
-#[test]
-fn after_a_purge_beyond_the_end_appends_resume_at_the_next_index() {
+fn after_a_purge_beyond_the_end_appends_resume_at_the_next_index(form: Form) {
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path(), small()).unwrap();
+    let log = Log::open(dir.path(), small(form)).unwrap();
     append(&log, 1..11).unwrap();
     asked(|done| log.purge_to(500, Bytes::from("snapshot"), done)).unwrap();
     assert_eq!((log.first_index(), log.last_index()), (None, None));
     assert!(matches!(append(&log, 11..12), Err(Error::Refused { .. })));
     append(&log, 501..503).unwrap();
     drop(log);
-    assert_eq!(held(&Log::open(dir.path(), small()).unwrap()), [501, 502]);
+    assert_eq!(held(&Log::open(dir.path(), small(form)).unwrap()), [501, 502]);
 }
 
-#[test]
-fn gaps_and_purged_indexes_are_rejected_without_harm() {
+fn gaps_and_purged_indexes_are_rejected_without_harm(form: Form) {
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path(), small()).unwrap();
+    let log = Log::open(dir.path(), small(form)).unwrap();
     append(&log, 1..5).unwrap();
     assert!(matches!(append(&log, 6..7), Err(Error::Refused { .. })));
     asked(|done| log.purge_to(3, Bytes::new(), done)).unwrap();
@@ -141,10 +142,9 @@ fn gaps_and_purged_indexes_are_rejected_without_harm() {
     assert_eq!(held(&log), [4, 5]);
 }
 
-#[test]
-fn completions_come_in_order() {
+fn completions_come_in_order(form: Form) {
     let disk = SimulatedDisk::new();
-    let log = Log::open_on(Arc::new(disk.clone()), Path::new("/log"), LogSettings::default()).unwrap();
+    let log = Log::open_on(Arc::new(disk.clone()), Path::new("/log"), usual(form)).unwrap();
     let (done, order) = channel();
     for index in 0..1000 {
         let done = done.clone();
@@ -158,11 +158,10 @@ fn completions_come_in_order() {
     assert!(disk.power_cut(Loss::All).used() > 0);
 }
 
-#[test]
-fn one_sync_serves_many_appends() {
+fn one_sync_serves_many_appends(form: Form) {
     let disk = SimulatedDisk::new();
     let dir = Path::new("/log");
-    let (log, mut stepper) = Log::open_stepped(Arc::new(disk.clone()), dir, LogSettings::default()).unwrap();
+    let (log, mut stepper) = Log::open_stepped(Arc::new(disk.clone()), dir, usual(form)).unwrap();
     let (done, results) = channel();
     let before = disk.steps();
     for index in 0..1000 {
@@ -174,19 +173,20 @@ fn one_sync_serves_many_appends() {
     assert_eq!(disk.steps() - before, 2, "one write and one sync");
 }
 
-#[test]
-fn a_flipped_byte_names_file_and_offset() {
+fn a_flipped_byte_names_file_and_offset(form: Form) {
     let disk = SimulatedDisk::new();
     let dir = Path::new("/log");
-    let open = |disk: &SimulatedDisk| Log::open_on(Arc::new(disk.clone()), dir, small());
+    let open = |disk: &SimulatedDisk| Log::open_on(Arc::new(disk.clone()), dir, small(form));
     let log = open(&disk).unwrap();
-    for index in 1..51 {
+    let end = if form == Form::Plain { 51 } else { 31 };
+    for index in 1..end {
         append(&log, index..index + 1).unwrap();
     }
     drop(log);
     let mut paths: Vec<_> = disk.list(dir).unwrap().into_iter().map(|name| dir.join(name)).collect();
     paths.sort();
     assert!(paths.len() > 2);
+    let mark = if form == Form::Plain { 32 } else { 64 };
     for path in &paths {
         let length = disk.open(path).unwrap().len().unwrap();
         for offset in 0..length {
@@ -200,18 +200,17 @@ fn a_flipped_byte_names_file_and_offset() {
                 }
                 // The last mark protects everything before it. Damage to the mark itself goes undetected, but loses
                 // nothing.
-                Ok(log) if newest && offset >= length - 32 => assert_eq!(held(&log), (1..51).collect::<Vec<_>>()),
+                Ok(log) if newest && offset >= length - mark => assert_eq!(held(&log), (1..end).collect::<Vec<_>>()),
                 other => panic!("byte {offset} of {}: {other:?}", path.display()),
             }
         }
     }
 }
 
-#[test]
-fn damage_under_an_open_log_is_found_by_the_read() {
+fn damage_under_an_open_log_is_found_by_the_read(form: Form) {
     let disk = SimulatedDisk::new();
     let dir = Path::new("/log");
-    let log = Log::open_on(Arc::new(disk.clone()), dir, small()).unwrap();
+    let log = Log::open_on(Arc::new(disk.clone()), dir, small(form)).unwrap();
     append(&log, 1..101).unwrap();
     let first = dir.join("0000000000000001.log");
     disk.damage(&first, 500, 1).unwrap();
@@ -221,53 +220,49 @@ fn damage_under_an_open_log_is_found_by_the_read() {
     }
 }
 
-#[test]
-fn missing_segments_are_damage() {
+fn missing_segments_are_damage(form: Form) {
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path(), small()).unwrap();
+    let log = Log::open(dir.path(), small(form)).unwrap();
     append(&log, 1..101).unwrap();
     drop(log);
     let paths = segments(dir.path());
     for path in &paths[..paths.len() - 1] {
         let bytes = std::fs::read(path).unwrap();
         std::fs::remove_file(path).unwrap();
-        assert!(matches!(Log::open(dir.path(), small()), Err(Error::Corrupt { .. })), "{}", path.display());
+        assert!(matches!(Log::open(dir.path(), small(form)), Err(Error::Corrupt { .. })), "{}", path.display());
         std::fs::write(path, bytes).unwrap();
     }
-    assert_eq!(held(&Log::open(dir.path(), small()).unwrap()).len(), 100);
+    assert_eq!(held(&Log::open(dir.path(), small(form)).unwrap()).len(), 100);
 }
 
-#[test]
-fn an_earlier_segment_cut_at_a_record_is_damage() {
+fn an_earlier_segment_cut_at_a_record_is_damage(form: Form) {
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path(), small()).unwrap();
+    let log = Log::open(dir.path(), small(form)).unwrap();
     append(&log, 1..101).unwrap();
     drop(log);
     let first = &segments(dir.path())[0];
     let length = first.metadata().unwrap().len();
     std::fs::OpenOptions::new().write(true).open(first).unwrap().set_len(length - 8).unwrap();
-    assert!(matches!(Log::open(dir.path(), small()), Err(Error::Corrupt { .. })));
+    assert!(matches!(Log::open(dir.path(), small(form)), Err(Error::Corrupt { .. })));
 }
 
-#[test]
-fn a_newer_format_is_rejected_with_its_version() {
+fn a_newer_format_is_rejected_with_its_version(form: Form) {
     let dir = tempfile::tempdir().unwrap();
-    drop(Log::open(dir.path(), small()).unwrap());
+    drop(Log::open(dir.path(), small(form)).unwrap());
     let path = &segments(dir.path())[0];
     let mut bytes = std::fs::read(path).unwrap();
     bytes[8] = 2;
     let crc = crc32fast::hash(&bytes[..60]);
     bytes[60..64].copy_from_slice(&crc.to_le_bytes());
     std::fs::write(path, bytes).unwrap();
-    let error = Log::open(dir.path(), small()).unwrap_err();
+    let error = Log::open(dir.path(), small(form)).unwrap_err();
     assert!(matches!(error, Error::Newer { found: 2, supported: 1, .. }), "{error}");
 }
 
-#[test]
-fn a_full_disk_poisons_the_log_and_loses_nothing_acknowledged() {
+fn a_full_disk_poisons_the_log_and_loses_nothing_acknowledged(form: Form) {
     let disk = SimulatedDisk::new();
     let dir = Path::new("/log");
-    let log = Log::open_on(Arc::new(disk.clone()), dir, small()).unwrap();
+    let log = Log::open_on(Arc::new(disk.clone()), dir, small(form)).unwrap();
     append(&log, 1..11).unwrap();
     disk.limit(Some(disk.used() + 100));
     let error = append(&log, 11..31).unwrap_err();
@@ -279,7 +274,7 @@ fn a_full_disk_poisons_the_log_and_loses_nothing_acknowledged() {
     drop(log);
     for loss in [Loss::All, Loss::Nothing, Loss::Some(7)] {
         let survivor = disk.power_cut(loss);
-        let log = Log::open_on(Arc::new(survivor), dir, small()).unwrap();
+        let log = Log::open_on(Arc::new(survivor), dir, small(form)).unwrap();
         let held = held(&log);
         assert!(held.len() >= 10 && held.len() < 30, "{held:?}");
         append(&log, held.len() as u64 + 1..41).unwrap();
@@ -288,11 +283,10 @@ fn a_full_disk_poisons_the_log_and_loses_nothing_acknowledged() {
 
 /// With preallocated space, the log still accepts the writes that its callers had already decided on. It signals them
 /// to stop, and resumes once there is free space.
-#[test]
-fn a_disk_that_fills_at_once_stops_nothing_while_the_reserve_lasts() {
+fn a_disk_that_fills_at_once_stops_nothing_while_the_reserve_lasts(form: Form) {
     let disk = SimulatedDisk::new();
     let dir = Path::new("/log");
-    let settings = LogSettings { reserve_bytes: 4000, ..small() };
+    let settings = LogSettings { reserve_bytes: 4000, ..small(form) };
     let open = |disk: &SimulatedDisk| Log::open_on(Arc::new(disk.clone()), dir, settings.clone()).unwrap();
     let log = open(&disk);
     append(&log, 1..11).unwrap();
@@ -351,11 +345,10 @@ fn until_there_is_room(log: &Log) {
 }
 
 /// A segment's preallocated space is freed when the next segment starts.
-#[test]
-fn only_the_newest_segment_has_preallocated_space() {
+fn only_the_newest_segment_has_preallocated_space(form: Form) {
     let dir = tempfile::tempdir().unwrap();
     let reserve_bytes = 256 << 10;
-    let log = Log::open(dir.path(), LogSettings { reserve_bytes, ..small() }).unwrap();
+    let log = Log::open(dir.path(), LogSettings { reserve_bytes, ..small(form) }).unwrap();
     append(&log, 1..100).unwrap();
     let taken: Vec<u64> = segments(dir.path()).iter().map(|path| path.metadata().unwrap().blocks() * 512).collect();
     assert!(taken.len() > 3, "{taken:?}");
@@ -367,11 +360,10 @@ fn only_the_newest_segment_has_preallocated_space() {
     assert!(segments(dir.path()).iter().all(|path| path.metadata().unwrap().len() < 4096));
 }
 
-#[test]
-fn after_a_failed_sync_nothing_is_acknowledged() {
+fn after_a_failed_sync_nothing_is_acknowledged(form: Form) {
     let disk = SimulatedDisk::new();
     let dir = Path::new("/log");
-    let log = Log::open_on(Arc::new(disk.clone()), dir, small()).unwrap();
+    let log = Log::open_on(Arc::new(disk.clone()), dir, small(form)).unwrap();
     append(&log, 1..5).unwrap();
     disk.sync_fails_after(0);
     assert!(matches!(append(&log, 5..8), Err(Error::Io { .. })));
@@ -380,27 +372,25 @@ fn after_a_failed_sync_nothing_is_acknowledged() {
     assert!(matches!(asked(|done| log.save_vote(Bytes::from("vote"), done)), Err(Error::Poisoned { .. })));
     assert!(matches!(log.sync(), Err(Error::Poisoned { .. })));
     drop(log);
-    let log = Log::open_on(Arc::new(disk.power_cut(Loss::Nothing)), dir, small()).unwrap();
+    let log = Log::open_on(Arc::new(disk.power_cut(Loss::Nothing)), dir, small(form)).unwrap();
     assert_eq!(held(&log), [1, 2, 3, 4]);
 }
 
-#[test]
-fn a_segment_begun_and_not_finished_is_removed() {
+fn a_segment_begun_and_not_finished_is_removed(form: Form) {
     let disk = SimulatedDisk::new();
     let dir = Path::new("/log");
-    let log = Log::open_on(Arc::new(disk.clone()), dir, small()).unwrap();
+    let log = Log::open_on(Arc::new(disk.clone()), dir, small(form)).unwrap();
     append(&log, 1..5).unwrap();
     drop(log);
     disk.create(&dir.join("0000000000000002.new")).unwrap().write_at(b"QUOR", 0).unwrap();
-    let log = Log::open_on(Arc::new(disk.clone()), dir, small()).unwrap();
+    let log = Log::open_on(Arc::new(disk.clone()), dir, small(form)).unwrap();
     assert_eq!(held(&log), [1, 2, 3, 4]);
     assert_eq!(disk.list(dir).unwrap(), ["0000000000000001.log"]);
 }
 
-#[test]
-fn all_appends_complete_through_a_small_queue() {
+fn all_appends_complete_through_a_small_queue(form: Form) {
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path(), LogSettings { queue_bytes: 64, ..small() }).unwrap();
+    let log = Log::open(dir.path(), LogSettings { queue_bytes: 64, ..small(form) }).unwrap();
     let (done, count) = channel();
     for index in 0..200 {
         let done = done.clone();
@@ -411,10 +401,9 @@ fn all_appends_complete_through_a_small_queue() {
     assert_eq!(held(&log).len(), 200);
 }
 
-#[test]
-fn the_last_clone_may_be_dropped_by_a_completion() {
+fn the_last_clone_may_be_dropped_by_a_completion(form: Form) {
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path(), small()).unwrap();
+    let log = Log::open(dir.path(), small(form)).unwrap();
     let (done, wait) = channel();
     let clone = log.clone();
     clone.append(vec![record(1)], move |result| {
@@ -425,11 +414,10 @@ fn the_last_clone_may_be_dropped_by_a_completion() {
     wait.recv().unwrap().unwrap();
 }
 
-#[test]
-fn a_stepped_log_writes_only_on_a_step_and_fails_pending_writes_on_drop() {
+fn a_stepped_log_writes_only_on_a_step_and_fails_pending_writes_on_drop(form: Form) {
     let disk = SimulatedDisk::new();
     let dir = Path::new("/log");
-    let (log, mut stepper) = Log::open_stepped(Arc::new(disk.clone()), dir, LogSettings::default()).unwrap();
+    let (log, mut stepper) = Log::open_stepped(Arc::new(disk.clone()), dir, usual(form)).unwrap();
     let done = Arc::new(Mutex::new(Vec::new()));
     let note = |name: &'static str| {
         let done = done.clone();
@@ -446,12 +434,11 @@ fn a_stepped_log_writes_only_on_a_step_and_fails_pending_writes_on_drop() {
     assert_eq!(done.lock().unwrap().last(), Some(&("two", false)));
     drop(log);
     let disk = disk.power_cut(storage::fs::Loss::All);
-    let (log, _stepper) = Log::open_stepped(Arc::new(disk), dir, LogSettings::default()).unwrap();
+    let (log, _stepper) = Log::open_stepped(Arc::new(disk), dir, usual(form)).unwrap();
     assert_eq!((log.last_index(), log.vote()), (Some(1), Some("me".into())));
 }
 
-#[test]
-fn nothing_is_acknowledged_once_a_segment_has_lost_its_name() {
+fn nothing_is_acknowledged_once_a_segment_has_lost_its_name(form: Form) {
     let losses: [fn(&Path); 3] = [
         |file| std::fs::remove_file(file).unwrap(),
         |file| std::fs::rename(file, file.with_extension("aside")).unwrap(),
@@ -462,7 +449,7 @@ fn nothing_is_acknowledged_once_a_segment_has_lost_its_name() {
     ];
     for (lose, is_newest) in losses.into_iter().flat_map(|lose| [(lose, false), (lose, true)]) {
         let dir = tempfile::tempdir().unwrap();
-        let log = Log::open(dir.path(), small()).unwrap();
+        let log = Log::open(dir.path(), small(form)).unwrap();
         append(&log, 1..40).unwrap();
         let files = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
         let lost = if is_newest { files.max() } else { files.min() }.unwrap();
@@ -471,3 +458,27 @@ fn nothing_is_acknowledged_once_a_segment_has_lost_its_name() {
         assert!(matches!(log.failure(), Some(Error::Lost { file }) if file == lost));
     }
 }
+
+in_both_forms!(
+    entries_vote_and_markers_survive_reopening,
+    reads_are_capped_by_bytes_but_never_empty,
+    the_vote_and_the_markers_outlive_the_segments_that_held_them,
+    after_a_purge_beyond_the_end_appends_resume_at_the_next_index,
+    gaps_and_purged_indexes_are_rejected_without_harm,
+    completions_come_in_order,
+    one_sync_serves_many_appends,
+    a_flipped_byte_names_file_and_offset,
+    damage_under_an_open_log_is_found_by_the_read,
+    missing_segments_are_damage,
+    an_earlier_segment_cut_at_a_record_is_damage,
+    a_newer_format_is_rejected_with_its_version,
+    a_full_disk_poisons_the_log_and_loses_nothing_acknowledged,
+    a_disk_that_fills_at_once_stops_nothing_while_the_reserve_lasts,
+    only_the_newest_segment_has_preallocated_space,
+    after_a_failed_sync_nothing_is_acknowledged,
+    a_segment_begun_and_not_finished_is_removed,
+    all_appends_complete_through_a_small_queue,
+    the_last_clone_may_be_dropped_by_a_completion,
+    a_stepped_log_writes_only_on_a_step_and_fails_pending_writes_on_drop,
+    nothing_is_acknowledged_once_a_segment_has_lost_its_name,
+);

@@ -17,6 +17,8 @@ use proptest::prelude::*;
 use storage::fs::{Loss, SimulatedDisk};
 use storage::{Error, Log, LogRecord, LogSettings};
 
+use crate::form::{Form, in_both_forms};
+
 #[derive(Debug, Clone)]
 enum Op {
     Append {
@@ -102,6 +104,7 @@ impl fmt::Debug for Model {
 }
 
 struct Bench {
+    form: Form,
     disk: SimulatedDisk,
     log: Option<Log>,
     /// The model's state after each operation since the last start.
@@ -116,22 +119,24 @@ struct Bench {
 
 const DIR: &str = "/log";
 
-fn open(disk: &SimulatedDisk) -> Result<Log, Error> {
+fn open(disk: &SimulatedDisk, form: Form) -> Result<Log, Error> {
     let settings = LogSettings {
         segment_bytes: 1500,
         cache_bytes: 300,
         queue_bytes: 4000,
         idle_mark: Duration::from_millis(1),
         reserve_bytes: 800,
+        key: form.key(),
     };
     Log::open_on(Arc::new(disk.clone()), Path::new(DIR), settings)
 }
 
 impl Bench {
-    fn new() -> Bench {
+    fn new(form: Form) -> Bench {
         let disk = SimulatedDisk::new();
-        let log = Some(open(&disk).unwrap());
+        let log = Some(open(&disk, form).unwrap());
         Bench {
+            form,
             disk,
             log,
             states: vec![Model::default()],
@@ -217,7 +222,7 @@ impl Bench {
             Op::Reopen if !self.cut() => {
                 self.log = None;
                 drop(log);
-                self.log = Some(open(&self.disk).unwrap());
+                self.log = Some(open(&self.disk, self.form).unwrap());
             }
             Op::Cut(_) | Op::Full(_) | Op::SyncFails(_) if !self.cut() => {
                 // Errors are expected only from here on, so sync the earlier operations first.
@@ -262,10 +267,10 @@ impl Bench {
         drop(log);
         if let Some(steps) = again {
             self.disk.power_ends_after(u64::from(steps));
-            drop(open(&self.disk));
+            drop(open(&self.disk, self.form));
             self.disk = self.disk.power_cut(Loss::Some(seed / 8));
         }
-        let log = open(&self.disk).unwrap_or_else(|error| panic!("{error}"));
+        let log = open(&self.disk, self.form).unwrap_or_else(|error| panic!("{error}"));
         let found = Model::of(&log).unwrap();
         assert!(self.refused.lock().unwrap().is_none(), "refused with the power on: {:?}", self.refused);
         let acknowledged = self.acknowledged.load(Ordering::SeqCst);
@@ -283,17 +288,17 @@ impl Bench {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
-
-    #[test]
-    fn nothing_acknowledged_is_lost(ops in proptest::collection::vec(op(), 1..80), seed: u64) {
-        let mut bench = Bench::new();
+fn nothing_acknowledged_is_lost(form: Form) {
+    let config = ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() };
+    proptest!(config, |(ops in proptest::collection::vec(op(), 1..80), seed in any::<u64>())| {
+        let mut bench = Bench::new(form);
         for op in ops {
             bench.run(op);
         }
         bench.run(Op::Recover { seed, again: None });
         bench.run(Op::Append { entries: 3, size: 10 });
         bench.run(Op::Sync);
-    }
+    });
 }
+
+in_both_forms!(nothing_acknowledged_is_lost);

@@ -11,20 +11,28 @@
 //! The log must lose nothing. The checkpoint has a weaker guarantee: it returns an exact state, or nothing. The test
 //! reports how often it was behind or discarded.
 
-#![expect(clippy::expect_used, reason = "helpers of tests fail by panicking")]
+#![expect(
+    clippy::expect_used,
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::print_stdout,
+    reason = "helpers of tests fail by panicking"
+)]
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
-use storage::{Checkpoint, DataDir, Log};
+use storage::{Checkpoint, Log};
 
 use device::{Device, run};
+use form::{Form, in_both_forms};
 use history::History;
 use writer::Writer;
 
 #[path = "torture/device.rs"]
 mod device;
+mod form;
 #[path = "torture/history.rs"]
 mod history;
 #[path = "torture/writer.rs"]
@@ -44,8 +52,7 @@ fn writes_until_killed() {
     writer::run_if_asked();
 }
 
-#[test]
-fn nothing_acknowledged_is_lost_by_power_loss() {
+fn nothing_acknowledged_is_lost_by_power_loss(form: Form) {
     let images = std::env::var("QUORATE_POWER_IMAGES")
         .map_or(IMAGES_DEFAULT, |images| images.parse().expect("QUORATE_POWER_IMAGES must be a number"));
     let dir = tempfile::tempdir().unwrap();
@@ -59,7 +66,7 @@ fn nothing_acknowledged_is_lost_by_power_loss() {
     let (mut steps, mut commits, mut taken) = (0, 0, 0);
     let (mut current, mut behind, mut gone) = (0, 0, 0);
     while taken < images {
-        let mut writer = Writer::start("writes_until_killed", &path, steps, commits);
+        let mut writer = Writer::start("writes_until_killed", form, &path, steps, commits);
         for _ in 0..IMAGES_PER_WRITER.min(images - taken) {
             taken += 1;
             let seed = mixed(u64::from(writer.pid()) << 8 | taken);
@@ -68,12 +75,12 @@ fn nothing_acknowledged_is_lost_by_power_loss() {
             let (acknowledged, committed) = cut(&writer, &mounted.device, &disk, &image);
 
             let copy = Device::attach(&image).and_then(|device| device.mount(&dir.path().join("copy"))).expect("mount");
-            let data = DataDir::open(copy.at.join("data")).unwrap();
-            let log =
-                Log::open(&data.log(), history::settings()).unwrap_or_else(|error| panic!("image {taken}: {error}"));
+            let data = form.data_dir(copy.at.join("data")).unwrap();
+            let log = Log::open(&data.log(), history::settings(&data))
+                .unwrap_or_else(|error| panic!("image {taken}: {error}"));
             let found = History::matching(&History::found(&log), acknowledged);
             assert!(found.is_some(), "image {taken}: the log is not what step {acknowledged} or a later one left");
-            let mut checkpoint = Checkpoint::open(&data.checkpoint()).unwrap();
+            let mut checkpoint = Checkpoint::open_with(&data.checkpoint(), data.key()).unwrap();
             match history::commits_found(&mut checkpoint) {
                 Ok(found) if found >= committed => current += 1,
                 Ok(found) => {
@@ -91,10 +98,11 @@ fn nothing_acknowledged_is_lost_by_power_loss() {
             signal(&writer, Signal::CONT);
         }
         let (acknowledged, committed) = writer.kill();
-        let data = DataDir::open(&path).unwrap();
-        let log = Log::open(&data.log(), history::settings()).unwrap();
+        let data = form.data_dir(&path).unwrap();
+        let log = Log::open(&data.log(), history::settings(&data)).unwrap();
         steps = History::matching(&History::found(&log), acknowledged).expect("killed");
-        commits = history::commits_found(&mut Checkpoint::open(&data.checkpoint()).unwrap()).unwrap_or(committed);
+        commits = history::commits_found(&mut Checkpoint::open_with(&data.checkpoint(), data.key()).unwrap())
+            .unwrap_or(committed);
     }
     println!(
         "{images} images, {steps} steps of the log, none lost; {commits} commits: {current} checkpoints current, {behind} behind, {gone} gone"
@@ -133,3 +141,5 @@ fn mixed(number: u64) -> u64 {
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)
 }
+
+in_both_forms!(nothing_acknowledged_is_lost_by_power_loss);

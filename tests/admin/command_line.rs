@@ -1,6 +1,9 @@
 //! Command-line output and behaviour that users and scripts rely on.
 
+mod completion;
 mod import;
+mod pem_files;
+mod terminal;
 
 use crate::shared::{ctl, dev};
 use std::{path::Path, process::Command};
@@ -22,6 +25,22 @@ fn both_programs_print_version_and_help() {
 }
 
 #[test]
+fn check_warns_of_an_advertised_address_that_its_listener_cannot_serve() {
+    let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
+    let check = |lines: &str| {
+        std::fs::write(&file, format!("name = 'a'\n[cluster]\nadvertise = '[2001:db8::1]:7400'\n{lines}")).unwrap();
+        let ran = quorate(&["check", file.path().to_str().unwrap()]);
+        assert_eq!(ran.code, 0, "{ran}");
+        ran.stderr
+    };
+    let warnings = check("");
+    let expected = ":3:13: cluster.advertise: [2001:db8::1]:7400 does not reach the listener on 0.0.0.0:7400, which \
+        accepts only IPv4: set cluster.bind to \"[::]:7400\"";
+    assert!(warnings.contains(expected) && warnings.contains("set gateway.bind to \"[::]:8080\""), "{warnings}");
+    assert_eq!(check("bind = '[::]:7400'\n[gateway]\nbind = '[::]:8080'"), "");
+}
+
+#[test]
 fn both_programs_write_completions_and_a_man_page_for_each_command() {
     let folder = tempfile::tempdir().unwrap();
     for (program, page, word) in [
@@ -31,7 +50,7 @@ fn both_programs_write_completions_and_a_man_page_for_each_command() {
         let pages = folder.path().join("man1");
         assert!(Command::new(program).arg("man").arg(&pages).status().unwrap().success());
         assert!(std::fs::read_to_string(pages.join(page)).unwrap().contains(".SH OPTIONS"));
-        let script = Command::new(program).args(["completions", "bash"]).output().unwrap().stdout;
+        let script = Command::new(program).args(["completions", "elvish"]).output().unwrap().stdout;
         assert!(String::from_utf8(script).unwrap().contains(word));
         let failed = Command::new(program).arg("man").arg(pages.join(page)).output().unwrap();
         assert!(!failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains(page));
@@ -108,7 +127,10 @@ fn a_configuration_of_another_gateway_becomes_a_resource_file() {
 fn completions_are_generated_for_every_shell() {
     for shell in ["bash", "zsh", "fish"] {
         let ran = Command::new(programs::quoratectl()).args(["completions", shell]).output().unwrap();
-        assert!(ran.status.success() && ran.stdout.len() > 1000, "{shell}");
+        assert!(
+            ran.status.success() && String::from_utf8_lossy(&ran.stdout).contains("QUORATECTL_COMPLETE"),
+            "{shell}"
+        );
     }
 }
 

@@ -1,7 +1,9 @@
 //! The web console: sign-in, session lifetime, CSRF protection, and an end-to-end test in a real browser.
 
+mod admin_log;
 mod incident;
 mod lists;
+mod slow;
 mod support;
 
 use crate::shared::{Corner, ctl, dev};
@@ -116,10 +118,15 @@ impl Chromium {
     }
 
     fn walk_as(&self, dev: &Dev, operator: &Ctl, script: &str, arguments: &[&str]) {
+        self.walk_at(&dev.node(1).cluster, operator, script, arguments);
+    }
+
+    /// `node` is the address of a cluster port.
+    fn walk_at(&self, node: &str, operator: &Ctl, script: &str, arguments: &[&str]) {
         let mut command = Command::new(&self.node);
         command.arg(self.scripts.join(script)).args(arguments).env("SESSION", self.session.path().join("session.json"));
         command.env("CHROMIUM", &self.program).env("QUORATECTL", programs::quoratectl());
-        command.env("QUORATE_CONTEXT", operator.context()).env("NODE", &dev.node(1).cluster);
+        command.env("QUORATE_CONTEXT", operator.context()).env("NODE", node);
         let ran = command.output().expect("Node.js starts");
         assert!(ran.status.success(), "{script} {arguments:?}: {}", String::from_utf8_lossy(&ran.stderr));
     }

@@ -1,5 +1,8 @@
 //! `quoratectl requests` and the console's pages for it: from a request id to the cause and the remedy.
 
+mod handshakes;
+mod incident;
+
 use crate::shared::{Corner, ctl, dev};
 use tests::{
     Answer, Client, Cluster, Ctl, Upstream,

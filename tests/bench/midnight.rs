@@ -180,7 +180,7 @@ fn print_memory(when: &str, cluster: &Cluster) {
 fn add_history(node: &mut Node, customers: u64, months: u64) -> String {
     node.stop();
     let [log, checkpoint, snapshots] = ["log", "checkpoint", "snapshots"].map(|name| node.data_dir().join(name));
-    let folders = Folders { log, checkpoint, snapshots };
+    let folders = Folders { log, checkpoint, snapshots, cipher: raft::DirectoryCipher::PLAIN };
     let mut stored = Recovered::read(&folders).unwrap();
     let index = stored.index();
     let mut past = PastMonths { state: &mut stored.state, index, requests: 0 };

@@ -2,6 +2,7 @@
 
 use super::{METERED, Shop, total};
 use crate::dated::{DatedCluster, HOUR_MS, obey_faults};
+use machine::{Wall, limit::Window};
 use std::{
     io::{Read, Write},
     net::TcpListener,
@@ -173,4 +174,29 @@ fn a_billing_job_reads_the_cost_of_a_call_that_has_outlasted_its_record() {
         let page = shop.run(&after).done();
         if total(list(&page, "records"), "used") == 60 { Ok(()) } else { Err(page.to_string()) }
     });
+}
+
+#[test]
+fn the_headers_name_the_part_of_a_shortened_month() {
+    let mut shop = Shop::start(1);
+    let first_end_ms = shop.dated.midnight_ms();
+    let day_of = |ms: u64| (ms - Window::Month.start(Wall(ms)).0) / (24 * HOUR_MS) + 1;
+    shop.limit("monthly", "quota: 3100/month, per: consumer, window_start: billing_day");
+    for name in ["acme", "other"] {
+        shop.customer(name, "free");
+        shop.run(&format!("consumers update {name} --set billing_day={}", day_of(first_end_ms))).done();
+        shop.spend(name, "monthly", 1);
+    }
+    shop.expect_report("monthly", "used", &json!([[1], [1]]));
+    shop.run(&format!("consumers update acme --set billing_day={}", day_of(first_end_ms + 48 * HOUR_MS))).done();
+    shop.next_day();
+    let policy = |name| {
+        let response = shop.dated.cluster.node(1).client().send(shop.call(name, "monthly"));
+        response.header("ratelimit-policy").unwrap_or_default().to_owned()
+    };
+    eventually("the header has two days of a month of 28 to 31", || {
+        let policy = policy("acme");
+        if (200..=222).any(|part| policy.contains(&format!(";q={part};"))) { Ok(()) } else { Err(policy) }
+    });
+    assert!(policy("other").contains(";q=3100;"));
 }

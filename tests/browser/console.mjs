@@ -70,6 +70,10 @@ async function healthy() {
   await sees("cannot be undone");
   await page.getByRole("button", { name: `Revoke the key ${key}` }).click();
   await sees(/^Done/);
+  await open("Keys");
+  await page.getByRole("table", { name: "Revoked and expired keys" }).getByRole("link", { name: key }).waitFor();
+  assert.equal(await page.getByRole("table", { name: "Valid keys" }).getByRole("link", { name: key }).count(), 0);
+  await look("keys-revoked");
 
   for (const title of ["Traffic", "Suspensions", "Consumers", "Limits", "Policies", "Issuers", "Certificates"]) {
     await open(title);

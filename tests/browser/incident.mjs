@@ -4,6 +4,7 @@
 //   node incident.mjs bad-deploy REVISION    rolls back REVISION, which pointed the upstream `orders` at a closed port
 //   node incident.mjs spent-quota ID         grants more to the consumer `globex`, whose request ID got a 429
 //   node incident.mjs recovery               waits until the console reports no failure
+//   node incident.mjs slow                   follows the slow routes of tests/admin/console/slow.rs
 import assert from "node:assert/strict";
 import { browser, context, heading, look, open, page, sees, signIn, walk } from "./session.mjs";
 
@@ -51,9 +52,59 @@ async function readWithoutScripts() {
   await plain.close();
 }
 
+/** The values of a moment appear under the pointer, under a finger, and with the keyboard. */
+async function readGraphs() {
+  const plot = (within) => within.getByRole("img", { name: /^Failed:/ });
+  const reading = (within) => within.locator(".graph.failed .reading");
+  const shown = /^\d\d:\d\d:\d\d UTC(, incomplete)? [<\d.]+\/s$/;
+  await page.locator(".graph .axis").getByText(/^\d\d:\d\d:\d\d UTC$/).first().waitFor();
+  await plot(page).hover();
+  await reading(page).filter({ hasText: shown }).waitFor();
+  await page.locator(".graph.latency .reading").getByText(/^p50 |^no requests/).waitFor();
+  await page.getByRole("heading", { level: 1 }).hover();
+  assert.equal(await reading(page).textContent(), "");
+
+  // The keyboard stops the updates of the graphs, so two samples must be there before.
+  await page.locator('.graphs[data-times*="|"]').waitFor();
+  await page.keyboard.press("Tab");
+  await plot(page).focus();
+  const newest = await reading(page).textContent();
+  assert.match(newest, shown);
+  await page.keyboard.press("ArrowLeft");
+  assert.notEqual(await reading(page).textContent(), newest);
+  await look("incident-graphs", ["light", "dark"]);
+  await page.keyboard.press("Escape");
+  assert.equal(await reading(page).textContent(), "");
+
+  const phone = await browser.newContext({ hasTouch: true, viewport: { width: 390, height: 900 }, storageState: await context.storageState() });
+  const touched = await phone.newPage();
+  await touched.goto(page.url());
+  await plot(touched).tap();
+  // The reading outlasts an update, which the tap must not stop.
+  const times = await touched.locator(".graphs").getAttribute("data-times");
+  await touched.locator(`.graphs:not([data-times="${times}"])`).waitFor();
+  await reading(touched).filter({ hasText: shown }).waitFor();
+  await phone.close();
+}
+
+async function slow() {
+  await signIn();
+  await region("Attention").getByText("Route orders is slow").waitFor();
+  await look("slow-overview", ["light", "dark"]);
+  await page.getByRole("link", { name: "Open route orders" }).click();
+  await heading("Route orders");
+  await sees("The time goes to the upstream");
+  await look("slow-route");
+  await open("Upstreams");
+  await region("Targets").getByRole("link", { name: "search" }).first().click();
+  await sees("A target of route search is slow");
+  await look("slow-upstream");
+}
+
 async function badDeploy(revision) {
   await signIn();
   await openWorstRoute();
+  await readGraphs();
   await readWithoutScripts();
   await (await findChange(revision)).click();
   await heading(`Revision ${revision}`);
@@ -91,4 +142,4 @@ async function recovery() {
   await sees("Nothing needs attention");
 }
 
-await walk(() => ({ "bad-deploy": badDeploy, "spent-quota": spentQuota, recovery })[part](...parameters));
+await walk(() => ({ "bad-deploy": badDeploy, "spent-quota": spentQuota, recovery, slow })[part](...parameters));

@@ -1,6 +1,7 @@
 //! A new cluster can be restored from an automatic backup. The other recovery procedures are in docs/recover.md, whose
 //! commands `packages.rs` runs.
 
+mod histories;
 mod twice;
 
 use std::fs;
@@ -10,6 +11,7 @@ use tests::{
     eventually,
     json::{number, text},
     object_store::ObjectStore,
+    outside_server::{OutsideServer, ServerFault},
 };
 
 #[test]
@@ -76,4 +78,50 @@ fn a_scheduled_backup_can_be_restored() {
     new.run();
     new.wait_ready();
     new.client().send(get("/guarded/x").key(text(&made, "key"))).ok();
+}
+
+#[test]
+fn a_bucket_gets_its_virtual_host_and_encryption_headers() {
+    let Some(store) = ObjectStore::start() else { return };
+    let recorder = OutsideServer::before(&store.bucket, ServerFault::None);
+    let credentials = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&credentials, "aws_access_key_id = test\naws_secret_access_key = test\n").unwrap();
+    let host = recorder.address.replace("127.0.0.1", "localhost");
+    let settings = [
+        ("QUORATE_BACKUP_VIRTUAL_HOST", "true"),
+        ("QUORATE_BACKUP_ENCRYPTION", "AES256"),
+        ("QUORATE_BACKUP_INTERVAL", "1s"),
+        ("QUORATE_BACKUP_BUCKET", &format!("http://{host}/backups/quorate")),
+        ("QUORATE_BACKUP_CREDENTIALS_FILE", credentials.path().to_str().unwrap()),
+    ];
+    let mut cluster = Cluster::start_with(1, &settings);
+    let name = eventually("a backup in the bucket", || store.names().pop().ok_or("there is none"));
+    assert!(store.read(&name).len() > 100);
+    let heads: Vec<String> = recorder.heads().into_iter().filter(|head| !head.is_empty()).collect();
+    assert!(heads.iter().any(|head| head.contains("x-amz-copy-source: /backups/quorate/.")), "{heads:?}");
+    for head in heads {
+        assert!(
+            head.contains(&format!("host: backups.{host}\r\n")) && !head.contains(" /backups/quorate/quorate"),
+            "{head}"
+        );
+        // A store rejects these headers on a download.
+        assert_eq!(
+            head.contains("x-amz-server-side-encryption: AES256\r\n"),
+            head.starts_with("PUT /quorate/"),
+            "{head}"
+        );
+    }
+
+    // This store has no KMS, so only the request is checked.
+    let kms = [("QUORATE_BACKUP_ENCRYPTION", "aws:kms"), ("QUORATE_BACKUP_KMS_KEY", "alias/backups")];
+    let node = cluster.node_mut(1);
+    node.kill();
+    node.environment.extend(kms.map(|(name, value)| (name, value.to_owned())));
+    node.run();
+    let upload = eventually("an upload with the key", || {
+        let header = "x-amz-server-side-encryption-aws-kms-key-id: alias/backups\r\n";
+        recorder.heads().into_iter().find(|head| head.contains(header)).ok_or("there is none")
+    });
+    let signed = "x-amz-server-side-encryption%3Bx-amz-server-side-encryption-aws-kms-key-id";
+    assert!(upload.contains(signed) && upload.contains("x-amz-server-side-encryption: aws:kms\r\n"), "{upload}");
 }

@@ -20,14 +20,14 @@ use tests::{
 };
 
 /// A CA that signs any certificate signing request (CSR).
-struct Authority {
+pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    pem: String,
+    pub(crate) pem: String,
     key_pem: String,
 }
 
 impl Authority {
-    fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -50,7 +50,7 @@ impl Authority {
         file
     }
 
-    fn sign(&self, request: &Path) -> PathBuf {
+    pub(crate) fn sign(&self, request: &Path) -> PathBuf {
         self.sign_changed(request, |_| {})
     }
 }
@@ -321,7 +321,6 @@ fn renew(authority: &Authority, nodes: &mut [Node], ctl: &Ctl, folder: &Path) {
         let node = list(&status, "nodes").iter().find(|node| node["node"] == place).cloned();
         node.unwrap_or_else(|| panic!("no node {place}: {status}"))["expires_at"].to_string()
     };
-    nodes[1].process.as_mut().unwrap().signal(Signal::HUP);
     eventually("the new certificate is shown", || {
         let ends = ends(2);
         if ends.contains("2091-01-01") { Ok(()) } else { Err(ends) }

@@ -113,6 +113,23 @@ fn a_node_that_the_leader_cannot_dial_gets_no_vote() {
     cluster.wait_until_voting(2);
 }
 
+#[test]
+fn a_name_that_leads_elsewhere_is_first_blamed_on_dns_caches() {
+    let links = Links::default();
+    let mut cluster = Cluster::start_changed(3, |node| links.attach(node));
+    let place = cluster.leader() % 3 + 1;
+    let node = cluster.node_mut(place);
+    node.kill();
+    links.close(node, false);
+    node.environment.push(("QUORATE_CLUSTER_ADVERTISE", format!("localhost:{}", free_port())));
+    node.run();
+    let log = eventually("the node explains its wait", || {
+        let log = node.process.as_ref().unwrap().stderr();
+        if log.contains("cannot connect to this node") { Ok(log) } else { Err(log) }
+    });
+    assert!(log.contains("DNS caches") && !log.contains("correct the setting"), "{log}");
+}
+
 /// Otherwise a rolling restart would stop the next voter while this one does not count towards the majority.
 #[test]
 fn a_restarted_voter_passes_no_probe_until_the_leader_reaches_it() {

@@ -2,8 +2,14 @@
 //! problem end. A row without a test or a reason does not compile.
 
 mod certificates;
+mod encryption;
 mod jobs;
+mod limits;
+mod logs;
+mod names;
 mod nodes;
+mod recoveries;
+mod services;
 
 use proto::health::HealthCode;
 use std::time::Duration;
@@ -36,6 +42,7 @@ remedies! {
         NodeDown => nodes::node_down,
         NodeBehind => nodes::node_behind,
         NodeSlow => nodes::node_slow,
+        LimitsNearCapacity => limits::limits_near_capacity,
         NoFailureTolerance => nodes::no_failure_tolerance,
         TooFewVoters => nodes::too_few_voters,
         NoReport => nodes::no_report,
@@ -45,6 +52,10 @@ remedies! {
         DatePending => nodes::date_pending,
         ClockOff => nodes::clock_off,
         SettingsDiffer => nodes::settings_differ,
+        LogUnavailable => logs::log_unavailable,
+        NamesUnresolved => names::names_unresolved,
+        OldNodesRunning => recoveries::old_nodes_running,
+        LogStalled => logs::log_stalled,
         CaKeyUnavailable => certificates::ca_key_unavailable,
         CertificateExpired => certificates::certificate_expired,
         CertificateNotServed => certificates::certificate_not_served,
@@ -56,9 +67,17 @@ remedies! {
         AdminAccessExpiring => certificates::admin_access_expiring,
         OperatorExpiring => certificates::operator_expiring,
         SecretsUnreadable => certificates::secrets_unreadable,
+        EncryptionMixed => encryption::encryption_mixed,
+        EncryptionKeysDiffer => encryption::encryption_keys_differ,
+        KeyFileUnusable => encryption::key_file_unusable,
+        ListenerClosed => services::listener_closed,
+        SecretFileUnreadable => services::secret_file_unreadable,
+        IssuerWithoutKeys => services::issuer_without_keys,
+        CollectorFailing => services::collector_failing,
         RouteLost => jobs::route_lost,
         BackupFailing => jobs::backup_failing,
         NoticesUndelivered => jobs::notices_undelivered,
+        SuspensionsCapped => jobs::suspensions_capped,
         #[ignore = "takes 11 minutes, on a clock that tests cannot move"]
         BackupOverdue => jobs::backup_overdue,
         #[ignore = "takes 4 minutes, on a clock that tests cannot move"]

@@ -51,13 +51,48 @@ fn every_command_is_documented() {
     let page = page("quoratectl.md");
     let help = Command::new(programs::quoratectl()).arg("--help").output().unwrap();
     let help = String::from_utf8_lossy(&help.stdout).into_owned();
-    let commands = help.split("Commands:").nth(1).and_then(|rest| rest.split("\n\n").next()).expect("commands");
+    let groups: Vec<&str> = help.split(" commands:").skip(1).filter_map(|rest| rest.split("\n\n").next()).collect();
+    assert!(groups.len() > 1, "{help}");
+    let commands = groups.concat();
     for line in commands.lines().filter(|line| line.starts_with("  ") && !line.starts_with("   ")) {
         let command = line.split_whitespace().next().expect("a name");
         assert!(
             command == "help" || page.contains(&format!("`{command}")),
             "docs/quoratectl.md does not name {command}"
         );
+    }
+}
+
+#[test]
+fn every_test_that_the_security_review_names_exists() {
+    let page = page("security.md");
+    let rows = page.lines().skip_while(|line| !line.starts_with("| question |")).take_while(|line| !line.is_empty());
+    let (mut tests, mut missing) = (BTreeSet::new(), Vec::new());
+    for folder in ["node", "raft", "storage", "tests"] {
+        add_tests(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder), &mut tests);
+    }
+    let rows: Vec<&str> = rows.skip(2).collect();
+    assert!(rows.len() >= 4, "{rows:?}");
+    for row in rows {
+        let named: Vec<&str> = row.rsplit('|').nth(1).unwrap().split('`').skip(1).step_by(2).collect();
+        assert!(!named.is_empty(), "this row names no test: {row}");
+        missing.extend(named.into_iter().filter(|name| !tests.contains(*name)));
+    }
+    assert!(missing.is_empty(), "docs/security.md names tests that do not exist or are ignored: {missing:?}");
+}
+
+/// Adds the names of the tests in and below a folder. An ignored test has its `#[ignore]` after `#[test]`, and is left out.
+fn add_tests(folder: &Path, tests: &mut BTreeSet<String>) {
+    for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() && !path.ends_with("node_modules") {
+            add_tests(&path, tests);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let text = std::fs::read_to_string(&path).unwrap();
+            let lines = || text.lines().map(str::trim);
+            let is_test = |line: &str| line == "#[test]" || line.starts_with("#[tokio::test");
+            let heads = lines().zip(lines().skip(1)).filter(|(attribute, _)| is_test(attribute));
+            tests.extend(heads.filter_map(|(_, head)| Some(head.split_once("fn ")?.1.split_once('(')?.0.to_owned())));
+        }
     }
 }
 

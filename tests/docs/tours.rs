@@ -71,7 +71,7 @@ end_month() {
 
 /// The cluster that a tour's commands talk to.
 struct Stage {
-    /// The addresses of the three gateways, and of the echo upstream.
+    /// The addresses of the three gateways, of the echo upstream, and of a listener.
     addresses: Vec<String>,
     environment: Vec<(&'static str, String)>,
     /// Runs before the first command.
@@ -128,9 +128,23 @@ fn the_guides_to_sign_ups_and_owners_work_as_described() {
 #[test]
 fn the_guides_to_traffic_access_and_limits_work_as_described() {
     let Some(_) = programs::installed("openssl") else { return };
-    let pages = ["routes", "upstreams", "headers", "authentication", "keys", "tokens", "limits", "in-flight", "costs"];
+    let pages = [
+        "routes",
+        "upstreams",
+        "headers",
+        "authentication",
+        "keys",
+        "tokens",
+        "limits",
+        "in-flight",
+        "costs",
+        "listeners",
+    ];
     let pages = pages.map(|page| format!("{page}.md"));
-    type_tours(&Dev::start(), &pages.each_ref().map(|page| (page.as_str(), "## Example")));
+    let dev = Dev::start();
+    let mut stage = Stage::from(&dev);
+    stage.addresses.push(tests::free_port::free_port().to_string());
+    type_tours(stage, &pages.each_ref().map(|page| (page.as_str(), "## Example")));
 }
 
 #[test]
@@ -247,7 +261,7 @@ fn steps(page: &str, heading: &str) -> Vec<Step> {
 /// Runs the steps in one shell and returns the output of each.
 fn type_steps(stage: &Stage, steps: &[Step]) -> Vec<String> {
     let real = stage.addresses.iter().map(|address| address.rsplit(':').next().unwrap());
-    let ports: Vec<(&str, &str)> = ["18080", "18084", "18088", "18092"].into_iter().zip(real).collect();
+    let ports: Vec<(&str, &str)> = ["18080", "18084", "18088", "18092", "10080"].into_iter().zip(real).collect();
     let mut script = format!("exec 2>&1\n{}", stage.prelude);
     for Step { command, prints } in steps {
         match command.strip_prefix("cat ") {
@@ -270,7 +284,9 @@ fn type_steps(stage: &Stage, steps: &[Step]) -> Vec<String> {
     let output = shell.arg("-c").arg(&script).current_dir(&folder).output().unwrap();
     let mut printed = String::from_utf8_lossy(&output.stdout).into_owned();
     for (shown, real) in &ports {
-        printed = printed.replace(&format!(":{real}"), &format!(":{shown}"));
+        for before in [":", "port: "] {
+            printed = printed.replace(&format!("{before}{real}"), &format!("{before}{shown}"));
+        }
     }
     let mut printed: Vec<String> = printed.split(SEPARATOR).map(str::to_owned).collect();
     assert!(printed.len() > steps.len(), "the shell has ended early: {printed:?}\n{script}");

@@ -102,7 +102,10 @@ impl Cluster {
         let mut node = Node::prepare(directory.path(), "n1", settings);
         node.environment.clone_from(&environment);
         change(&mut node);
-        let init = node.quorate("init", &[]);
+        // An encrypted data directory takes no operator's key.
+        let folder = directory.path().join("operator");
+        let outside = ["--context-dir", folder.to_str().expect("UTF-8")];
+        let init = node.quorate("init", if node.key_file().exists() { &outside } else { &[] });
         assert_eq!(init.code, 0, "{init}");
         let context = printed_context(&init);
         node.run();

@@ -42,6 +42,8 @@ pub struct DevOptions {
     pub config: Option<String>,
     /// More arguments.
     pub arguments: Vec<String>,
+    /// The text of a file of faults for all nodes.
+    pub faults: Option<&'static str>,
 }
 
 /// The ready file.
@@ -132,6 +134,11 @@ impl Dev {
     /// The command line for these options.
     pub fn command(options: &DevOptions, directory: &Path) -> Command {
         let mut command = Command::new(programs::quorate());
+        if let Some(faults) = options.faults {
+            let file = directory.join("faults.toml");
+            fs::write(&file, faults).expect("a file of faults can be written");
+            command.arg("--unsafe-test-faults").arg(file);
+        }
         command.arg("dev");
         if let Some(data_dir) = &options.data_dir {
             command.arg("--data-dir").arg(data_dir);

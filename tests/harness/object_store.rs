@@ -36,6 +36,7 @@ impl ObjectStore {
         command.args(["-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=64"]);
         command.args(["-volume.max=32", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock"]);
         command.args(["-s3", "-s3.config=identities.json", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock"]);
+        command.arg("-s3.domainName=localhost");
         let [_, _, filer, address] = ["master", "volume", "filer", "s3"].map(|server| {
             let port = free_port();
             command.arg(format!("-{server}.port={port}")).arg(format!("-{server}.port.grpc={}", free_port()));

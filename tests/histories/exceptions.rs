@@ -20,9 +20,9 @@ exceptions! {
     PATHS: "gitops.md" "Leaves requests of a busy route without a route",
     TEAM: "gitops.md" "A team's operator sees only the team's own routes and consumers in it.",
     // Retry
-    OBJECT_GONE: "admin-api.md" "A retry of an `apply`, a rollback, a deletion or a member change gets the outcome",
-    NEW_SECRET: "admin-api.md" "a retry of `keys/create` returns a new secret for the same key, and ends the first one",
-    LOST_SECRET: "admin-api.md" "changes nothing and gets 409 (`unknown_secret`)",
+    OBJECT_GONE: "rules/operate.md" "An `apply`, a rollback, a deletion or a member change | It gets the outcome",
+    NEW_SECRET: "rules/operate.md" "`keys/create` | It returns a new secret for the same key, and ends the first one",
+    LOST_SECRET: "rules/operate.md" "changes nothing and gets 409 (`unknown_secret`)",
     // Undo
     OWN_PART: "teams.md" "Reads and rolls back the changes of its resources.",
     KEYS: "history.md" "A deleted consumer returns without keys.",

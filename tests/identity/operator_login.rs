@@ -1,6 +1,8 @@
 //! Operator login through an identity provider: the operator gets a short-lived certificate, with a role derived from
 //! the provider's groups.
 
+use crate::admin::admin_log::wait_for_line;
+use serde_json::json;
 use std::{
     fs,
     io::{BufRead, BufReader, Read, Write},
@@ -21,6 +23,7 @@ use tests::{
 #[test]
 fn an_operator_logs_in_through_an_identity_provider() {
     let Some(provider) = IdentityProvider::start() else { return };
+    let log = tempfile::NamedTempFile::new().unwrap();
     let cluster = Cluster::start_with(
         3,
         &[
@@ -28,6 +31,7 @@ fn an_operator_logs_in_through_an_identity_provider() {
             ("QUORATE_OPERATOR_LOGIN_CLIENT_ID", "quoratectl"),
             ("QUORATE_OPERATOR_LOGIN_VIEWERS", "staff"),
             ("QUORATE_OPERATOR_LOGIN_SECURITY", "platform"),
+            ("QUORATE_ADMIN_LOG", log.path().to_str().unwrap()),
         ],
     );
     let folder = tempfile::tempdir().unwrap();
@@ -57,6 +61,12 @@ fn an_operator_logs_in_through_an_identity_provider() {
     assert!(find(list(&audit, ""), "action", "resources.apply").is_some(), "{audit}");
     cluster.ctl().json(["operators", "revoke", "ada@example.com"]);
     assert_eq!(ada.run_json(["consumers", "list"]).code, 4);
+
+    // The admin log connects the login with the calls that used its certificate.
+    let login = wait_for_line(log.path(), &json!({ "method": "Logins.Finish", "operator": "ada@example.com" }));
+    assert!(login["outcome"] == "ok" && login["role"] == "security" && login["revision"].is_u64(), "{login}");
+    let certificate = text(&login, "certificate_sha256");
+    wait_for_line(log.path(), &json!({ "method": "Resources.Apply", "certificate_sha256": certificate }));
 }
 
 #[test]
@@ -125,7 +135,7 @@ fn scripted_provider(script: Vec<(u16, &'static str)>) -> (String, Receiver<(Ins
 }
 
 /// Writes the context that an admin distributes: it has no client certificate or key.
-fn context_without_certificate(cluster: &Cluster, folder: &Path) -> PathBuf {
+pub fn context_without_certificate(cluster: &Cluster, folder: &Path) -> PathBuf {
     let mut context: toml::Table = toml::from_str(&fs::read_to_string(cluster.ctl().context()).unwrap()).unwrap();
     for secret in ["operator", "certificate", "key", "certificate_pem", "key_pem"] {
         context.remove(secret);

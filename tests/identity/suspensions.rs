@@ -119,6 +119,8 @@ fn reports_a_new_network(mut cluster: Cluster, key: &str) {
         let is_told = count.is_some_and(|count| count != "0");
         if is_told { Ok(()) } else { Err(client) }
     });
-    let log = node.process.as_ref().unwrap().stderr();
-    assert!(log.contains("a caller calls from a new network") && log.contains("198.51."), "{log}");
+    eventually("the log names the network", || {
+        let log = node.process.as_ref().unwrap().stderr();
+        if log.contains("a caller calls from a new network") && log.contains("198.51.") { Ok(()) } else { Err(log) }
+    });
 }

@@ -1,5 +1,7 @@
-"""Checks what the Helm chart renders. pods.py calls it; it also runs alone, without root or built programs."""
+#!/usr/bin/env python3
+"""Checks what the Helm chart renders. It needs neither root nor built programs."""
 
+import json
 import pathlib
 import shutil
 import subprocess
@@ -19,6 +21,7 @@ settings: { decisions_bind: "0.0.0.0:8081", decisions_clients: [10.0.0.0/8] }
 serviceMonitor: { enabled: true }
 tls: { secretName: web }
 backups: { claim: shared }
+encryption: { secretName: keys }
 image: { pullSecrets: [{ name: x }] }
 service: { type: LoadBalancer, externalTrafficPolicy: Local, annotations: { a: b } }
 nodeSelector: { role: edge }
@@ -28,6 +31,27 @@ envFrom: [{ secretRef: { name: upstreams } }]
 podAnnotations: { a: b }
 extraVolumes: [{ name: rules, configMap: { name: rules } }]
 extraVolumeMounts: [{ name: rules, mountPath: /etc/quorate/rules }]
+"""
+PLATFORM = """
+commonLabels: { team: edge, tier: any }
+podLabels: { tier: gateway }
+priorityClassName: critical
+runtimeClassName: sandbox
+schedulerName: other
+dnsConfig: { options: [{ name: ndots, value: "3" }] }
+hostAliases: [{ ip: 192.0.2.1, hostnames: [a.test] }]
+affinity:
+  nodeAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms: [{ matchExpressions: [{ key: a, operator: Exists }] }] }
+  podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: [{ topologyKey: rack }] }
+topologySpreadConstraints: [{ topologyKey: rack, maxSkew: 1, whenUnsatisfiable: DoNotSchedule }]
+podSecurityContext: { runAsNonRoot: true }
+securityContext: { allowPrivilegeEscalation: false }
+helperResources: { limits: { memory: 100Mi } }
+serviceAccount: { name: edge, annotations: { role: backups } }
+extraContainers: [{ name: logs, image: logs }]
+extraInitContainers: [{ name: agent, image: agent, restartPolicy: Always }]
+service: { type: LoadBalancer, labels: { tier: public }, loadBalancerClass: a.test/b, loadBalancerSourceRanges: [192.0.2.0/24] }
 """
 POOL = "pool: { enabled: true }\n"
 
@@ -66,6 +90,7 @@ def test_all_documents_are_valid():
         linted = helm(EVERYTHING + scaling, "lint", "--strict", CHART)
         assert linted.returncode == 0, linted.stdout
         documents += [one for one in render(EVERYTHING + scaling).values() if one not in documents]
+    documents += render(PLATFORM + POOL + "restore: { backup: /a }").values()
     for document in documents:
         # Its schema is the Prometheus operator's.
         if document["kind"] != "ServiceMonitor":
@@ -105,6 +130,8 @@ def test_settings_reach_the_node_as_written():
         "log_level": ("info,raft=debug", "info,raft=debug"),
         "gateway_node_header": ("false", "false"),
         "access_log": ("off", "off"),
+        "admin_log": ("/var/log/quorate/admin.log", "/var/log/quorate/admin.log"),
+        "encryption_key_file": ("null", "unset"),
         "gateway_dns_servers": ("[]", "unset"),
         "backup_keep": ("null", "unset"),
     }
@@ -136,7 +163,68 @@ def test_the_grace_period_outlasts_the_drain():
         ("settings: { drain_delay: null, drain_timeout: 1s }", 60),
         ("terminationGracePeriodSeconds: 1000000", 1000000),
     ):
-        assert pod(render(values))["terminationGracePeriodSeconds"] == seconds, values
+        documents = render(POOL + values)
+        assert pod(documents, "Deployment", "quorate-pool")["terminationGracePeriodSeconds"] == seconds, values
+        assert pod(documents)["containers"][0]["livenessProbe"]["terminationGracePeriodSeconds"] == seconds, values
+
+
+def test_a_voter_is_held_for_the_grace_period_less_the_drain() -> None:
+    for values, grace, held in (
+        ("", 604800, ["604740"]),
+        ("terminationGracePeriodSeconds: 2000060", 2000060, ["2000000"]),
+        ("terminationGracePeriodSeconds: 60", 60, []),
+    ):
+        spec = pod(render(values))
+        found = [one["value"] for each in spec["containers"] for one in each["env"] if one["name"] == "HOLD_SECONDS"]
+        assert (spec["terminationGracePeriodSeconds"], found) == (grace, held), values
+        assert ("lifecycle" in spec["containers"][0]) == bool(held)
+
+
+def test_no_container_that_listens_has_credentials() -> None:
+    for container in pod(render())["containers"]:
+        assert not {"account", "tmp"} & {one["name"] for one in container["volumeMounts"]}, container["name"]
+
+
+def test_platform_values_reach_their_objects() -> None:
+    documents, values = render(PLATFORM + POOL), yaml.safe_load(PLATFORM)
+    assert all(one["metadata"]["labels"]["team"] == "edge" for one in documents.values())
+    nodes = [documents[key]["spec"]["template"] for key in (("StatefulSet", "quorate"), ("Deployment", "quorate-pool"))]
+    job = documents["CronJob", "quorate-renew"]["spec"]["jobTemplate"]["spec"]["template"]
+    added = values["extraContainers"] + values["extraInitContainers"]
+    for template in [*nodes, job]:
+        spec = template["spec"]
+        assert {"team": "edge", "tier": "gateway"}.items() <= template["metadata"]["labels"].items()
+        for name in ("priorityClassName", "runtimeClassName", "schedulerName", "dnsConfig", "hostAliases"):
+            assert spec[name] == values[name], name
+        assert (spec["serviceAccountName"], spec["securityContext"]) == ("edge", values["podSecurityContext"])
+        for own in (one for one in spec["containers"] + spec.get("initContainers", []) if one not in added):
+            assert own["securityContext"] == values["securityContext"]
+            assert (own["resources"] == values["helperResources"]) == (own["name"] in ("hold", "leave", "renew"))
+    for spec in (template["spec"] for template in nodes):
+        assert [spec["containers"][-1], spec["initContainers"][0]] == added
+        assert all(spec[name] == values[name] for name in ("affinity", "topologySpreadConstraints"))
+    assert job["spec"]["affinity"].keys() == {"nodeAffinity"}
+    assert documents["ServiceAccount", "edge"]["metadata"]["annotations"] == {"role": "backups"}
+    assert documents["RoleBinding", "quorate"]["subjects"][0]["name"] == "edge"
+    assert ("ServiceAccount", "own") not in render("serviceAccount: { create: false, name: own }")
+    service = documents["Service", "quorate"]
+    assert service["metadata"]["labels"]["tier"] == "public"
+    assert all(service["spec"][name] == values["service"][name] for name in ("loadBalancerClass", "loadBalancerSourceRanges"))
+
+
+def test_the_controller_and_its_listeners_are_reachable_only_if_it_is_on() -> None:
+    controller = {"podSelector": {"matchLabels": SELECTOR | {"app.kubernetes.io/name": "quorate-controller"}}}
+    for is_on in (False, True):
+        rules = render(f"controller: {{ enabled: {is_on} }}")["NetworkPolicy", "quorate"]["spec"]["ingress"]
+        assert ({"ports": [{"port": 10000, "endPort": 19999}], "from": []} in rules) == is_on
+        assert [controller in one["from"] for one in rules if one["ports"] == [{"port": "cluster"}]] == [is_on]
+
+
+def test_a_restore_changes_no_pod() -> None:
+    documents = render("restore: { backup: /a, acceptLossAfter: 12345678, quotas: reset }")
+    wish = json.loads(documents["ConfigMap", "quorate-join"]["data"]["restore.json"])
+    assert wish == {"backup": "/a", "acceptLossAfter": "12345678", "quotas": "reset", "name": "/a@12345678"}
+    assert pod(documents) == pod(render())
 
 
 def test_placement_and_volumes_reach_every_pod():
@@ -147,7 +235,11 @@ def test_placement_and_volumes_reach_every_pod():
     for spec in nodes:
         assert values["extraVolumes"][0] in spec["volumes"]
         assert "gateway_tls_certificates" in environment(spec)
-        for container in spec["containers"] + spec.get("initContainers", []):
+        [keys] = [one for one in spec["volumes"] if one.get("secret", {}).get("secretName") == "keys"]
+        for container in spec["containers"][:1] + spec.get("initContainers", [])[:1]:
+            [mount] = [one for one in container["volumeMounts"] if one["name"] == keys["name"]]
+            key_file = f"{mount['mountPath']}/{keys['secret']['items'][0]['path']}"
+            assert {"name": "QUORATE_ENCRYPTION_KEY_FILE", "value": key_file} in container["env"] and "subPath" not in mount
             assert values["extraVolumeMounts"][0] in container["volumeMounts"]
             assert values["extraEnv"][0] in container["env"]
             assert container["envFrom"] == values["envFrom"]
@@ -235,6 +327,14 @@ def test_values_that_cannot_work_are_rejected():
     for values, message in (
         (POOL + "autoscaling: { enabled: true }", "either pool.enabled or autoscaling.enabled"),
         ("service: { externalTrafficPolicy: Local }", "needs service.type"),
+        ("{ encryption: { secretName: keys }, settings: { encryption_key_file: /keys } }", "either encryption.secretName or"),
+        ("replicas: 1", "replicas must be at least 3"),
+        ("settings: { gateway_body_bytes_maxx: 1 }", "settings.gateway_body_bytes_maxx is not a node setting"),
+        ("podLabels: { app.kubernetes.io/name: other }", "app.kubernetes.io/name"),
+        ("service: { loadBalancerClass: a.test/b }", "need service.type LoadBalancer"),
+        ("serviceAccount: { create: false, annotations: { a: b } }", "needs serviceAccount.create"),
+        ("{ controller: { enabled: true }, settings: { console_bind: '0.0.0.0:10443' } }", "needs another port"),
+        ("restore: { acceptLossAfter: 5 }", "needs restore.backup"),
         ("spares: 1", "replicas must be at least 4"),
         ("settings: { gateway: { workers: 2 } }", "gateway"),
     ):

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Installs and upgrades the Helm chart on a real Kubernetes control plane, under Pod Security `restricted`.
 
-There is no kubelet: pods are admitted but do not run. pods.py runs them. As root:
+There is no kubelet: pods are admitted but do not run. tests/kubernetes/chart_scenarios.py runs them. As root:
     tests/packages/control_plane.py
 """
 
@@ -12,11 +12,10 @@ import pathlib
 import subprocess
 
 from isolation import isolate, run, step, until
-from versions import CURRENT, LATER
+from versions import CURRENT, LATER, old_deploy
 
 HERE = pathlib.Path(__file__).resolve().parent
 CHART = HERE.parents[1] / "deploy/helm/quorate"
-FIRST_CHART = HERE / "first_chart"
 # The flags of docs/kubernetes.md.
 UPGRADE = ["--reuse-values", "--set", "image.tag="]
 VOTERS = {"quorate-0", "quorate-1", "quorate-2"}
@@ -30,6 +29,9 @@ OPTIONAL = {
     "tolerations": [{"key": "edge", "operator": "Exists"}],
     "extraVolumes": [{"name": "rules", "configMap": {"name": "rules"}}],
     "extraVolumeMounts": [{"name": "rules", "mountPath": "/etc/quorate/rules"}],
+    "commonLabels": {"team": "edge"},
+    "podLabels": {"tier": "gateway"},
+    "serviceAccount": {"name": "edge", "annotations": {"role": "backups"}},
     "settings": {"gateway_body_bytes_max": 10485760},
 }
 
@@ -131,6 +133,7 @@ def default_values():
     release.pods(4)
     assert release.may("get", "secret/quorate-cluster") and release.may("patch", "secret/quorate-cluster")
     assert not release.may("get", "secret/quorate-pool")
+    assert release.may("get", "statefulset/quorate") and not release.may("patch", "statefulset/quorate")
 
 
 def optional_values():
@@ -154,12 +157,15 @@ def optional_values():
     until("the budget counts only the voters", lambda: budget <= release.get("pdb/quorate")["status"].items())
 
 
-def upgrade_from_the_first_release():
+def upgrade_from_the_last_release():
     release = Release("upgrade")
     values = {"storage": {"class": "fast"}, "tls": {"secretName": "web"}, "image": {"tag": "pinned"}}
-    release.helm("install", values, chart=FIRST_CHART)
+    values["settings"] = {"gateway_body_bytes_maxx": 1}
+    release.helm("install", values, chart=old_deploy(pathlib.Path.cwd()) / "helm/quorate")
     release.pods(3)
     release.kubectl("patch", "secret/quorate-cluster", "--patch", '{"stringData":{"cluster":"a"}}')
+    # The remedy that the chart names for a setting that the last release ignored.
+    release.helm("upgrade", {}, "--reset-then-reuse-values", "--set", "settings.gateway_body_bytes_maxx=null")
     release.helm("upgrade", {}, *UPGRADE)
     assert release.images() == {f"quorate:{CURRENT}", f"quorate:{CURRENT}-join"}
     # With VERSION the script reads no programs.
@@ -172,6 +178,13 @@ def upgrade_from_the_first_release():
     run("helm", "uninstall", "quorate", "--namespace", release.namespace)
     release.helm("install", {})
     assert release.get("secret/quorate-cluster")["data"] == {"cluster": "YQ=="}
+
+
+def clearing_a_restore():
+    release = Release("restore")
+    release.helm("install", {"restore": {"backup": "/a", "acceptLossAfter": 5}})
+    release.helm("upgrade", {}, "--reset-then-reuse-values", "--set", "restore=null")
+    assert release.get("configmap/quorate-join")["data"]["restore.json"] == "{}"
 
 
 def autoscaling(namespace, workload, fixed, scaled):
@@ -205,7 +218,7 @@ def pool_outside_the_chart():
 
 def main():
     os.chdir(isolate())
-    tests = [default_values, optional_values, upgrade_from_the_first_release]
+    tests = [default_values, optional_values, upgrade_from_the_last_release, clearing_a_restore]
     tests += [autoscaling_of_nodes, autoscaling_of_the_pool, pool_outside_the_chart]
     try:
         start_control_plane()

@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Types docs/install.md, from the package to the dashboards, docs/recover.md and docs/ansible.md on machines with systemd, and looks at the life of the package on the way:
+"""Types docs/install.md, the dashboards of docs/install-options.md, docs/recover.md and docs/ansible.md on machines with systemd, and looks at the life of the package on the way:
 installed, started, upgraded and purged. As root:
     tests/packages/install.py target/debug
 With QUORATE_OLD_PROGRAMS (versions.py) it instead upgrades a cluster of that release with Ansible, and rolls it back.
 """
 import json, os, pathlib, subprocess, sys
 
+from encryption import encrypted_node
 from isolation import isolate, run, step, until
 from machines import ENVIRONMENT, machines
 from recovery import recover_page
@@ -33,6 +34,13 @@ systemd-analyze security --threshold=20 quorate.service >/dev/null
 journalctl --unit quorate --no-pager | grep 'prepare it with `quorate init`'
 systemctl stop quorate
 systemctl reset-failed
+"""
+
+RUN_BY_ROOT = r"""set -eux
+systemctl stop quorate
+timeout 60 quorate run --config /etc/quorate/node.toml 2>&1 | grep 'use `systemctl enable --now quorate`'
+[ -z "$(find /var/lib/quorate ! -user quorate)" ]
+systemctl enable --now quorate
 """
 
 PURGED = r"""set -eux
@@ -81,19 +89,24 @@ def install_page(world, package):
     page = REPOSITORY / "docs/install.md"
     shells = {name: [machine.shell()] for name, machine in world.items()}
     shells["nodes"] = [shells[name][0] for name in NODES]
+    shells["others"] = shells["nodes"][1:]
     for machine in world.values():
         run("cp", package, machine.root / "root")
     commands = typed(page)
     settings = next(number for number, one in enumerate(commands) if one.command == "cat /etc/quorate/node.toml")
-    end = next(number for number, one in enumerate(commands) if "/etc/prometheus" in one.command) + 2
     step("docs/install.md: the package")
     follow(page, commands[:settings], shells)
     script(world["node1"], INSTALLED)
-    step("docs/install.md: a cluster, a load balancer, a route, a limit, dashboards")
+    step("docs/install.md: a cluster, a route, a limit, HTTPS")
     first = next(number for number, one in enumerate(commands) if "quoratectl apply" in one.command)
     follow(page, commands[settings:first], shells)
     assert shells["node1"][0](PATIENT)[0] == 0
-    follow(page, commands[first:end], shells)
+    follow(page, commands[first:], shells)
+    script(world["node3"], RUN_BY_ROOT)
+    step("docs/install-options.md: dashboards")
+    page = REPOSITORY / "docs/install-options.md"
+    commands = typed(page)
+    follow(page, commands[: next(number for number, one in enumerate(commands) if "/etc/prometheus" in one.command) + 2], shells)
     step("what the page says is true: there is a console, and Prometheus reads all nodes")
     assert world["node1"].ask("curl", "--silent", "--output", "/dev/null", "--write-out", "%{http_code}", "http://127.0.0.1:9500/sign-in") == "200"
     targets = "http://127.0.0.1:9090/api/v1/targets"
@@ -191,6 +204,7 @@ def follow_the_manual(work: pathlib.Path, world: dict) -> None:
         script(world[name], PURGED)
     script(world["lb"], "dpkg --purge quorate")
     ansible_page(work, world)
+    encrypted_node(world["lb"], ansible_shell(work, world, CURRENT), package)
 
 
 work = isolate()

@@ -24,7 +24,7 @@ def version_of(programs: pathlib.Path) -> str:
 
 
 def old_deploy(work: pathlib.Path) -> pathlib.Path:
-    """Checks out the commit of OLD_PROGRAMS, and returns its folder `deploy`."""
+    """Checks out the earlier release, and returns its folder `deploy`."""
     frozen = re.findall(r'commit: Some\("(\w+)"\)', (REPOSITORY / "raft/machine/src/feature.rs").read_text())
     run("git", "clone", "--quiet", "--shared", "--no-checkout", REPOSITORY, work / "old-sources")
     run("git", "-C", work / "old-sources", "checkout", "--quiet", os.environ.get("QUORATE_RELEASE", frozen[-1]))

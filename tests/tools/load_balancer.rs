@@ -10,7 +10,7 @@ use tests::{
     eventually,
     json::text,
     load::Load,
-    programs::skip,
+    own_network::is_in_own_network,
     streams::{Backend, Talker},
     upstream::Reply,
 };
@@ -67,32 +67,7 @@ fn no_request_fails_behind_haproxy_when_nodes_are_killed_or_stopped() {
     no_request_fails(&mut cluster, &balancer);
 }
 
-/// Runs the calling test again in a network namespace of its own. Returns `true` there.
-fn is_in_own_network() -> bool {
-    const INSIDE: &str = "QUORATE_TEST_OWN_NETWORK";
-    if std::env::var_os(INSIDE).is_some() {
-        return true;
-    }
-    // The rule for local addresses moves back, so that others can precede it.
-    let script = "ip link set lo up && ip rule add pref 100 lookup local && ip rule del pref 0 && exec \"$@\"";
-    let unshared = || {
-        let mut command = Command::new("unshare");
-        command.args(["--net", "sh", "-c", script, "sh"]).env(INSIDE, "1");
-        command
-    };
-    if !unshared().arg("true").output().is_ok_and(|ran| ran.status.success()) {
-        skip("a network namespace needs root and iproute2");
-        return false;
-    }
-    let (program, test) = (std::env::current_exe().unwrap(), thread::current());
-    let ran = unshared().arg(program).args(["--exact", test.name().unwrap()]).output().unwrap();
-    let output = String::from_utf8_lossy(&ran.stdout);
-    assert!(output.contains("ok. 1 passed"), "{output}");
-    false
-}
-
-/// Each request takes longer than HAProxy needs to detect a dead connection, and the client gives up long before
-/// HAProxy's own 60 s.
+/// Each request takes longer than HAProxy needs to detect a dead connection.
 #[test]
 fn haproxy_repeats_the_requests_of_a_vanished_machine_and_keeps_those_of_a_draining_node() {
     if !is_in_own_network() {
@@ -136,6 +111,30 @@ fn haproxy_repeats_the_requests_of_a_vanished_machine_and_keeps_those_of_a_drain
         }
         assert_eq!(arrived(), 4, "only the request of the vanished machine is repeated");
     });
+}
+
+/// A trial would have to outwait the balancer's timeout, so this reads the files. The other tests run them.
+#[test]
+fn the_balancers_wait_longer_than_any_timeout_of_the_gateway() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("slow.yaml");
+    let is_accepted = |field: &str, time: &str| {
+        std::fs::write(&file, format!("upstreams: {{ a: {{ targets: ['http://127.0.0.1:9'], {field}: {time} }} }}"))
+            .unwrap();
+        tests::cluster::quorate(&["check", file.to_str().unwrap()]).code == 0
+    };
+    for (text, settings) in [
+        (include_str!("../../deploy/haproxy/haproxy.cfg"), ["timeout server", "timeout tunnel"]),
+        (include_str!("../../deploy/nginx/quorate.conf"), ["proxy_read_timeout", "proxy_send_timeout"]),
+    ] {
+        for setting in settings {
+            let times = Vec::from_iter(text.lines().filter_map(|line| line.trim().strip_prefix(setting)));
+            let [time] = times[..] else { panic!("{setting} is set to {times:?}") };
+            for field in ["response_timeout", "idle_timeout"] {
+                assert!(is_accepted(field, "24h") && !is_accepted(field, time.trim_matches([' ', ';'])), "{setting}");
+            }
+        }
+    }
 }
 
 #[test]

@@ -135,7 +135,7 @@ fn dashboards_are_well_formed() {
 }
 
 /// Queries that are expected to return no data on a healthy cluster: a substring of the query, and the reason.
-const EMPTY: [(&str, &str); 13] = [
+const EMPTY: [(&str, &str); 14] = [
     ("offset 1w", "the cluster is younger than a week"),
     ("route:quorate_requests:change1w", "the cluster is younger than a week"),
     ("route:quorate_requests:spike1d", "no route has more than a request a second"),
@@ -145,6 +145,7 @@ const EMPTY: [(&str, &str); 13] = [
     ("quorate_clients_stalled_total", "no client is slow"),
     ("problem=\"overloaded\"", "no node is overloaded"),
     ("quorate_limit_slots_refused_total", "no node counts for too many callers"),
+    ("quorate_limit_near_capacity", "no limit has a crowd"),
     ("quorate_limit_shares_recalled_total", "no caller needs what another node holds"),
     ("quorate_raft_checkpoint_seconds", "a rate needs two checkpoints, which takes a minute"),
     ("quorate_certificate_order_failures", "no certificate is ordered"),

@@ -1,5 +1,5 @@
-//! Packaging: the Debian package with its setup and disaster recovery guides, Ansible, and the Helm chart's pods. The
-//! scripts in `tests/packages` simulate the systemd hosts and the kubelet, and start a real Kubernetes control plane.
+//! Packaging: the Debian package with its setup and disaster recovery guides, Ansible, and the Helm chart. The
+//! scripts in `tests/packages` simulate the systemd hosts, and start a real Kubernetes control plane.
 
 use std::{path::Path, process::Command};
 use tests::{permit::Permit, programs};
@@ -43,13 +43,34 @@ fn machines_with_the_package_form_a_cluster_and_recover_from_disasters() {
 }
 
 #[test]
-fn pods_form_one_cluster_that_survives_pod_replacement() {
+fn a_purge_empties_a_data_directory_that_is_a_mount_point() {
+    if !Command::new("unshare").args(["--mount", "true"]).output().is_ok_and(|ran| ran.status.success()) {
+        return programs::skip("a mount namespace needs root");
+    }
+    // Every path of the script moves into a temporary folder.
+    let root = tempfile::tempdir().unwrap();
+    let script = include_str!("../../deploy/debian/postrm").replace(" /", " ./");
+    std::fs::write(root.path().join("postrm"), script).unwrap();
+    let steps = "mkdir -p var/lib/quorate var/log/quorate && mount -t tmpfs tmpfs var/lib/quorate && \
+        mkdir var/lib/quorate/pki && touch var/lib/quorate/pki/key var/lib/quorate/.hidden var/log/quorate/access.log && \
+        sh postrm purge && find var -mindepth 2";
+    let ran = Command::new("unshare").args(["--mount", "sh", "-c", steps]).current_dir(&root).output().unwrap();
+    assert!(ran.status.success() && ran.stdout == b"var/lib/quorate\n", "{ran:?}");
+}
+
+#[test]
+fn the_chart_renders_what_its_values_say() {
     let Some(_) = programs::python_with("kubernetes_validate, yaml") else { return };
-    live("pods.py", &["busybox", "curl", "helm", "ip", "jq", "openssl", "umoci"]);
+    live("chart.py", &["helm"]);
 }
 
 #[test]
 fn the_chart_installs_and_upgrades_on_a_real_control_plane() {
-    let needs = ["etcd", "helm", "ip", "kube-apiserver", "kube-controller-manager", "kubectl", "openssl"];
+    let needs = ["etcd", "git", "helm", "ip", "kube-apiserver", "kube-controller-manager", "kubectl", "openssl"];
     live("control_plane.py", &needs);
+}
+
+#[test]
+fn the_controller_follows_a_real_api_server_and_survives_its_faults() {
+    live("controller.py", &["etcd", "helm", "ip", "kube-apiserver", "kubectl", "openssl"]);
 }

@@ -12,6 +12,7 @@ use tests::{
     client::get,
     ctl::Ctl,
     eventually,
+    free_port::free_port,
     json::{Value, find, list, text},
     process::Process,
     programs,
@@ -28,6 +29,7 @@ terraform {
 variable "upstream" { type = string }
 variable "password" { type = string }
 variable "request" { type = string }
+variable "port" { type = number }
 variable "rate" { default = "100/s" }
 variable "pause" { default = "10min" }
 variable "places" {
@@ -72,11 +74,15 @@ resource "quorate_issuer" "corp" {
 }
 resource "quorate_suspension" "guessers" {
   name = "guessers"
-  spec = { after = "1000/min", of = ["unauthenticated"], per = "ip", for = var.pause }
+  spec = { after = "1000/min", of = ["unauthenticated"], statuses = [401], per = "ip", for = var.pause, mode = "shadow" }
 }
 resource "quorate_certificate" "shop" {
   name = "shop"
   spec = { acme = { domains = ["shop.test"], terms_agreed = true, directory = "https://127.0.0.1:1/none" } }
+}
+resource "quorate_listener" "side" {
+  name = "side"
+  spec = { port = var.port }
 }
 resource "quorate_defaults" "all" {
   spec = { body_bytes_max = "1MiB" }
@@ -228,8 +234,12 @@ fn terraform_creates_updates_and_destroys_cluster_resources() {
     let (cluster, upstream) = (Cluster::start(1), Upstream::echo());
     let ctl = cluster.ctl();
     let before = ctl.run(["export"]).stdout.split_once('\n').map(|(_, text)| text.to_owned());
-    let variables =
-        [("upstream", upstream.url()), ("password", "s3cr3t-1".to_owned()), ("request", certificate_request())];
+    let variables = [
+        ("upstream", upstream.url()),
+        ("password", "s3cr3t-1".to_owned()),
+        ("request", certificate_request()),
+        ("port", free_port().to_string()),
+    ];
     let mut terraform = Terraform::new(program, &cluster, &variables);
 
     // One apply creates everything. The resources work, and the next plan is empty.
@@ -240,6 +250,7 @@ fn terraform_creates_updates_and_destroys_cluster_resources() {
     let echo = client.send(get("/orders/1").key(&key)).ok().text();
     assert!(echo.contains("s3cr3t-1"), "{echo}");
     client.send(get("/stock")).ok();
+    assert_eq!(ctl.json(["listeners", "status"])[0]["open"], true);
     assert_eq!(terraform.changes(), []);
 
     // The provider owns its resources, and a state from before owners has an empty plan.
@@ -275,7 +286,7 @@ fn terraform_creates_updates_and_destroys_cluster_resources() {
     // An equivalent value is not a change, as in `quoratectl diff`. An invalid value fails the plan, and the error
     // names the field.
     terraform.set("pause", "600s");
-    let file = "suspensions: { guessers: { after: 1000/min, of: [unauthenticated], per: ip, for: 600s } }";
+    let file = "suspensions: { guessers: { after: 1000/min, of: [unauthenticated], statuses: [401], per: ip, for: 600s, mode: shadow } }";
     assert!(list(&ctl.run_file("diff", file, &[]).done(), "changes").is_empty());
     assert_eq!(terraform.changes(), []);
     terraform.set("rate", "many");

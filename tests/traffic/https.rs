@@ -1,8 +1,8 @@
 //! A node's HTTPS listener: certificate expiry warnings, and certificate reloads without a restart.
 
-use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 use rustix::process::Signal;
-use std::{fs, path::Path, time::Duration};
+use std::{fs, os::unix::fs::symlink, path::Path, time::Duration};
 use tests::{Client, Cluster, Upstream, admin::now_ms, client::get, eventually, free_port::free_port, json::text};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -78,4 +78,72 @@ fn an_expiring_certificate_is_reported_and_reloaded_without_closing_connections(
     let metrics = node.ops().send(get("/metrics")).text();
     assert!(metrics.contains("\nquorate_gateway_certificates_unusable 1\n"), "{metrics}");
     client.send(get("/open/x")).ok();
+}
+
+#[test]
+fn renewed_files_take_effect_without_a_signal() {
+    // As in a Kubernetes volume, each file is a link through `..data`, which is a link to the current version.
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    for (version, days) in [("first", 90), ("second", 91), ("third", 92)] {
+        fs::create_dir(path(version)).unwrap();
+        write(&path(version), days);
+    }
+    for (target, link) in [("first", "..data"), ("..data/chain.pem", "chain.pem"), ("..data/key.pem", "key.pem")] {
+        symlink(target, path(link)).unwrap();
+    }
+    let address = format!("127.0.0.1:{}", free_port());
+    let files = format!("{}:{}", path("chain.pem").display(), path("key.pem").display());
+    let settings = [("QUORATE_GATEWAY_TLS_BIND", address.as_str()), ("QUORATE_GATEWAY_TLS_CERTIFICATES", &files)];
+    let cluster = Cluster::start_with(1, &settings);
+    let serves = |version: &str| Client::new(&address).tls(&path(version).join("chain.pem")).try_send(get("/"));
+    let has_unusable = |count: u32| {
+        let metrics = cluster.node(1).ops().send(get("/metrics")).text();
+        let line = format!("\nquorate_gateway_certificates_unusable {count}\n");
+        if metrics.contains(&line) { Ok(()) } else { Err(metrics) }
+    };
+    serves("first").unwrap();
+
+    symlink("second", path("..data_tmp")).unwrap();
+    fs::rename(path("..data_tmp"), path("..data")).unwrap();
+    eventually("the swapped files are served", || serves("second"));
+
+    // Between the two files of a renewal, the previous pair is served.
+    fs::copy(path("third/key.pem"), path("second/key.pem")).unwrap();
+    eventually("the new key is noticed", || has_unusable(1));
+    serves("second").unwrap();
+    fs::copy(path("third/chain.pem"), path("second/chain.pem")).unwrap();
+    eventually("the completed pair is served", || serves("third"));
+    has_unusable(0).unwrap();
+}
+
+#[test]
+fn a_replaced_client_ca_takes_effect_without_a_signal() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    write(folder.path(), 90);
+    let [old, new] = ["old", "new"].map(|name| {
+        let mut params = CertificateParams::new(Vec::new()).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, name);
+        let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let key = KeyPair::generate().unwrap();
+        let own = CertificateParams::new(["client.test".to_owned()]).unwrap().signed_by(&key, &ca).unwrap();
+        fs::write(path(name), own.pem() + &key.serialize_pem()).unwrap();
+        ca.pem()
+    });
+    fs::write(path("ca.pem"), old).unwrap();
+    let address = format!("127.0.0.1:{}", free_port());
+    let settings = [
+        ("QUORATE_GATEWAY_TLS_BIND", address.as_str()),
+        ("QUORATE_GATEWAY_TLS_CERTIFICATES", &format!("{}:{}", path("chain.pem").display(), path("key.pem").display())),
+        ("QUORATE_GATEWAY_TLS_CLIENT_CA", &path("ca.pem").display().to_string()),
+    ];
+    let _cluster = Cluster::start_with(1, &settings);
+    let [before, after] =
+        ["old", "new"].map(|name| Client::new(&address).tls_with_certificate(&path("chain.pem"), &path(name)));
+    assert!(before.try_send(get("/")).is_ok() && after.try_send(get("/")).is_err());
+    fs::write(path("ca.pem"), new).unwrap();
+    eventually("the new CA is trusted", || after.try_send(get("/")));
+    assert!(before.try_send(get("/")).is_err(), "the old client must not resume its session");
 }

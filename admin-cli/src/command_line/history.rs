@@ -21,6 +21,9 @@ pub struct HistoryQuery {
     /// Show one line for each revision, without diffs.
     #[arg(long)]
     pub brief: bool,
+    /// Leave out the changes of consumers that were signed up, and not applied from a file.
+    #[arg(long, conflicts_with = "revision")]
+    pub no_sign_ups: bool,
 }
 
 /// `rollback`.

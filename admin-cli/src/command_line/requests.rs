@@ -21,6 +21,12 @@ pub enum RequestsVerb {
         /// List only this consumer's requests.
         #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
         consumer: Option<String>,
+        /// List only requests with these statuses or classes, such as 504 or 5xx,429.
+        #[arg(long, value_name = "STATUS", value_delimiter = ',', value_parser = status)]
+        status: Vec<String>,
+        /// Count all recorded requests by route, status and reason, in place of listing the latest.
+        #[arg(long, conflicts_with = "limit")]
+        summary: bool,
         /// List the requests that succeeded but took a second or more, in place of those that failed.
         #[arg(long)]
         slow: bool,
@@ -28,4 +34,9 @@ pub enum RequestsVerb {
         #[arg(long, value_name = "N", default_value_t = 50, value_parser = value_parser!(u32).range(1..=500))]
         limit: u32,
     },
+}
+
+fn status(text: &str) -> Result<String, String> {
+    let is_one = proto::failures::parse_statuses(text).is_ok_and(|statuses| statuses.len() == 1);
+    is_one.then(|| text.to_owned()).ok_or_else(|| "give a status such as 504, or a class such as 5xx".to_owned())
 }

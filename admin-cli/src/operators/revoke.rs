@@ -63,6 +63,18 @@ pub(super) async fn run(session: &Session, name: &str) -> Result<CommandOutput, 
     Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
+/// The warnings for a user who is about to be prompted. The command's result lists the credentials.
+pub(super) async fn warnings(session: &Session, name: &str) -> Vec<String> {
+    if !session.asks() {
+        return Vec::new();
+    }
+    let count = leftovers(session, name).await.map_or(0, |reply| reply.leftovers_count);
+    let own =
+        (session.context.operator == name).then(|| format!("this context belongs to {name}, and will stop working"));
+    let left = (count > 0).then(|| format!("keys, operators and join tokens from {name} stay valid ({count} in all)"));
+    own.into_iter().chain(left).collect()
+}
+
 async fn leftovers(session: &Session, name: &str) -> Result<OperatorLeftoversReply, Failure> {
     let request = OperatorLeftoversRequest { name: name.to_owned() };
     session.client.read(async |channel| OperatorsClient::new(channel).leftovers(request.clone()).await).await

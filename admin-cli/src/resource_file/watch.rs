@@ -4,6 +4,7 @@
 
 mod judgement;
 mod ledger;
+mod progress;
 mod volume;
 
 use crate::duration;
@@ -15,6 +16,7 @@ use crate::session::Session;
 use crate::written::Written;
 use judgement::{Regression, TrafficVerdict, WatchedRoute, judge};
 use ledger::{CountsByRoute, OutcomeLedger, counts, pooled, since};
+use progress::WatchProgress;
 use proto::admin::{
     ApplyReply, BrokenRoute, Place, ResourceChange, RollbackRequest, TouchedRoute, WatchReply, WatchRequest,
     WriteOptions,
@@ -149,7 +151,7 @@ impl TrafficWatch {
         let time = began.elapsed();
         // The failures of the routing half can hide those of the access half, which then needs a second rollback.
         while data.verdict == "rolled_back" {
-            session.printer.progress("Rolled back. Checking that traffic recovers");
+            progress::step(session.printer, "Rolled back. Checking that traffic recovers");
             let afterwards = tokio::select! {
                 verdict = self.recovery(session, &data.regressions, time) => verdict,
                 _ = &mut interruption => None,
@@ -202,7 +204,7 @@ impl TrafficWatch {
         let routes = untouched.iter().cloned().chain([String::new()]).collect();
         let mut request = WatchRequest { revision, routes, ..WatchRequest::default() };
         let (mut touched, mut was_broken, mut first) = (Vec::<TouchedRoute>::new(), false, None);
-        let mut extra_counts = 0;
+        let (mut extra_counts, mut progress) = (0, WatchProgress::new(session.printer, self.time));
         loop {
             let is_last = Instant::now() >= end;
             match ask(session, request.clone()).await {
@@ -230,7 +232,7 @@ impl TrafficWatch {
                         .extend(silent.map(|node| format!("the node {} did not always report its traffic", node.node)));
                     self.ledger.add(&reply);
                     let after = self.ledger.sums();
-                    self.show_progress(session, &touched, &after, end);
+                    progress.show(&pooled(&after, touched.iter().map(|one| &one.route)), end);
                     // Requests that were served while the change was being applied must not hide a later silence.
                     let (at, earlier) = first.get_or_insert_with(|| (Instant::now(), after.clone()));
                     let vanished = self.before.vanished(&touched, &since(&after, earlier), at.elapsed());
@@ -277,16 +279,6 @@ impl TrafficWatch {
         let others = self.watched(&Vec::from_iter(others), after, time);
         let missing = missing.iter().map(|one| one.regression.sentence());
         verdict.doubting(missing.chain(others.iter().filter_map(WatchedRoute::side_effect)).chain(self.ledger.gaps()))
-    }
-
-    fn show_progress(&self, session: &Session, touched: &[TouchedRoute], after: &CountsByRoute, end: Instant) {
-        let all = pooled(after, touched.iter().map(|one| &one.route));
-        let left = end.saturating_duration_since(Instant::now()).min(self.time).as_secs();
-        session.printer.progress(&format!(
-            "Watching: {} requests, {} failed, {left}s left",
-            all.requests(),
-            all.failed()
-        ));
     }
 
     /// Judges the traffic after a rollback, counted for `time`. `None` if the cluster does not respond.

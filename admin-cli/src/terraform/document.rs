@@ -42,6 +42,7 @@ pub const KINDS: &[DocumentKind] = &[
     kind("api", "apis", "An OpenAPI document that describes the requests of an API."),
     kind("suspension", "suspensions", "A rule that temporarily suspends callers after too many rejected requests."),
     kind("certificate", "certificates", "A certificate that is presented to TLS clients."),
+    kind("listener", "listeners", "A further port on which every node accepts requests."),
     kind("team", "teams", "A team: the hosts, paths and addresses to which its operators are confined."),
     DocumentKind { kind: DEFAULTS, section: DEFAULTS, description: "Defaults for routes.", attributes: &[SPEC] },
 ];

@@ -1,33 +1,37 @@
 //! Lays out the picture for a terminal of any size. The most urgent information comes first, and sections that do not
 //! fit are omitted.
 
-use super::picture::{NodePicture, Picture};
+use super::columns::{self, ScreenColumn};
+use super::picture::{NodePicture, Picture, SlowPicture};
+use proto::slowness::latency_text;
 
 /// A line of text and its tone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScreenLine {
-    pub tone: Tone,
+    pub tone: LineTone,
     pub text: String,
 }
 
 /// Selects a line's colour and style.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tone {
+pub enum LineTone {
     Plain,
     Title,
     Good,
     Bad,
 }
 
-/// A section with its title, columns and rows. Numeric columns, marked by a leading `>`, are right-aligned.
+/// A section with its title, columns and rows.
 struct ScreenSection {
-    title: String,
-    columns: &'static [&'static str],
-    rows: Vec<(Tone, Vec<String>)>,
+    title: &'static str,
+    columns: Vec<ScreenColumn>,
+    rows: Vec<(LineTone, Vec<String>)>,
     /// The text shown when there are no rows.
-    empty: &'static str,
+    empty: String,
 }
 
+/// More nodes are counted, not named.
+const NODES_NAMED_MAX: usize = 2;
 /// Minimum lines per section: a blank line, the title and one row.
 const SECTION_MIN: usize = 3;
 
@@ -36,17 +40,17 @@ pub fn live(picture: Option<&Picture>, trouble: Option<&str>, width: usize, heig
     let mut all = Vec::new();
     if let Some(trouble) = trouble {
         let said = trouble.lines().next().unwrap_or_default();
-        all.push(line(Tone::Bad, &format!("no response, so the data shown is stale: {said}"), width));
+        all.push(line(LineTone::Bad, &format!("no response, so the data shown is stale: {said}"), width));
     }
     let left = height.saturating_sub(all.len() + 1);
     match picture {
         Some(picture) => all.extend(lines(picture, width, left)),
-        None if trouble.is_none() => all.push(line(Tone::Plain, "querying the cluster…", width)),
+        None if trouble.is_none() => all.push(line(LineTone::Plain, "querying the cluster…", width)),
         None => {}
     }
     all.truncate(height.saturating_sub(1));
-    all.resize(height.saturating_sub(1), line(Tone::Plain, "", width));
-    all.push(line(Tone::Title, "q quits", width));
+    all.resize(height.saturating_sub(1), line(LineTone::Plain, "", width));
+    all.push(line(LineTone::Title, "q quits", width));
     all.truncate(height);
     all
 }
@@ -57,9 +61,17 @@ pub fn lines(picture: &Picture, width: usize, height: usize) -> Vec<ScreenLine> 
     let led = leader.map_or_else(|| "no leader".to_owned(), |node| format!("{} leads", node.name));
     let cluster = picture.cluster.get(..8).unwrap_or(&picture.cluster);
     let head = format!("cluster {cluster}  {led}  term {}  revision {}", picture.term, picture.revision);
-    let mut all = vec![line(if leader.is_some() { Tone::Good } else { Tone::Bad }, &head, width)];
+    let mut all = vec![line(if leader.is_some() { LineTone::Good } else { LineTone::Bad }, &head, width)];
     for wait in &picture.writes_wait_for {
-        all.push(line(Tone::Bad, &format!("a write waits for {wait}"), width));
+        all.push(line(LineTone::Bad, &format!("a write waits for {wait}"), width));
+    }
+    if !picture.slow.is_empty() && !picture.slow_unknown.is_empty() {
+        // Otherwise a finding that only some nodes report would point at those nodes.
+        all.push(line(
+            LineTone::Plain,
+            &format!("no report of latency from {}", picture.slow_unknown.join(", ")),
+            width,
+        ));
     }
     let sections = sections(picture);
     let mut left = height.saturating_sub(all.len());
@@ -78,14 +90,14 @@ pub fn lines(picture: &Picture, width: usize, height: usize) -> Vec<ScreenLine> 
     all
 }
 
-fn sections(picture: &Picture) -> [ScreenSection; 5] {
+fn sections(picture: &Picture) -> [ScreenSection; 6] {
     let node = |node: &NodePicture| {
-        let tone = if node.reachable { Tone::Plain } else { Tone::Bad };
+        let tone = if node.reachable { LineTone::Plain } else { LineTone::Bad };
         let row = vec![
             node.name.clone(),
             node.role.clone(),
             if node.reachable { "yes" } else { "no" }.to_owned(),
-            node.version.clone(),
+            release(&node.version),
             node.lag.to_string(),
             node.authority_ms.map_or("-".to_owned(), |ms| format!("{ms} ms")),
             node.requests_per_second.map_or("-".to_owned(), rate),
@@ -103,115 +115,153 @@ fn sections(picture: &Picture) -> [ScreenSection; 5] {
             nodes.join(","),
             format!("{} s", target.for_ms / 1000),
         ];
-        (Tone::Bad, row)
+        (LineTone::Bad, row)
     };
     let route = |route: &super::picture::RoutePicture| {
-        let tone = if route.failed_per_second > 0.0 { Tone::Bad } else { Tone::Plain };
+        let tone = if route.failed_per_second > 0.0 { LineTone::Bad } else { LineTone::Plain };
         let name = if route.route.is_empty() { "(no route)" } else { &route.route };
         let rates = [route.per_second, route.refused_per_second, route.failed_per_second].map(rate);
         (tone, [vec![name.to_owned()], rates.to_vec()].concat())
     };
     let refusal = |refusal: &super::picture::RejectionPicture| {
-        (Tone::Plain, vec![refusal.problem.clone(), refusal.reason.clone(), rate(refusal.per_second)])
+        (LineTone::Plain, vec![refusal.problem.clone(), refusal.reason.clone(), rate(refusal.per_second)])
     };
     let limit = |used: &super::picture::LimitPicture| {
-        let tone = if used.left == 0 { Tone::Bad } else { Tone::Plain };
+        let tone = if used.left == 0 { LineTone::Bad } else { LineTone::Plain };
         (tone, vec![used.limit.clone(), used.subject.clone(), format!("{} of {}", used.left, used.limit_value)])
     };
+    let (name, text, number) = (ScreenColumn::name, ScreenColumn::text, ScreenColumn::number);
     [
         ScreenSection {
-            title: "NODES".to_owned(),
-            columns: &[
-                "NODE",
-                "ROLE",
-                "RESPONDS",
-                "VERSION",
-                ">LAG",
-                ">LEASE",
-                ">REQUESTS/s",
-                ">REJECTED/s",
-                ">IN FLIGHT",
+            title: "NODES",
+            columns: vec![
+                name("NODE", 0),
+                text("ROLE", 1),
+                text("RESPONDS", 0),
+                text("VERSION", 5),
+                number("LAG", 3),
+                number("LEASE", 4),
+                number("REQUESTS/s", 0),
+                number("REJECTED/s", 1),
+                number("IN FLIGHT", 2),
             ],
             rows: picture.nodes.iter().map(node).collect(),
-            empty: "no nodes",
+            empty: "no nodes".to_owned(),
         },
+        slow_section(picture),
         ScreenSection {
-            title: "EJECTED TARGETS".to_owned(),
-            columns: &["UPSTREAM", "TARGET", "REASON", "SEEN BY", ">FOR"],
+            title: "EJECTED TARGETS",
+            columns: vec![
+                name("UPSTREAM", 0),
+                name("TARGET", 0),
+                text("REASON", 0),
+                text("SEEN BY", 2),
+                number("FOR", 1),
+            ],
             rows: picture.targets.iter().map(target).collect(),
-            empty: "none: all targets are healthy",
+            empty: "none".to_owned(),
         },
         ScreenSection {
-            title: "BUSIEST ROUTES".to_owned(),
-            columns: &["ROUTE", ">REQUESTS/s", ">REJECTED/s", ">FAILED/s"],
+            title: "BUSIEST ROUTES",
+            columns: vec![name("ROUTE", 0), number("REQUESTS/s", 0), number("REJECTED/s", 1), number("FAILED/s", 0)],
             rows: picture.routes.iter().map(route).collect(),
-            empty: "no requests",
+            empty: "no requests".to_owned(),
         },
         ScreenSection {
-            title: "REJECTIONS".to_owned(),
-            columns: &["PROBLEM", "REASON", ">REQUESTS/s"],
+            title: "REJECTIONS",
+            columns: vec![text("PROBLEM", 1), name("REASON", 0), number("REQUESTS/s", 0)],
             rows: picture.refusals.iter().map(refusal).collect(),
-            empty: "none",
+            empty: "none".to_owned(),
         },
         ScreenSection {
-            title: "NEARLY EXHAUSTED LIMITS".to_owned(),
-            columns: &["LIMIT", "SUBJECT", ">LEFT"],
+            title: "NEARLY EXHAUSTED LIMITS",
+            columns: vec![name("LIMIT", 0), name("SUBJECT", 0), number("LEFT", 0)],
             rows: picture.limits.iter().map(limit).collect(),
-            empty: "none",
+            empty: "none".to_owned(),
         },
     ]
+}
+
+fn slow_section(picture: &Picture) -> ScreenSection {
+    let (name, text, number) = (ScreenColumn::name, ScreenColumn::text, ScreenColumn::number);
+    let nodes = |names: &[String]| match names.len() {
+        ..=NODES_NAMED_MAX => names.join(","),
+        count => format!("{count} nodes"),
+    };
+    let row = |slow: &SlowPicture| {
+        let seconds = slow.for_ms / 1_000;
+        let row = vec![
+            slow.route.clone(),
+            if slow.target.is_empty() { "-" } else { &slow.target }.to_owned(),
+            slow.cause.to_owned(),
+            latency_text(slow.slow_us),
+            latency_text(slow.usual_us),
+            format!("{}%", slow.percent),
+            slow.waiting.to_string(),
+            if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds / 60) },
+            nodes(&slow.nodes),
+        ];
+        (LineTone::Bad, row)
+    };
+    ScreenSection {
+        title: "SLOWER THAN USUAL",
+        columns: vec![
+            name("SLOW ROUTE", 0),
+            name("TARGET", 0),
+            text("CAUSE", 0),
+            number("NOW", 0),
+            number("USUAL", 0),
+            number("SHARE", 3),
+            number("WAITING", 4),
+            number("FOR", 2),
+            text("SEEN BY", 1),
+        ],
+        rows: picture.slow.iter().map(row).collect(),
+        empty: match picture.slow_unknown.len() {
+            0 => "none".to_owned(),
+            all if all == picture.nodes.len() => "unknown: no node reports it; try another with --endpoint".to_owned(),
+            _ => format!("none, but no report from {}", nodes(&picture.slow_unknown)),
+        },
+    }
+}
+
+/// A version without the commit and the date of a development build. `-o json` has them.
+fn release(version: &str) -> String {
+    version.split(['+', ' ']).next().unwrap_or_default().to_owned()
 }
 
 impl ScreenSection {
     /// Lays out the section in at most `room` lines. `room` is at least [`SECTION_MIN`].
     fn lines(&self, width: usize, room: usize) -> Vec<ScreenLine> {
-        let mut all = vec![line(Tone::Plain, "", width)];
+        let mut all = vec![line(LineTone::Plain, "", width)];
         if self.rows.is_empty() {
-            all.push(line(Tone::Title, &self.title, width));
-            all.push(line(Tone::Plain, self.empty, width));
+            all.push(line(LineTone::Title, self.title, width));
+            all.push(line(LineTone::Plain, &self.empty, width));
             return all;
         }
-        let widths = self.widths();
-        let head: Vec<&str> = self.columns.iter().map(|name| name.trim_start_matches('>')).collect();
-        all.push(line(Tone::Title, &self.row(&head, &widths), width));
-        let shown = room.saturating_sub(all.len());
-        for (tone, row) in self.rows.iter().take(shown) {
-            let cells: Vec<&str> = row.iter().map(String::as_str).collect();
-            all.push(line(*tone, &self.row(&cells, &widths), width));
-        }
+        let shown = room.saturating_sub(all.len() + 1);
+        let (tones, rows): (Vec<LineTone>, Vec<&[String]>) =
+            self.rows.iter().take(shown).map(|(tone, row)| (*tone, row.as_slice())).unzip();
+        let laid_out = std::iter::once(LineTone::Title).chain(tones).zip(columns::lay_out(&self.columns, &rows, width));
+        all.extend(laid_out.map(|(tone, text)| line(tone, &text, width)));
         let more = self.rows.len().saturating_sub(shown);
         if more > 0 && shown > 1 {
             all.pop();
-            all.push(line(Tone::Plain, &format!("and {} more", more + 1), width));
+            all.push(line(LineTone::Plain, &format!("and {} more", more + 1), width));
         }
         all
     }
-
-    fn widths(&self) -> Vec<usize> {
-        let width = |place: usize, name: &&str| {
-            let cells = self.rows.iter().filter_map(|(_, row)| row.get(place)).map(|cell| cell.chars().count());
-            cells.max().unwrap_or(0).max(name.trim_start_matches('>').chars().count())
-        };
-        self.columns.iter().enumerate().map(|(place, name)| width(place, name)).collect()
-    }
-
-    fn row(&self, cells: &[&str], widths: &[usize]) -> String {
-        let columns = self.columns.iter().zip(widths).zip(cells);
-        let padded =
-            columns.map(
-                |((name, width), cell)| {
-                    if name.starts_with('>') { format!("{cell:>width$}") } else { format!("{cell:<width$}") }
-                },
-            );
-        padded.collect::<Vec<String>>().join("  ")
-    }
 }
 
-/// Truncates text to `width` and replaces control characters, which a terminal would interpret.
-fn line(tone: Tone, text: &str, width: usize) -> ScreenLine {
+/// Ends text after the last word that fits `width`, and replaces control characters, which a terminal would interpret.
+fn line(tone: LineTone, text: &str, width: usize) -> ScreenLine {
     let shown =
         text.chars().map(|letter| if letter.is_control() || units::text::is_deceptive(letter) { ' ' } else { letter });
-    ScreenLine { tone, text: shown.take(width).collect() }
+    let mut text: String = shown.take(width.saturating_add(1)).collect();
+    if text.chars().count() > width {
+        text.truncate(text.rfind(' ').unwrap_or(0));
+    }
+    ScreenLine { tone, text }
 }
 
 fn rate(per_second: f64) -> String {
@@ -229,7 +279,7 @@ mod tests {
             name: format!("node{id}"),
             role: if id == 1 { "leader" } else { "voter" }.to_owned(),
             reachable,
-            version: "0.1.0".to_owned(),
+            version: "0.1.0-dev+20270103.0123456789ab".to_owned(),
             requests_per_second: reachable.then_some(1234.4),
             ..NodePicture::default()
         };
@@ -242,8 +292,33 @@ mod tests {
             routes: (0..40).map(route).collect(),
             targets: vec![TargetPicture { target: "http://a\u{1b}[2J".to_owned(), ..TargetPicture::default() }],
             limits: vec![LimitPicture { limit: "burst".to_owned(), limit_value: 10, ..LimitPicture::default() }],
+            slow: vec![SlowPicture {
+                route: "orders".to_owned(),
+                target: "http://orders-7.internal.example.com:18080".to_owned(),
+                cause: "upstream",
+                slow_us: 8_200_000,
+                usual_us: 3_100,
+                percent: 100,
+                nodes: vec!["node1".to_owned()],
+                ..SlowPicture::default()
+            }],
+            revision: 98_765,
             ..Picture::default()
         }
+    }
+
+    #[test]
+    fn no_width_cuts_a_number() {
+        let numbers = |width| {
+            let text: String = lines(&picture(), width, usize::MAX).into_iter().map(|line| line.text + " ").collect();
+            let all = text.split(|letter: char| !letter.is_ascii_digit()).filter(|digits| !digits.is_empty());
+            all.map(str::to_owned).collect::<std::collections::BTreeSet<_>>()
+        };
+        let whole = numbers(400);
+        for width in 0..200 {
+            assert!(numbers(width).is_subset(&whole), "{width}: {:?}", numbers(width).difference(&whole));
+        }
+        assert!(numbers(80).contains("1234") && !whole.contains("20270103"));
     }
 
     #[test]
@@ -267,6 +342,7 @@ mod tests {
             "1234",
             "http://a",
             "route-0",
+            "upstream  8.2 s  3.1 ms",
             "more",
             "burst",
             "q quits",
@@ -274,6 +350,6 @@ mod tests {
             assert!(text.contains(shown), "{shown}\n{text}");
         }
         let lost = lines.iter().find(|line| line.text.starts_with("node3")).unwrap();
-        assert_eq!(lost.tone, Tone::Bad);
+        assert_eq!(lost.tone, LineTone::Bad);
     }
 }

@@ -2,6 +2,7 @@
 //! writes.
 
 use proto::admin::{MetricValue, NodeStatus, NodeTraffic, StatusReply, TrafficReply, UpstreamHealthReply};
+use proto::slowness::{self, SharedSlowness};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -37,6 +38,29 @@ pub struct Picture {
     pub limits: Vec<LimitPicture>,
     /// Targets that at least one node skips as unhealthy.
     pub targets: Vec<TargetPicture>,
+    /// Routes and targets that are much slower than usual.
+    pub slow: Vec<SlowPicture>,
+    /// The nodes that did not say what is slow on them.
+    pub slow_unknown: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct SlowPicture {
+    pub route: String,
+    /// Both are empty for the route as a whole.
+    pub upstream: String,
+    pub target: String,
+    /// Where the time goes: `upstream`, `limit` or `gateway`.
+    pub cause: &'static str,
+    pub slow_us: u32,
+    pub usual_us: u32,
+    /// The share of the recent requests that are slow.
+    pub percent: u32,
+    /// Slow requests that have no response yet.
+    pub waiting: u32,
+    pub for_ms: u64,
+    /// The names of the nodes that find it slow.
+    pub nodes: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -111,6 +135,11 @@ impl Picture {
             refusals,
             limits: limits.collect(),
             targets: unhealthy_targets(health),
+            slow: slow(counted.now),
+            slow_unknown: (status.nodes.iter())
+                .filter(|node| counted.of(node.id).is_none_or(|(now, _)| now.slow.is_none()))
+                .map(|node| node.name.clone())
+                .collect(),
         }
     }
 }
@@ -214,6 +243,24 @@ fn writes_wait_for(status: &StatusReply) -> Vec<String> {
     waits.collect()
 }
 
+fn slow(traffic: &TrafficReply) -> Vec<SlowPicture> {
+    let reports = traffic.nodes.iter().filter_map(|node| Some((node.name.as_str(), node.slow.as_ref()?)));
+    let findings = reports.flat_map(|(name, report)| report.findings.iter().map(move |found| (name, found)));
+    let picture = |SharedSlowness { found, nodes }| SlowPicture {
+        cause: found.cause().name(),
+        route: found.route,
+        upstream: found.upstream,
+        target: found.target,
+        slow_us: found.slow_us,
+        usual_us: found.usual_us,
+        percent: found.percent,
+        waiting: found.waiting,
+        for_ms: found.for_ms,
+        nodes,
+    };
+    slowness::combine(findings).into_iter().map(picture).collect()
+}
+
 fn unhealthy_targets(health: &UpstreamHealthReply) -> Vec<TargetPicture> {
     let mut sick: BTreeMap<(&str, &str), TargetPicture> = BTreeMap::new();
     for node in &health.nodes {
@@ -249,7 +296,7 @@ mod tests {
     }
 
     fn traffic(values: Vec<MetricValue>) -> TrafficReply {
-        let node = NodeTraffic { node: 1, name: "n1".to_owned(), unreachable: false, values };
+        let node = NodeTraffic { node: 1, name: "n1".to_owned(), unreachable: false, values, slow: None };
         let lost = NodeTraffic { node: 2, unreachable: true, ..NodeTraffic::default() };
         TrafficReply { nodes: vec![node, lost], buckets: Vec::new() }
     }
@@ -286,6 +333,7 @@ mod tests {
         assert_eq!(picture.refusals[0].per_second, 1.0);
         assert_eq!((picture.nodes[0].requests_per_second, picture.nodes[0].in_flight), (Some(12.0), Some(7)));
         assert_eq!(picture.nodes[1].requests_per_second, None);
+        assert_eq!(picture.slow_unknown, ["n1", "n2"], "one has an older release, and one is lost");
         assert!(picture.writes_wait_for.is_empty(), "the lease of the lost node has ended");
     }
 
@@ -310,6 +358,7 @@ mod tests {
             target: "http://a".to_owned(),
             reason: reason.to_owned(),
             away_ms,
+            ..TargetHealth::default()
         };
         let of = |node, target| NodeTargets { node, targets: vec![target], ..NodeTargets::default() };
         let nodes = vec![of(1, target("connect-refused", 5)), of(2, target("", 0)), of(3, target("check-failed", 9))];

@@ -1,7 +1,7 @@
 //! Full-screen terminal output, with the terminal restored afterwards. This is the only file that draws on the
 //! terminal; all other output goes through `render.rs`.
 
-use super::frame::{ScreenLine, Tone};
+use super::frame::{LineTone, ScreenLine};
 use crate::exit::Failure;
 use crossterm::cursor::{Hide, MoveTo, Show};
 use crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
@@ -71,11 +71,11 @@ impl Screen {
         for (place, line) in (0..).zip(lines) {
             queue!(out, MoveTo(0, place))?;
             match line.tone {
-                Tone::Plain => {}
-                Tone::Title => queue!(out, SetAttribute(Attribute::Bold))?,
-                Tone::Good if self.has_colours => queue!(out, SetForegroundColor(Color::Green))?,
-                Tone::Bad if self.has_colours => queue!(out, SetForegroundColor(Color::Red))?,
-                Tone::Good | Tone::Bad => {}
+                LineTone::Plain => {}
+                LineTone::Title => queue!(out, SetAttribute(Attribute::Bold))?,
+                LineTone::Good if self.has_colours => queue!(out, SetForegroundColor(Color::Green))?,
+                LineTone::Bad if self.has_colours => queue!(out, SetForegroundColor(Color::Red))?,
+                LineTone::Good | LineTone::Bad => {}
             }
             queue!(out, Print(&line.text), SetAttribute(Attribute::Reset))?;
             if self.has_colours {

@@ -42,6 +42,7 @@ pub enum Act {
     Hang,
     /// The response stream breaks off.
     BreakOff,
+    WrongDigest,
     /// The node crashes, and every connection to it breaks.
     Die,
 }
@@ -157,7 +158,7 @@ impl Node {
         self.inner.calls.lock().unwrap().push(call);
         let act = self.inner.script.lock().unwrap().pop_front();
         match act {
-            None | Some(Act::BreakOff) => Ok(()),
+            None | Some(Act::BreakOff | Act::WrongDigest) => Ok(()),
             Some(Act::Refuse(status)) => Err(status),
             Some(Act::Hang) => std::future::pending().await,
             Some(Act::Die) => {
@@ -492,9 +493,11 @@ impl Snapshots for Node {
 
     async fn save(&self, request: Request<SaveSnapshotRequest>) -> Answer<Self::SaveStream> {
         let breaks = matches!(self.inner.script.lock().unwrap().front(), Some(Act::BreakOff));
+        let misdigests = matches!(self.inner.script.lock().unwrap().front(), Some(Act::WrongDigest));
         self.gate("snapshots.save", None, &request.into_inner()).await?;
-        let piece = |text: &'static [u8]| Ok(SnapshotPiece { data: text.to_vec() });
+        let piece = |text: &'static [u8]| Ok(SnapshotPiece { data: text.to_vec(), ..SnapshotPiece::default() });
         let end = breaks.then(|| Err(Status::unavailable("the node is stopping")));
+        let end = end.or(misdigests.then(|| Ok(SnapshotPiece { data: Vec::new(), encrypted_sha256: vec![0; 32] })));
         Ok(Response::new(stream::iter([piece(b"first,"), piece(b"second")].into_iter().chain(end)).boxed()))
     }
 }

@@ -14,6 +14,7 @@ impl Upstreams for Node {
             target: target.into(),
             reason: reason.into(),
             away_ms: if reason.is_empty() { 0 } else { 12_345 },
+            ..TargetHealth::default()
         };
         let targets = |reason| vec![target("http://10.0.0.5", ""), target("http://10.0.0.6", reason)];
         let load = |node: u64| UpstreamLoad {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use std::{path::Path, sync::Arc, sync::mpsc::channel, time::Duration};
 use storage::{
     Error, Log, LogRecord, LogSettings,
+    encryption::DataKey,
     fs::{Fs, SimulatedDisk},
 };
 
@@ -13,7 +14,7 @@ const SEGMENTS_MAX: usize = 4;
 const HEADER: usize = 64;
 const RECORD_HEADER: usize = 32;
 
-/// Splits the input into log segments, numbered from 1.
+/// Splits the input into log segments, numbered from 1. The second bit of the first byte opens them with a key.
 pub fn run(bytes: &[u8]) {
     let (how, rest) = choice(bytes);
     let fs = SimulatedDisk::new();
@@ -27,7 +28,8 @@ pub fn run(bytes: &[u8]) {
         let file = fs.create(&dir.join(format!("{number:016}.log"))).expect("a file");
         file.write_at(&segment, 0).expect("bytes");
     }
-    let open = || Log::open_on(Arc::new(fs.clone()), dir, settings());
+    let key = (how & 2 == 2).then(|| DataKey::from_bytes(&[7; 32]));
+    let open = || Log::open_on(Arc::new(fs.clone()), dir, LogSettings { key: key.clone(), ..settings() });
     let Ok(log) = open() else { return };
     let (first, next) = match (log.first_index(), log.last_index()) {
         (Some(first), Some(last)) => (first, last.saturating_add(1)),

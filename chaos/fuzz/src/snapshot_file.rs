@@ -4,11 +4,13 @@
 use crate::pieces::choice;
 use std::{path::Path, sync::Arc};
 use storage::{
+    encryption::{DataKey, EncryptedBackup, Encryptor, KeyRing},
     fs::{Fs, SimulatedDisk},
     snapshot::{Reader, Snapshots},
 };
 
-/// Reads the file from disk and receives it as if from a peer. Both must accept it, or both must reject it.
+/// Reads the file from disk and receives it as if from a peer. Both must accept it, or both must reject it. The
+/// second bit of the first byte makes the receiver encrypted, and also runs [`encrypted`].
 pub fn run(bytes: &[u8]) {
     let (how, bytes) = choice(bytes);
     let mut bytes = bytes.to_vec();
@@ -25,6 +27,11 @@ pub fn run(bytes: &[u8]) {
         assert_eq!(records.ok(), Some(*verified), "what was verified is what is read");
     }
     let snapshots = Snapshots::open_on(Arc::new(fs), Path::new("/snapshots")).expect("a folder");
+    let key = (how & 2 == 2).then(|| DataKey::from_bytes(&[7; 32]));
+    let snapshots = snapshots.with_key(key.as_ref());
+    if let Some(key) = &key {
+        encrypted(key, &bytes);
+    }
     let mut incoming = snapshots.receive().expect("room");
     for piece in bytes.chunks(64 * (usize::from(how) + 1)) {
         incoming.append(piece).expect("bytes");
@@ -34,6 +41,21 @@ pub fn run(bytes: &[u8]) {
     if let Ok(stored) = stored {
         assert_eq!(snapshots.list().expect("a folder"), [stored]);
     }
+}
+
+/// Writes the bytes over the header of an encrypted backup, after the magic, and reads them as a small file. Nothing
+/// that was changed may be accepted.
+fn encrypted(key: &DataKey, bytes: &[u8]) {
+    const MAGIC: usize = 8;
+    let path = Path::new("/backup");
+    assert!(key.unseal("name", path, &[b"QUOREFL\n", bytes].concat()).is_err());
+    let keys = KeyRing::parse(&[b'7'; 64]).expect("a key");
+    let mut intact = Vec::new();
+    Encryptor::for_backup(&keys, b"public", b"private").and_then(|it| it.finish(&mut intact)).expect("a backup");
+    let file = SimulatedDisk::new().create(path).expect("a file");
+    file.write_at(&intact, 0).and_then(|()| file.write_at(bytes, MAGIC as u64)).expect("bytes");
+    let is_accepted = EncryptedBackup::from_file(path, file).ok().flatten().is_some_and(|it| it.unlock(&keys).is_ok());
+    assert_eq!(is_accepted, intact.get(MAGIC..).is_some_and(|rest| rest.starts_with(bytes)));
 }
 
 /// Fixes the checksums, following the format in `storage/src/snapshot.rs`.

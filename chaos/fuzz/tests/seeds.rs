@@ -102,7 +102,7 @@ fn snapshots() {
         let stored = writer.finish().unwrap();
         let mut bytes = vec![0; stored.bytes as usize];
         fs.open(&stored.path).unwrap().read_at(&mut bytes, 0).unwrap();
-        for how in [0, 1] {
+        for how in [0, 1, 2] {
             put("snapshot_file", &format!("{name}-{how}"), &with(how, &bytes));
         }
     }
@@ -123,9 +123,11 @@ fn log_segments() {
         reserve_bytes: 0,
         ..Default::default()
     };
-    for (name, purged) in [("log", None), ("purged", Some(4))] {
+    for (name, purged, form) in [("log", None, 0), ("purged", Some(4), 0), ("encrypted", Some(4), 2)] {
         let fs = SimulatedDisk::new();
-        let log = Log::open_on(Arc::new(fs.clone()), Path::new("/log"), settings.clone()).unwrap();
+        let key = (form == 2).then(|| storage::encryption::DataKey::from_bytes(&[7; 32]));
+        let log =
+            Log::open_on(Arc::new(fs.clone()), Path::new("/log"), LogSettings { key, ..settings.clone() }).unwrap();
         let record = |index: u64| LogRecord { index, bytes: Bytes::from(format!("entry {index}")) };
         asked(|done| log.save_vote(Bytes::from_static(b"vote"), done));
         asked(|done| log.append((1..=6).map(record).collect(), done));
@@ -148,7 +150,7 @@ fn log_segments() {
                 bytes
             })
             .collect();
-        for how in [0, 1] {
+        for how in [form, form + 1] {
             let bytes = with(how, &pieces::join(segments.iter().map(Vec::as_slice)));
             put("log_segments", &format!("{name}-{how}"), &bytes);
             let last = with(how, &pieces::join(segments.last().map(Vec::as_slice)));

@@ -235,6 +235,8 @@ impl Node {
         for (node, tenancy) in &self.replica.buckets.tenancies {
             let Some(process) = tenancy.process else { continue };
             let process = known_process(process, context.mutation);
+            let now_us =
+                now_us + if context.mutation == Some(Mutation::SeatEndsBeforeLease) { LEASE_US / 2 } else { 0 };
             if !leading.ending.contains_key(node) && leading.leases.is_process_over(*node, process, now_us) {
                 over.push((*node, tenancy.number));
             }

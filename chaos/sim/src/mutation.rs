@@ -148,4 +148,24 @@ crate::bugs! {
     DeniedWithoutRecall = "denied-without-recall",
     /// A request is rejected once every holder has replied to one recall.
     DeniedAfterOneRound = "denied-after-one-round",
+    /// The seat of an ended tenancy keeps its floor.
+    CrashLeavesFullShare = "crash-leaves-full-share",
+    /// A seat is vacated while its node's lease may still be valid.
+    SeatEndsBeforeLease = "seat-ends-before-lease",
+    /// A node spends implicit shares of a subject that has a bucket.
+    SpendsBesideBucket = "spends-beside-bucket",
+    /// The close of an implicit share counts for a later bucket of its subject.
+    CloseNamesNoBirth = "close-names-no-birth",
+    /// A bucket is deleted while it lists implicit shares.
+    SweptWhileHeld = "swept-while-held",
+    /// A rate is divided again without what the earlier seats lack.
+    DivisionForgetsFloors = "division-forgets-floors",
+    /// A new bucket gets all tokens of the vacant seats.
+    BucketIgnoresFloor = "bucket-ignores-floor",
+    /// A returned seat counts as full for the subjects that are not named.
+    ReturnForgetsUnnamed = "return-forgets-unnamed",
+    /// A node forgets what a subject has spent before its close is applied.
+    ForgetsBeforeClose = "forgets-before-close",
+    /// A node keeps its seat after an edit of the limit.
+    SeatKeepsOldRule = "seat-keeps-old-rule",
 }

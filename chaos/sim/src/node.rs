@@ -90,6 +90,7 @@ pub struct Enforced {
     tenancy: u32,
     level: u32,
     limits: OrdMap<Name, Limit>,
+    crowd: Option<Box<machine::State>>,
 }
 
 /// A node's clock, which maps real microseconds to local ones.
@@ -177,6 +178,8 @@ pub struct Node {
     pub(super) looked_over: BTreeMap<(NodeId, u32), u64>,
     /// Only with injected bugs: extra reports for the next request.
     extra: Vec<(BucketId, Spent)>,
+    /// Only with [`Mutation::ForgetsBeforeClose`]: the implicit shares whose close was sent.
+    pub(super) closed_once: std::collections::BTreeSet<u64>,
     /// Calls whose cost is not known yet.
     pub(super) calls: Calls,
     /// Requests under a limit on requests in flight.
@@ -199,7 +202,8 @@ impl Node {
         };
         let consensus = Consensus::start(id, voters, learners, Disk::default(), clock.local(0), id * 77_777);
         let limits = initial.limits.clone();
-        let ledger = Ledger::new(id, id * 1_000, PACE).with_lease(of_shares);
+        let mut ledger = Ledger::new(id, id * 1_000, PACE).with_lease(of_shares);
+        ledger.set_crowd_settings(initial.crowd.unwrap_or_default());
         Self {
             id,
             clock,
@@ -232,6 +236,7 @@ impl Node {
             halfways: 0,
             looked_over: BTreeMap::new(),
             extra: Vec::new(),
+            closed_once: Default::default(),
             calls: Calls::default(),
             relay: Relay::default(),
         }
@@ -470,6 +475,7 @@ impl Node {
     pub fn report(&mut self, mut acquire: Option<Acquire>, context: &mut Context<'_>) {
         let Some(leader) = self.consensus.leader() else { return };
         acquire.iter_mut().for_each(|acquire| misreport_places(acquire, context.mutation));
+        acquire.iter_mut().for_each(|acquire| self.misreport_crowd(acquire, context.mutation));
         let now_us = self.now(context);
         self.sequence += 1;
         self.sent.insert(self.sequence, now_us);
@@ -589,7 +595,8 @@ impl Node {
             }
             let delay_us = context.random.between(1, self.publish_us.max(1));
             let tenancy = self.replica.buckets.tenancies.get(&self.id).map_or(0, |tenancy| tenancy.number);
-            let state = Enforced { tenancy, level: self.replica.level(), limits: self.replica.limits.clone() };
+            let crowd = self.replica.crowd_state(context.mutation);
+            let state = Enforced { tenancy, level: self.replica.level(), limits: self.replica.limits.clone(), crowd };
             context.later.push((delay_us, Wake::Published { process: self.process, index, report, state }));
         }
     }
@@ -613,6 +620,7 @@ impl Node {
         }
         let tenancy = if context.mutation == Some(Mutation::ShareOutlivesTenancy) { 0 } else { state.tenancy };
         self.ledger.enforce_level(state.level, &state.limits, tenancy, now_us);
+        state.crowd.iter().for_each(|state| self.ledger.enforce_crowds(state, now_us));
     }
 
     /// Handles the leader's recall of shares.
@@ -660,6 +668,7 @@ impl Node {
             }
         }
         if number > context.trace.entries {
+            context.trace.record_crowd(&self.replica, number, payload);
             context.trace.record_accounts(&self.replica, payload, context.real_us);
         }
         context.trace.entry(number, payload);

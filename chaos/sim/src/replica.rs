@@ -6,11 +6,13 @@ use machine::{
     At, Feature, Name, Tick,
     allowance::{Acquire, BucketId, Buckets, Served, Sharing},
     bucket::{AllowanceId, Limit, Terms},
+    feature::FeatureLevel,
     limit::Rule,
     member::NodeId,
     plan::LimitSource,
     time::Wall,
 };
+use session::ledger::CrowdSettings;
 use std::sync::Arc;
 
 /// The payload of a log entry.
@@ -58,6 +60,10 @@ pub struct Replica {
     pub leaving: OrdSet<NodeId>,
     /// The cluster's feature levels. See [`Replica::level`].
     pub levels: RunLevels,
+    /// The nodes' thresholds, in a run with a crowd.
+    pub(super) crowd: Option<CrowdSettings>,
+    /// Where its sweep resumes. Other runs have few buckets.
+    swept: Option<BucketId>,
     /// Only with injected share bugs: see [`super::unsound`].
     pub(super) memory: Memory,
     /// Only with [`Mutation::DeltaReports`]: the sums that this bug adds up.
@@ -74,8 +80,8 @@ impl LimitSource for RulesAtLevel<'_> {
         self.0
     }
 
-    fn has_ledger(&self) -> bool {
-        Feature::UsageLedger.is_at(self.1)
+    fn level(&self) -> FeatureLevel {
+        FeatureLevel(self.1)
     }
 }
 
@@ -97,6 +103,8 @@ impl Replica {
             members: members.iter().copied().collect(),
             leaving: OrdSet::new(),
             levels: RunLevels::only(1),
+            crowd: None,
+            swept: None,
             memory: Memory::default(),
             sums: OrdMap::new(),
             past: OrdMap::new(),
@@ -116,7 +124,9 @@ impl Replica {
             Payload::Acquires { at, acquires } => {
                 self.at = self.at.max(*at);
                 let served = self.serve(acquires, mutation);
-                self.buckets.sweep(&self.limits, self.at, None, 8);
+                let swept = self.buckets.sweep(&self.limits, self.at, self.swept.as_ref(), 8);
+                self.swept = swept.filter(|_| self.crowd.is_some());
+                self.buckets.sweep_divisions(&self.limits, self.at.tick);
                 self.buckets.sweep_places(self.at, 8);
                 served
             }
@@ -128,6 +138,9 @@ impl Replica {
             Payload::End { at, node, number } => {
                 self.at = self.at.max(*at);
                 self.buckets.end_tenancy(*node, *number, self.at.tick);
+                if mutation == Some(Mutation::CrashLeavesFullShare) {
+                    self.fill_vacant_seats(|_, _| true);
+                }
                 Served::default()
             }
         }
@@ -164,6 +177,7 @@ impl Replica {
 
     fn serve(&mut self, acquires: &[Acquire], mutation: Option<Mutation>) -> Served {
         match mutation {
+            _ if self.crowd.is_some() => self.serve_crowd(acquires, mutation),
             Some(Mutation::ExpiryBeforeRefill | Mutation::ReportsBeforeRefill) => {
                 self.before_refill(acquires, mutation == Some(Mutation::ExpiryBeforeRefill));
                 self.serve_soundly(acquires)

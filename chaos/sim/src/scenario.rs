@@ -53,6 +53,8 @@ pub enum Scenario {
     Places,
     /// Callers that each send one request after another under such a limit, without faults.
     ParallelCallers,
+    /// A crowd of light callers and an adversary, with random faults: see [`super::crowds`].
+    Crowds,
     /// Only a steady load, for [`super::figures`].
     Steady(Steady),
 }
@@ -70,7 +72,7 @@ pub struct Steady {
 
 impl Scenario {
     /// All scenarios that check correctness. The others only measure.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Chance,
         Self::LateAnswers,
         Self::UnknownCommit,
@@ -87,6 +89,7 @@ impl Scenario {
         Self::Quotas,
         Self::Places,
         Self::ParallelCallers,
+        Self::Crowds,
     ];
 
     /// The name on the command line.
@@ -109,6 +112,7 @@ impl Scenario {
             Self::Quotas => "quotas",
             Self::Places => "places",
             Self::ParallelCallers => "parallel-callers",
+            Self::Crowds => "crowds",
             Self::Steady(_) => "steady",
         }
     }
@@ -131,7 +135,7 @@ impl Scenario {
     /// The start time and the first scene, if the scenario has one.
     pub(super) fn opening(self) -> Option<(u64, Scene)> {
         match self {
-            Self::Chance | Self::LateAnswers | Self::Costs | Self::Quotas => None,
+            Self::Chance | Self::LateAnswers | Self::Costs | Self::Quotas | Self::Crowds => None,
             it if it.is_about_shares() || it.is_about_places() => None,
             Self::Steady(_) => Some((2 * SECOND_US, Scene::Load)),
             _ => Some((2 * SECOND_US, Scene::Leader { patience_us: 6 * SECOND_US })),

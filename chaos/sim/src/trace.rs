@@ -2,6 +2,7 @@
 
 use super::{
     charged::WindowAccounts,
+    crowds::CrowdTrace,
     places::PlaceTrace,
     replica::{Change, Payload},
     worker::{Source, Spending},
@@ -79,6 +80,7 @@ pub struct Trace {
     pub(super) is_tallied: bool,
     /// What became of the requests under a limit on requests in flight.
     pub(super) places: PlaceTrace,
+    pub(super) crowd: CrowdTrace,
 }
 
 impl Trace {

@@ -24,6 +24,8 @@ pub struct Request {
     pub combination: Vec<BucketId>,
     /// Whether its route serves without a lease.
     serves_isolated: bool,
+    /// Whether its route cannot use implicit shares.
+    pub(super) needs_slot: bool,
     stage: Stage,
     now_us: u64,
     view: u64,
@@ -52,6 +54,7 @@ impl Request {
             started_us,
             combination,
             serves_isolated,
+            needs_slot: false,
             stage: Stage::Clock,
             now_us: 0,
             view: 0,
@@ -176,6 +179,9 @@ impl Node {
     }
 
     fn spend(&mut self, mut request: Request, context: &mut Context<'_>) {
+        if self.initial.crowd.is_some() && request.gives_up_us.is_none() && self.spend_implicit(&request, context) {
+            return;
+        }
         let local_us = self.now(context);
         let parts = self.parts(&request.combination, local_us);
         if parts.len() > 1 && (request.halts_us.is_some() || context.random.chance(self.stalls * 4)) {
@@ -241,6 +247,32 @@ impl Node {
                 self.ask_soon(context);
             }
         }
+    }
+
+    /// Admits a request from implicit shares, and from the slots of its other limits. Otherwise nothing is spent.
+    fn spend_implicit(&mut self, request: &Request, context: &mut Context<'_>) -> bool {
+        let (local_us, mut taken, mut others) = (self.now(context), Vec::new(), Vec::new());
+        for id in request.combination.iter().filter(|_| !request.needs_slot) {
+            match self.take_implicit(id, context) {
+                Some(tokens) => taken.push((id.clone(), tokens)),
+                None => others.push(id.clone()),
+            }
+        }
+        for id in others.iter().filter(|id| !self.slots.contains_key(*id)) {
+            self.ledger.count_newcomer(&id.limit, 1, local_us);
+        }
+        let parts = self.parts(&others, local_us);
+        let before: Vec<Seen> = parts.iter().map(|(slot, _)| Seen::of(slot, local_us)).collect();
+        if taken.is_empty() || !matches!(ledger::admit(&parts, local_us), TokenResult::Admitted { .. }) {
+            taken.into_iter().for_each(|(_, tokens)| tokens.put_back());
+            return false;
+        }
+        let of_slots = parts.iter().zip(before).filter_map(|((slot, _), before)| before.spent(slot, local_us));
+        let spent =
+            taken.into_iter().map(|(id, tokens)| (id, context.trace.source_of(&tokens))).chain(of_slots).collect();
+        let Request { started_us, view, leased, .. } = *request;
+        context.trace.admits.push(Admit { real_us: context.real_us, started_us, node: self.id, view, leased, spent });
+        true
     }
 
     /// A separate task sends the acquire a moment later, so other workers may run first.

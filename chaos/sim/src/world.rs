@@ -4,6 +4,7 @@ use super::{
     Outcome,
     accounts::Account,
     adversary::Attack,
+    crowds::{self, CrowdMove},
     endings::Ending,
     levels::RunLevels,
     mutation::Mutation,
@@ -58,6 +59,7 @@ pub(super) enum Event {
     Scene(Scene),
     Share(Move),
     Places(PlaceMove),
+    Crowd(CrowdMove),
     /// Cuts one direction of a link.
     Cut(NodeId, NodeId),
 }
@@ -136,7 +138,7 @@ impl World {
         // A scripted scenario has only its own faults.
         let is_about_shares = scenario.is_about_shares();
         let is_about_quotas = scenario == Scenario::Quotas;
-        let by_chance = matches!(scenario, Scenario::Chance | Scenario::Costs | Scenario::Places)
+        let by_chance = matches!(scenario, Scenario::Chance | Scenario::Costs | Scenario::Places | Scenario::Crowds)
             || is_about_quotas
             || is_about_shares;
         let voter_count = if random.chance(250) && by_chance { 5 } else { 3 };
@@ -150,6 +152,7 @@ impl World {
         let burst = random.between(tokens / 5 + if is_about_shares { 6 } else { 2 }, tokens * 2);
         let rate = match scenario {
             Scenario::Steady(load) => Rule::Rate(load.rate),
+            Scenario::Crowds => crowds::rule(&mut random),
             _ => Rule::Rate(Rate { tokens, period_us: SECOND_US, burst }),
         };
         let narrow = Rule::Rate(Rate { tokens: 10, period_us: SECOND_US, burst: random.between(1, 30) });
@@ -166,7 +169,9 @@ impl World {
         let mut initial = Replica::new(&limits, &all, wall);
         // The first level has only allowances, which shares would otherwise relieve of much of their work.
         let has_shares = is_about_quotas || is_about_shares || (by_chance && random.chance(500));
+        initial.crowd = (scenario == Scenario::Crowds).then(|| crowds::settings(&mut random));
         initial.levels = match scenario {
+            Scenario::Crowds => RunLevels::only(FEATURE_LEVEL_MAX),
             Scenario::Quotas => RunLevels::of(seed, Feature::Tallies.level()),
             Scenario::Costs => RunLevels::of(seed, Feature::Holds.level()),
             Scenario::Places | Scenario::ParallelCallers => RunLevels::of(seed, Feature::InFlight.level()),
@@ -205,7 +210,11 @@ impl World {
         let lossy = random.chance(400) && by_chance && !scenario.is_exact();
         let heals_us = random.between(7, 11)
             * SECOND_US
-            * if is_about_shares || is_about_quotas || scenario == Scenario::Places { 2 } else { 1 };
+            * if is_about_shares || is_about_quotas || matches!(scenario, Scenario::Places | Scenario::Crowds) {
+                2
+            } else {
+                1
+            };
         let heals_us = if matches!(scenario, Scenario::Steady(_)) { u64::MAX / 4 } else { heals_us };
         let subjects = |limit: &Name| BucketId { limit: limit.clone(), subject: b"anna".as_slice().into() };
         let mut world = Self {
@@ -225,7 +234,11 @@ impl World {
             reorder: if by_chance && !scenario.is_exact() { random.between(0, 30) } else { 0 },
             heals_us,
             ends_us: heals_us
-                + if scenario.is_about_places() { places::RECOVERY_US + SECOND_US } else { 7 * SECOND_US },
+                + match scenario {
+                    Scenario::Crowds => crowds::CALM_US,
+                    _ if scenario.is_about_places() => places::RECOVERY_US + SECOND_US,
+                    _ => 7 * SECOND_US,
+                },
             gap_us: SECOND_US / random.between(tokens / 3 + 1, tokens * 3),
             warm_gap_us: 2 * SECOND_US / tokens,
             buckets: limits
@@ -239,7 +252,7 @@ impl World {
                 .collect(),
             writes: 0,
             removes: !learners.is_empty() && !is_about_quotas,
-            changes_limits: random.chance(200),
+            changes_limits: random.chance(200) && initial.crowd.is_none(),
             hostile,
             has_costly_calls: seed.is_multiple_of(2),
             slow: (random.chance(300) && by_chance && !scenario.is_exact()).then(|| random.between(1, voter_count)),
@@ -258,7 +271,10 @@ impl World {
         for id in all {
             world.schedule(id * 300, Event::Tick(id));
         }
-        world.schedule(if is_about_shares { heals_us } else { 1_500_000 }, Event::Arrival);
+        match initial.crowd {
+            Some(_) => world.begin_crowd(),
+            None => world.schedule(if is_about_shares { heals_us } else { 1_500_000 }, Event::Arrival),
+        }
         if by_chance && !scenario.is_exact() {
             world.schedule(1_800_000, Event::Write);
         }
@@ -290,7 +306,7 @@ impl World {
             world.schedule(1_500_000, Event::Call);
         } else if scenario == Scenario::Costs {
             world.schedule(1_500_000, Event::Call);
-        } else if hostile {
+        } else if hostile && initial.crowd.is_none() {
             world.schedule(1_500_000, Event::Adversary(Attack::Elsewhere { node: 1, until_us: 0 }));
         }
         world
@@ -383,6 +399,9 @@ impl World {
     /// Liveness: no token is lost permanently. In the last three seconds, long after healing and under saturating
     /// demand, almost the full rate must be admitted.
     fn full_rate_is_reached(&self, admitted_before: usize) -> Result<(), String> {
+        if let Some(settings) = self.nodes.values().find_map(|node| node.initial.crowd) {
+            return self.crowd_is_served(settings);
+        }
         let Some(Rule::Rate(rate)) = self.first_rule() else { return Ok(()) };
         let admitted = self.admitted_of_rate().saturating_sub(admitted_before) as u64;
         let expected = rate.tokens * 3 * 88 / 100;
@@ -426,6 +445,7 @@ impl World {
             Event::Scene(scene) => self.scene(scene),
             Event::Share(next) => self.share_move(next),
             Event::Places(next) => self.place_move(next),
+            Event::Crowd(next) => self.crowd_move(next),
             Event::Cut(from, to) => {
                 self.cut.insert((from, to));
             }
@@ -466,6 +486,7 @@ impl World {
             return self.schedule(1, Event::Packet { from, to, packet });
         }
         self.remember(from, &packet);
+        self.remember_crowd(from, &packet);
         if let Some(passes) = self.passes_keyhole(from, to, &packet) {
             if passes {
                 self.schedule(5, Event::Packet { from, to, packet });

@@ -7,6 +7,7 @@
 
 mod book;
 mod judge;
+mod recovery;
 mod seller;
 mod shop;
 mod story;
@@ -14,14 +15,14 @@ mod story;
 use crate::trio::{SECOND_US, START_MS, Trio, bucket, name};
 use judge::{Judge, Judged, Seller, Verdict};
 use machine::{
-    Actor, Command, FEATURE_LEVEL_MAX, Wall,
+    Actor, Command, FEATURE_LEVEL_MAX, Feature, Wall,
     adjustment::AdjustmentAction,
     isolation::LocalUse,
     limit::{Rate, Rule},
     resource::Change,
 };
 use seller::{RunningCall, TrioSeller, quota};
-use shop::{Cycle, DAY_MS, SIDE_CALLS, Write};
+use shop::{Cycle, DAY_MS, Offer, Order, SIDE_CALLS, Shop, Write};
 use sim::random::Random;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -70,6 +71,45 @@ fn the_level_before_the_book_breaks_its_laws() {
 }
 
 #[test]
+fn the_levels_before_held_credit_and_closed_balances_break_their_laws() {
+    let overnight: fn(&Event) -> bool = |it| matches!(it, Event::Overnight(..));
+    let deletion: fn(&Event) -> bool = |it| matches!(it, Event::Repeat { deletion: Some(_), .. });
+    for (feature, is_its, broken) in
+        [(Feature::HeldCredit, overnight, "Admission"), (Feature::ClosedBalances, deletion, "Balance")]
+    {
+        let is_broken = (0..100).any(|seed| {
+            let script = Script::new(seed, Opening::Newest, feature.level() - 1);
+            let events = Vec::from_iter(script.events.iter().filter(|it| is_its(it)).cloned());
+            !events.is_empty() && script.run(&events).is_err_and(|failure| law(&failure) == broken)
+        });
+        assert!(is_broken, "{feature:?}");
+    }
+}
+
+/// A node reports such use once a second, so one report would have use of both plans.
+#[test]
+fn a_change_of_plan_moves_no_use_beyond_a_shadow_quota() {
+    let level = Feature::TimedShadowUse.level();
+    let [before, after] = [level - 1, level].map(|level| {
+        let (cycle, counts_cents, is_shared) = (Cycle::Day, false, false);
+        let offer = Offer { amount: 2, pro_amount: 3, overage: 0, cycle, counts_cents, is_shared, is_shadow: true };
+        let seller = TrioSeller::new(Trio::new(1, level, START_MS + 1_000));
+        let mut judge = Judge::new(seller, Opening::Newest, offer, DAY_MS);
+        for (count, pause_us) in [(7, 0), (4, 2 * SECOND_US)] {
+            for call in vec![[Call { node: 0, reserves: 1, costs: Some(1), has_side: false }]; count] {
+                let verdicts = judge.seller.call(&call);
+                judge.judge(&call, &verdicts)?;
+                judge.seller.wait(10_000);
+            }
+            judge.seller.wait(pause_us);
+            judge.take(&Move::SwitchPlan)?;
+        }
+        judge.take(&Move::Audit)
+    });
+    assert_eq!((before.as_ref().map_err(|failure| law(failure)), after), (Err("Bill"), Ok(())));
+}
+
+#[test]
 fn a_namesake_has_its_own_rate() {
     for (seed, spent) in (0..).zip([1, 4, 9, 12]) {
         let mut seller = TrioSeller::new(Trio::new(seed, FEATURE_LEVEL_MAX, START_MS));
@@ -108,8 +148,22 @@ enum Event {
     Trial(u64),
     /// A node crashes, and an operator forgives what it held.
     Crash,
+    /// All nodes are stopped this many times in a row without a leader, and started again.
+    PlannedStop(u64),
     /// Calls of falling costs, of which none fits.
     Flood,
+    /// The majority is lost, and a voter or a spare continues alone, which may lack the last records.
+    Recover,
+    /// A call reserves all the room, with this much new credit, and runs for so many seconds beyond its window.
+    Overnight(u64, u64),
+    /// A backup, orders of this size with these calls and a take-back between them, and a restore. The orders are of
+    /// credit if something is deleted before the restore, and grants otherwise. All are repeated after it.
+    Repeat {
+        size: u64,
+        calls: Vec<Call>,
+        refunded: usize,
+        deletion: Option<Write>,
+    },
 }
 
 struct Script {
@@ -126,6 +180,7 @@ struct AccountRun {
     is_crowded: bool,
     /// Each with the number of events that it still outlasts.
     running: Vec<(u32, RunningCall)>,
+    invoices: recovery::InvoiceJob,
 }
 
 impl Script {
@@ -135,6 +190,8 @@ impl Script {
             true => (&[Cycle::Minute, Cycle::Minute, Cycle::Day], DAY_MS / 24),
             false => (&[Cycle::Day, Cycle::Month, Cycle::Month], 95 * DAY_MS),
         };
+        // A generator of its own, so that the rare seeds keep their stories.
+        let mut stops = Random::new(seed.rotate_left(32));
         let below = &mut |bound: u64| random.next() % bound;
         let mut teller = Teller::new(below, cycles);
         let (story, mut events) = (teller.story(opening, MOVES), Vec::new());
@@ -147,9 +204,26 @@ impl Script {
                 11 => Some(Event::Local(1 + (teller.below)(3 * teller.scale))),
                 12 => Some(if teller.one_in(2) { Event::Crash } else { Event::Flood }),
                 13 => Some(if teller.one_in(2) { Event::Leap } else { Event::Trial(15 * teller.scale) }),
+                47 if !RARE_SEEDS.contains(&seed) => Some(Event::Recover),
                 _ => None,
             });
+            if stops.chance(40) {
+                events.push(Event::PlannedStop(stops.between(1, 2)));
+            }
             events.push(Event::Told(next.clone()));
+        }
+        // Further events would change the stories for which the rare seeds were chosen.
+        if level > OLD_LEVEL && !RARE_SEEDS.contains(&seed) {
+            for _ in 0..2 {
+                let size = 1 + (teller.below)(8 * teller.scale);
+                let calls = (0..3).map(|_| Call { has_side: false, ..teller.call(true) }).collect();
+                let deletion = teller.pick(&[None, Some(Write::DeleteLimit), Some(Write::DeleteConsumer)]);
+                let event = match teller.one_in(3) {
+                    true => Event::Overnight(size, teller.pick(&[11, 25])),
+                    false => Event::Repeat { size, calls, refunded: teller.place(), deletion },
+                };
+                events.insert(usize::try_from((teller.below)(MOVES)).unwrap(), event);
+            }
         }
         Self { seed, level, story, events, span_ms }
     }
@@ -160,7 +234,8 @@ impl Script {
         trio.delay_us = trio.random.between(0, 15_000);
 
         let judge = Judge::new(TrioSeller::new(trio), self.story.opening, self.story.offer, self.span_ms);
-        let mut run = AccountRun { judge, running: Vec::new(), is_crowded: self.seed.is_multiple_of(3) };
+        let invoices = recovery::InvoiceJob::default();
+        let mut run = AccountRun { judge, invoices, running: Vec::new(), is_crowded: self.seed.is_multiple_of(3) };
         let play = || events.iter().try_for_each(|event| run.take(event)).and_then(|()| run.finish());
         let judged = catch_unwind(AssertUnwindSafe(play)).unwrap_or_else(|_| Err("Panic: see above".to_owned()));
         judged.map(|()| run.judge.rejections).map_err(|failure| run.judge.explain(&failure))
@@ -174,8 +249,12 @@ impl AccountRun {
             event,
             Event::Told(Audit | Finalize | Jump | Latecomer { .. } | Restart | Restore(_) | Waive(..))
                 | Event::Crash
+                | Event::PlannedStop(_)
                 | Event::Flood
                 | Event::Leap
+                | Event::Recover
+                | Event::Overnight(..)
+                | Event::Repeat { .. }
                 | Event::Trial(_)
         );
         self.prepare(needs_rest || self.judge.shop.offer.is_shadow);
@@ -197,7 +276,7 @@ impl AccountRun {
             Event::Mute(place) if seller.calm_us <= seller.trio.now_us => {
                 seller.trio.nodes[place].muted_us = seller.trio.now_us + 600_000;
             }
-            // A call that outlasts its window by 10 s is billed by other rules, which `ledger` checks.
+            // A call that began earlier could miss its renewals in a jump of the date.
             Event::NearEnd(left_ms) if shop.end_ms <= *last_ms && self.running.is_empty() => {
                 if shop.offer.cycle != Cycle::Minute && seller.now_ms() + 10_000 < shop.end_ms {
                     seller.wait(6 * SECOND_US);
@@ -226,10 +305,76 @@ impl AccountRun {
             Event::Leap if shop.end_ms <= *last_ms && !shop.offer.is_shadow => return self.leap(),
             Event::Trial(amount) if !shop.offer.is_shadow => return self.trial(amount),
             Event::Crash => return self.crash(),
+            Event::PlannedStop(times) => return self.planned_stop(times),
+            Event::Recover => return self.recover(),
             Event::Flood if !shop.offer.is_shadow => return self.flood(),
+            Event::Overnight(credit, seconds) if shop.end_ms <= *last_ms && !shop.offer.is_shadow => {
+                return self.overnight(credit, seconds);
+            }
+            Event::Repeat { size, ref calls, refunded, deletion } if !shop.offer.is_shadow && !shop.is_moving() => {
+                return self.repeat(size, calls, refunded, deletion);
+            }
             _ => {}
         }
         Ok(())
+    }
+
+    fn overnight(&mut self, credit: u64, seconds: u64) -> Judged {
+        // The window's record is written before the call ends, and has the amount of the last use before it.
+        let call = Call { node: 2, reserves: 1, costs: Some(1), has_side: false };
+        for event in [Move::Credit(credit + 1), Move::Calls(vec![call]), Move::Audit].map(Event::Told) {
+            self.take(&event)?;
+        }
+        self.take(&Event::NearEnd(1_900))?;
+        let reserves = self.judge.shop.book().room().max(1);
+        self.take(&Event::LongCall(Call { reserves, costs: Some(reserves), ..call }))?;
+        let Judge { seller, shop, .. } = &mut self.judge;
+        if shop.end_ms < seller.now_ms() + 60_000 {
+            seller.wait(shop.end_ms.saturating_sub(seller.now_ms()) * 1_000 + seconds * SECOND_US);
+        }
+        self.take(&Event::Told(Move::Probe { node: 0, percent: 100 }))?;
+        self.take(&Event::Told(Move::Audit))
+    }
+
+    fn repeat(&mut self, size: u64, calls: &[Call], refunded: usize, deletion: Option<Write>) -> Judged {
+        let judge = &mut self.judge;
+        // An organisation's account outlasts its consumer.
+        let deletion = deletion.map(|it| if judge.shop.offer.is_shared { Write::DeleteLimit } else { it });
+        // After a deletion, the counts and grants are the backup's. A reset before and after makes them the book's.
+        let reset = deletion.map(|_| Write::Reset);
+        match reset {
+            Some(reset) => judge.write(reset),
+            // Without other room, the calls spend the grants.
+            None => judge.take(&Move::Probe { node: 1, percent: 100 })?,
+        }
+        judge.transcript.push("Backup".to_owned());
+        judge.seller.back_up();
+        let id = judge.transcript.len();
+        let orders = [id, id + 1].map(|id| Order { id, amount: size, is_credit: deletion.is_some() });
+        let mut lost = Vec::from_iter(orders.map(Write::Grant));
+        if let Some(order) = orders.get(refunded) {
+            lost.insert(refunded + 1, Write::TakeBack(*order));
+        }
+        for (write, call) in lost.iter().zip(calls) {
+            judge.write(*write);
+            judge.take(&Move::Calls(vec![*call]))?;
+        }
+        if let Some(deletion) = deletion {
+            judge.transcript.push(format!("{deletion:?}"));
+            judge.seller.write(deletion);
+            // The restore returns the balance and the orders as they were, and the backup's override.
+            let (Shop { overridden, orders, is_pro, day, .. }, book) = (judge.shop.clone(), judge.shop.book());
+            judge.shop.write(deletion);
+            judge.shop.write(Write::PutConsumer { is_pro, day });
+            (judge.shop.overridden, judge.shop.orders) = (overridden, orders);
+            judge.shop.step(|it| (it.balance, it.unrefundable) = (book.balance, book.unrefundable));
+        }
+        judge.transcript.push("Restore".to_owned());
+        judge.seller.restore();
+        lost.iter().for_each(|write| judge.seller.write(*write));
+        judge.shop.step(|_| ());
+        reset.into_iter().for_each(|write| judge.write(write));
+        judge.take(&Move::Audit)
     }
 
     /// Ends the long calls that are due, and waits until the next event fits into one window.
@@ -273,6 +418,19 @@ impl AccountRun {
         self.judge.seller.fence();
         self.judge.withheld = 0;
         self.judge.take(&Move::Probe { node, percent: 0 })
+    }
+
+    /// No use is lost or counted twice, and no token stays withheld.
+    fn planned_stop(&mut self, times: u64) -> Judged {
+        let seller = &mut self.judge.seller;
+        for place in (0..times).flat_map(|_| 0..3) {
+            seller.trio.stop_unheard(place);
+        }
+        seller.fence();
+        seller.wait(SECOND_US);
+        (0..3).for_each(|place| seller.trio.end_tenancy(place));
+        seller.fence();
+        self.judge.take(&Move::Audit)
     }
 
     /// The use is billed once. Both windows may withhold it, until a reset.
@@ -323,6 +481,7 @@ impl AccountRun {
         self.prepare(true);
         self.judge.finish()?;
         self.judge.seller.wait(11 * SECOND_US);
-        self.take(&Event::Told(Move::Audit))
+        self.take(&Event::Told(Move::Audit))?;
+        self.invoices.run(&self.judge.seller.trio.state)
     }
 }

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod crowd;
+mod crowds;
 mod dates;
 mod figures;
 mod ledger;

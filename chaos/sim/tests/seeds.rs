@@ -30,6 +30,13 @@ fn shares_bear_light_callers() {
     assert!(by_share > 4 * shares && shares > 500, "{by_share} requests by {shares} shares");
 }
 
+/// `QUORATE_CROWD_SEEDS=2000` runs more seeds.
+#[test]
+fn every_promise_holds_in_a_crowd() {
+    let seeds = std::env::var("QUORATE_CROWD_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(10);
+    keeps_every_promise(Scenario::Crowds, 31..=30 + seeds);
+}
+
 /// Returns how many writes were acknowledged.
 fn keeps_every_promise(scenario: Scenario, seeds: std::ops::RangeInclusive<u64>) -> u64 {
     let mut acknowledged = 0;
@@ -59,9 +66,9 @@ macro_rules! finds {
         fn $name() {
             let mut seeds = $first..$first + SEEDS_TO_FIND;
             let mutation = Some(Mutation::$mutation);
-            let found = seeds.find(|seed| run(Scenario::$scenario, *seed, mutation).verdict.is_err());
-            let Some(seed) = found else { panic!("no seed shows {}", Mutation::$mutation.as_str()) };
-            println!("found by seed {seed}");
+            let found = seeds.find_map(|seed| Some((seed, run(Scenario::$scenario, seed, mutation).verdict.err()?)));
+            let Some((seed, what)) = found else { panic!("no seed shows {}", Mutation::$mutation.as_str()) };
+            println!("found by seed {seed}: {what}");
         })+
 
         #[test]
@@ -148,4 +155,14 @@ finds! {
     finds_places_never_returned: PlacesNeverReturned by Places from 1,
     finds_denied_without_recall: DeniedWithoutRecall by ParallelCallers from 1,
     finds_denied_after_one_round: DeniedAfterOneRound by ParallelCallers from 1,
+    finds_crash_leaves_full_share: CrashLeavesFullShare by Crowds from 2,
+    finds_seat_ends_before_lease: SeatEndsBeforeLease by Crowds from 1,
+    finds_spends_beside_bucket: SpendsBesideBucket by Crowds from 1,
+    finds_close_names_no_birth: CloseNamesNoBirth by Crowds from 18,
+    finds_swept_while_held: SweptWhileHeld by Crowds from 1,
+    finds_division_forgets_floors: DivisionForgetsFloors by Crowds from 8,
+    finds_bucket_ignores_floor: BucketIgnoresFloor by Crowds from 2,
+    finds_return_forgets_unnamed: ReturnForgetsUnnamed by Crowds from 8,
+    finds_forgets_before_close: ForgetsBeforeClose by Crowds from 30,
+    finds_seat_keeps_old_rule: SeatKeepsOldRule by Crowds from 1,
 }

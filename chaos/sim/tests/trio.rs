@@ -8,6 +8,7 @@ use machine::{
     allowance::{Acquire, AcquireReply, BucketId, Recall},
     bucket::{BucketReport, Terms},
     command::Initialize,
+    lineage::ForkOrigin,
     member::MemberSpec,
     resource::Change,
     settings::Settings,
@@ -110,6 +111,29 @@ impl Trio {
         self.review = DenialReview::new(TERMS.ttl_us);
     }
 
+    /// The steps of `quorate recover` on one node, whose copy of the state this is. Two new nodes then join.
+    pub(crate) fn recover(&mut self, place: usize, copy: State) {
+        let (survivor, parent) = (self.nodes[place].id, copy.registry.clone());
+        self.state = copy;
+        for command in parent.commands_to_continue_alone(survivor) {
+            self.propose(Actor::Node(survivor), command);
+        }
+        let random = (u128::from(self.random.next()) << 64).to_be_bytes();
+        let origin = ForkOrigin { parent: &parent, index: self.entries, others: &[] };
+        self.state.begin_history(origin, random, self.at().wall);
+        self.state.registry.join_tokens.clear();
+        let is_free = |number: &u8| member(*number).name != parent.members[&survivor].name;
+        for (other, number) in (0..3).filter(|other| *other != place).zip((1..=3).filter(is_free)) {
+            self.write(Command::CreateJoinToken(token(number, self.at().wall)));
+            let (token, spec, public_key) = ([number; 32], member(number), vec![number]);
+            self.propose(Actor::Node(survivor), Command::AdmitMember { token, spec, public_key, learner: false });
+            let id = self.state.registry.next_member - 1;
+            self.nodes[other] = TrioNode::new(id, id);
+        }
+        self.replace(place);
+        self.review = DenialReview::new(TERMS.ttl_us);
+    }
+
     pub(crate) const fn at(&self) -> At {
         At { tick: Tick(self.now_us - self.stalled_us), wall: Wall(self.start_ms + self.now_us / 1_000) }
     }
@@ -158,6 +182,31 @@ impl Trio {
     pub(crate) fn replace(&mut self, place: usize) {
         let node = self.nodes[place].id;
         self.nodes[place] = TrioNode::new(node, self.nodes[place].process + 1);
+        self.end_tenancy(place);
+    }
+
+    /// Stops a node that hears no reply any more, and starts it again. Its last request may still have been served.
+    pub(crate) fn stop_unheard(&mut self, place: usize) {
+        let (id, process, now_us) = (self.nodes[place].id, self.nodes[place].process, self.now_us);
+        let last = self.nodes[place].ledger.close_all(now_us);
+        let sent = self.nodes[place].sent.drain(..).map(|(_, acquire)| acquire).chain(last).collect::<Vec<_>>();
+        for acquire in sent {
+            if self.random.chance(300) {
+                self.serve(acquire);
+            }
+        }
+        let closes = self.nodes[place].ledger.take_closes(now_us);
+        self.nodes[place] = TrioNode::new(id, process + 1);
+        self.nodes[place].ledger.inherit(closes);
+        if self.random.chance(500) {
+            // The others have been running for a lease.
+            self.end_tenancy(place);
+        }
+    }
+
+    /// Ends the tenancy of a process that has been replaced.
+    pub(crate) fn end_tenancy(&mut self, place: usize) {
+        let node = self.nodes[place].id;
         self.propose(Actor::Node(node), Command::EndTenancy { node, number: self.tenancy(node) });
     }
 
@@ -186,6 +235,7 @@ impl Trio {
             node.ledger.limit_changed(limit, new.get(limit), now_us);
         }
         node.ledger.enforce_level(registry.feature_level, new, tenancy, now_us);
+        node.ledger.enforce_crowds(&self.state, now_us);
         node.enforced = self.state.clone();
     }
 

@@ -151,6 +151,19 @@ pub fn check_restored(life: &mut Life, context: &str, has_lost_records: bool) ->
     })
 }
 
+/// Writes a correction that a recovery will lose, and returns the cursor after it. Neither is stored. `None` if there is
+/// no record to correct.
+pub fn read_a_doomed_record(life: &mut Life) -> anyhow::Result<Option<String>> {
+    let Some((record, _)) = life.pick(&life.billing.correctable(life.now_ms())) else { return Ok(None) };
+    let ticket = life.fresh("doomed");
+    life.write(&format!("usage correct {} --by=1 --id {ticket} --reason {ticket}", string(&record["id"])))?;
+    life.until("the correction can be read", |life| {
+        let reply = life.ask(&records_command(&life.billing.cursor))?;
+        let is_there = list(&reply["records"]).iter().any(|record| record["reason"] == ticket.as_str());
+        if is_there { Ok(Some(string(&reply["cursor"]))) } else { Err(reply.to_string()) }
+    })
+}
+
 fn records_command(after: &str) -> String {
     if after.is_empty() { "usage records".to_owned() } else { format!("usage records --after {after}") }
 }

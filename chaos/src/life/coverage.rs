@@ -108,6 +108,7 @@ pub const fn method(method: Method) -> Option<Row> {
         | Method::RequestsShow
         | Method::RequestsList
         | Method::FirewallRules
+        | Method::ListenersStatus
         | Method::UpstreamsHealth
         | Method::ConsoleSignIn
         | Method::RaftAppend
@@ -129,6 +130,7 @@ pub const fn method(method: Method) -> Option<Row> {
         | Method::NodesTargets
         | Method::NodesSplits
         | Method::NodesFirewall
+        | Method::NodesListeners
         | Method::NodesCalls
         | Method::NodesMetrics
         | Method::NodesCanary
@@ -185,7 +187,12 @@ pub const CHANGES: &[&[(&str, &str)]] = &[
     &[("QUORATE_DRAIN_DELAY", "200ms"), ("QUORATE_DRAIN_TIMEOUT", "1s")],
     &[("QUORATE_DISK_FREE_MIN", "64MiB")],
     &[("QUORATE_LOG_LEVEL", "warn"), ("QUORATE_LOG_FORMAT", "json")],
-    &[("QUORATE_ACCESS_LOG", "{folder}/logs/{name}.access")],
+    &[("QUORATE_ADMIN_LOG", "{folder}/logs/{name}.admin")],
+    &[
+        ("QUORATE_ACCESS_LOG", "{folder}/logs/{name}.access"),
+        ("QUORATE_ACCESS_LOG_HOST", "true"),
+        ("QUORATE_ACCESS_LOG_HEADERS", "User-Agent,Referer"),
+    ],
     &[
         ("QUORATE_GATEWAY_ADVERTISE", "{host}:80"),
         ("QUORATE_GATEWAY_TLS_ADVERTISE", "{host}:443"),
@@ -245,10 +252,15 @@ pub const OTHER_SETTINGS: &[(&str, Row)] = &[
     ("QUORATE_JOIN_TOKEN_FILE", Row::Step("join")),
     ("QUORATE_JOIN_LEARNER", Row::Step("join")),
     ("QUORATE_JOIN_TIMEOUT", Row::Step("join")),
+    ("QUORATE_ENCRYPTION_KEY_FILE", Row::Step("rotate-encryption")),
     ("QUORATE_GATEWAY_BIND", Row::Step("renumber")),
     ("QUORATE_GATEWAY_TLS_BIND", Row::Step("renumber")),
     ("QUORATE_CLUSTER_BIND", Row::Step("renumber")),
     ("QUORATE_OPS_BIND", Row::Step("renumber")),
+    (
+        "QUORATE_GATEWAY_LISTENERS_BIND",
+        Row::Omitted("the address of `gateway.bind`, which is its default, is a node's only one"),
+    ),
     ("QUORATE_GATEWAY_PROXY_PROTOCOL", Row::Omitted("the test's clients do not speak the protocol")),
     ("QUORATE_GATEWAY_FIREWALL_RULES", Row::Omitted("loading the rules would take seconds at every restart")),
     ("QUORATE_TELEMETRY_CA", Row::Omitted("the test's collector has no TLS")),
@@ -256,6 +268,9 @@ pub const OTHER_SETTINGS: &[(&str, Row)] = &[
     ("QUORATE_BACKUP_REGION", Row::Omitted(NO_STORE)),
     ("QUORATE_BACKUP_CREDENTIALS_FILE", Row::Omitted(NO_STORE)),
     ("QUORATE_BACKUP_CA", Row::Omitted(NO_STORE)),
+    ("QUORATE_BACKUP_VIRTUAL_HOST", Row::Omitted(NO_STORE)),
+    ("QUORATE_BACKUP_ENCRYPTION", Row::Omitted(NO_STORE)),
+    ("QUORATE_BACKUP_KMS_KEY", Row::Omitted(NO_STORE)),
     ("QUORATE_DECISIONS_BIND", Row::Omitted(NO_PROXY)),
     ("QUORATE_DECISIONS_CLIENTS", Row::Omitted(NO_PROXY)),
     ("QUORATE_DECISIONS_TLS", Row::Omitted(NO_PROXY)),

@@ -27,6 +27,8 @@ pub enum Need {
     Disks,
     /// An older release.
     OlderRelease,
+    /// The nodes encrypt their data.
+    Encryption,
 }
 
 /// `quorate`, and the `quoratectl` beside it.

@@ -86,6 +86,8 @@ pub struct Site {
     pub ahead_ms: i64,
     /// The URL of a server that accepts every request, for settings that name one.
     pub receiver: String,
+    /// The lines of the nodes' key file; empty if they do not encrypt their data.
+    pub keys: Vec<String>,
     /// Whether nodes compact their logs. Otherwise a new node replays the cluster's whole life.
     compacts: bool,
     without_disks: Option<String>,
@@ -146,12 +148,20 @@ impl Site {
             folder: folder.to_owned(),
             ahead_ms: 0,
             receiver: String::new(),
+            keys: Vec::new(),
             compacts: options.seed.is_multiple_of(2),
             without_disks: None,
             names: 0,
         };
         for name in ["logs", "backups", "files"] {
             fs::create_dir_all(folder.join(name))?;
+        }
+        let can_encrypt =
+            site.older.iter().chain([&site.newer]).all(|it| it.has_setting("QUORATE_ENCRYPTION_KEY_FILE"));
+        // The seed's lowest bit decides on compaction.
+        if options.encrypted.unwrap_or(can_encrypt && options.seed & 2 != 0) {
+            anyhow::ensure!(can_encrypt, "--encrypted true needs programs that have the setting encryption.key_file");
+            site.write_keys(vec![tests::key_file::new_key()])?;
         }
         for place in 0..=MEMBERS_MAX {
             let folder = folder.join(format!("machine{place}"));
@@ -177,6 +187,7 @@ impl Site {
             Need::Namespaces => self.network.bridge().err(),
             Need::Disks => self.without_disks.clone(),
             Need::OlderRelease => self.older.is_none().then(|| "no --from".to_owned()),
+            Need::Encryption => self.keys.is_empty().then(|| "the nodes do not encrypt their data".to_owned()),
         }
     }
 
@@ -186,7 +197,7 @@ impl Site {
             && self.older.as_ref().is_none_or(|older| match need {
                 Need::Help(command, word) => older.lists(command, word),
                 Need::DatedCommands => older.has_dated_commands,
-                Need::Nothing | Need::Namespaces | Need::Disks | Need::OlderRelease => true,
+                Need::Nothing | Need::Namespaces | Need::Disks | Need::OlderRelease | Need::Encryption => true,
             })
     }
 
@@ -228,6 +239,7 @@ impl Site {
     pub fn renumber(&mut self, place: usize) -> anyhow::Result<()> {
         let (host, own) = (self.network.host(place), self.network.own());
         let authority = text(&self.folder.join("files/ca.pem"));
+        let encryption = if self.keys.is_empty() { "" } else { "[encryption]\nkey_file = \"../keys\"\n" };
         let machine = &mut self.machines[place];
         let [gateway, gateway_tls, cluster, ops] = [(); 4].map(|()| format!("{host}:{}", free_port()));
         let settings = format!(
@@ -235,11 +247,19 @@ impl Site {
              drain_delay = \"20ms\"\ndrain_timeout = \"2s\"\n\
              [gateway]\nbind = \"{gateway}\"\nworkers = 1\ntrusted_proxies = [\"{own}/32\"]\n\
              [gateway_tls]\nbind = \"{gateway_tls}\"\nclient_ca = \"{authority}\"\nclient_certificates = \"optional\"\n\
-             [cluster]\nbind = \"{cluster}\"\n[ops]\nbind = \"{ops}\"\n",
+             [cluster]\nbind = \"{cluster}\"\n[ops]\nbind = \"{ops}\"\n{encryption}",
             machine.name
         );
         (machine.gateway, machine.gateway_tls, machine.cluster, machine.ops) = (gateway, gateway_tls, cluster, ops);
         Ok(fs::write(machine.folder.join("node.toml"), settings)?)
+    }
+
+    /// Replaces the key file that all machines share.
+    pub fn write_keys(&mut self, keys: Vec<String>) -> anyhow::Result<()> {
+        let beside = self.folder.join("keys.new");
+        fs::write(&beside, keys.join("\n"))?;
+        self.keys = keys;
+        Ok(fs::rename(beside, self.folder.join("keys"))?)
     }
 
     /// Gives two stopped nodes each other's addresses, by exchanging their disks.

@@ -6,8 +6,10 @@ pub(super) mod disaster;
 pub(super) mod faults;
 mod invoices;
 pub(super) mod keys;
+mod maintenance;
 pub(super) mod members;
 pub(super) mod places;
+mod prepaid;
 mod resources;
 pub(super) mod rolling;
 pub(super) mod teams;
@@ -23,7 +25,7 @@ use super::{
     catalog::TOKEN_SECRET,
     operator::{Life, output, string},
     probe::HEALTH,
-    programs::Need::{self, DatedCommands, Disks, Help, Namespaces, OlderRelease},
+    programs::Need::{self, DatedCommands, Disks, Encryption, Help, Namespaces, OlderRelease},
 };
 use places::IN_FLIGHT;
 use std::time::Duration;
@@ -67,6 +69,7 @@ pub const ALL: &[Step] = &[
     lasting("correct-usage", 3, invoices::correct).needs(LEDGER),
     lasting("sell-credit", 2, invoices::sell_credit).needs(LEDGER),
     lasting("take-back", 2, invoices::take_back).needs(LEDGER),
+    lasting("long-call", 1, prepaid::outlast_a_window).mistake().needs(LEDGER),
     routine("edit-places", places::edit).needs(IN_FLIGHT),
     lasting("override-places", 3, places::adjust).needs(IN_FLIGHT),
     lasting("rollback-places", 3, places::rollback).needs(IN_FLIGHT),
@@ -90,6 +93,7 @@ pub const ALL: &[Step] = &[
     routine("reissue-operator", access::reissue).needs(Help("operators", "reissue")),
     lasting("rescue-admin", 2, access::rescue_admin).needs(DatedCommands),
     lasting("rotate-ca", 4, access::rotate_ca),
+    lasting("rotate-encryption", 3, maintenance::rotate_encryption).needs(Encryption),
     lasting("join", 3, members::join),
     lasting("pool", 1, members::pool),
     lasting("remove", 4, members::remove).mistake(),
@@ -100,6 +104,7 @@ pub const ALL: &[Step] = &[
     lasting("cluster-settings", 2, members::change_settings),
     lasting("move-vote", 1, members::move_vote).needs(Help("cluster settings set", "--voter-timeout")),
     lasting("restart", 2, rolling::restart),
+    lasting("stop-all", 2, maintenance::stop_all).needs(LEDGER),
     lasting("setting", 3, rolling::change_setting),
     lasting("timing", 3, rolling::change_timing),
     lasting("renumber", 1, rolling::renumber),
@@ -120,7 +125,10 @@ pub const ALL: &[Step] = &[
     lasting("power-cut", 1, disaster::power_cut),
     lasting("serve-isolated", 1, disaster::serve_isolated),
     lasting("recover", 1, disaster::recover).needs(DatedCommands),
+    lasting("recover-lagging", 1, disaster::recover_lagging_voter).mistake().needs(DatedCommands),
+    lasting("recover-spare", 1, disaster::recover_spare).mistake().needs(DatedCommands),
     lasting("restore", 1, disaster::restore).needs(DatedCommands),
+    lasting("restore-deleted", 1, prepaid::restore_after_a_deletion).mistake().needs(DatedCommands),
 ];
 
 /// A cheap step that changes no node, member or CA.

@@ -25,6 +25,10 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const FAULTY_PATIENCE: Duration = Duration::from_secs(1);
 /// How long the upstream holds a request for `/free/stream/…`. Longer than any wait for its end.
 const STREAM_LENGTH: Duration = Duration::from_secs(600);
+/// How long it holds a request for `/prepaid/long/…`. The gateway waits for 30 s.
+const LONG_CALL: Duration = Duration::from_secs(22);
+/// What it reports as the cost of every request.
+pub const CALL_COST: u64 = 100;
 /// How many revoked secrets every probe tries again.
 const REVOKED_KEPT: usize = 4;
 
@@ -63,8 +67,10 @@ impl Backend {
             let mut counts = counted.lock().unwrap_or_else(PoisonError::into_inner);
             let count = counts.entry(seen.target.clone()).or_default();
             *count += 1;
-            let after = if seen.target.starts_with("/free/stream/") { STREAM_LENGTH } else { Duration::ZERO };
-            Reply { body: count.to_string().into(), after, ..Reply::default() }
+            let held = [("/free/stream/", STREAM_LENGTH), ("/prepaid/long/", LONG_CALL)];
+            let after = held.iter().find(|(path, _)| seen.target.starts_with(path)).map_or(Duration::ZERO, |it| it.1);
+            let headers = vec![("x-cost", CALL_COST.to_string())];
+            Reply { body: count.to_string().into(), headers, after, ..Reply::default() }
         });
         Self { upstream, counts }
     }

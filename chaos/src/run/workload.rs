@@ -6,6 +6,7 @@ mod amounts;
 pub mod attempt;
 pub mod client;
 pub mod credentials;
+pub mod crowd;
 pub mod rules;
 mod streams;
 
@@ -130,6 +131,29 @@ impl Workload {
             workload.start_streams(listener)?;
         }
         Ok(workload)
+    }
+
+    /// Applies the resources of the crowd, and starts its clients on each node.
+    ///
+    /// # Errors
+    /// If the cluster rejects the resources.
+    pub fn start_crowd(&mut self, cluster: &Cluster, seed: u64) -> anyhow::Result<()> {
+        let (began_us, mut random) = (self.shared.recorder.now_us(), Random::new(seed ^ 0xc0d));
+        apply(cluster, crowd::file())?;
+        crowd::record(&self.shared.recorder, began_us);
+        let thread = |name: String| std::thread::Builder::new().name(name);
+        for place in 0..self.shared.seats.0.len() {
+            for _ in 0..crowd::VISITORS {
+                let (shared, random) = (Arc::clone(&self.shared), Random::new(random.next()));
+                self.threads
+                    .push(thread(format!("visits {place}")).spawn(move || crowd::visit(&shared, place, random))?);
+            }
+            let shared = Arc::clone(&self.shared);
+            self.threads.push(thread(format!("overruns {place}")).spawn(move || crowd::overrun(&shared, place))?);
+        }
+        let (shared, operator) = (Arc::clone(&self.shared), self.shared.asker(0, cluster, &mut random).operator);
+        self.threads.push(thread("seats".to_owned()).spawn(move || crowd::watch(&shared, &operator))?);
+        Ok(())
     }
 
     /// Starts the upstream of event streams, and their client on each node.

@@ -22,7 +22,8 @@ fn a_cluster_lives_through_some_months() {
     assert!(output.status.success(), "{report}");
     let days = report.lines().find_map(|line| line.strip_prefix("20 steps, ")?.split(' ').next()?.parse::<u64>().ok());
     assert!(days > Some(30), "the nodes' first certificates have not expired: {report}");
-    for skipped in report.lines().filter(|line| line.starts_with("skipped: ") && !line.ends_with("no --from")) {
+    let is_chosen = |line: &str| line.ends_with("no --from") || line.ends_with("do not encrypt their data");
+    for skipped in report.lines().filter(|line| line.starts_with("skipped: ") && !is_chosen(line)) {
         programs::skip(skipped);
     }
 }

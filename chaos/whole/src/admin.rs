@@ -77,7 +77,9 @@ pub(super) async fn found(seat: &Arc<Seat>, handle: &Handle) {
         .into_iter()
         .chain(["acme"])
         .map(|consumer| Change::PutConsumer { name: name(consumer), spec: ConsumerSpec::default() });
-    let changes: Vec<Change> = consumers.chain(LIMITS.iter().map(|(limit, rule)| put(limit, *rule))).collect();
+    let crowd = seat.cluster.shape.has_crowd(seat.cluster.seed).then_some((super::crowd::LIMIT, super::crowd::rule(1)));
+    let limits: Vec<(&str, Rule)> = LIMITS.into_iter().chain(crowd).collect();
+    let changes: Vec<Change> = consumers.chain(limits.iter().map(|(limit, rule)| put(limit, *rule))).collect();
     let (id, mut attempts) = (request(&seat.cluster, handle), 0);
     let written = loop {
         attempts += 1;
@@ -113,7 +115,7 @@ pub(super) async fn found(seat: &Arc<Seat>, handle: &Handle) {
             outcome: AdminOutcome::Done { revision, fence: Vec::new() },
         }));
     }
-    for (limit, rule) in LIMITS {
+    for (limit, rule) in limits {
         record.note(|known| known.rules.entry(limit).or_default().push(rule));
         record.event(What::Limit(Limit {
             name: Text::from(limit),
@@ -248,7 +250,10 @@ fn next(seat: &Arc<Seat>, handle: &Handle) -> Option<Pending> {
         }
         _ => {
             let limit = pick(seat, &["rate", "scarce", "both-rate"])?;
+            let edits_crowd = cluster.shape.has_crowd(cluster.seed) && seat.chance(100);
+            let limit = if edits_crowd { super::crowd::LIMIT } else { limit };
             let rule = match limit {
+                _ if edits_crowd => super::crowd::rule(seat.between(1, 9)),
                 "scarce" => rate(seat.between(3, 8), seat.between(2, 8)),
                 _ => rate(seat.between(20, 60), seat.between(10, 40)),
             };

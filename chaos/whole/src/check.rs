@@ -22,6 +22,7 @@ const ROUNDING_US: u128 = 10;
 pub(super) fn all(known: &Known) -> Vec<String> {
     let checks = [
         no_rate_is_exceeded,
+        super::crowd::no_subject_exceeds_its_rate,
         no_quota_is_exceeded,
         no_step_is_followed,
         acknowledged_is_enforced,

@@ -55,7 +55,12 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     let start = Start {
         node: seat.id,
         spec: spec(&seat, level_of(&seat, incarnation)),
-        folders: Folders { log: folder("log"), checkpoint: folder("checkpoint"), snapshots: folder("snapshots") },
+        folders: Folders {
+            log: folder("log"),
+            checkpoint: folder("checkpoint"),
+            snapshots: folder("snapshots"),
+            cipher: raft::DirectoryCipher::PLAIN,
+        },
         expect_data: false,
         peers: told_peers(&seat),
         dial: network::dial(&seat, timing.dial),
@@ -81,6 +86,9 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     gateway.begin(&handle);
     for _ in 0..WORKERS {
         tokio::spawn(Arc::clone(&gateway).work());
+    }
+    if seat.cluster.shape.has_crowd(seat.cluster.seed) {
+        tokio::spawn(super::crowd::work(Arc::clone(&seat), handle.clone()));
     }
     tokio::spawn(Arc::clone(&streams.0).watch(handle.clone()));
     tokio::spawn(admin::work(Arc::clone(&seat), handle.clone()));

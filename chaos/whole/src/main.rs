@@ -16,6 +16,7 @@ mod admin;
 mod charged;
 mod check;
 mod clock;
+mod crowd;
 mod customer;
 mod disk;
 mod gateway;

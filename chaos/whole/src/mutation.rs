@@ -28,6 +28,8 @@ sim::bugs! {
     SlowClock = "slow-clock",
     /// A worker takes a quota's token twice for one request.
     ChargedTwice = "charged-twice",
+    /// A worker sometimes puts back the token of an implicit share, although it has admitted the request.
+    ImplicitTokenPutBack = "implicit-token-put-back",
     /// A leader's appends name the shortest lease, so its successor waits only for leases like its own.
     LeaseLengthHidden = "lease-length-hidden",
     /// A restarted node has lost its record of the leases that it confirmed.

@@ -75,6 +75,8 @@ macro_rules! figures {
 figures! {
     /// Requests admitted.
     admitted,
+    /// Requests of a crowd that an implicit share admitted.
+    implicit,
     /// Requests rejected by a limit or because of an invalid key.
     refused,
     /// Requests that found no lease.
@@ -168,6 +170,8 @@ pub struct Known {
     pub events: Vec<Event>,
     /// Admitted requests, in decision order.
     pub admits: Vec<Admit>,
+    /// The true time and the node of each admission of the crowd, by subject.
+    pub crowd: BTreeMap<u64, Vec<(u64, u64)>>,
     /// Acknowledged writes.
     pub acknowledged: Vec<Acknowledged>,
     /// Completed reads.

@@ -49,6 +49,9 @@ pub(super) struct Shape {
     /// Inject no faults but these: a majority of the voters is removed at once, and the leader may restart meanwhile.
     #[arg(long, conflicts_with_all = ["calm", "failover", "old_disk", "low_disk", "date_step", "takeover"])]
     pub(super) removals: bool,
+    /// Add a crowd of callers under one rate [default: for odd seeds above 10,000].
+    #[arg(long)]
+    with_crowd: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -60,9 +63,14 @@ enum TimingName {
 }
 
 impl Shape {
-    /// Whether any option is set.
+    /// Whether any option is set that shapes the cluster or its faults.
     pub(super) fn is_set(&self) -> bool {
-        *self != Self::default()
+        Self { with_crowd: false, ..*self } != Self::default()
+    }
+
+    /// Whether the run has a crowd. Tests rely on what lower seeds do without one.
+    pub(super) const fn has_crowd(&self, seed: u64) -> bool {
+        self.with_crowd || (seed > 10_000 && seed % 2 == 1)
     }
 
     /// Whether the seed chooses faults, and slow disks, links and workers.
@@ -119,6 +127,7 @@ impl Shape {
             .chain(self.low_disk.then(|| "--low-disk".to_owned()))
             .chain(self.takeover.then(|| "--takeover".to_owned()))
             .chain(self.removals.then(|| "--removals".to_owned()))
+            .chain(self.with_crowd.then(|| "--with-crowd".to_owned()))
             .collect()
     }
 }

@@ -99,6 +99,12 @@ fn a_leader_with_a_low_disk_hands_over_to_a_voter_with_room() {
 }
 
 #[test]
+fn a_crowd_stays_within_its_rate_through_faults() {
+    let (held, said) = whole(&["--with-crowd", "--seed", "11"]);
+    assert!(held && number_after(&said, "implicit=") > 200, "{said}");
+}
+
+#[test]
 fn a_seed_says_it_all() {
     let [first, second] = [(); 2].map(|()| whole(&["--seed", "11"]));
     assert!(first.1.contains("trace"), "{}", first.1);
@@ -137,6 +143,7 @@ finds! {
     finds_a_view_taken_before_the_lease: "view-before-lease" from "17" as "G2",
     finds_a_fence_that_ends_early: "enforced-early" from "14" as "G2",
     finds_an_allowance_used_again_after_a_restart: "allowance-reused-after-restart" from "2" as "G1",
+    finds_an_implicit_token_spent_twice: "implicit-token-put-back" from "10001" as "G1: crowd",
     finds_a_request_charged_twice: "charged-twice" from "11" as "G6",
     finds_a_slow_clock: "slow-clock" from "9" as "G2" | "authority_is_exclusive_of_stale",
     finds_a_lease_length_that_is_hidden: "lease-length-hidden" from "1" as "G2",

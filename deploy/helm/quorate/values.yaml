@@ -13,14 +13,16 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Settings of all nodes, by the names of docs/settings.md without QUORATE_, for example
+# Settings of all nodes, by the names of docs/settings.md without QUORATE_. An unknown name is an error. For example:
 #   gateway_trusted_proxies: [10.0.0.0/8, 192.168.0.0/16]
 #   gateway_body_bytes_max: 10485760
+#   admin_log: /var/log/quorate/admin.log     (on a volume of extraVolumes; by default it is part of the pod's log)
 settings:
   # Time for all hosts to learn that a pod is terminating.
   drain_delay: 10s
 
-# How long a pod may take to stop. Unless set: drain_delay plus drain_timeout plus 20 s, and at least 60 s.
+# How long a pod may take to stop. A voter first waits until the others are a majority without it, and then drains.
+# The drain gets drain_delay plus drain_timeout plus 20 s, and at least 60 s. Unless set: a week, and for the pool only the drain.
 terminationGracePeriodSeconds: null
 
 # The family of the pods' primary address: IPv4 or IPv6. With IPv6 the nodes listen on [::].
@@ -35,28 +37,74 @@ extraEnv: []
 envFrom: []
 # Annotations of the nodes' pods.
 podAnnotations: {}
+# Further containers of the nodes' pods. Each must exit on SIGTERM, or it keeps its pod for the whole grace period.
+# One that the node needs while it stops belongs in extraInitContainers, with `restartPolicy: Always`.
+extraContainers: []
+extraInitContainers: []
+# For the nodes' pods. The other pods get only its nodeAffinity.
+affinity: {}
+# For the nodes' pods, instead of `spread`.
+topologySpreadConstraints: []
 
-# For all pods of the chart.
+# Labels of all objects and pods.
+commonLabels: {}
+
+# For all pods of the chart, as in a pod's spec.
+podLabels: {}
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
+runtimeClassName: ""
+schedulerName: ""
+dnsConfig: {}
+hostAliases: []
+# Each replaces the chart's own, which runs as user 65532 and meets the Pod Security level `restricted`.
+podSecurityContext: {}
+securityContext: {}
+
+serviceAccount:
+  create: true
+  # The release's name unless set. The chart lets this account read the admin's context.
+  name: ""
+  annotations: {}
 
 storage:
   size: 5Gi
   # The default class of the Kubernetes cluster unless set.
   class: ""
 
+encryption:
+  # A Secret whose key `keys` holds the keys that encrypt volumes and backups, one per line, as `openssl rand -base64 32` prints them.
+  # A volume is encrypted from its creation, or never. Changed keys take effect without a restart.
+  secretName: ""
+
 # A claim of a volume that all pods can write to (ReadWriteMany): there the leader saves a backup every six hours.
 backups:
   claim: ""
 
+# Begins the cluster from a backup (docs/kubernetes.md).
+restore:
+  # A backup, or a folder of them, as the pods see it. The claim above is /var/backups/quorate.
+  backup: ""
+  # The backup's revision, which confirms that later changes are lost. Until it is set, the first pod only reports them.
+  acceptLossAfter: null
+  # continue (from the newest known counts), exhaust or reset.
+  quotas: continue
+
 resources:
   requests: { cpu: 500m, memory: 512Mi }
   limits: { memory: 2Gi }
+# For the containers `hold`, `leave`, `renew` and `credentials`. Unless set, each requests 10m and 16Mi, and may use 256Mi.
+helperResources: {}
 
 # The Service that clients connect to.
 service:
   type: ClusterIP
   annotations: {}
+  labels: {}
+  # For LoadBalancer.
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
   # For LoadBalancer and NodePort. Local keeps the client's address; Cluster, the default of Kubernetes, usually hides it.
   externalTrafficPolicy: ""
 
@@ -64,6 +112,7 @@ tls:
   # Serve HTTPS on port 443 with the certificates stored in the cluster, such as those from ACME.
   enabled: false
   # A Secret of type kubernetes.io/tls. With it HTTPS is served on port 443, regardless of `enabled`.
+  # A renewed certificate takes effect without a restart.
   secretName: ""
 
 # /serving keeps a node that is cut off from the majority in the service for as long as it serves any route. /readyz takes it out,
@@ -90,6 +139,30 @@ networkPolicy:
   # Operators, beside the nodes themselves. `kubectl port-forward` needs no rule.
   admin:
     - podSelector: { matchLabels: { quorate/admin: "true" } }
+
+# Configures the cluster from Gateway API objects (docs/gateway-api.md). Their CRDs must be installed first.
+controller:
+  enabled: false
+  # One writes. The others take over when it stops.
+  replicas: 1
+  # The GatewayClass and its controllerName. Each release in a Kubernetes cluster needs its own of both.
+  className: quorate
+  name: quorate.dev/gateway-controller
+  # The CRD of RouteGuard. Only one release in a Kubernetes cluster can install it.
+  installCRD: true
+  # The operator that the chart creates for the controller. After revoking it, choose another name.
+  operator: kubernetes-controller
+  clusterDomain: cluster.local
+  # error, warn, info or debug.
+  logLevel: info
+  # The Service of each Gateway. A Gateway is not Programmed until its Service has an address.
+  service:
+    type: LoadBalancer
+    annotations: {}
+    externalTrafficPolicy: ""
+  resources:
+    requests: { cpu: 200m, memory: 128Mi }
+    limits: { memory: 512Mi }
 
 # For the Prometheus operator.
 serviceMonitor:

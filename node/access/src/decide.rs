@@ -41,6 +41,8 @@ pub enum Stage {
     Validate,
     /// Searching for attacks with the firewall rules.
     Firewall,
+    /// Waiting until the request's line of the access log is on disk.
+    Log,
     /// The request is admitted.
     Forward,
 }
@@ -145,7 +147,7 @@ impl<'r> AccessRequest<'r> {
         inputs: &mut Option<ConditionInputs<'r>>,
     ) -> RouteMatch<'c> {
         let check = |route: &'c ConditionalPath| route.check(path, inputs.get_or_insert_with(|| self.inputs()));
-        compiled.table.find_by(&self.target.host, path, self.method, check)
+        compiled.table.find_by(self.target.route_host(), path, self.method, check)
     }
 
     /// The route of the request that this CORS preflight announces. The values of its headers are unknown, so a route
@@ -153,7 +155,7 @@ impl<'r> AccessRequest<'r> {
     #[must_use]
     pub fn announced_route<'c>(&self, compiled: &'c Compiled, origin: &http::HeaderValue) -> RouteMatch<'c> {
         let inputs = self.inputs();
-        compiled.table.find_by(&self.target.host, &self.target.path, self.method, |route| {
+        compiled.table.find_by(self.target.route_host(), &self.target.path, self.method, |route| {
             let cors = compiled.routes.get(route.route).and_then(|route| route.cors.as_ref());
             route.check_preflight(&self.target.path, &inputs, cors.is_some_and(|cors| cors.allows(origin)))
         })
@@ -182,6 +184,7 @@ impl Stage {
             Self::ForwardAuth => "forward_auth",
             Self::Validate => "validate",
             Self::Firewall => "firewall",
+            Self::Log => "log",
             Self::Forward => "forward",
         }
     }

@@ -109,12 +109,12 @@ pub fn explain_with_headers(
     request: &HypotheticalRequest<'_>,
     headers: &[String],
 ) -> Explanation {
-    explain_with(&Compiled::new(registry, &Compiled::default()), registry, now, request, headers, (None, None))
+    explain_with(&Compiled::new(registry, &Compiled::default()), registry, now, request, headers, (None, None, None))
 }
 
 /// Like [`explain_with_headers`], with resources that the caller has compiled and given their shared secrets.
 /// With a `team`, `registry` must be [that team's](registry_of_team).
-/// `tool` makes the request a call of that MCP tool.
+/// `tool` makes the request a call of that MCP tool. Without a `listener`, it arrives on the ports of the settings.
 #[must_use]
 pub fn explain_with(
     compiled: &Compiled,
@@ -122,10 +122,10 @@ pub fn explain_with(
     now: Wall,
     request: &HypotheticalRequest<'_>,
     headers: &[String],
-    (team, tool): (Option<&Name>, Option<&str>),
+    (team, tool, listener): (Option<&Name>, Option<&str>, Option<&str>),
 ) -> Explanation {
     let view = View { registry: registry.clone(), ..View::default() };
-    explained(compiled, &view, None, now, request, headers, (team, tool)).unwrap_or_else(Explanation::none)
+    explained(compiled, &view, None, now, request, headers, (team, tool, listener)).unwrap_or_else(Explanation::none)
 }
 
 /// The default client address.
@@ -140,9 +140,10 @@ fn explained(
     now: Wall,
     request: &HypotheticalRequest<'_>,
     headers: &[String],
-    (team, tool): (Option<&Name>, Option<&str>),
+    (team, tool, listener): (Option<&Name>, Option<&str>, Option<&str>),
 ) -> Result<Explanation, String> {
     let mut parts = head::written(request, headers)?;
+    let (listener, has_tls) = head::listener(compiled, listener)?;
     if tool.is_some() && parts.method != Method::POST {
         return Err("a tool is called with POST".to_owned());
     }
@@ -151,7 +152,7 @@ fn explained(
         Ok(overridden) => overridden,
         Err(rejection) => return Ok(Explanation::malformed(&rejection)),
     };
-    let target = match head::target(&parts) {
+    let target = match head::target(&listener, &parts) {
         Ok(target) => target,
         Err(rejection) => return Ok(Explanation::malformed(&rejection)),
     };
@@ -167,7 +168,7 @@ fn explained(
         is_exchange: false,
         has_lease: true,
     };
-    let scheme = uri.scheme_str().unwrap_or("http");
+    let scheme = uri.scheme_str().unwrap_or(if has_tls == Some(true) { "https" } else { "http" });
     let presented = request.credential;
     let client = request.client.unwrap_or(LOOPBACK);
     let certificate = request.certificate;
@@ -330,7 +331,9 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
         (ProblemType::Unauthenticated, Some(policy), _) if !policy.allowed => {
             format!(": no-credential, and anonymous callers are forbidden by {}", policy.policies.join(", "))
         }
-        (ProblemType::NoRoute, ..) => format!(": no route matches {:?} on the host {:?}", target.path, target.host),
+        (ProblemType::NoRoute, ..) => {
+            format!(": no route matches {:?} on the host {:?}{}", target.path, target.host, target.listener.suffix())
+        }
         (ProblemType::MethodNotAllowed, ..) => format!(": the path allows only {}", rejection.allowed_methods()),
         (ProblemType::RouteUnavailable, _, Some(Err(reason))) => format!(": {reason}"),
         _ if rejection.reason == Reason::McpOrigin => ": the route's `cors` does not list the Origin".to_owned(),

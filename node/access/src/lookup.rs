@@ -67,7 +67,8 @@ impl<'s> RouteLookup<'_, 's> {
         inputs: &ConditionInputs<'_>,
     ) -> (RouteMatch<'s>, CallerTrials<'s>) {
         let (table, request, mut trials) = (&self.rules.compiled.table, self.request, CallerTrials::default());
-        let found = table.find_by(&request.target.host, path, method, |tried| trials.check(self, tried, path, inputs));
+        let found =
+            table.find_by(request.target.route_host(), path, method, |tried| trials.check(self, tried, path, inputs));
         (found, trials)
     }
 

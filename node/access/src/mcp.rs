@@ -72,7 +72,7 @@ fn group_of(
 ) -> Result<(usize, Option<Unidentified>), Rejection> {
     let (compiled, target) = (lookup.rules.compiled, lookup.request.target);
     let mcp_of = |index: usize| compiled.routes.get(index).and_then(|route| route.mcp());
-    let groups = || compiled.table.tool_groups(&target.host, &target.path, base.index);
+    let groups = || compiled.table.tool_groups(target.route_host(), &target.path, base.index);
     // Neither a failed condition nor another spelling may move a listed tool to the group of all others.
     let mut listed = groups().filter_map(|(index, _)| mcp_of(index)).flat_map(|mcp| &mcp.tools);
     let wanted = if listed.any(|listed| is_read_alike(listed, tool)) { tool } else { OTHER_TOOLS };
@@ -85,7 +85,7 @@ fn group_of(
     };
     if has_unchecked_params(lookup.request)
         && (listing().any(|(index, _)| tests_params(index))
-            || compiled.table.find_any(&target.host, &target.path, tests_params).is_some())
+            || compiled.table.find_any(target.route_host(), &target.path, tests_params).is_some())
     {
         return Err(unchecked_params());
     }
@@ -234,7 +234,7 @@ fn escapes_masks(
         return false;
     }
     let of_base = active_masks(rules.view, base, caller, request);
-    let groups = rules.compiled.table.tool_groups(&request.target.host, &request.target.path, base.index);
+    let groups = rules.compiled.table.tool_groups(request.target.route_host(), &request.target.path, base.index);
     groups.filter_map(|(index, _)| rules.compiled.routes.get(index)).any(|group| {
         let of_group = active_masks(rules.view, group, caller, request);
         !base.has_masks_of(u64::MAX, group, u64::MAX) || !base.has_masks_of(of_base, group, of_group)

@@ -54,6 +54,8 @@ pub enum ProblemType {
     /// The node holds no allowance for a limit and received none in time. This is the cluster's fault, not the
     /// caller's.
     LimitUnavailable,
+    /// The route has `log: required`, and the request's line could not be synced.
+    LogUnavailable,
     /// The node, or its connections to the upstream, are at capacity.
     Overloaded,
     /// The upstream could not be reached (503: nothing was sent), or failed while responding (502).
@@ -148,6 +150,7 @@ impl ProblemType {
             Self::RateLimited => "rate-limited",
             Self::Suspended => "suspended",
             Self::LimitUnavailable => "limit-unavailable",
+            Self::LogUnavailable => "log-unavailable",
             Self::Overloaded => "overloaded",
             Self::UpstreamUnavailable { .. } => "upstream-unavailable",
             Self::UpstreamTimeout => "upstream-timeout",
@@ -175,6 +178,7 @@ impl ProblemType {
             | Self::IdentityUnavailable
             | Self::Isolated
             | Self::LimitUnavailable
+            | Self::LogUnavailable
             | Self::Overloaded
             | Self::UpstreamUnavailable { sent: false } => StatusCode::SERVICE_UNAVAILABLE,
             Self::UpstreamUnavailable { sent: true } => StatusCode::BAD_GATEWAY,
@@ -212,6 +216,7 @@ impl ProblemType {
             Self::RateLimited => "A rate limit is exceeded",
             Self::Suspended => "The caller is suspended after too many rejected requests",
             Self::LimitUnavailable => "Rate limit state is temporarily unavailable",
+            Self::LogUnavailable => "The request could not be logged",
             Self::Overloaded => "The gateway is overloaded",
             Self::UpstreamUnavailable { .. } => "The upstream is not available",
             Self::UpstreamTimeout => "The upstream did not respond in time",
@@ -313,6 +318,23 @@ impl Rejection {
         self
     }
 
+    /// The summary for the client. An upstream whose response a filter withholds is not unavailable, although the type
+    /// says so. All filters share one text, so that a client cannot tell which of them it was.
+    #[must_use]
+    pub const fn title(&self) -> &'static str {
+        match self.reason {
+            Reason::AnswerNotMaskable
+            | Reason::AnswerNotDecodable
+            | Reason::AnswerPartial
+            | Reason::AnswerFirewall
+            | Reason::AnswerNotInApi
+            | Reason::AnswerTooLongToCheck
+            | Reason::AnswerTooLongToTranslate
+            | Reason::AnswerNotTranslatable => "The upstream responded, but this route cannot deliver the response",
+            _ => self.problem.title(),
+        }
+    }
+
     /// The detail text for the client; may be empty.
     #[must_use]
     pub fn detail(&self) -> &str {
@@ -375,6 +397,7 @@ impl Rejection {
             | ProblemType::RateLimited
             | ProblemType::Suspended
             | ProblemType::LimitUnavailable
+            | ProblemType::LogUnavailable
             | ProblemType::Overloaded
                 if self.retry_after > 0 =>
             {
@@ -392,7 +415,7 @@ impl Rejection {
             headers.insert(name, value.clone());
         }
         let retry_after = if headers.contains_key(header::RETRY_AFTER) { self.retry_after } else { 0 };
-        let (problem, title, detail) = (problem.name(), problem.title(), &*self.detail);
+        let (problem, title, detail) = (problem.name(), self.title(), &*self.detail);
         let values = ErrorValues { request_id, status, problem, title, detail, retry_after };
         let body = match custom.and_then(|custom| custom.body(&values)) {
             Some((content_type, body)) => {

@@ -43,6 +43,13 @@ impl<V, K: Copy + Eq + Hash> RecentMap<V, K> {
         }
     }
 
+    /// Evicts the entries that were not used since the last call. Returns them, with their table, for the caller to drop.
+    pub(crate) fn age(&mut self) -> Option<impl Sized + use<V, K>> {
+        self.newer_bytes = 0;
+        let unused = mem::replace(&mut self.older, mem::take(&mut self.newer));
+        (!unused.is_empty()).then_some(unused)
+    }
+
     pub(crate) fn remove(&mut self, digest: &K) {
         self.older.remove(digest);
         if let Some(Weighed(_, bytes)) = self.newer.remove(digest) {
@@ -65,5 +72,17 @@ mod tests {
         }
         assert_eq!(map.get(&[1; 32]), None);
         assert!(map.newer.len() <= 10 && map.older.len() <= 10);
+    }
+
+    #[test]
+    fn unused_entries_are_evicted_after_two_ages() {
+        let mut map = RecentMap::new(100);
+        map.insert([1; 32], 1, 10);
+        map.insert([2; 32], 2, 10);
+        assert!(map.age().is_none());
+        assert_eq!(map.get(&[1; 32]), Some(&1));
+        assert!(map.age().is_some());
+        assert_eq!(map.get(&[2; 32]), None);
+        assert_eq!(map.get(&[1; 32]), Some(&1));
     }
 }

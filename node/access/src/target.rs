@@ -10,8 +10,9 @@ use http::{HeaderMap, HeaderValue, Method, Uri, Version, header, request::Parts,
 use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
+    document::ListenerName,
     route::{conditions::ConditionInputs, guards::RouteGuard},
-    table::RouteMatch,
+    table::{RouteHost, RouteMatch},
 };
 use std::borrow::Cow;
 use strict_http::{
@@ -31,6 +32,8 @@ pub struct HeadLimits {
 /// The host and path of a request.
 #[derive(Clone)]
 pub struct RequestTarget<'r> {
+    /// Where the request has arrived.
+    pub listener: ListenerName,
     /// The authority as the client sent it, including the port.
     pub authority: HeaderValue,
     /// Lower case, without the port. Used for route matching.
@@ -49,17 +52,31 @@ impl<'r> RequestTarget<'r> {
     /// The target of `uri`, whose path has the form `canonical`.
     #[inline]
     #[must_use]
-    pub fn new(authority: HeaderValue, host: Cow<'r, str>, uri: &'r Uri, canonical: Canonical<'r>) -> Self {
+    pub fn new(
+        listener: &ListenerName,
+        authority: HeaderValue,
+        host: Cow<'r, str>,
+        uri: &'r Uri,
+        canonical: Canonical<'r>,
+    ) -> Self {
         let Canonical { path, holds } = canonical;
         let spelled = matches!(path, Cow::Owned(_)).then(|| uri.path());
-        Self { authority, host, path, query: uri.query(), holds, spelled }
+        Self { listener: listener.clone(), authority, host, path, query: uri.query(), holds, spelled }
+    }
+
+    /// The listener and the host, which select the routes that the request can take.
+    #[inline]
+    #[must_use]
+    pub fn route_host(&self) -> RouteHost<'_> {
+        RouteHost { listener: &self.listener, name: &self.host }
     }
 
     /// The same target, borrowed only from `uri`, which is a copy of the request's. The request can then be changed.
     #[must_use]
     pub fn detached(self, uri: &Uri) -> RequestTarget<'_> {
-        let Self { authority, host, path, holds, spelled, .. } = self;
+        let Self { listener, authority, host, path, holds, spelled, .. } = self;
         RequestTarget {
+            listener,
             authority,
             host: host.into_owned().into(),
             path: path.into_owned().into(),
@@ -71,7 +88,12 @@ impl<'r> RequestTarget<'r> {
 }
 
 /// Validates the request head and extracts its target. `seen` summarizes the request's headers.
-pub fn read<'r>(parts: &'r Parts, seen: FieldsSeen, limits: HeadLimits) -> Result<RequestTarget<'r>, Rejection> {
+pub fn read<'r>(
+    listener: &ListenerName,
+    parts: &'r Parts,
+    seen: FieldsSeen,
+    limits: HeadLimits,
+) -> Result<RequestTarget<'r>, Rejection> {
     check_size(parts, seen.bytes, limits)?;
     if seen.framing {
         check_framing(&parts.headers)?;
@@ -85,7 +107,7 @@ pub fn read<'r>(parts: &'r Parts, seen: FieldsSeen, limits: HeadLimits) -> Resul
     }
     let canonical = path::canonical(parts.uri.path()).map_err(rejected_path)?;
     let (authority, host) = authority(parts)?;
-    Ok(RequestTarget::new(authority, host, &parts.uri, canonical))
+    Ok(RequestTarget::new(listener, authority, host, &parts.uri, canonical))
 }
 
 /// The rejection for an invalid path.
@@ -318,7 +340,12 @@ mod tests {
             request = request.header(*name, *value);
         }
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        match read(&parts, FieldsSeen::of(&parts.headers), HeadLimits { fields_max: 96, bytes_max: 32 * 1024 }) {
+        match read(
+            &ListenerName::default(),
+            &parts,
+            FieldsSeen::of(&parts.headers),
+            HeadLimits { fields_max: 96, bytes_max: 32 * 1024 },
+        ) {
             Ok(asked) => format!("{} {} {}", asked.host, asked.path, asked.authority.to_str().unwrap()),
             Err(rejection) => format!("{} {}", rejection.problem.name(), rejection.reason),
         }
@@ -379,9 +406,14 @@ mod tests {
             let name = http::HeaderName::from_lowercase(field.as_bytes()).unwrap();
             let request = Request::builder().version(Version::HTTP_2).method(method).uri(uri).header(name, "1");
             let (parts, ()) = request.body(()).unwrap().into_parts();
-            read(&parts, FieldsSeen::of(&parts.headers), HeadLimits { fields_max: 96, bytes_max: 32 * 1024 })
-                .map(|_| ())
-                .map_err(|rejection| rejection.reason.code())
+            read(
+                &ListenerName::default(),
+                &parts,
+                FieldsSeen::of(&parts.headers),
+                HeadLimits { fields_max: 96, bytes_max: 32 * 1024 },
+            )
+            .map(|_| ())
+            .map_err(|rejection| rejection.reason.code())
         };
         assert_eq!(of("GET", "http://a/x?y", "b"), Ok(()));
         assert_eq!(of("get", "http://a/x?y", "b"), Err("method"));

@@ -67,7 +67,7 @@ impl Admin {
     /// A notice for each stored certificate that cannot be served if `secret` has this value.
     pub(super) fn key_notices(registry: &Registry, secret: &Name, value: &[u8]) -> Vec<String> {
         let notice = |(name, document)| match read(name, document)? {
-            CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(key) } if key == *secret => {
+            CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(key), .. } if key == *secret => {
                 let meanwhile = match secret::of_certificate(name) {
                     Some(_) => "nodes serve the previous certificate",
                     None => "its name is too long to keep the previous key, so a node that starts does not serve it",
@@ -91,7 +91,7 @@ impl Admin {
         value: &[u8],
     ) -> Vec<Name> {
         let place = |(name, document)| match read(name, document)? {
-            CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(key) } if key == *secret => {
+            CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(key), .. } if key == *secret => {
                 let fits = |key| certificate::key_problem(&chain, key).is_none();
                 secret::of_certificate(name).filter(|_| fits(present) && !fits(value))
             }
@@ -102,7 +102,7 @@ impl Admin {
 
     /// Only a key in the cluster's secrets can be checked: files and variables differ from node to node.
     fn key_problem(&self, registry: &Registry, document: &CertificateDocument) -> Option<String> {
-        let CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(secret) } = document else {
+        let CertificateDocument::Uploaded { chain, key: SecretReference::Sealed(secret), .. } = document else {
             return None;
         };
         let key = self.registrar.sealing().value(registry, secret).ok()?;
@@ -127,7 +127,7 @@ impl Admin {
     }
 }
 
-fn read(name: &Name, document: &Document) -> Option<CertificateDocument> {
+pub(crate) fn read(name: &Name, document: &Document) -> Option<CertificateDocument> {
     match resource_set::stored(Kind::Certificate, name, document) {
         Ok(Resource::Certificate(document)) => Some(document),
         _ => None,

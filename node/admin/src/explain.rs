@@ -23,7 +23,8 @@ impl Admin {
         caller: &CallingOperator,
         request: ExplainRequest,
     ) -> Result<ExplainReply, Problem> {
-        if request.url.len() + request.tool.len() > URL_BYTES_MAX || request.method.is_empty() {
+        if request.url.len() + request.tool.len() + request.listener.len() > URL_BYTES_MAX || request.method.is_empty()
+        {
             return Err(Problem::invalid("explain needs a method and a URL of bounded length"));
         }
         let view = self.read().await?;
@@ -60,6 +61,7 @@ impl Admin {
             let (method, url) = (&request.method, &request.url);
             let imagined = HypotheticalRequest { credential, certificate, method, url, client };
             let tool = Some(request.tool.as_str()).filter(|tool| !tool.is_empty());
+            let listener = Some(request.listener.as_str()).filter(|listener| !listener.is_empty());
             let explain = |mut compiled: Compiled, registry: &Registry, team: Option<&Name>| {
                 compiled.load_shared_secrets(&|reference| match reference {
                     resources::document::SecretReference::Sealed(name) => {
@@ -67,7 +69,7 @@ impl Admin {
                     }
                     _ => Err("only the gateway reads it".to_owned()),
                 });
-                explain_with(&compiled, registry, now, &imagined, &request.headers, (team, tool))
+                explain_with(&compiled, registry, now, &imagined, &request.headers, (team, tool, listener))
             };
             let real = explain(latest.compiled(&view.registry), &view.registry, None);
             let Some(team) = &team else {

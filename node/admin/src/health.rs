@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, join_all};
 use machine::member::{Member, NodeId};
 use pki::{ask::ask_members, enrol::Registrar};
 use proto::{
-    admin::{HealthReply, NodeOutcomes, ResourceInfo},
+    admin::{HealthReply, NodeEncryption, NodeOutcomes, ResourceInfo},
     peer::{NodeHealthReport, NodeHealthRequest, node_health_client::NodeHealthClient},
 };
 use raft::Observation;
@@ -68,7 +68,17 @@ pub async fn cluster_health(registrar: &Registrar, source: &dyn HealthSource, se
     let reports: BTreeMap<NodeId, NodeHealthReport> = reports.await.into_iter().flatten().collect();
     let facts = HealthFacts::gather(registrar, &view, settled.as_ref(), &silent, reports);
     let route_lost_in = rules::lost_routes(&facts).iter().map(|lost| lost.revision).max();
-    ClusterHealth { reply: HealthReply::of(rules::problems(&facts)), route_lost_in }
+    let reply = HealthReply { encryption: encryption(&facts), ..HealthReply::of(rules::problems(&facts)) };
+    ClusterHealth { reply, route_lost_in }
+}
+
+/// The keys of each node that has responded; nothing in a cluster without encryption.
+fn encryption(facts: &HealthFacts) -> Vec<NodeEncryption> {
+    let reported = facts.nodes.iter().filter_map(|node| {
+        Some(NodeEncryption { node: node.name.clone(), key_ids: node.report.as_ref()?.encryption_key_ids.clone() })
+    });
+    let nodes = Vec::from_iter(reported);
+    if nodes.iter().all(|node| node.key_ids.is_empty()) { Vec::new() } else { nodes }
 }
 
 impl Admin {

@@ -55,7 +55,8 @@ impl History for Admin {
             let last = revisions.last().filter(|_| revisions.len() < found.len());
             let next_before = last.map_or(0, |last| last.revision);
             let (oldest_revision, oldest_at_ms) = timeline.begins().map_or((0, 0), |(revision, at)| (revision, at.0));
-            Ok(ListHistoryReply { revisions, next_before, oldest_revision, oldest_at_ms })
+            let without_sign_ups = filter.without_sign_ups;
+            Ok(ListHistoryReply { revisions, next_before, oldest_revision, oldest_at_ms, without_sign_ups })
         };
         Ok(Response::new(self.with_timeline(&caller, view, list).await?))
     }
@@ -186,7 +187,8 @@ fn filter(request: &ListHistoryRequest) -> Result<HistoryFilter, Problem> {
         (kind, "") => (Some(object(kind)?), None),
         (kind, text) => (Some(object(kind)?), Some(name(text)?)),
     };
-    Ok(HistoryFilter { resource_kind, name, without_consumers: request.without_consumers })
+    let ListHistoryRequest { without_consumers, without_sign_ups, .. } = *request;
+    Ok(HistoryFilter { resource_kind, name, without_consumers, without_sign_ups })
 }
 
 /// Describes revisions for one response.

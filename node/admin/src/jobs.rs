@@ -92,7 +92,13 @@ mod tests {
     use std::{sync::mpsc, time::Duration};
 
     fn operator(name: &str) -> CallingOperator {
-        CallingOperator { name: Name::new(name).unwrap(), role: Role::Viewer, team: None, certificate_sha256: [0; 32] }
+        CallingOperator {
+            name: Name::new(name).unwrap(),
+            role: Role::Viewer,
+            team: None,
+            certificate_sha256: [0; 32],
+            written: Default::default(),
+        }
     }
 
     /// Starts a job that runs until its sender is dropped, and waits until it runs.

@@ -48,11 +48,20 @@ pub(crate) const FRAME_HEAD_BYTES: usize = 5;
 #[derive(Clone)]
 pub struct JsonApi(Arc<JsonApiState>);
 
+/// In the extensions of a call that arrived as JSON.
+#[derive(Clone, Copy, Debug)]
+pub struct JsonCall;
+
+/// Is told the extensions, the path and the status of each request that the JSON layer responds to itself, so that no
+/// service sees it.
+pub type OwnResponseObserver = Box<dyn Fn(&Extensions, &str, StatusCode) + Send + Sync>;
+
 struct JsonApiState {
     raft: raft::Handle,
     methods: BTreeMap<String, &'static MethodDescription>,
     role: fn(proto::Method) -> Option<(Role, bool)>,
     has_certificate: fn(&Extensions) -> bool,
+    observer: OwnResponseObserver,
     document: OnceLock<Bytes>,
 }
 
@@ -66,6 +75,7 @@ impl JsonApi {
         raft: raft::Handle,
         role: fn(proto::Method) -> Option<(Role, bool)>,
         has_certificate: fn(&Extensions) -> bool,
+        observer: OwnResponseObserver,
     ) -> Self {
         let methods = SERVICES
             .iter()
@@ -75,6 +85,7 @@ impl JsonApi {
             methods: methods.collect(),
             role,
             has_certificate,
+            observer,
             document: OnceLock::new(),
         }))
     }
@@ -109,6 +120,7 @@ impl JsonApi {
         };
         let query = std::mem::replace(&mut parts.uri, uri).query().unwrap_or_default().to_owned();
         parts.method = http::Method::POST;
+        parts.extensions.insert(JsonCall);
         parts.headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"))]);
         let raft = this.raft.clone();
         // Lazy: the body is not read until the cluster port has authorized the caller.
@@ -311,7 +323,11 @@ where
         let request = request.map(UnreadBody::new);
         // Only wait for the unread body if the client presented a certificate.
         let unread = (self.api.0.has_certificate)(request.extensions()).then(|| request.body().clone());
+        let (extensions, uri) = (request.extensions().clone(), request.uri().clone());
         let called = self.api.translate(request).map(|(method, call)| (method, self.inner.call(call)));
+        if let Err(response) = &called {
+            (self.api.0.observer)(&extensions, uri.path(), response.status());
+        }
         Either::Right(Box::pin(async move {
             let response = match called {
                 Ok((method, answered)) => respond(method, answered.await?).await,

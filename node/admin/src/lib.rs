@@ -8,6 +8,7 @@ mod busy_routes;
 mod ca;
 mod cache;
 mod certificates;
+mod closed_listeners;
 mod cluster;
 mod compliance;
 mod consent;
@@ -36,6 +37,7 @@ mod pasted;
 mod policies;
 mod provisioners;
 mod request_bounds;
+mod required_log;
 mod resource_files;
 mod revocations;
 mod secrets;
@@ -49,10 +51,11 @@ mod whatif;
 mod write;
 
 pub use health::{ClusterHealth, HealthSource, cluster_health};
-pub use json_api::{JsonApi, WithJson};
+pub use json_api::{JsonApi, JsonCall, OwnResponseObserver, WithJson};
 pub use key_uses::{KeyUseSource, NodeKeyUse};
 pub use operators::admins_end;
 pub use request_bounds::bounded_body;
+pub use write::WrittenRevision;
 
 use jobs::Jobs;
 use machine::{Name, Registry, View, Wall, operator::Role};
@@ -85,6 +88,8 @@ pub struct CallingOperator {
     pub team: Option<Name>,
     /// SHA-256 of the certificate that the operator presented.
     pub certificate_sha256: [u8; 32],
+    /// What this call has written so far.
+    pub written: WrittenRevision,
 }
 
 impl CallingOperator {

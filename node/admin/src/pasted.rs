@@ -34,7 +34,8 @@ fn names(command: &Command) -> String {
         Change::PutDocument { name, .. }
         | Change::PutLimit { name, .. }
         | Change::PutPlannedLimit { name, .. }
-        | Change::PutSuspension { name, .. } => format!("{name} "),
+        | Change::PutSuspension { name, .. }
+        | Change::PutSuspensionWithOptions { name, .. } => format!("{name} "),
         other => format!("{other:?} "),
     };
     match command {

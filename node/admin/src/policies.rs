@@ -137,8 +137,8 @@ fn read_cases(cases: &[PolicyCase]) -> Result<Vec<AssumedRequest>, Problem> {
 }
 
 fn read_case(case: &PolicyCase) -> Result<AssumedRequest, String> {
-    let PolicyCase { consumer, scopes, issuer, claims, method, url, client, headers, tool } = case;
-    if url.is_empty() || url.len() + tool.len() > URL_BYTES_MAX || method.is_empty() {
+    let PolicyCase { consumer, scopes, issuer, claims, method, url, client, headers, tool, listener } = case;
+    if url.is_empty() || url.len() + tool.len() + listener.len() > URL_BYTES_MAX || method.is_empty() {
         return Err("it needs a method and a URL of bounded length".to_owned());
     }
     let named = |text: &str| name(text).map_err(|_| format!("{text:?} is not a valid name"));
@@ -159,7 +159,16 @@ fn read_case(case: &PolicyCase) -> Result<AssumedRequest, String> {
         token,
     };
     let tool = Some(tool.clone()).filter(|tool| !tool.is_empty());
-    Ok(AssumedRequest { caller, method: method.clone(), url: url.clone(), client, headers: headers.clone(), tool })
+    let listener = Some(listener.clone()).filter(|listener| !listener.is_empty());
+    Ok(AssumedRequest {
+        caller,
+        method: method.clone(),
+        url: url.clone(),
+        client,
+        headers: headers.clone(),
+        tool,
+        listener,
+    })
 }
 
 #[cfg(test)]

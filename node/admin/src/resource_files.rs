@@ -266,6 +266,8 @@ impl Admin {
     {
         for attempt in 0..ATTEMPTS_MAX {
             let view = self.read().await?;
+            // A retry does not know what its first attempt has changed.
+            let mut opens_ports = caller.team.is_none() && view.registry.documents_of(Kind::Listener).next().is_some();
             let (outcome, planned) = if self.is_retry(&write) {
                 (self.first_outcome(caller, &write).await, None)
             } else {
@@ -273,6 +275,7 @@ impl Admin {
                 // An earlier revision also rejects changes to consumers that were edited one at a time since then.
                 let against = view.registry.plan_revision().min(write.if_revision.unwrap_or(u64::MAX));
                 let (changes, planned) = plan(Arc::clone(&view)).await?;
+                opens_ports = super::closed_listeners::writes_listener(&changes);
                 self.check_keys(&view.registry, &changes)?;
                 books::check_records(self.raft(), &view, &changes)?;
                 self.check_change_rules(caller, &view, &changes).await?;
@@ -283,7 +286,12 @@ impl Admin {
                     write = write.step(&format!("apply {attempt}"));
                 }
                 Err(problem) => return Err(problem),
-                Ok(done) => return Ok((done, planned)),
+                Ok(mut done) => {
+                    if opens_ports {
+                        done.notices = self.closed_listener_notices().await;
+                    }
+                    return Ok((done, planned));
+                }
             }
         }
         Err(crossed(ObjectKind::Resources))
@@ -336,7 +344,10 @@ impl Admin {
                 let attached = files.iter().filter(|file| file.name == name).flat_map(|file| &file.attached);
                 let found = attached.into_iter().find(|file| file.path == path);
                 found.map(|file| AttachedFile { name: file.name.clone(), text: file.text.clone() }).ok_or_else(|| {
-                    format!("{path} was not sent with the resource file: this quoratectl is older than the cluster")
+                    format!(
+                        "{path} was not sent with the resource file: put its contents here, or use a quoratectl of the \
+                         cluster's release"
+                    )
                 })
             };
             let whole = files.iter().take_while(|_| !abandoned.is_cancelled());
@@ -416,7 +427,10 @@ impl Admin {
             Change::PutPlannedLimit { bytes, .. } => {
                 Feature::Plans.level().max(resources::fields_level(Kind::Limit, bytes))
             }
-            Change::PutSuspension { .. } => Feature::Suspensions.level(),
+            Change::PutSuspension { bytes, .. } => {
+                Feature::Suspensions.level().max(resources::fields_level(Kind::Suspension, bytes))
+            }
+            Change::PutSuspensionWithOptions { .. } => Feature::ResponseSuspensions.level(),
             Change::SetOwner { .. } => Feature::Owners.level(),
             _ => 0,
         });
@@ -425,8 +439,12 @@ impl Admin {
         }
         plan.warnings.extend(file.unfilled.iter().cloned());
         if !self.settings.webhook {
-            plan.warnings.extend(resources::webhook::needing_limits(file));
+            plan.warnings.extend(resources::webhook::needing_resources(file));
         }
+        let unlogged = self.required_log_warnings(file, &plan.changes).await;
+        plan.warnings.splice(..0, unlogged);
+        let now = crate::cluster::now(view, self.raft());
+        plan.warnings.extend(resources::suspension_warnings::of_file(file, &view.registry, now));
         let violations = self.violations_by(caller, view, &plan.changes).await?.into_iter();
         plan.warnings
             .splice(..0, violations.filter(|one| !one.is_error).map(|one| preview::violation(Some(file), one)));

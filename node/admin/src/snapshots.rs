@@ -1,10 +1,11 @@
 //! Backups.
 
 use super::Admin;
-use futures::{StreamExt, stream::BoxStream};
+use futures::{Stream, StreamExt, stream::BoxStream};
 use pki::problem::Problem;
 use proto::admin::{SaveSnapshotRequest, SnapshotPiece, snapshots_server::Snapshots};
-use tokio_stream::wrappers::ReceiverStream;
+use raft::Backup;
+use sha2::{Digest, Sha256};
 use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
@@ -12,40 +13,29 @@ impl Snapshots for Admin {
     type SaveStream = BoxStream<'static, Result<SnapshotPiece, Status>>;
 
     async fn save(&self, _: Request<SaveSnapshotRequest>) -> Result<Response<Self::SaveStream>, Status> {
-        let backup = self.led(self.raft().snapshot()).await?;
-        let announced = backup.bytes;
-        // Count the bytes, so that a truncated stream ends with an error.
-        let pieces = ReceiverStream::new(backup.pieces).scan(0_u64, |sent, piece| {
-            let piece = piece.inspect(|data| {
-                *sent = sent.saturating_add(u64::try_from(data.len()).unwrap_or(u64::MAX));
-            });
-            futures::future::ready(Some((piece, *sent)))
-        });
-        let stream = async_stream(pieces, announced);
-        Ok(Response::new(stream))
+        Ok(Response::new(pieces(self.led(self.registrar.backup()).await?).boxed()))
     }
 }
 
-type SnapshotChunk = (Result<bytes::Bytes, raft::ReadError>, u64);
-
-fn async_stream(
-    pieces: impl futures::Stream<Item = SnapshotChunk> + Send + 'static,
-    announced: u64,
-) -> BoxStream<'static, Result<SnapshotPiece, Status>> {
-    futures::stream::unfold((pieces.boxed(), 0_u64, false), move |(mut pieces, total, ended)| async move {
-        if ended {
-            return None;
-        }
-        match pieces.next().await {
-            Some((Ok(data), sent)) => Some((Ok(SnapshotPiece { data: data.to_vec() }), (pieces, sent, false))),
-            Some((Err(error), _)) => Some((Err(Problem::from(error).into()), (pieces, total, true))),
-            None if total != announced => {
-                let problem =
-                    Problem::internal(format!("the snapshot has {total} bytes instead of {announced}: it is unusable"));
-                Some((Err(problem.into()), (pieces, total, true)))
+/// Counts the bytes, so that a truncated stream ends with an error. An encrypted backup ends with its digest.
+fn pieces(backup: Backup) -> impl Stream<Item = Result<SnapshotPiece, Status>> {
+    let digest = backup.keys.as_ref().map(|_| Sha256::new());
+    futures::stream::unfold(Some((backup, 0_u64, digest)), |sending| async move {
+        let (mut backup, sent, mut digest) = sending?;
+        let last = match backup.pieces.recv().await {
+            Some(Ok(data)) => {
+                digest.iter_mut().for_each(|digest| digest.update(&data));
+                let sent = sent.saturating_add(data.len() as u64);
+                let piece = SnapshotPiece { data: data.to_vec(), ..SnapshotPiece::default() };
+                return Some((Ok(piece), Some((backup, sent, digest))));
             }
-            None => None,
-        }
+            Some(Err(error)) => Err(Problem::from(error)),
+            None if sent != backup.bytes => Err(Problem::internal(format!(
+                "the snapshot has {sent} bytes instead of {}: it is unusable",
+                backup.bytes
+            ))),
+            None => Ok(SnapshotPiece { data: Vec::new(), encrypted_sha256: digest?.finalize().to_vec() }),
+        };
+        Some((last.map_err(Status::from), None))
     })
-    .boxed()
 }

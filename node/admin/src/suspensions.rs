@@ -30,8 +30,10 @@ impl Suspensions for Admin {
         let view = self.read().await?;
         let (registry, now) = (&view.registry, now(&view, self.raft()));
         // Rules count the rejections on all routes, so their suspensions belong to no team.
-        let by_rule = registry.suspensions.iter().filter(|(_, one)| caller.team.is_none() && one.until > now);
-        let by_rule = by_rule.map(|(who, one)| Suspension {
+        let shadows = registry.shadow_suspensions.iter().map(|((_, who), one)| (who, one, true));
+        let by_rule = registry.suspensions.iter().map(|(who, one)| (who, one, false)).chain(shadows);
+        let by_rule = by_rule.filter(|(_, one, _)| caller.team.is_none() && one.until > now);
+        let by_rule = by_rule.map(|(who, one, shadow)| Suspension {
             id: one.id,
             kind: who.kind().to_owned(),
             caller: who.to_string(),
@@ -39,6 +41,7 @@ impl Suspensions for Admin {
             since_ms: one.since.0,
             until_ms: one.until.0,
             node: one.node,
+            shadow,
             ..Suspension::default()
         });
         let by_hand = registry.manual_suspensions.iter().filter(|(_, one)| one.until > now);

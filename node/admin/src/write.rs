@@ -1,8 +1,10 @@
 //! Performs writes: the client's request id, precondition and fence, and the result that the client gets.
 
 mod progress;
+mod revision;
 
 pub(super) use progress::WaitingWrites;
+pub use revision::WrittenRevision;
 
 use super::{Admin, CallingOperator, pasted};
 use machine::{Actor, Command, Outcome, ProposalRejection, RequestId, View, Wall, command::Precondition};
@@ -112,6 +114,8 @@ pub(super) struct CompletedWrite {
     cluster_name: String,
     /// The step of the date that was pending.
     pub step: Option<raft::DateStep>,
+    /// What the nodes could not carry out.
+    pub notices: Vec<String>,
 }
 
 impl CompletedWrite {
@@ -121,7 +125,7 @@ impl CompletedWrite {
             revision: self.revision,
             fence: self.fence.clone(),
             elapsed_ms: self.elapsed_ms,
-            notices: self.step.map(super::dates::notice).into_iter().collect(),
+            notices: self.step.map(super::dates::notice).into_iter().chain(self.notices.iter().cloned()).collect(),
             cluster_name: self.cluster_name.clone(),
         }
     }
@@ -166,6 +170,7 @@ impl Admin {
         caller.check_outcome(&self.raft().view().registry, &written.outcome)?;
         let revision = done(written.outcome.clone(), self.raft().time().wall)
             .map_err(|problem| self.with_name(problem, &written.outcome))?;
+        caller.written.set(revision);
         let after = self.raft().view();
         let name =
             |node| [&after, &before].iter().find_map(|view| Some(view.registry.members.get(node)?.name.to_string()));
@@ -183,6 +188,7 @@ impl Admin {
             elapsed_ms: written.elapsed_ms,
             cluster_name,
             step: self.raft().pending_date(),
+            notices: Vec::new(),
         })
     }
 

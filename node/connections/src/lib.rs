@@ -8,13 +8,14 @@
 use parking_lot::Mutex;
 use reasons::Reason;
 pub mod client_network;
+mod file_budget;
 mod id_map;
 
+pub use file_budget::{FileBudget, raise_file_limit};
 pub use id_map::{IdHasher, IdMap};
 
 use client_network::client_network;
 use metrics::{Counter, counter};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::{
     cmp::Reverse,
     collections::HashMap,
@@ -37,15 +38,6 @@ const SHARDS: usize = 16;
 /// Eviction closes 1/64 of the limit at a time. It has to scan all connections, so batching spreads that cost over the
 /// new connections that take the freed slots.
 const CLOSED_SHARE: usize = 64;
-
-/// Raises the open file limit to the system's hard limit. Every connection is a file descriptor, and many shells and
-/// containers start with 1,024. The listeners' limits should be reached before descriptors run out.
-pub fn raise_file_limit() {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
-        tracing::warn!(%error, "the open file limit could not be raised");
-    }
-}
 
 /// Identifies a client whose connections are counted together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,9 +8,9 @@ use prost::Message as _;
 use proto::admin::{
     Place, Problem, WriteOptions, audit_client::AuditClient, cluster_client::ClusterClient,
     consumers_client::ConsumersClient, history_client::HistoryClient, keys_client::KeysClient,
-    limits_client::LimitsClient, lists_client::ListsClient, operators_client::OperatorsClient,
-    requests_client::RequestsClient, resources_client::ResourcesClient, suspensions_client::SuspensionsClient,
-    traffic_client::TrafficClient, upstreams_client::UpstreamsClient,
+    limits_client::LimitsClient, listeners_client::ListenersClient, lists_client::ListsClient,
+    operators_client::OperatorsClient, requests_client::RequestsClient, resources_client::ResourcesClient,
+    suspensions_client::SuspensionsClient, traffic_client::TrafficClient, upstreams_client::UpstreamsClient,
 };
 use std::{
     convert::Infallible,
@@ -108,6 +108,7 @@ impl Api {
     clients! {
         audit: AuditClient, cluster: ClusterClient, keys: KeysClient, limits: LimitsClient, resources: ResourcesClient,
         history: HistoryClient, consumers: ConsumersClient, operators: OperatorsClient, traffic: TrafficClient,
+        listeners: ListenersClient,
         lists: ListsClient, requests: RequestsClient, suspensions: SuspensionsClient, upstreams: UpstreamsClient,
     }
 }

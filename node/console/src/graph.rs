@@ -1,11 +1,12 @@
 //! Graphs of request counts, rendered on the server as inline SVG. The numbers also appear as text, for readers who
-//! cannot see the graph.
+//! cannot see the graph. Each graph carries the text of its points, which the script shows under the pointer.
 
 use crate::{
     history::{PERCENTILES, Sample},
     html::{Html, html},
     report::LATENCY_BOUNDS,
 };
+use jiff::Timestamp;
 use std::{collections::VecDeque, fmt::Write as _};
 
 const WIDTH: u64 = 600;
@@ -44,6 +45,16 @@ struct RevisionMark {
     text: String,
 }
 
+/// The content of one graph.
+struct DrawnSeries {
+    lines: Html,
+    /// The text of each point.
+    values: Vec<String>,
+    peak: String,
+    /// The labels of the top and the middle.
+    scale: [String; 2],
+}
+
 impl GraphAxis {
     /// `ticks` are the sampled intervals, each with whether every node is counted in it. `None` if there are none.
     /// The last one was sampled at `end_ms`.
@@ -73,6 +84,34 @@ impl GraphAxis {
         !self.gaps.is_empty()
     }
 
+    /// For the script: `TICK X TIME` of each point, separated by `|`.
+    pub(crate) fn times(&self) -> String {
+        let format = if self.has_seconds() { "%H:%M:%S" } else { "%b %-d, %H:%M" };
+        let point = |tick: &u64| {
+            let at_ms = self.end_ms.saturating_sub(self.last.saturating_sub(*tick) * self.interval_ms);
+            let incomplete = if self.gaps.binary_search(tick).is_ok() { ", incomplete" } else { "" };
+            format!("{tick} {} {} UTC{incomplete}", self.x(*tick), clock(at_ms, format))
+        };
+        self.ticks.iter().map(point).collect::<Vec<_>>().join("|")
+    }
+
+    /// Whether times are shown to the second.
+    const fn has_seconds(&self) -> bool {
+        self.interval_ms < 60_000
+    }
+
+    /// The times at the left edge, in the middle and at the right edge.
+    fn clock_labels(&self) -> Html {
+        let span_ms = self.span * self.interval_ms;
+        let format = match span_ms {
+            _ if self.has_seconds() => "%H:%M:%S",
+            ..43_200_000 => "%H:%M",
+            _ => "%a %H:%M",
+        };
+        let [left, middle, right] = [span_ms, span_ms / 2, 0].map(|ms| clock(self.end_ms.saturating_sub(ms), format));
+        html!("<span>{}</span><span>{}</span><span>{} UTC</span>", left, middle, right)
+    }
+
     fn x(&self, tick: u64) -> u64 {
         WIDTH - self.last.saturating_sub(tick).min(self.span) * WIDTH / self.span
     }
@@ -84,8 +123,9 @@ impl GraphAxis {
         self.ticks.iter().map(|tick| (self.x(*tick), at(tick))).collect()
     }
 
-    /// The figure around the drawn `lines`. `scale` labels the top and the middle of the graph.
-    fn figure(&self, kind: &str, caption: &Html, summary: &str, lines: &Html, peak: &str, scale: [String; 2]) -> Html {
+    /// The figure around what is drawn.
+    fn figure(&self, kind: &str, caption: &Html, summary: &str, drawn: DrawnSeries) -> Html {
+        let DrawnSeries { lines, values, peak, scale } = drawn;
         let step = WIDTH.div_ceil(self.span);
         let gaps: String = self.gaps.iter().map(|tick| format!("M{} 0h-{step}V96h{step}z", self.x(*tick))).collect();
         let span_s = self.span * self.interval_ms / 1_000;
@@ -93,23 +133,24 @@ impl GraphAxis {
         html!(
             "<figure class=\"graph {}\"><figcaption>{} <i>peak {}</i></figcaption>\
              <div class=\"scale\" aria-hidden=\"true\"><span>{}</span><span>{}</span><span>0</span></div>\
-             <svg class=\"plot\" role=\"img\" aria-label=\"{}, peak {} in the last {}\">\
+             <svg class=\"plot\" role=\"img\" tabindex=\"0\" data-values=\"{}\" aria-label=\"{}, peak {} in the last {}\">\
              <svg viewBox=\"0 0 600 96\" preserveAspectRatio=\"none\" width=\"100%\" height=\"100%\">\
-             <path class=\"gap\" d=\"{}\"/><path class=\"grid\" d=\"M0 1H600M0 48H600M0 95H600\"/>{}</svg>{}</svg>\
-             <div class=\"axis\" aria-hidden=\"true\"><span>{} ago</span><span>{} ago</span><span>now</span></div></figure>",
+             <path class=\"gap\" d=\"{}\"/><path class=\"grid\" d=\"M0 1H600M0 48H600M0 95H600\"/>{}</svg>{}\
+             <line class=\"cursor\" y2=\"100%\"/></svg><div class=\"reading\"></div>\
+             <div class=\"axis\" aria-hidden=\"true\">{}</div></figure>",
             kind,
             caption,
             peak,
             top,
             middle,
+            values.join("|"),
             summary,
             peak,
             since,
             gaps,
             lines,
             self.drawn_marks(),
-            since,
-            duration(span_s / 2)
+            self.clock_labels()
         )
     }
 
@@ -145,7 +186,13 @@ fn ceiling(peak: f32) -> f32 {
         .unwrap_or(power * 10.0)
 }
 
-/// Formats a time on the axis without rounding it: `30 s`, `7.5 min`, `12 h`.
+/// Formats milliseconds since 1970 in UTC, like all times of the console.
+pub(crate) fn clock(at_ms: u64, format: &str) -> String {
+    let time = i64::try_from(at_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or(Timestamp::MAX).strftime(format).to_string()
+}
+
+/// Formats the length of the axis without rounding it: `30 s`, `7.5 min`, `12 h`.
 fn duration(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds} s"),
@@ -173,7 +220,9 @@ pub(crate) fn rate_graph(
     let lines = html!("<path class=\"area\" d=\"{}V96H{}z\"/><path class=\"line\" d=\"{}\"/>", line, from, line);
     let caption = html!("<span>{}</span> <b>{}<small>/s</small></b>", title, now);
     let [peak, top, middle] = [peak, top, top / 2.0].map(|value| format!("{}/s", rate(value)));
-    axis.figure(kind, &caption, &format!("{title}: {now} a second now"), &lines, &peak, [top, middle])
+    let values = points.iter().map(|(_, value)| format!("{}/s", rate(*value))).collect();
+    let drawn = DrawnSeries { lines, values, peak, scale: [top, middle] };
+    axis.figure(kind, &caption, &format!("{title}: {now} a second now"), drawn)
 }
 
 /// A graph of the latency percentiles. Intervals without requests are left blank.
@@ -192,7 +241,15 @@ pub(crate) fn latency_graph(axis: &GraphAxis, samples: &VecDeque<Sample>) -> Htm
         let _ = write!(summary, " {name} {now}");
     }
     let labels = [scale, scale / 2.0].map(|seconds| latency(Some(f64::from(seconds))));
-    axis.figure("latency", &caption, &summary, &lines, &latency(peak.map(f64::from)), labels)
+    let value = |sample: &Sample| {
+        let each = PERCENTILES.iter().zip(sample.latency);
+        each.map(|((name, _), seconds)| format!("{name} {}", latency(Some(seconds.into()))))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    let values = points.iter().map(|(_, sample)| sample.map_or_else(|| "no requests".to_owned(), value)).collect();
+    let drawn = DrawnSeries { lines, values, peak: latency(peak.map(f64::from)), scale: labels };
+    axis.figure("latency", &caption, &summary, drawn)
 }
 
 /// An SVG path through the points, broken where a value is missing. `scale` is drawn at the top.
@@ -299,5 +356,18 @@ mod tests {
         let samples = [Sample { tick: 5, requests: 3.0, ..Sample::default() }].into();
         let drawn = rate_graph("Requests", "all", &axis, &samples, |sample| sample.requests).into_string();
         assert!(drawn.contains("Requests: 0 a second now, peak 3/s"), "{drawn}");
+    }
+
+    #[test]
+    fn each_point_has_its_clock_time_and_its_value() {
+        let axis = GraphAxis::new(&[(4, true), (5, false), (7, true)].into(), 5_000, 3_600_000).unwrap();
+        assert_eq!(axis.times(), "4 450 00:59:45 UTC|5 500 00:59:50 UTC, incomplete|7 600 01:00:00 UTC");
+        let samples = [Sample { tick: 5, latency: [0.002, 0.3, 8.0], ..Sample::default() }].into();
+        let drawn = latency_graph(&axis, &samples).into_string();
+        assert!(drawn.contains("\"no requests|p50 2 ms, p95 300 ms, p99 8 s|no requests\""), "{drawn}");
+        assert!(drawn.contains("<span>00:59:00</span><span>00:59:30</span><span>01:00:00 UTC</span>"), "{drawn}");
+        let day = GraphAxis::new(&[(0, true), (287, true)].into(), 300_000, 90_000_000).unwrap();
+        assert!(day.times().ends_with("|287 600 Jan 2, 01:00 UTC"), "{}", day.times());
+        assert!(day.clock_labels().into_string().starts_with("<span>Thu 01:00</span>"));
     }
 }

@@ -14,6 +14,7 @@ use crate::{
 };
 use coarse::CoarseSeries;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use proto::slowness::{self, SharedSlowness};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -24,7 +25,7 @@ use teams::{TeamHistories, TeamReports};
 /// The time between two samples.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// 15 minutes of samples.
-const SAMPLES_MAX: u64 = 180;
+pub(crate) const SAMPLES_MAX: u64 = 180;
 /// The samples in a minute.
 const MINUTE: u64 = 60 / INTERVAL.as_secs();
 /// Tables cover the current minute and this many before it.
@@ -65,7 +66,11 @@ pub(crate) struct TrafficSeries {
 
 /// The history, shared by the task that collects it and the pages.
 #[derive(Default)]
-pub(crate) struct History(Mutex<SampledTraffic>);
+pub(crate) struct History {
+    sampled: Mutex<SampledTraffic>,
+    /// What the nodes found slow at the last sample, of all teams.
+    slow: Mutex<Arc<[SharedSlowness]>>,
+}
 
 #[derive(Default)]
 struct SampledTraffic {
@@ -125,8 +130,11 @@ pub(crate) async fn keep(Console(console): Console) {
         let merge = move || {
             let merged = MergedReports::of(&reports);
             let of_teams = TeamReports::of(&reports, &console.host.route_teams());
+            let reported = reports.iter().filter_map(|node| Some((node.name.as_str(), node.report.as_ref().ok()?)));
+            let found = reported.flat_map(|(name, report)| report.slow.iter().map(move |found| (name, found)));
+            *console.history.slow.lock() = slowness::combine(found).into();
             let at_ms = console.host.here().now_ms;
-            let mut sampled = console.history.0.lock();
+            let mut sampled = console.history.sampled.lock();
             sampled.cluster.add(tick, reports, merged);
             sampled.teams.add(tick, of_teams);
             sampled.at_ms = at_ms;
@@ -138,15 +146,20 @@ pub(crate) async fn keep(Console(console): Console) {
 impl History {
     /// Locks the history of a team, or of the whole cluster.
     pub(crate) fn of(&self, team: Option<&str>) -> MappedMutexGuard<'_, ClusterTraffic> {
-        MutexGuard::map(self.0.lock(), |sampled| match team {
+        MutexGuard::map(self.sampled.lock(), |sampled| match team {
             Some(team) => sampled.teams.of(team),
             None => &mut sampled.cluster,
         })
     }
 
+    /// What is slow in the whole cluster. Pages read it through `pages::slow`, which confines a team.
+    pub(crate) fn slow(&self) -> Arc<[SharedSlowness]> {
+        Arc::clone(&self.slow.lock())
+    }
+
     /// The cluster's time at the last sample.
     pub(crate) fn sampled_ms(&self) -> u64 {
-        self.0.lock().at_ms
+        self.sampled.lock().at_ms
     }
 }
 

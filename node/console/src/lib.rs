@@ -32,10 +32,10 @@ mod sessions;
 
 use futures::future::BoxFuture;
 use history::History;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use recent::RecentResponses;
 use sessions::Sessions;
-use std::{collections::BTreeMap, convert::Infallible, fmt, sync::Arc, time::Duration, time::Instant};
+use std::{collections::BTreeMap, convert::Infallible, fmt, net::SocketAddr, sync::Arc, time::Duration, time::Instant};
 use tokio::{net::TcpListener, task::JoinHandle};
 use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
@@ -61,6 +61,29 @@ pub struct GatedServices {
 /// The credentials by which the gate authenticates an operator, captured when the operator requested the console.
 #[derive(Clone, Debug)]
 pub struct OperatorProof(pub http::Extensions);
+
+/// The sender of a request to the console. It is in the extensions of each call that the request causes.
+#[derive(Clone, Copy, Debug)]
+pub struct Browser {
+    /// The browser's address, which may differ from the one that asked for the sign-in code.
+    pub address: SocketAddr,
+    /// Whether the script of an open page sent the request, to keep the page current.
+    pub is_refresh: bool,
+}
+
+/// What a browser asks for, as the admin log tells it.
+#[derive(Clone, Copy, Debug)]
+pub enum BrowserAction<'a> {
+    /// To exchange a sign-in code for a session.
+    OpenSession,
+    /// To sign out.
+    CloseSession,
+    /// The page or form at this path.
+    Page(&'a str),
+}
+
+/// Ends the record of a browser's request with its status. If it is dropped instead, the request was abandoned.
+pub type EndOfRequest = Box<dyn FnOnce(StatusCode) + Send>;
 
 /// An operator, as the cluster knows it now.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,12 +154,16 @@ pub trait ConsoleHost: Send + Sync + 'static {
     /// # Errors
     /// The reason why the operator no longer has access.
     fn operator(&self, proof: &OperatorProof) -> Result<SignedInOperator, String>;
+    /// Begins the admin log's record of a request. Some pages show only what the console has cached, and call no service.
+    fn record(&self, action: BrowserAction<'_>, browser: Browser, proof: Option<&OperatorProof>) -> EndOfRequest;
     /// Asks every member for its requests since its cursor, which is found by the member's id.
     fn traffic(&self, cursors: BTreeMap<u64, ReportCursor>) -> BoxFuture<'_, Vec<NodeReport>>;
     /// Whether the route exists in the state that this node has applied.
     fn has_route(&self, route: &str) -> bool;
     /// The team of each route that has one, by the route's name. May block.
     fn route_teams(&self) -> BTreeMap<String, String>;
+    /// Whether the team owns the route and the upstream that the finding names.
+    fn concerns_team(&self, found: &proto::admin::Slowness, team: &str) -> bool;
     /// Whether the consumer was created without a resource file.
     fn is_sign_up(&self, consumer: &str) -> bool;
     /// The policies whose scope includes the route. May block.

@@ -13,6 +13,7 @@ mod history;
 mod issuers;
 mod keys;
 mod limits;
+mod listeners;
 mod operators;
 mod overview;
 mod owned;
@@ -21,6 +22,7 @@ mod requests;
 mod resource;
 mod route;
 mod routes;
+mod slow;
 mod support;
 mod suspensions;
 mod teams;
@@ -44,7 +46,7 @@ use std::sync::Arc;
 use support::{new_key, plan, sign_up};
 
 /// The pages about the whole cluster, which have nothing to show to an operator of a team.
-const CLUSTER_WIDE: [&str; 1] = ["/backups"];
+const CLUSTER_WIDE: [&str; 2] = ["/backups", "/listeners"];
 
 /// The context of one page request.
 pub(crate) struct Visit {
@@ -189,6 +191,12 @@ pub(crate) const PAGES: &[Page] = &[
         title: "Certificates",
         group: "Configuration",
         show: |visit| Box::pin(certificates::show(visit)),
+    },
+    Page {
+        path: "/listeners",
+        title: "Listeners",
+        group: "Configuration",
+        show: |visit| Box::pin(listeners::show(visit)),
     },
     Page { path: "/teams", title: "Teams", group: "Administration", show: |visit| Box::pin(teams::show(visit)) },
     Page {

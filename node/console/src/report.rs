@@ -62,6 +62,9 @@ pub struct TrafficReport {
     /// The node's gauges at the end of the span.
     #[prost(message, required, tag = "5")]
     pub gauges: NodeGauges,
+    /// The routes and targets that the node finds slower than usual.
+    #[prost(message, repeated, tag = "85")]
+    pub slow: Vec<proto::admin::Slowness>,
 }
 
 /// What only a node knows. Times are in milliseconds since 1970.

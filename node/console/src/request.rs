@@ -82,7 +82,7 @@ fn is_same_origin(headers: &HeaderMap, uri: &Uri, scheme: &str) -> bool {
     text(header::ORIGIN).is_some_and(is_own) && site.is_none_or(|site| site == b"same-origin")
 }
 
-fn session(headers: &HeaderMap, cookie: &str) -> Option<String> {
+pub(crate) fn session(headers: &HeaderMap, cookie: &str) -> Option<String> {
     headers
         .get_all(header::COOKIE)
         .iter()

@@ -2,18 +2,18 @@
 //! rendered.
 
 use crate::{
-    Console, ConsoleState,
+    Browser, BrowserAction, Console, ConsoleState,
     api::{Api, ApiFailure},
     layout,
     pages::{self, Visit},
-    request::{BadRequest, PageRequest},
+    request::{BadRequest, PageRequest, session},
     respond::{PageResponse, asset, page, see_other},
     sessions::SESSION_LIFE,
 };
 use connections::{
     ClientKey, ConnectionLimiter, ConnectionMeter, ConnectionPhase, ConnectionState, FIRST_BYTES_TIMEOUT,
 };
-use http::{Request, StatusCode};
+use http::{Method, Request, StatusCode};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
@@ -21,6 +21,7 @@ use rustls::ServerConfig;
 use std::{
     convert::Infallible,
     fmt, io,
+    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -41,6 +42,8 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Total timeout for a request, including its body and a write's fence.
 const REQUEST_TIMEOUT: Duration = crate::api::WRITE_TIMEOUT.saturating_add(Duration::from_secs(10));
+/// The header with which `console.js` marks its polling.
+const REFRESH: &str = "quorate-refresh";
 
 /// The console's TLS configuration. Clones share it, so certificates can be replaced at runtime.
 #[derive(Clone)]
@@ -67,7 +70,8 @@ impl fmt::Debug for ConsoleTls {
 
 /// Accepts connections until the task is aborted.
 pub(crate) async fn serve(listener: TcpListener, tls: Option<ConsoleTls>, console: Console) {
-    let limiter = ConnectionLimiter::new(CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX);
+    let limiter =
+        ConnectionLimiter::new(connections::FileBudget::current().fit(CONNECTIONS_MAX), CONNECTIONS_PER_ADDRESS_MAX);
     let meter = ConnectionMeter::new("console", reasons::Reason::Connections);
     // The cookie name includes the port: browsers do not separate cookies by port, and the nodes of `quorate dev` share
     // an address.
@@ -105,23 +109,25 @@ async fn serve_connection(
     origin: &ConsoleOrigin,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let Some(tls) = tls else { return speak(stream, state, console, origin).await };
+    let address = stream.peer_addr()?;
+    let Some(tls) = tls else { return speak(stream, address, state, console, origin).await };
     timeout(FIRST_BYTES_TIMEOUT, stream.readable()).await??;
     state.set(ConnectionPhase::Started);
     let config = Arc::clone(&tls.0.lock());
     let stream = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await??;
-    speak(stream, state, console, origin).await
+    speak(stream, address, state, console, origin).await
 }
 
 async fn speak(
     stream: impl AsyncRead + AsyncWrite + Unpin,
+    address: SocketAddr,
     state: &ConnectionState,
     console: &Console,
     origin: &ConsoleOrigin,
 ) -> io::Result<()> {
     let service = service_fn(|request: Request<Incoming>| async move {
         state.set(ConnectionPhase::Active);
-        let answered = timeout(REQUEST_TIMEOUT, answer(request, console, origin)).await;
+        let answered = timeout(REQUEST_TIMEOUT, answer_recorded(request, address, console, origin)).await;
         state.set(ConnectionPhase::Idle);
         Ok::<_, Infallible>(answered.unwrap_or_else(|_| {
             let late = ApiFailure::new(StatusCode::GATEWAY_TIMEOUT, "The request timed out", "The outcome is unknown.");
@@ -154,7 +160,38 @@ impl ConsoleOrigin {
     }
 }
 
-async fn answer(request: Request<Incoming>, Console(console): &Console, origin: &ConsoleOrigin) -> PageResponse {
+/// Responds, and tells the admin log. Assets are left out, and [`sign_in`] keeps its own record.
+async fn answer_recorded(
+    request: Request<Incoming>,
+    address: SocketAddr,
+    Console(console): &Console,
+    origin: &ConsoleOrigin,
+) -> PageResponse {
+    let is_post = request.method() == Method::POST;
+    let browser = Browser { address, is_refresh: !is_post && request.headers().contains_key(REFRESH) };
+    let action = match request.uri().path() {
+        "/sign-in" => None,
+        "/sign-out" if is_post => Some(BrowserAction::CloseSession),
+        path => asset(path, None).is_none().then_some(BrowserAction::Page(path)),
+    };
+    let end = action.map(|action| {
+        let token = session(request.headers(), &origin.cookie);
+        let proof = token.and_then(|token| console.sessions.proof(&token, Instant::now()));
+        console.host.record(action, browser, proof.as_ref())
+    });
+    let response = answer(request, browser, console, origin).await;
+    if let Some(end) = end {
+        end(response.status());
+    }
+    response
+}
+
+async fn answer(
+    request: Request<Incoming>,
+    browser: Browser,
+    console: &Arc<ConsoleState>,
+    origin: &ConsoleOrigin,
+) -> PageResponse {
     let is_known = |token: &str| console.sessions.proof(token, Instant::now()).is_some();
     let request = match PageRequest::read(request, origin.scheme, &origin.cookie, is_known).await {
         Ok(request) => request,
@@ -167,14 +204,14 @@ async fn answer(request: Request<Incoming>, Console(console): &Console, origin: 
         return asset;
     }
     if request.path == "/sign-in" {
-        return sign_in(console, &request, origin);
+        return sign_in(console, &request, browser, origin);
     }
     let Some(token) = &request.session else { return sign_in_page(console, StatusCode::UNAUTHORIZED, "") };
     if request.path == "/sign-out" && request.is_post {
         console.sessions.sign_out(token);
         return see_other("/sign-in", Some(&origin.set_cookie("", Duration::ZERO)));
     }
-    let Some(proof) = console.sessions.proof(token, Instant::now()) else {
+    let Some(mut proof) = console.sessions.proof(token, Instant::now()) else {
         return sign_in_page(console, StatusCode::UNAUTHORIZED, "You are signed out.");
     };
     let operator = match console.host.operator(&proof) {
@@ -185,6 +222,7 @@ async fn answer(request: Request<Incoming>, Console(console): &Console, origin: 
             return sign_in_page(console, StatusCode::UNAUTHORIZED, &format!("You are signed out: {why}."));
         }
     };
+    proof.0.insert(browser);
     let visit = Visit {
         console: Arc::clone(console),
         here: console.host.here(),
@@ -214,11 +252,15 @@ fn refused(bad: BadRequest) -> ApiFailure {
     }
 }
 
-fn sign_in(console: &ConsoleState, request: &PageRequest, origin: &ConsoleOrigin) -> PageResponse {
+fn sign_in(console: &ConsoleState, request: &PageRequest, browser: Browser, origin: &ConsoleOrigin) -> PageResponse {
     if !request.is_post {
         return sign_in_page(console, StatusCode::OK, "");
     }
-    match console.sessions.sign_in(request.fields.get("code"), Instant::now()) {
+    let token = console.sessions.sign_in(request.fields.get("code"), Instant::now());
+    let proof = token.as_ref().and_then(|token| console.sessions.proof(token, Instant::now()));
+    let end = console.host.record(BrowserAction::OpenSession, browser, proof.as_ref());
+    end(if token.is_some() { StatusCode::OK } else { StatusCode::UNAUTHORIZED });
+    match token {
         Some(token) => see_other("/", Some(&origin.set_cookie(&token, SESSION_LIFE))),
         None => sign_in_page(
             console,

@@ -16,6 +16,7 @@ pub(crate) mod record;
 pub(crate) mod shed;
 pub(crate) mod standing;
 pub(crate) mod suspension;
+pub(crate) mod timing;
 pub(crate) mod trace_notes;
 
 use crate::state::worker::Worker;

@@ -1,11 +1,11 @@
 //! Everything on the way to an upstream: pools, balancing, health, retries, and HTTP/1 and HTTP/2. It does not know
 //! workers or the stages of a request: `action/proxy.rs` drives it.
 
-pub(crate) mod addresses;
 pub(crate) mod balance;
 pub(crate) mod body;
 pub(crate) mod buffer;
 pub(crate) mod connect;
+pub(crate) mod connect_cause;
 pub(crate) mod credential;
 pub(crate) mod deadline;
 pub(crate) mod discovery;
@@ -91,9 +91,10 @@ pub(crate) fn wait_for_answer(
     upload: Option<&Upload>,
     timeout: Duration,
 ) -> impl Future<Output = Result<Response<FieldLines>, SendFailure>> {
-    let mut seen = 0;
+    let (mut seen, mut waiting) = (0, UnansweredRequest(Some(pooled)));
     std::future::poll_fn(move |cx| {
-        if let Poll::Ready(answered) = pooled.poll_answer(cx) {
+        if let Some(Poll::Ready(answered)) = waiting.connection().map(|pooled| pooled.poll_answer(cx)) {
+            waiting.0 = None;
             return Poll::Ready(answered);
         }
         while watch.poll(cx).is_ready() {
@@ -108,4 +109,24 @@ pub(crate) fn wait_for_answer(
         }
         Poll::Pending
     })
+}
+
+/// The connection of a request, until it has a response or an error. Many clients give up before the response timeout, so
+/// a silent connection must also be noticed when the wait is dropped.
+struct UnansweredRequest<'c>(Option<&'c mut PooledConnection>);
+
+impl UnansweredRequest<'_> {
+    #[inline]
+    fn connection(&mut self) -> Option<&mut PooledConnection> {
+        self.0.as_deref_mut()
+    }
+}
+
+impl Drop for UnansweredRequest<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(pooled) = &self.0 {
+            pooled.abandon();
+        }
+    }
 }

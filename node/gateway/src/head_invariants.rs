@@ -28,7 +28,9 @@ fn head(bytes: &[u8]) -> Option<http::request::Parts> {
 /// Checks the invariants of the parsed request target.
 pub fn asked(bytes: &[u8]) {
     let Some(parts) = head(bytes) else { return };
-    let Ok(asked) = target::read(&parts, FieldsSeen::of(&parts.headers), ClientCaps::default().head_limits()) else {
+    let Ok(asked) =
+        target::read(&Default::default(), &parts, FieldsSeen::of(&parts.headers), ClientCaps::DEFAULT.head_limits())
+    else {
         return;
     };
     assert!(

@@ -23,16 +23,24 @@ mod state;
 mod tls;
 
 pub use client::key_use::KeyUseReport;
-pub use forward::{UpstreamLoad, health::TargetStatus};
-pub use io::secret::SecretSource;
+pub use forward::{UpstreamLoad, connect_cause::ConnectCause, health::TargetStatus};
+pub use io::process_memory::memory_default;
+pub use io::{
+    output::{LogDisk, LogFlush, LogOutput, LogProgress},
+    secret::SecretSource,
+};
 pub use options::{
-    AccessLogTarget, ClientCaps, DecisionOptions, GatewayClock, GatewayOptions, GatewayStartError, TokenIntrospector,
+    AccessLogTarget, ClientCaps, DecisionOptions, GatewayClock, GatewayOptions, GatewayStartError, ListenerOptions,
+    TokenIntrospector,
+    log_fields::AccessLogFields,
+    log_writer::LogWriterOptions,
     traces::{RequestSpan, RequestTrace, SpanSide, SpanValue, TraceOptions},
 };
+pub use runtime::ports::PortStatus;
 pub use runtime::running::{FirewallStatus, GatewayHandle, Status, start};
 pub use state::{
     cache::invalidations::OutdatedUrl,
     failures::{FailureClue, FailureFilter, FailureReport, LimitRejection, RequestFailure, erased_consumer},
-    overload::memory_default,
+    latency::{Latency, LatencyOutcome, LatencyReading, LatencySample, SLOW_MIN_US},
     splits::SplitStatus,
 };

@@ -20,10 +20,11 @@ use crate::{
     io::{
         client_socket::{ClientListener, ClientSocket},
         coalesced_writer::CoalescedWriter,
+        silence,
     },
     options::GatewayStartError,
     request::connection::{self, Protocol},
-    state::{challenges, worker::Worker},
+    state::{challenges, listener::NamedListener, worker::Worker},
     tls::{self, WorkerTls},
 };
 use admission::{AdmittedConnection, ConnectionAdmission};
@@ -38,7 +39,7 @@ use rustls::{ServerConfig, server::Acceptor};
 use socket2::SockFilter;
 use socket2::{Domain, Socket, Type};
 use std::{fmt, io, net::SocketAddr, sync::Arc, time::Duration};
-use tokio::{io::AsyncWriteExt, time::timeout};
+use tokio::{io::AsyncWriteExt, sync::watch::Receiver, time::timeout};
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
 
 /// Connections that wait to be accepted.
@@ -86,22 +87,27 @@ pub(crate) fn open(
     workers: usize,
 ) -> Result<(SocketAddr, Vec<std::net::TcpListener>), GatewayStartError> {
     let failed = |source| GatewayStartError::Listen { address, source };
-    if address.port() != 0 {
-        // The listeners of the workers share the port, so another program of the same user could share it too,
-        // unnoticed. Binding it once without sharing fails if it is in use.
-        socket(address, false).map_err(failed)?;
-    }
-    let first: std::net::TcpListener = socket(address, true).map_err(failed)?;
+    // The listeners of the workers share the port, so another program of the same user could share it too, unnoticed.
+    // Listening without sharing fails if it is in use, even for one of two nodes that open it at the same moment.
+    let first = socket(address, false).map_err(failed)?;
+    socket2::SockRef::from(&first).listen(BACKLOG).map_err(failed)?;
+    socket2::SockRef::from(&first).set_reuse_port(true).map_err(failed)?;
     let bound = first.local_addr().map_err(failed)?;
     let mut listeners = vec![first];
     for _ in 1..workers {
         listeners.push(socket(bound, true).map_err(failed)?);
     }
-    for listener in &listeners {
-        // Listen only after all binds succeeded: a listener that is never served would leave connections waiting.
+    for listener in listeners.iter().skip(1) {
         socket2::SockRef::from(listener).listen(BACKLOG).map_err(failed)?;
     }
     Ok((bound, listeners))
+}
+
+/// Makes the kernel end the connections of clients that have vanished. A response of small pieces never fills the send
+/// buffer, so `watch` does not see that. The kernel waits longer than `watch`, which counts the clients that it drops.
+pub(crate) fn end_vanished_clients(listener: &std::net::TcpListener, idle_timeout: Duration) {
+    let patience = idle_timeout.saturating_add(watch::interval(idle_timeout)).saturating_add(Duration::from_secs(1));
+    silence::end_after(&listener.into(), patience);
 }
 
 fn socket(address: SocketAddr, shares: bool) -> io::Result<std::net::TcpListener> {
@@ -133,6 +139,43 @@ pub(crate) async fn accept(worker: Arc<Worker>, listener: Listener) {
     tokio::select! {
         () = admission.admit_all(&listener) => {}
         () = worker.shared.draining.closing() => close(&admission, listener).await,
+    }
+}
+
+/// Like [`accept`], for a port of the resources. `holder` names the listener that has the port. It can change without
+/// closing the socket, and is `None` once no listener has the port.
+pub(crate) async fn accept_named(
+    worker: Arc<Worker>,
+    socket: std::net::TcpListener,
+    mut holder: Receiver<Option<Arc<NamedListener>>>,
+) {
+    let _accepting = ActiveListener(Arc::clone(&worker));
+    let listener = match ClientListener::new(socket) {
+        Ok(listener) => listener,
+        Err(error) => {
+            tracing::error!(%error, "cannot accept connections on a listener");
+            return;
+        }
+    };
+    loop {
+        let Some(named) = holder.borrow_and_update().clone() else { break };
+        let admission = Arc::new(ConnectionAdmission::of_named(Arc::clone(&worker), named));
+        tokio::select! {
+            biased;
+            changed = holder.changed() => {
+                if changed.is_ok() && holder.borrow().is_some() {
+                    continue;
+                }
+                // Closing would reset these, although their clients may have sent a request.
+                for (stream, peer) in (0..BACKLOG).map_while(|_| listener.accept_queued().ok()) {
+                    admission.admit(stream, peer);
+                }
+                break;
+            }
+            () = worker.shared.draining.closing() => {}
+            () = admission.admit_all(&listener) => {}
+        }
+        return close(&admission, listener).await;
     }
 }
 
@@ -208,7 +251,7 @@ async fn patiently<T>(
 ) -> Option<T> {
     tokio::select! {
         begun = timeout(patience, beginning) => begun.inspect_err(|_| connection::end_stalled(what)).ok(),
-        () = place.worker().shared.draining.last_call_over() => None,
+        () = place.draining().last_call_over() => None,
         () = place.state.ended() => None,
     }
 }

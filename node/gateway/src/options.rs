@@ -1,9 +1,11 @@
 //! The startup options of a node's data plane, and its startup errors.
 
+pub(crate) mod log_fields;
+pub(crate) mod log_writer;
 pub(crate) mod traces;
 
 use crate::{
-    io::secret::SecretSource,
+    io::{process_memory::memory_default, secret::SecretSource},
     tls::{CertificateError, Certificates},
 };
 use access::target::HeadLimits;
@@ -11,6 +13,8 @@ use allowances::{Allowances, Lease};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ipnet::IpNet;
+use log_fields::AccessLogFields;
+use log_writer::LogWriterOptions;
 use machine::At;
 use resources::compile::IntrospectionServer;
 use std::{
@@ -63,6 +67,8 @@ pub struct GatewayOptions {
     pub tls: Option<(SocketAddr, Certificates)>,
     /// The listener on which other proxies and applications ask for decisions.
     pub decisions: Option<DecisionOptions>,
+    /// Where the listeners of the resources are opened. With `None`, the node opens none.
+    pub listeners: Option<ListenerOptions>,
     /// Worker threads, each with its own runtime, listeners and upstream connections.
     pub workers: usize,
     /// How long the listeners will stay open after a drain begins.
@@ -77,12 +83,16 @@ pub struct GatewayOptions {
     pub names_node: bool,
     /// Whether upstreams may be link-local, or a cloud's metadata service.
     pub link_local_upstreams: bool,
-    /// The DNS servers that resolve upstream names. Empty to use the system's.
+    /// The DNS servers for the names of targets. Empty to use only the system's.
     pub dns_servers: Vec<SocketAddr>,
     /// The rules for routes with a firewall, or `None` if the node has none.
     pub firewall: Option<Arc<firewall::FirewallRules>>,
     /// The destination of the access log, which has one JSON line per request.
     pub access_log: AccessLogTarget,
+    /// The optional fields of its lines.
+    pub access_log_fields: AccessLogFields,
+    /// How its lines are written.
+    pub access_log_writer: LogWriterOptions,
     /// Which requests are traced, or `None` if tracing is off.
     pub traces: Option<TraceOptions>,
     /// Caps on the resources that clients may use.
@@ -101,6 +111,16 @@ pub struct GatewayOptions {
     pub secrets: Arc<dyn SecretSource>,
     /// How long a caller is observed before its unusual behaviour is reported.
     pub habits_after: Duration,
+}
+
+/// The options for the listeners of the resources.
+#[derive(Clone, Debug)]
+pub struct ListenerOptions {
+    /// The address on which their ports are bound.
+    pub address: IpAddr,
+    /// The ports of the node's settings, each with its setting. A listener that took one while it is closed would keep
+    /// the node from starting.
+    pub reserved: Vec<(&'static str, u16)>,
 }
 
 /// The options of the decisions listener.
@@ -132,7 +152,7 @@ pub enum AccessLogTarget {
 }
 
 /// Caps on the resources of this node that clients may use.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCaps {
     /// Maximum open client connections of the node. Idle ones are closed to admit new ones.
     pub connections_max: usize,
@@ -150,6 +170,8 @@ pub struct ClientCaps {
     pub lag_max: Duration,
     /// Memory that the node may use before it rejects requests and connections.
     pub memory_bytes_max: u64,
+    /// Whether that amount is the default, which follows the cgroup's limit while the node runs.
+    pub follows_memory_limit: bool,
     /// Maximum number of headers in one request.
     pub header_count_max: usize,
     /// Maximum bytes of the request line and headers of one request.
@@ -171,7 +193,44 @@ pub struct ClientCaps {
     pub streams_max: u32,
 }
 
+const CONNECTIONS_MAX: usize = 10_000;
+const REQUESTS_MAX: usize = 10_000;
+
 impl ClientCaps {
+    /// The defaults of a node's settings. [`Self::default`] adds the memory limit, which depends on the machine.
+    pub const DEFAULT: Self = Self {
+        connections_max: CONNECTIONS_MAX,
+        connections_per_address_max: Self::connections_per_address(CONNECTIONS_MAX),
+        handshakes_max: 1_000,
+        handshake_timeout: Duration::from_secs(10),
+        requests_max: REQUESTS_MAX,
+        requests_per_address_max: Self::requests_per_address(REQUESTS_MAX),
+        lag_max: Duration::from_secs(1),
+        memory_bytes_max: u64::MAX,
+        follows_memory_limit: false,
+        header_count_max: 100,
+        header_bytes_max: 64 * 1024,
+        header_read_timeout: Duration::from_secs(10),
+        idle_timeout: Duration::from_secs(75),
+        // Google Cloud's load balancers keep an idle connection for 600 s.
+        proxy_idle_timeout: Duration::from_secs(620),
+        body_rate_min: 100,
+        body_bytes_max: 64 * 1024 * 1024,
+        streams_max: 128,
+    };
+
+    /// One address's default share of the node's connections.
+    #[must_use]
+    pub const fn connections_per_address(connections_max: usize) -> usize {
+        connections_max.div_ceil(4)
+    }
+
+    /// One client's default share of the node's requests in flight.
+    #[must_use]
+    pub const fn requests_per_address(requests_max: usize) -> usize {
+        requests_max.div_ceil(10)
+    }
+
     /// The bounds on the head of a request.
     #[must_use]
     pub const fn head_limits(&self) -> HeadLimits {
@@ -181,24 +240,7 @@ impl ClientCaps {
 
 impl Default for ClientCaps {
     fn default() -> Self {
-        Self {
-            connections_max: 20_000,
-            connections_per_address_max: 20_000,
-            handshakes_max: 1_000,
-            handshake_timeout: Duration::from_secs(10),
-            requests_max: 10_000,
-            requests_per_address_max: 10_000,
-            lag_max: Duration::from_secs(1),
-            memory_bytes_max: u64::MAX,
-            header_count_max: 96,
-            header_bytes_max: 32 * 1024,
-            header_read_timeout: Duration::from_secs(10),
-            idle_timeout: Duration::from_secs(75),
-            proxy_idle_timeout: Duration::from_secs(620),
-            body_rate_min: 100,
-            body_bytes_max: 64 * 1024 * 1024,
-            streams_max: 128,
-        }
+        Self { memory_bytes_max: memory_default(), follows_memory_limit: true, ..Self::DEFAULT }
     }
 }
 

@@ -9,6 +9,7 @@ mod loops;
 mod mcp;
 mod outgoing;
 mod question;
+mod required_log;
 pub(crate) mod response;
 pub(crate) mod screen;
 mod unread;
@@ -46,10 +47,18 @@ pub(crate) async fn handle(
     body: ClientBody,
 ) -> Response<ResponseBody> {
     let mut incoming = Some(body);
-    if context.connection.is_for_decisions
-        && let Err(rejection) = question::read(&mut context, parts, &mut incoming).await
-    {
-        return question::refuse(context, parts, incoming, rejection);
+    if context.connection.reads_head_first {
+        let read = match context.connection.is_for_decisions {
+            true => question::read(&mut context, parts, &mut incoming).await,
+            false => Ok(()),
+        };
+        crate::request::log_fields::note(&mut context, parts);
+        if context.connection.is_for_decisions {
+            context.record.timing.restart(&context.connection.worker);
+        }
+        if let Err(rejection) = read {
+            return question::refuse(context, parts, incoming, rejection);
+        }
     }
     headers::join_cookies(&mut parts.headers);
     if !context.record.has_lease {
@@ -58,9 +67,11 @@ pub(crate) async fn handle(
         Box::pin(isolation::wait_for_lease(&connection.worker, facts, record, &parts.headers)).await;
     }
     let passed = clearance::noting_waits(pin!(pass(&mut context, parts, &mut incoming))).await;
+    context.record.stop_timing(&context.connection.worker, context.upload.as_deref());
     let mut response = match passed {
         Ok(response) => {
             context.record.settle_quotas(&context.connection.worker, None);
+            response::count_failure(&context, &response);
             response
         }
         Err(rejection) => {
@@ -117,6 +128,9 @@ async fn pass(
             AdmitResult::Passed(read, passed) => (read, passed),
             AdmitResult::Refused(response) => return Ok(*response),
         };
+    if routed.pool.is_none() && routed.access.route.requires_log {
+        Box::pin(required_log::write(context, &connection.worker, &routed, &parts.headers)).await?;
+    }
     if let Some(question) = context.facts.asked.filter(|_| routed.pool.is_none()) {
         outgoing::clean_for_decision(context, &routed, parts);
         return decision::answer(context, question, &routed, &parts.headers).map(response::of_route);
@@ -126,7 +140,9 @@ async fn pass(
     let affinity = routed.affinity(context, pool, &parts.headers);
     let mut body =
         read.unwrap_or_else(|| upload(context, incoming.take(), routed.bytes_max, routed.access.guard.as_ref()));
-    if routed.access.state.filters.inspects() {
+    if routed.access.route.requires_log {
+        Box::pin(required_log::filter_and_write(context, &connection.worker, &routed, parts, &mut body)).await?;
+    } else if routed.access.state.filters.inspects() {
         // Boxed so that the future stays small on routes without inspection.
         Box::pin(routed.filter(context, parts, &mut body)).await?;
     }
@@ -146,6 +162,9 @@ fn check_head(
     }
     routed.check_length(&parts.headers, incoming)?;
     routed.check_throttle(context, &parts.method)?;
+    if routed.access.route.requires_log {
+        required_log::check(context)?;
+    }
     header_rules::prepare_response(context, routed, &parts.headers)
 }
 

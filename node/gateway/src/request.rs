@@ -7,6 +7,7 @@ mod failure;
 pub(crate) mod filtered_body;
 pub(crate) mod grpc;
 pub(crate) mod interrupted;
+pub(crate) mod log_fields;
 pub(crate) mod log_line;
 pub(crate) mod record;
 pub(crate) mod response_body;

@@ -4,6 +4,7 @@ mod health_checks;
 mod issuer_secrets;
 pub(crate) mod maintenance;
 mod name_lookups;
+pub(crate) mod ports;
 pub(crate) mod running;
 #[cfg(target_os = "linux")]
 mod time_slice;

@@ -79,9 +79,7 @@ impl WorkerTls {
         };
         let authorities = clients.map_or(&[][..], |clients| clients.authorities.as_slice());
         let constrained = ConstrainedAuthorities::new(authorities);
-        let tls = Self { config: Arc::new(config), chosen, clients: clients.cloned(), constrained };
-        tls.measure(before);
-        Ok(tls)
+        Ok(Self { config: Arc::new(config), chosen, clients: clients.cloned(), constrained })
     }
 
     /// Whether this configuration presents these certificates.
@@ -117,21 +115,22 @@ impl WorkerTls {
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         self.chosen.expiries()
     }
+}
 
-    fn measure(&self, before: Option<&Self>) {
-        let expiry = |certificate: String| gauge!(metric_names::GATEWAY_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS, "certificate" => certificate);
-        // A removed certificate must not raise an expiry alert: set its gauge to infinity.
-        for gone in before.iter().flat_map(|before| before.expiries()) {
-            expiry(gone.certificate).set(f64::INFINITY);
-        }
-        // Among certificates with the same first name, the one presented comes first. Iterate in reverse so that its
-        // value wins.
-        for one in self.expiries().into_iter().rev() {
-            let seconds = u32::try_from(one.not_after_ms / 1000).unwrap_or(u32::MAX);
-            gauge!(metric_names::GATEWAY_CERTIFICATE_LIFETIME_SECONDS, "certificate" => one.certificate.clone())
-                .set(u32::try_from(one.lifetime_ms / 1000).unwrap_or(u32::MAX));
-            expiry(one.certificate).set(seconds);
-        }
+/// Exports when the certificates expire. `before` are those of the previous export.
+fn measure(before: &[Expiry], now: &[Expiry]) {
+    let expiry = |certificate: String| gauge!(metric_names::GATEWAY_CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS, "certificate" => certificate);
+    // A removed certificate must not raise an expiry alert: set its gauge to infinity.
+    for gone in before {
+        expiry(gone.certificate.clone()).set(f64::INFINITY);
+    }
+    // Among certificates with the same first name, the one that counts comes first. Iterate in reverse so that its
+    // value wins.
+    for one in now.iter().rev() {
+        let seconds = u32::try_from(one.not_after_ms / 1000).unwrap_or(u32::MAX);
+        gauge!(metric_names::GATEWAY_CERTIFICATE_LIFETIME_SECONDS, "certificate" => one.certificate.clone())
+            .set(u32::try_from(one.lifetime_ms / 1000).unwrap_or(u32::MAX));
+        expiry(one.certificate.clone()).set(seconds);
     }
 }
 

@@ -15,6 +15,8 @@ pub struct AcmeDraft {
     /// `None` means Let's Encrypt.
     pub directory: Option<String>,
     pub terms_agreed: bool,
+    /// The listeners that present the certificates. Empty means the node's HTTPS port.
+    pub listeners: Vec<String>,
 }
 
 impl AcmeDraft {
@@ -52,7 +54,9 @@ impl AcmeDraft {
             if draft.budget.is_spent() {
                 return;
             }
-            draft.shared(Section::Certificates, domain, json!({ "acme": Value::Object(acme) }), Vec::new());
+            let fields = [("acme", Value::Object(acme))].into_iter();
+            let listeners = (!self.listeners.is_empty()).then(|| ("listeners", json!(self.listeners)));
+            draft.shared(Section::Certificates, domain, fields.chain(listeners).collect(), Vec::new());
             let message = "applying this file orders ACME certificates, from Let's Encrypt unless `directory` is set: \
                            their hosts must reach the gateway on port 80 (docs/certificates.md)";
             say(draft, RemarkKind::Changed, message);

@@ -1,7 +1,7 @@
 //! What the operator tells an import because the configuration does not say it.
 
 use crate::{
-    ImportSource::{Apisix, Htpasswd, Kong, Nginx, Openapi, Traefik},
+    ImportSource::{Apisix, GatewayApi, Htpasswd, Kong, Nginx, Openapi, Traefik},
     draft::Draft,
     remark::RemarkKind,
 };
@@ -28,7 +28,7 @@ pub struct ImportChoices {
     /// Kong, Traefik: accept the ACME CA's terms of service, and import ACME settings as `certificates`.
     #[arg(long)]
     pub acme_terms_agreed: bool,
-    /// New folder for JWT secrets, passwords and secret headers, with scripts that store them in the cluster. Only its
+    /// New folder for JWT secrets, passwords, secret headers and TLS keys, with scripts that store them in the cluster. Only its
     /// owner can read it.
     #[arg(long, value_name = "FOLDER")]
     pub secrets: Option<std::path::PathBuf>,
@@ -39,7 +39,7 @@ pub struct ImportChoices {
     /// htpasswd: role that the file's users get. [default: users]
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub role: Option<String>,
-    /// All but OpenAPI: name consumers after their key or role, roles after their password file's path, and the secrets
+    /// All but OpenAPI and Gateway API: name consumers after their key or role, roles after their password file's path, and the secrets
     /// of headers after their value. Use it if the cluster gets several imports.
     #[arg(long)]
     pub unique_names: bool,
@@ -86,7 +86,7 @@ impl ImportChoices {
             ("--bearer-keys", *bearer_keys, &[Openapi]),
             ("--default-auth", default_auth.is_some(), &[Openapi]),
             ("--acme-terms-agreed", *acme_terms_agreed, &[Kong, Traefik]),
-            ("--secrets", secrets.is_some(), &[Kong, Apisix, Nginx, Traefik]),
+            ("--secrets", secrets.is_some(), &[Kong, Apisix, Nginx, Traefik, GatewayApi]),
             ("--role", role.is_some(), &[Htpasswd]),
             ("--unique-names", *unique_names, &[Kong, Apisix, Nginx, Traefik, Htpasswd]),
             ("--site", site.is_some(), &[Kong, Apisix, Nginx, Traefik]),

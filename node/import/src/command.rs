@@ -67,7 +67,9 @@ pub enum ImportError {
     #[error("{0}: {1}")]
     File(PathBuf, io::Error),
     /// A variable named by `--env` has no usable value.
-    #[error("--env {0}: the variable is not set, or is not one line of text: export it and import again")]
+    #[error(
+        "--env {0}: the variable is not set, or is neither one line of text nor a PEM key: export it and import again"
+    )]
     Variable(String),
     /// The configuration cannot be parsed.
     #[error("{}", listed(.0))]
@@ -127,7 +129,7 @@ pub fn run(options: &ImportOptions) -> Result<String, ImportError> {
 /// Reads the named environment variables. A line break in a value would move the line numbers of remarks.
 fn environment(names: &[String]) -> Result<BTreeMap<String, String>, ImportError> {
     let entry = |name: &String| {
-        let value = std::env::var(name).ok().filter(|value| !value.contains(['\n', '\r']));
+        let value = std::env::var(name).ok().and_then(variables::pem::folded);
         // `--env NAME=VALUE` is a likely mistake, and the value may be a secret.
         let shown = || ImportError::Variable(remark::plain(name.split('=').next().unwrap_or_default()));
         Ok((name.clone(), value.ok_or_else(shown)?))

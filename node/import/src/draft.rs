@@ -168,6 +168,7 @@ struct PathClaim {
 /// A section of the file, in the order in which it is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Section {
+    Listeners,
     Upstreams,
     Certificates,
     Issuers,
@@ -188,6 +189,7 @@ pub struct KeyRow {
 impl Section {
     pub const fn as_str(self) -> &'static str {
         match self {
+            Self::Listeners => "listeners",
             Self::Upstreams => "upstreams",
             Self::Certificates => "certificates",
             Self::Issuers => "issuers",
@@ -408,6 +410,15 @@ impl Draft {
             self.limit_headers.insert(name.clone(), header_keys::counted_by(&fields));
         }
         self.entries.entry(section).or_default().push(DraftEntry { name, body: DraftBody::Fields(fields), remarks });
+    }
+
+    /// Adds a listener, and returns its name.
+    pub fn put_listener(&mut self, wanted: &str, port: u16, has_tls: bool, remark: Remark) -> String {
+        // That name stands for the ports of the node's settings.
+        let name = self.name(Section::Listeners, if valid_name(wanted) == "default" { "default-2" } else { wanted });
+        let fields = if has_tls { json!({ "port": port, "tls": true }) } else { json!({ "port": port }) };
+        self.put(Section::Listeners, name.clone(), fields, vec![remark]);
+        name
     }
 
     /// Records why a resource is omitted, in the section where it would have been.

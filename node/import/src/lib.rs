@@ -18,6 +18,7 @@ pub mod command;
 mod cors;
 mod credentials;
 mod draft;
+mod gateway_api;
 mod header;
 mod htpasswd;
 mod kong;
@@ -69,6 +70,8 @@ pub enum ImportSource {
     Openapi,
     /// nginx or Apache password file. Its users become consumers and get new passwords.
     Htpasswd,
+    /// Kubernetes manifests: Gateways, their routes, and the Services and Secrets that they name.
+    GatewayApi,
 }
 
 impl fmt::Display for ImportSource {
@@ -80,6 +83,7 @@ impl fmt::Display for ImportSource {
             Self::Traefik => "Traefik",
             Self::Openapi => "OpenAPI",
             Self::Htpasswd => "htpasswd",
+            Self::GatewayApi => "Gateway API",
         })
     }
 }
@@ -148,8 +152,8 @@ pub fn translate_with(
     draft.choices = choices.clone();
     let budget = std::rc::Rc::clone(&draft.budget);
     budget.add_input(text.len());
-    // An OpenAPI document and a password file are read as they are.
-    let cleaned = (!matches!(source, ImportSource::Openapi | ImportSource::Htpasswd))
+    // An OpenAPI document, a password file and manifests are read as they are.
+    let cleaned = (!matches!(source, ImportSource::Openapi | ImportSource::Htpasswd | ImportSource::GatewayApi))
         .then(|| variables::without_secret_defaults(text));
     let text = cleaned.as_deref().unwrap_or(text);
     let included_cleaned = |pattern: &str| {
@@ -163,6 +167,10 @@ pub fn translate_with(
         ImportSource::Traefik => traefik::read(&mut draft, text),
         ImportSource::Openapi => openapi::read(&mut draft, text, included),
         ImportSource::Htpasswd => htpasswd::read(&mut draft, text),
+        ImportSource::GatewayApi => {
+            choices.report_unused(&mut draft);
+            return gateway_api::translate(draft, text).map_err(|errors| with_lookalike(errors, source, text));
+        }
     };
     let read = read.map_err(|errors| with_lookalike(errors, source, text));
     choices.report_unused(&mut draft);

@@ -144,7 +144,9 @@ impl<'a> Lookup<'a> {
     /// A string, number or boolean, as text.
     pub fn text(self) -> Option<String> {
         match self.value()? {
-            Value::Text(text) | Value::Number(text) => self.spend(1, text.len()).then(|| text.clone()),
+            Value::Text(text) | Value::Number(text) => {
+                self.spend(1, text.len()).then(|| crate::variables::pem::unfolded(text))
+            }
             Value::Integer(number) => Some(number.to_string()),
             Value::Bool(truth) => Some(truth.to_string()),
             Value::Null | Value::List(_) | Value::Map(_) => {

@@ -52,6 +52,8 @@ pub struct OrderedRoutes {
     actions: Vec<OrderedAction>,
     /// A remark is written above the first route that has it.
     written: BTreeSet<Remark>,
+    /// The listener for which [`Self::write`] writes. `None` means the ports of the node's settings.
+    pub listener: Option<String>,
 }
 
 #[derive(Debug)]
@@ -250,6 +252,7 @@ impl OrderedRoutes {
         };
         action.is_used = true;
         let mut route = RouteDraft {
+            listener: self.listener.clone(),
             hosts: hosts.to_vec(),
             methods: key.methods.0,
             conditions: key.conditions,

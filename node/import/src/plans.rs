@@ -156,6 +156,9 @@ pub fn apply(
             route.errors.append(&mut probe.errors);
         }
         route.rejections.append(&mut probe.rejections);
+        if !route.response_headers.has("RateLimit") {
+            route.limit_headers = route.limit_headers.or(probe.limit_headers);
+        }
         if probe.response_headers.has("RateLimit") && !route.response_headers.has("RateLimit") {
             let text =
                 "the limit of a consumer or group cannot hide headers, so its callers see the `RateLimit` headers";

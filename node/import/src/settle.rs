@@ -268,7 +268,7 @@ impl LineCounter {
 }
 
 /// Writes a comment, wrapped over as many lines as needed.
-fn comment(out: &mut String, indent: &str, text: &str) {
+pub fn comment(out: &mut String, indent: &str, text: &str) {
     let mut line = format!("{indent}#");
     for word in units::text::escaped(text).split_whitespace() {
         if line.chars().count() + 1 + word.chars().count() > WIDTH && line.len() > indent.len() + 1 {

@@ -2,6 +2,7 @@
 //! in the order of their priorities. Like Traefik, the importer ignores the case of field names.
 
 mod basic_auth;
+mod entry_points;
 mod headers;
 mod middleware;
 mod options;
@@ -18,6 +19,7 @@ use crate::{
     ordered::{self, OrderedRoutes, OrderedRule, RequestSet},
     remark::RemarkKind,
 };
+use entry_points::EntryListeners;
 use resources::{
     Diagnostic,
     tree::{self, YamlNode},
@@ -35,8 +37,9 @@ const WEB_SECURE: [&str; 4] = ["websecure", "https", "web-secure", "web_secure"]
 /// The routes so far.
 struct RouterRules {
     routes: OrderedRoutes,
-    /// The rule that Traefik tried last comes first.
-    reversed: Vec<OrderedRule>,
+    listeners: EntryListeners,
+    /// The rules of each listener. The rule that Traefik tried last comes first.
+    reversed: BTreeMap<Option<String>, Vec<OrderedRule>>,
     /// Whether any router serves HTTPS. If none does, a proxy before Traefik may have, so routes match both schemes.
     has_tls: bool,
     /// Whether an entry point itself has TLS. A router that names no entry points then serves HTTPS too.
@@ -82,16 +85,18 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     options::check(draft, "http", http, options::HTTP, RemarkKind::Missing);
     report_tls_options(draft, root);
     let mut routers: Vec<_> = http.any_case("routers").entries().collect();
+    let listeners = EntryListeners::put(draft, &routers);
     // Traefik leaves the order of equal priorities open. The router with middlewares may be the protected one.
     routers.sort_by_cached_key(|(_, router)| {
-        (is_private(*router), Reverse(priority(*router)), middleware::names(*router).is_empty())
+        (listeners.exposes(*router), Reverse(priority(*router)), middleware::names(*router).is_empty())
     });
     let has_tls = routers.iter().any(|(_, router)| is_secure(*router));
     let has_secure_entry =
         routers.iter().any(|(_, router)| names_secure_entry(*router) && !router.any_case("tls").is_set());
     let mut rules = RouterRules {
         routes: OrderedRoutes::default(),
-        reversed: Vec::new(),
+        listeners,
+        reversed: BTreeMap::new(),
         has_tls,
         has_secure_entry,
         for_named_hosts: BTreeMap::new(),
@@ -100,8 +105,11 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         read_router(draft, root, name, router, &mut rules);
     }
     draft.report_unreadable();
-    let ordered = rules.in_order(draft);
-    rules.routes.write(draft, &[], ordered);
+    for (listener, reversed) in std::mem::take(&mut rules.reversed) {
+        let ordered = rules.in_order(draft, &reversed);
+        rules.routes.listener = listener;
+        rules.routes.write(draft, &[], ordered);
+    }
     rules.routes.finish(draft);
     Ok(())
 }
@@ -119,11 +127,11 @@ impl RouterRules {
 
     /// The rules as Traefik tried them. A redirect to the request's own host needs `hosts`, so one for all hosts is
     /// repeated for each host that a router names.
-    fn in_order(&self, draft: &Draft) -> Vec<OrderedRule> {
-        let named = self.reversed.iter().map(|rule| &rule.requests.host).filter(|host| !host.is_empty());
+    fn in_order(&self, draft: &Draft, reversed: &[OrderedRule]) -> Vec<OrderedRule> {
+        let named = reversed.iter().map(|rule| &rule.requests.host).filter(|host| !host.is_empty());
         let hosts: BTreeSet<&String> = named.collect();
         let mut ordered = Vec::new();
-        for rule in self.reversed.iter().rev() {
+        for rule in reversed.iter().rev() {
             if let Some(&action) = self.for_named_hosts.get(&rule.action).filter(|_| rule.requests.host.is_empty()) {
                 for host in hosts.iter().take_while(|host| draft.budget.spend(1, host.len() + rule.requests.cost())) {
                     let mut requests = rule.requests.clone();
@@ -157,7 +165,8 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
         let message = format!("router {name}: left out, because Traefik does not serve a router without a `rule`");
         return draft.leave_out(Section::Routes, name, vec![draft.remark(RemarkKind::Changed, router.line(), message)]);
     }
-    let mut route = common_route(draft, root, name, router);
+    let listeners = rules.listeners.of(router);
+    let mut route = common_route(draft, root, name, router, rules.listeners.exposes(router));
     let middlewares = middleware::expanded(draft, http, router, &mut route);
     let text = router.any_case("rule").text().unwrap_or_default();
     draft.close_if_unreadable(&mut route);
@@ -187,7 +196,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
             format!("router {name}: {host} now matches every subdomain at any depth: list the names in `hosts`");
         route.remarks.push(draft.remark(RemarkKind::Exposed, router.line(), message));
     }
-    certificates(draft, router.any_case("tls"), &rule);
+    certificates(draft, router.any_case("tls"), &rule, &listeners);
     draft.close_if_unreadable(&mut route);
     let is_on_both = names_secure_entry(router) || (rules.has_secure_entry && entry_points(router).is_empty());
     let mut actions: BTreeMap<String, usize> = BTreeMap::new();
@@ -195,7 +204,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
         alternative.requests.scheme =
             if is_secure(router) { Some("https") } else { (rules.has_tls && !is_on_both).then_some("http") };
         let outcomes = middleware::apply_all(draft, &middlewares, alternative.requests.clone(), route.clone());
-        let lower = rules.reversed.len();
+        let mut own = Vec::new();
         for (requests, mut route) in outcomes.into_iter().rev() {
             if route.answer.is_none() {
                 service::apply(draft, http, router.any_case("service"), &mut route);
@@ -203,31 +212,47 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
             }
             let action =
                 *actions.entry(format!("{route:?}")).or_insert_with(|| rules.action(draft, route, &requests.host));
-            rules.reversed.push(OrderedRule { requests, action });
+            own.push(OrderedRule { requests, action });
         }
+        let mut holes = Vec::new();
         // The requests that a negation excludes go to the routers after this one, or to none.
         for hole in alternative.except.iter().filter_map(|except| alternative.requests.and(except, &draft.budget)) {
             let name = format!("{name}-not-found");
             let answer = ResponseDraft::fixed(404, None, String::new());
             let not_found = RouteDraft { name, line: router.line(), answer, ..RouteDraft::default() };
             let action = *actions.entry(String::new()).or_insert_with(|| rules.routes.action(draft, not_found, false));
-            let others = rules.reversed.iter().take(lower).take_while(|_| draft.budget.spend(1, 16));
-            let others = others
-                .filter_map(|one| Some(OrderedRule { requests: one.requests.and(&hole, &draft.budget)?, ..*one }));
-            let others: Vec<OrderedRule> = others.collect();
-            rules.reversed.push(OrderedRule { requests: hole, action });
-            rules.reversed.extend(others);
+            holes.push(OrderedRule { requests: hole, action });
+        }
+        let cost = own.iter().chain(&holes).map(|rule| rule.requests.cost()).sum();
+        if !draft.budget.spend(listeners.len().saturating_sub(1), cost) {
+            return;
+        }
+        for listener in &listeners {
+            put_before(draft, rules.reversed.entry(listener.clone()).or_default(), &own, &holes);
         }
     }
 }
 
+/// Puts rules before those of a listener. The requests of `holes` still go to the rules that are there, if one matches.
+fn put_before(draft: &Draft, reversed: &mut Vec<OrderedRule>, own: &[OrderedRule], holes: &[OrderedRule]) {
+    let lower = reversed.len();
+    reversed.extend_from_slice(own);
+    for hole in holes {
+        let others = reversed.iter().take(lower).take_while(|_| draft.budget.spend(1, 16));
+        let others = others
+            .filter_map(|one| Some(OrderedRule { requests: one.requests.and(&hole.requests, &draft.budget)?, ..*one }));
+        let others: Vec<OrderedRule> = others.collect();
+        reversed.push(hole.clone());
+        reversed.extend(others);
+    }
+}
+
 /// What all routes of a router have before its middlewares run.
-fn common_route(draft: &Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>) -> RouteDraft {
+fn common_route(draft: &Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>, is_exposed: bool) -> RouteDraft {
     let mut route = RouteDraft { name: name.to_owned(), line: router.line(), ..RouteDraft::default() };
     let mut say =
         |kind, line, message: &str| route.remarks.push(draft.remark(kind, line, format!("router {name}: {message}")));
-    let is_internal = router.any_case("service").text().is_some_and(|name| name.ends_with("@internal"));
-    if is_private(router) && !is_internal {
+    if is_exposed && !is_internal(router) {
         let entry_points = router.any_case("entryPoints");
         let message = format!(
             "it listened only on {}, but routes are served on all gateway ports: if that entry point was private, \
@@ -246,7 +271,7 @@ fn common_route(draft: &Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>)
     route
 }
 
-fn certificates(draft: &mut Draft, tls: Lookup<'_>, rule: &rule::RouterRule) {
+fn certificates(draft: &mut Draft, tls: Lookup<'_>, rule: &rule::RouterRule, listeners: &[Option<String>]) {
     if tls.any_case("certResolver").text().is_some_and(|name| !name.is_empty()) {
         let listed =
             tls.any_case("domains").maps().into_iter().flat_map(|one| ["main", "sans"].map(|key| one.any_case(key)));
@@ -255,7 +280,9 @@ fn certificates(draft: &mut Draft, tls: Lookup<'_>, rule: &rule::RouterRule) {
             domains
                 .extend(rule.alternatives.iter().map(|one| one.requests.host.clone()).filter(|host| !host.is_empty()));
         }
-        AcmeDraft { domains, ..AcmeDraft::default() }.apply(draft, tls.line());
+        let named = listeners.iter().map(|listener| listener.clone().unwrap_or_else(|| "default".to_owned()));
+        let listeners = named.take_while(|_| listeners != [None]).collect();
+        AcmeDraft { domains, listeners, ..AcmeDraft::default() }.apply(draft, tls.line());
     } else if tls.is_set() {
         let message = "the routes of a router with `tls` match only HTTPS: upload or order their certificates \
                        (docs/certificates.md)";
@@ -289,6 +316,11 @@ fn entry_points(router: Lookup<'_>) -> Vec<String> {
 fn is_private(router: Lookup<'_>) -> bool {
     let names = entry_points(router);
     !names.is_empty() && !names.iter().any(|name| WEB.contains(&name.as_str()) || WEB_SECURE.contains(&name.as_str()))
+}
+
+/// Whether the router leads to a service of Traefik's own, such as its dashboard.
+fn is_internal(router: Lookup<'_>) -> bool {
+    router.any_case("service").text().is_some_and(|name| name.ends_with("@internal"))
 }
 
 fn names_secure_entry(router: Lookup<'_>) -> bool {

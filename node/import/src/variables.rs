@@ -2,6 +2,7 @@
 //! variables that the operator names are read, so a configuration cannot copy others into the output.
 
 mod defaults;
+pub mod pem;
 mod template;
 
 pub use defaults::without_secret_defaults;

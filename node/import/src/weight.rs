@@ -1,7 +1,37 @@
-//! Scales target weights. Other gateways allow up to 65,535, Quorate up to 100.
+//! Writes the targets of an upstream, and scales their weights. Other gateways allow up to 65,535, Quorate up to 100.
+
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 
 /// The largest weight of a target.
 const WEIGHT_MAX: u64 = 100;
+
+/// A server of an upstream in the old gateway.
+pub struct WeightedServer {
+    pub url: String,
+    pub weight: u64,
+    /// Whether it got requests only while the others failed.
+    pub is_backup: bool,
+}
+
+/// The fields `targets` and `backup_targets`. Backups become targets if there are no others.
+pub fn target_fields(servers: &[WeightedServer]) -> Map<String, Value> {
+    let (mut backups, mut targets): (Vec<_>, Vec<_>) = servers.iter().partition(|server| server.is_backup);
+    if targets.is_empty() {
+        targets.append(&mut backups);
+    }
+    let urls: BTreeSet<&str> = targets.iter().map(|server| server.url.as_str()).collect();
+    backups.retain(|server| !urls.contains(server.url.as_str()));
+    let mut fields = Map::from_iter([("targets".to_owned(), listed(&targets))]);
+    fields.extend((!backups.is_empty()).then(|| ("backup_targets".to_owned(), listed(&backups))));
+    fields
+}
+
+fn listed(servers: &[&WeightedServer]) -> Value {
+    let weights = scaled(&servers.iter().map(|server| server.weight).collect::<Vec<_>>());
+    let each = servers.iter().map(|server| &server.url).zip(weights);
+    each.map(|(url, weight)| if weight == 1 { json!(url) } else { json!({ "url": url, "weight": weight }) }).collect()
+}
 
 /// Scales weights to integers from 1 to 100, keeping their proportions as closely as possible.
 pub fn scaled(weights: &[u64]) -> Vec<u64> {

@@ -289,7 +289,9 @@ fn response_headers_stay_on_rejections_where_they_were() {
         ),
         (apisix("response-rewrite: { headers: { set: { X-Frame-Options: DENY } } }", ""), "always"),
     ] {
-        assert_eq!(imported.whole().route()["headers"][reach]["set"]["X-Frame-Options"], "DENY");
+        let imported = imported.whole();
+        let rules = &imported.route()["headers"][reach];
+        assert_eq!(rules.get("append").unwrap_or(&rules["set"])["X-Frame-Options"], "DENY");
     }
     for imported in [
         kong("{ name: rate-limiting, config: { minute: 5, hide_client_headers: true } }", ""),

@@ -1,12 +1,14 @@
 //! Black-box tests of the importers.
 
 mod assignments;
+mod backups;
 mod callers;
 mod counters;
 mod defaults;
 mod error_pages;
 mod idioms;
 mod in_flight;
+mod listeners;
 mod ordered_rules;
 mod partial_matches;
 mod plugin_protection;

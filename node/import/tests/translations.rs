@@ -17,7 +17,8 @@ use std::{
 };
 
 /// Parts of the keys and passwords in these configurations.
-const SECRETS: [&str; 5] = ["must-not-leak", "stays-here", "another-secret", "c2hvcDpoaWRkZW4tc2VjcmV0", "H6uskkkW"];
+const SECRETS: [&str; 6] =
+    ["PRIVATE KEY", "must-not-leak", "stays-here", "another-secret", "c2hvcDpoaWRkZW4tc2VjcmV0", "H6uskkkW"];
 
 /// Imports a file as the command does, and returns the resource file, the remarks and the keys.
 fn imported(source: ImportSource, file: &Path) -> String {
@@ -91,7 +92,9 @@ fn the_documented_examples_match_the_output() {
         |text: &str| text.lines().map(|line| line.strip_prefix("    ").unwrap_or(line)).collect::<Vec<_>>().join("\n");
     // A longer file name makes comments wrap at other positions.
     let unbroken = |text: &str| text.replace("\n  #   ", " ");
-    for source in [ImportSource::Kong, ImportSource::Apisix, ImportSource::Nginx, ImportSource::Traefik] {
+    for source in
+        [ImportSource::Kong, ImportSource::Apisix, ImportSource::Nginx, ImportSource::Traefik, ImportSource::GatewayApi]
+    {
         let product = source.to_possible_value().unwrap().get_name().to_owned();
         let page = format!("../../docs/import-{product}.md");
         let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).unwrap();

@@ -34,6 +34,8 @@ metrics! {
             "Requests that got a response. `route` is empty if no route matched.";
         REQUEST_DURATION_SECONDS: "quorate_request_duration_seconds", ["route", "worker"],
             "Time from the first byte of the request to the last byte of the response headers.";
+        ROUTE_SLOW: "quorate_route_slow", ["route", "cause"],
+            "1 while the route is [much slower than usual](rules/operate.md#slow-routes-and-targets) on this node. `cause` is where the time goes: `upstream`, `limit` or `gateway`.";
         STAGE_DURATION_SECONDS: "quorate_stage_duration_seconds", ["stage", "worker"],
             "Time that a request spent in each stage of the gateway.";
         BODY_BYTES_TOTAL: "quorate_body_bytes_total", ["direction"],
@@ -59,7 +61,7 @@ metrics! {
         KEY_NOTICES_TOTAL: "quorate_key_notices_total", ["result"],
             "[Webhook](keys.md#expiry-notices) messages about expiring keys: `sent` or `failed`.";
         USAGE_NOTICES_TOTAL: "quorate_usage_notices_total", ["result"],
-            "Webhook messages about [thresholds of quotas](billing.md#notices): `sent` or `failed`.";
+            "Webhook messages about [thresholds of quotas](billing.md#notices) and [suspensions](suspensions.md#notices): `sent` or `failed`.";
         ISSUER_KEY_FETCHES_TOTAL: "quorate_issuer_key_fetches_total", ["issuer", "result"],
             "Fetches of an [issuer's keys](tokens.md#issuer-keys) by this node as leader: `done` or `failed`.";
         ISSUER_KEYS_FETCHED_TIMESTAMP_SECONDS: "quorate_issuer_keys_fetched_timestamp_seconds", ["issuer"],
@@ -82,12 +84,14 @@ metrics! {
             "Retried requests: an idle connection turned out to be closed, or a target did not respond ([retries](upstreams.md#ejection-and-retries)).";
         UPSTREAM_TARGETS: "quorate_upstream_targets", ["upstream", "state"],
             "Healthy (`well`) and ejected (`passed_over`) targets, as this node sees them.";
+        UPSTREAM_SLOW_TARGETS: "quorate_upstream_slow_targets", ["upstream"],
+            "Targets that are [much slower than usual](rules/operate.md#slow-routes-and-targets) on this node, for at least one route.";
         UPSTREAM_REQUESTS_MAX: "quorate_upstream_requests_max", ["upstream"],
             "Current cap on concurrent requests to the upstream, if it has a [`requests_max`](upstreams.md#concurrency-limits).";
         UPSTREAM_SHED_TOTAL: "quorate_upstream_shed_total", ["upstream", "priority"],
             "Requests rejected because the upstream was at its cap on concurrent requests.";
         DNS_FAILURES_TOTAL: "quorate_dns_failures_total", ["name"],
-            "Failed DNS lookups of [upstream names](upstreams.md#dns-service-discovery), or of hosts in their SRV records. The last good result stays in use.";
+            "Failed [DNS lookups](rules/traffic.md#dns-results) of targets, other nodes and outside servers. The last good result stays in use.";
         CONNECTIONS: "quorate_connections", ["listener"],
             "Open client connections.";
         CONNECTIONS_REFUSED_TOTAL: "quorate_connections_refused_total", ["listener", "reason"],
@@ -121,7 +125,9 @@ metrics! {
         MEMORY_MAX_BYTES: "quorate_memory_max_bytes", [],
             "The `memory_max` setting. Above this much memory, requests are rejected.";
         ACCESS_LOG_DROPPED_TOTAL: "quorate_access_log_dropped_total", [],
-            "Access log lines dropped because the destination was too slow.";
+            "Access log lines [dropped](waits.md#logs) because the destination was too slow, or could not be written.";
+        LOG_DROPPED_TOTAL: "quorate_log_dropped_total", [],
+            "Lines of the node's own log that were dropped for the same reasons.";
         TELEMETRY_DROPPED_TOTAL: "quorate_telemetry_dropped_total", ["signal"],
             "Traces, metrics or log records that the [OpenTelemetry collector](telemetry.md) did not accept.";
         ROUTES: "quorate_routes", [],
@@ -180,6 +186,10 @@ metrics! {
             "Tokens in the allowances that this node was granted.";
         LIMIT_ACQUIRE_SECONDS: "quorate_limit_acquire_seconds", [],
             "Time from asking the leader for allowances to its response.";
+        LIMIT_CAPACITY_USED_RATIO: "quorate_limit_capacity_used_ratio", ["part"],
+            "How much of [the capacity for limits](capacity.md#the-ceiling) is in use, from 0 to 1. `part` is `leader`, which is 0 on other nodes, `node` for this node's requests to the leader, or `buckets` for its room for buckets.";
+        LIMIT_NEAR_CAPACITY: "quorate_limit_near_capacity", ["limit", "part"],
+            "1 while this node reports the health problem `limits_near_capacity`, for the limit that causes most of the load.";
     }
     "Suspensions" {
         SUSPENDED_CALLERS: "quorate_suspended_callers", [],

@@ -205,7 +205,7 @@ async fn connect(
     timeout: Duration,
 ) -> io::Result<PeerConnection> {
     let connecting = async {
-        let stream = TcpStream::connect(address).await?;
+        let stream = resolver::connect(address).await?;
         stream.set_nodelay(true)?;
         let name = ServerName::try_from(server_name).map_err(io::Error::other)?;
         let tls = TlsConnector::from(credentials.config).connect(name, stream).await?;

@@ -14,6 +14,7 @@
 //! - `outside`: signing requests for an external CA, and validation of the certificates that it returns.
 //! - `pending`: a node that is waiting for its certificate from an external CA.
 //! - `store`: the key and certificate files.
+//! - `private_files`: the small files that an encrypted data directory encrypts.
 //! - `token`: join tokens.
 //! - `trust`: the current TLS settings, which can be replaced while connections are served.
 //! - `pinned`: a joining node's first connection, made before it trusts any CA.
@@ -36,6 +37,7 @@ pub mod members;
 pub mod outside;
 pub mod pending;
 pub mod pinned;
+pub mod private_files;
 pub mod problem;
 pub mod question;
 pub mod renewal;

@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn pending_state_round_trips_and_never_prints_its_key() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path().join("pki")).unwrap();
+        let store = Store::open(folder.path().join("pki"), raft::DirectoryCipher::PLAIN).unwrap();
         assert!(Pending::load(&store).unwrap().is_none());
         let (key, _) = authority::request().unwrap();
         let identity = NodeIdentity::new([9; 16], 4, Name::new("n4").unwrap(), Origin::Join, Vec::new());

@@ -239,6 +239,7 @@ const fn where_to_look(object: ObjectKind) -> &'static str {
         ObjectKind::Document(Kind::Route) => "`quoratectl routes list` lists them",
         ObjectKind::Document(Kind::Upstream) => "`quoratectl upstreams list` lists them",
         ObjectKind::Document(Kind::Policy) => "`quoratectl policies list` lists them",
+        ObjectKind::Document(Kind::Listener) => "`quoratectl listeners list` lists them",
         ObjectKind::Document(Kind::Limit) => "`quoratectl limits list` lists them",
         _ => "",
     }

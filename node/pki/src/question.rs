@@ -3,8 +3,8 @@
 use futures::future::BoxFuture;
 use proto::peer::{
     CallsReport, CallsRequest, CanaryRequest, CanaryState, FailureSearch, FailuresReport, FirewallReport,
-    FirewallRequest, MetricsReport, MetricsRequest, SplitsReport, SplitsRequest, TargetsReport, TargetsRequest,
-    TrafficSince, TrafficSummary, nodes_client::NodesClient,
+    FirewallRequest, ListenersReport, ListenersRequest, MetricsReport, MetricsRequest, SplitsReport, SplitsRequest,
+    TargetsReport, TargetsRequest, TrafficSince, TrafficSummary, nodes_client::NodesClient,
 };
 use tonic::{Response, Status, transport::Channel};
 
@@ -40,6 +40,7 @@ macro_rules! question {
 question!(TargetsRequest => TargetsReport, targets);
 question!(SplitsRequest => SplitsReport, splits);
 question!(FirewallRequest => FirewallReport, firewall);
+question!(ListenersRequest => ListenersReport, listeners);
 question!(CallsRequest => CallsReport, calls);
 question!(MetricsRequest => MetricsReport, metrics);
 question!(CanaryRequest => CanaryState, canary);

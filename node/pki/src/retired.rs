@@ -18,7 +18,6 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 /// The public key of the peer at this address, if its chain says that this node's CA is retired. Anyone can present such
@@ -28,6 +27,11 @@ pub async fn witness_of_retirement(trust: &Trust, address: &str) -> Option<Vec<u
     let own = tls.authorities.iter().find(|authority| authority.sha256 == shown.authority_sha256)?;
     let chain = chain_of(address).await.filter(|chain| supersedes(chain, &own.certificate))?;
     public_key(chain.first()?).ok()
+}
+
+/// The public key that the peer at this address holds, whichever CA has signed it. The caller limits the time.
+pub async fn key_at(address: &str) -> Option<Vec<u8>> {
+    public_key(chain_of(address).await?.first()?).ok()
 }
 
 /// Whether a chain has only CAs that came after `own`. A voter with earlier ones is itself out of date.
@@ -43,7 +47,7 @@ async fn chain_of(address: &str) -> Option<Vec<CertificateDer<'static>>> {
     let config = ClientConfig::builder_with_details(provider(), clock()).with_protocol_versions(&[&TLS13]).ok()?;
     let config = config.dangerous().with_custom_certificate_verifier(Arc::new(AnyKeyHolder));
     let connector = TlsConnector::from(Arc::new(config.with_no_client_auth()));
-    let stream = TcpStream::connect(address).await.ok()?;
+    let stream = resolver::connect(address).await.ok()?;
     let tls = connector.connect(ServerName::try_from(ANY_NODE).ok()?, stream).await.ok()?;
     tls.get_ref().1.peer_certificates().map(<[_]>::to_vec)
 }

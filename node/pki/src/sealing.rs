@@ -1,6 +1,6 @@
 //! Sealing keys, which decrypt the secrets that the replicated state holds as ciphertext. Each serving node keeps them
-//! in its own files. They are never in the log, a snapshot or a backup. `enrol/sealing.rs` distributes them between
-//! nodes.
+//! in its own files. They are never in the log, a snapshot or a plain backup. `enrol/sealing.rs` distributes them
+//! between nodes.
 //!
 //! A secret is sealed with AES-256-GCM under a random nonce. Its name is the associated data, so the ciphertext of one
 //! secret cannot be substituted for another. A key seals a few thousand secrets in its lifetime, far below the 2^32 at
@@ -13,7 +13,7 @@ use machine::{
     secret::{SEALING_KEY_MARKER, SealingKeyId, StoredSecret},
 };
 use parking_lot::Mutex;
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 use zeroize::Zeroizing;
 
 const KEY_BYTES: usize = 32;
@@ -40,6 +40,11 @@ impl SealingKey {
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         <[u8; KEY_BYTES]>::try_from(bytes).ok().map(|bytes| Self::from(Zeroizing::new(bytes)))
+    }
+
+    /// The keys in the private part of an encrypted backup: see [`SealingKeys::for_backup`].
+    pub fn of_backup(private: &[u8]) -> impl Iterator<Item = Self> {
+        private.chunks(KEY_BYTES).filter_map(Self::from_bytes)
     }
 
     /// The raw key, for storage and for distribution to other nodes.
@@ -176,6 +181,14 @@ impl SealingKeys {
         key.open(name, &secret.sealed).ok_or_else(|| OpenError::Damaged(name.clone()))
     }
 
+    /// The private part of an encrypted backup: the raw keys that these secrets are sealed with, one after the other.
+    #[must_use]
+    pub fn for_backup(&self, registry: &Registry) -> Zeroizing<Vec<u8>> {
+        let wanted: BTreeSet<SealingKeyId> = registry.secrets.values().map(|secret| secret.key).collect();
+        let keys: Vec<Arc<SealingKey>> = wanted.iter().filter_map(|id| self.get(id)).collect();
+        Zeroizing::new(keys.iter().map(|key| key.bytes()).collect::<Vec<_>>().concat())
+    }
+
     /// The secrets whose keys this node does not hold.
     #[must_use]
     pub fn closed(&self, registry: &Registry) -> Vec<Name> {
@@ -220,7 +233,7 @@ mod tests {
     #[test]
     fn keys_are_kept_in_private_files() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path().to_owned()).unwrap();
+        let store = Store::open(folder.path().to_owned(), raft::DirectoryCipher::PLAIN).unwrap();
         let keys = SealingKeys::open(store.clone()).unwrap();
         assert!(keys.latest().is_none());
         let key = keys.hold(SealingKey::create().unwrap()).unwrap();

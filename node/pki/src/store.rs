@@ -1,13 +1,15 @@
 //! The key and certificate files in a data directory. Each is written atomically: to a temporary file that is synced
-//! and renamed. Private files are readable only by the node's user.
+//! and renamed. Private files are readable only by the node's user, and encrypted if the directory is.
 
 use super::{
     PkiError,
     authority::SigningAuthority,
     certificate::{read_all, to_pem},
+    private_files::PrivateFiles,
     sealing::SealingKey,
     trust::{TrustedAuthority, authorities_from_pem},
 };
+use raft::DirectoryCipher;
 use rustls::RootCertStore;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use std::{
@@ -24,6 +26,7 @@ use zeroize::Zeroizing;
 #[derive(Clone, Debug)]
 pub struct Store {
     folder: PathBuf,
+    private: PrivateFiles,
 }
 
 /// A node's private key and certificate chain. One file holds both, so that they are replaced atomically.
@@ -62,9 +65,9 @@ impl Store {
     ///
     /// # Errors
     /// [`PkiError::File`].
-    pub fn open(folder: PathBuf) -> Result<Self, PkiError> {
+    pub fn open(folder: PathBuf, cipher: DirectoryCipher) -> Result<Self, PkiError> {
         private_folder(&folder)?;
-        Ok(Self { folder })
+        Ok(Self { private: PrivateFiles::new(folder.clone(), cipher), folder })
     }
 
     /// The node's key and certificate; `None` if there is none.
@@ -73,7 +76,7 @@ impl Store {
     /// The file cannot be read or is damaged.
     pub fn node(&self) -> Result<Option<NodeCertificate>, PkiError> {
         let file = self.folder.join(NODE);
-        let Some(text) = read(&file)? else { return Ok(None) };
+        let Some(text) = self.read(NODE)? else { return Ok(None) };
         let damaged = |what: &str| PkiError::Damaged { file: file.clone(), what: what.to_owned() };
         let leaf = CertificateDer::from_pem_slice(text.as_bytes()).map_err(|_| damaged("contains no certificate"))?;
         let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| damaged("contains no private key"))?;
@@ -86,7 +89,7 @@ impl Store {
     /// The file cannot be read, or holds no key.
     pub fn node_key_pem(&self) -> Result<Zeroizing<String>, PkiError> {
         let file = self.folder.join(NODE);
-        let text = read(&file)?.unwrap_or_default();
+        let text = self.read(NODE)?.unwrap_or_default();
         let key = text.find("-----BEGIN PRIVATE KEY").and_then(|at| text.get(at..));
         key.map(|key| Zeroizing::new(key.to_owned()))
             .ok_or_else(|| PkiError::Damaged { file, what: "contains no private key".to_owned() })
@@ -128,7 +131,7 @@ impl Store {
     /// [`PkiError::File`].
     pub fn save_node(&self, key_pem: &str, certificate_pem: &str) -> Result<(), PkiError> {
         let text = Zeroizing::new(format!("{certificate_pem}{key_pem}"));
-        write(&self.folder.join(NODE), text.as_bytes(), Permissions::Private)
+        self.private.write(NODE, text.as_bytes())
     }
 
     /// The CAs that the node last trusted, in PEM; empty if there are none.
@@ -141,7 +144,8 @@ impl Store {
 
     /// The trusted CAs in PEM, with the registry revision that they were taken from; 0 if they came with a join.
     pub(super) fn dated_authorities(&self) -> Result<(u64, String), PkiError> {
-        let text = read(&self.folder.join(AUTHORITIES))?.unwrap_or_default();
+        let text =
+            read(&PrivateFiles::new(self.folder.clone(), DirectoryCipher::PLAIN), AUTHORITIES)?.unwrap_or_default();
         let dated = text.strip_prefix(REVISION_LINE).and_then(|rest| rest.split_once('\n'));
         let (revision, pem) = dated.unwrap_or(("0", text.as_str()));
         Ok((revision.parse().unwrap_or(0), pem.to_owned()))
@@ -183,9 +187,10 @@ impl Store {
     /// # Errors
     /// The file cannot be read or is damaged.
     pub fn authority(&self, sha256: &[u8; 32]) -> Result<Option<Arc<SigningAuthority>>, PkiError> {
-        let file = self.authority_file(sha256);
-        let Some(authority) = read_authority(&file)? else { return Ok(None) };
+        let name = authority_name(sha256);
+        let Some(authority) = self.read_authority(&name)? else { return Ok(None) };
         if authority.sha256() != *sha256 {
+            let file = self.folder.join(name);
             return Err(PkiError::Damaged { file, what: "contains a CA that does not match the file name".to_owned() });
         }
         Ok(Some(Arc::new(authority)))
@@ -197,7 +202,7 @@ impl Store {
     /// [`PkiError::File`].
     pub fn save_authority(&self, authority: &SigningAuthority) -> Result<(), PkiError> {
         let text = Zeroizing::new(format!("{}{}", authority.certificates_pem(), &*authority.key_pem()));
-        write(&self.authority_file(&authority.sha256()), text.as_bytes(), Permissions::Private)
+        self.private.write(&authority_name(&authority.sha256()), text.as_bytes())
     }
 
     /// Deletes the private key of a CA.
@@ -205,7 +210,7 @@ impl Store {
     /// # Errors
     /// [`PkiError::File`].
     pub fn forget_authority(&self, sha256: &[u8; 32]) -> Result<(), PkiError> {
-        remove(&self.authority_file(sha256))
+        self.private.remove(&authority_name(sha256))
     }
 
     /// All CAs whose private keys this node holds.
@@ -221,7 +226,7 @@ impl Store {
             if name.to_string_lossy().starts_with("authority-")
                 && entry.path().extension().is_some_and(|ext| ext == "pem")
             {
-                held.extend(read_authority(&entry.path())?);
+                held.extend(self.read_authority(&name.to_string_lossy())?);
             }
         }
         Ok(held)
@@ -235,7 +240,7 @@ impl Store {
         let (text, id) = (Zeroizing::new(hex::encode(key.bytes())), hex::encode(key.id()));
         // Two lines, so that no resource can use the file as a credential: a credential file has one line.
         let text = Zeroizing::new(format!("quorate sealing key\n{}\n", &*text));
-        write(&self.folder.join(format!("{SEALING}{id}.key")), text.as_bytes(), Permissions::Private)
+        self.private.write(&format!("{SEALING}{id}.key"), text.as_bytes())
     }
 
     /// The sealing keys, in the order in which they were saved.
@@ -250,7 +255,7 @@ impl Store {
             let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let Some(id) = name.strip_prefix(SEALING).and_then(|rest| rest.strip_suffix(".key")) else { continue };
             let saved = fs::metadata(&file).and_then(|file| file.modified()).map_err(unreadable)?;
-            let text = read(&file)?.unwrap_or_default();
+            let text = self.read(&name)?.unwrap_or_default();
             let bytes = text.lines().nth(1).and_then(|line| hex::decode(line).ok()).map(Zeroizing::new);
             let key = bytes.and_then(|bytes| SealingKey::from_bytes(&bytes)).filter(|key| hex::encode(key.id()) == id);
             let damaged = || PkiError::Damaged {
@@ -268,7 +273,7 @@ impl Store {
     /// # Errors
     /// The file cannot be read.
     pub fn joining(&self) -> Result<Option<Zeroizing<String>>, PkiError> {
-        read(&self.folder.join(JOINING))
+        self.read(JOINING)
     }
 
     /// Stores the state of a join that is starting, including its key.
@@ -276,7 +281,7 @@ impl Store {
     /// # Errors
     /// [`PkiError::File`].
     pub fn save_joining(&self, text: &str) -> Result<(), PkiError> {
-        write(&self.folder.join(JOINING), text.as_bytes(), Permissions::Private)
+        self.private.write(JOINING, text.as_bytes())
     }
 
     /// Deletes the state of a finished join.
@@ -292,7 +297,7 @@ impl Store {
     /// # Errors
     /// The file cannot be read.
     pub(super) fn pending(&self) -> Result<Option<Zeroizing<String>>, PkiError> {
-        read(&self.pending_file())
+        self.read(PENDING)
     }
 
     /// Stores the state of a node that is waiting for certificates from an external CA.
@@ -300,7 +305,7 @@ impl Store {
     /// # Errors
     /// [`PkiError::File`].
     pub(super) fn save_pending(&self, text: &str) -> Result<(), PkiError> {
-        write(&self.pending_file(), text.as_bytes(), Permissions::Private)
+        self.private.write(PENDING, text.as_bytes())
     }
 
     /// Deletes the pending state.
@@ -316,10 +321,21 @@ impl Store {
         self.folder.join(PENDING)
     }
 
-    fn authority_file(&self, sha256: &[u8; 32]) -> PathBuf {
-        let beginning: String = hex::encode(sha256).chars().take(16).collect();
-        self.folder.join(format!("authority-{beginning}.pem"))
+    fn read_authority(&self, name: &str) -> Result<Option<SigningAuthority>, PkiError> {
+        let Some(text) = self.read(name)? else { return Ok(None) };
+        SigningAuthority::from_pem(&text, &text)
+            .map(Some)
+            .map_err(|error| PkiError::Damaged { file: self.folder.join(name), what: error.to_string() })
     }
+
+    fn read(&self, name: &str) -> Result<Option<Zeroizing<String>>, PkiError> {
+        read(&self.private, name)
+    }
+}
+
+fn authority_name(sha256: &[u8; 32]) -> String {
+    let beginning: String = hex::encode(sha256).chars().take(16).collect();
+    format!("authority-{beginning}.pem")
 }
 
 /// Creates a folder and any missing parents, accessible only to the node's user.
@@ -334,7 +350,7 @@ pub fn private_folder(folder: &Path) -> Result<(), PkiError> {
         .map_err(|source| PkiError::File { file: folder.to_owned(), source })
 }
 
-/// Writes a file atomically.
+/// Writes a file atomically, and never encrypts it. In a data directory, use [`PrivateFiles`].
 ///
 /// # Errors
 /// [`PkiError::File`].
@@ -355,23 +371,14 @@ pub fn write(file: &Path, bytes: &[u8], permissions: Permissions) -> Result<(), 
     Ok(())
 }
 
-fn read_authority(file: &Path) -> Result<Option<SigningAuthority>, PkiError> {
-    let Some(text) = read(file)? else { return Ok(None) };
-    SigningAuthority::from_pem(&text, &text)
-        .map(Some)
-        .map_err(|error| PkiError::Damaged { file: file.to_owned(), what: error.to_string() })
-}
-
-fn read(file: &Path) -> Result<Option<Zeroizing<String>>, PkiError> {
-    let failed = |source| PkiError::File { file: file.to_owned(), source };
-    match fs::metadata(file) {
-        Ok(metadata) if metadata.len() > FILE_BYTES_MAX => {
-            Err(PkiError::Damaged { file: file.to_owned(), what: "is larger than 1 MiB".to_owned() })
-        }
-        Ok(_) => fs::read_to_string(file).map(|text| Some(Zeroizing::new(text))).map_err(failed),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed(error)),
+fn read(files: &PrivateFiles, name: &str) -> Result<Option<Zeroizing<String>>, PkiError> {
+    let file = files.folder().join(name);
+    if fs::metadata(&file).is_ok_and(|metadata| metadata.len() > FILE_BYTES_MAX) {
+        return Err(PkiError::Damaged { file, what: "is larger than 1 MiB".to_owned() });
     }
+    let Some(bytes) = files.read(name)? else { return Ok(None) };
+    let text = str::from_utf8(&bytes).map_err(|error| PkiError::File { file, source: std::io::Error::other(error) })?;
+    Ok(Some(Zeroizing::new(text.to_owned())))
 }
 
 /// Removes a file if it is there.
@@ -396,7 +403,7 @@ mod tests {
     #[test]
     fn private_files_are_private() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path().join("pki")).unwrap();
+        let store = Store::open(folder.path().join("pki"), DirectoryCipher::PLAIN).unwrap();
         let authority = SigningAuthority::create([1; 16], 1_800_000_000_000).unwrap();
         store.save_authority(&authority).unwrap();
         let (key, request) = crate::authority::request().unwrap();
@@ -418,7 +425,7 @@ mod tests {
     #[test]
     fn the_error_names_a_damaged_file() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path().to_owned()).unwrap();
+        let store = Store::open(folder.path().to_owned(), DirectoryCipher::PLAIN).unwrap();
         fs::write(folder.path().join(NODE), "nonsense").unwrap();
         let error = store.node().err().unwrap().to_string();
         assert!(error.ends_with("node.pem: contains no certificate"), "{error}");
@@ -427,7 +434,7 @@ mod tests {
     #[test]
     fn missing_or_damaged_endorsements_load_as_empty() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path().to_owned()).unwrap();
+        let store = Store::open(folder.path().to_owned(), DirectoryCipher::PLAIN).unwrap();
         assert!(store.endorsements().unwrap().is_empty());
         let authority = SigningAuthority::create([1; 16], 1_800_000_000_000).unwrap();
         let pem = authority.certificates_pem();
@@ -442,7 +449,7 @@ mod tests {
     #[test]
     fn a_flipped_bit_is_reported_or_harmless() {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path().to_owned()).unwrap();
+        let store = Store::open(folder.path().to_owned(), DirectoryCipher::PLAIN).unwrap();
         let authority = SigningAuthority::create([1; 16], 1_800_000_000_000).unwrap();
         let (key, request) = crate::authority::request().unwrap();
         store.save_node(&key, &authority.sign_node(&request, [1; 16], 1, 1_800_000_000_000).unwrap().pem).unwrap();

@@ -5,6 +5,10 @@
 //! it keeps the newer CAs that it has stored. An operator's certificate is recognized by its fingerprint in the registry, not by its issuer, so
 //! operators keep their access when a CA is retired.
 
+mod rejected;
+
+pub use rejected::with_rejected_certificate;
+
 use super::{
     PkiError,
     certificate::{is_signed_by, public_key, read_all, validity},
@@ -438,6 +442,7 @@ impl ClientCertVerifier for CallerVerifier {
         // A revoked operator learns that it is revoked, also if a retired CA signed its certificate.
         let is_revoked = registry.is_some_and(|registry| registry.operators_by_certificate.contains_key(&fingerprint));
         let verified = self.webpki.verify_client_cert(end_entity, intermediates, now);
+        let verified = verified.inspect_err(|_| rejected::note(end_entity));
         verified.map_err(|error| if is_revoked { rustls::CertificateError::Revoked.into() } else { error })
     }
 

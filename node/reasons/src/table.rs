@@ -379,6 +379,19 @@ reasons! {
             "A resumed stream or a task could deliver a tool's result [without its route's masks](mcp.md#masks).",
             "The base route needs the tools' masks, lifted only for callers that every group exempts.";
     }
+    "Required log lines" {
+        LogNotAFile: "log-not-a-file", "503", Judgement,
+            "The node's access log is off, or is not a regular file.",
+            "Set `access_log` to a file on every node, and restart them.";
+        LogWriteFailed: "log-write-failed", "503", NoSetting,
+            "The line could not be written or synced.",
+            "Free up space on the log's disk, or repair it. `quoratectl cluster health` has the error.";
+        LogTimeout: "log-timeout", "503", NoSetting,
+            "The line was not on disk within 1 s, or an earlier write or sync has taken that long.",
+            "Give the access log a faster disk.";
+        LogBufferFull: "log-buffer-full", "503", NoSetting,
+            "4 MiB of such lines wait on one worker.", "Give the access log a faster disk, or add nodes.";
+    }
     "Overload" {
         RequestsInFlight: "requests-in-flight", "503", Line(Node, "requests_max = COUNT"),
             "`requests_max` requests are in flight.", "Look for a slow upstream, or add nodes.";
@@ -393,6 +406,9 @@ reasons! {
             "Check that upstream.";
         Memory: "memory", "503", NoSetting,
             "The process uses more than `memory_max`. New connections are closed too.", "Add memory or nodes.";
+        OpenFiles: "open-files", "503", NoSetting,
+            "Clients and upstreams hold all [file descriptors](connections.md#open-files) that they may. New connections are closed too.",
+            "Raise the open file limit, or add nodes.";
         UpstreamSaturated: "upstream-saturated", "503", Line(Upstream, "requests_max: COUNT"),
             "The upstream is at its [concurrency limit](upstreams.md#concurrency-limits).",
             "Scale the upstream.";
@@ -432,8 +448,11 @@ reasons! {
         NoTarget: "no-target", "503", NoSetting,
             "The upstream has no target to try.", "Check its targets and their DNS records.";
         ConnectRefused: "connect-refused", "503", NoSetting,
-            "The target's name did not resolve, or the connection failed.",
+            "The connection to the target failed, or its name did not resolve.",
             "Check the target. `log_level = \"debug\"` logs the error.";
+        NameUnresolved: "name-unresolved", "-", NoSetting,
+            "No lookup of an ejected target's name has found an address. Its requests fail with `connect-refused`, `connect-timeout` or `no-target`.",
+            "Correct the name or its DNS records. The node's log has the error.";
         ConnectTimeout: "connect-timeout", "504", Line(Upstream, "connect_timeout: DURATION"),
             "No connection was established within `connect_timeout`.", "Check the network and packet filters.";
         OutsideTeamTargets: "outside-team-targets", "503", Line(Team, "targets: [NETWORK]"),
@@ -444,7 +463,7 @@ reasons! {
             "Correct the target, or set `gateway.link_local_upstreams`.";
         TlsNotAccepted: "tls-not-accepted", "503", Line(Upstream, "ca: PEM"),
             "The TLS handshake with the target failed.",
-            "Check its certificate and `server_name`. The node's log has the error.";
+            "`quoratectl upstreams health` has the [exact cause](requests.md#failed-connections). The line cures only an unknown CA.";
         NoUpstreamCredential: "no-credential", "503", NoSetting,
             "The node cannot read the [upstream's credential](secrets.md).", "Set the secret, file or variable.";
         NoClientCertificate: "no-client-certificate", "503", NoSetting,
@@ -458,9 +477,10 @@ reasons! {
             "An internal error occurred while preparing TLS for the upstream.", "Report it as a bug.";
         ClosedWithoutAnswer: "closed-without-answer", "502, 503", NoSetting,
             "The target closed the connection or refused the stream without a response.",
-            "Check the upstream for crashes and restarts.";
+            "Check the upstream for crashes and restarts, and whether it requires `https://` or a client certificate.";
         NoAnswerInTime: "no-answer-in-time", "504", Line(Route, "response_timeout: DURATION"),
-            "No response began within `response_timeout`.", "Check the upstream, or raise the timeout.";
+            "No response began within `response_timeout`.",
+            "Check the upstream, or raise the timeout. A load balancer in front must wait longer than that.";
         WebsocketNotAccepted: "websocket-not-accepted", "502", NoSetting,
             "The upstream's WebSocket handshake was invalid.", "Check the upstream's WebSocket support.";
         UpgradeBrokeOff: "upgrade-broke-off", "502", NoSetting,
@@ -507,7 +527,8 @@ reasons! {
             "The content coding or character set is unknown, or the body is corrupt or decodes to too much.",
             "Send an uncompressed UTF-8 body.";
         AnswerNotMaskable: "answer-not-maskable", "502, -", NoSetting,
-            "The route's mask cannot read the body.", "Serve such content on a route without a mask.";
+            "The upstream responded, but the route's mask cannot read the body. Masks read only valid JSON, JSON lines and event streams.",
+            "Serve other content, such as CSV or HTML, on a route without a mask.";
         AnswerPartial: "answer-partial", "502", NoSetting,
             "The response firewall got a byte range.", "Serve ranges on another route.";
         AnswerFirewall: "answer-firewall", "502", Line(Route, "firewall: { exclude: [{ rules: [RULES] }] }"),
@@ -538,8 +559,8 @@ reasons! {
         FixedError: "fixed-error", "404, 5xx", NoSetting,
             "The route's `respond` sets this status.", "Change the route, if it should serve again.";
         ClientLeft: "client-left", "499, -", NoSetting,
-            "The client disconnected before the response was complete.",
-            "Compare the duration with the client's timeout.";
+            "The client, or a load balancer in front of the gateway, disconnected before the response was complete.",
+            "Compare the duration with the timeouts of the client and the load balancer, such as HAProxy's `timeout server` or nginx's `proxy_read_timeout`.";
         Slow: "slow", "-", NoSetting,
             "Only in `quoratectl requests`: the request did not fail, but took a second or more.",
             "If the upstream took the time, search its log for the request id.";

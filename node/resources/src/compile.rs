@@ -11,11 +11,13 @@
 mod certificate;
 mod client_identity;
 mod errors;
+mod handshake_failure;
 mod introspection;
 mod issuer;
 mod limit;
 mod list;
 mod listed_certificates;
+mod listener;
 mod routes;
 pub(crate) mod schema;
 mod suspension;
@@ -23,6 +25,7 @@ mod teams;
 mod upstream;
 pub use crate::route::{CompiledRoute, CorsPolicy, DeprecationHeaders};
 pub use client_identity::ClientIdentity;
+pub use handshake_failure::HandshakeFailure;
 pub use introspection::{ClaimSource, CompiledIntrospection, IntrospectionServer};
 pub use limit::{CallerAmount, CompiledLimit, CompiledPlans};
 pub use list::SharedList;
@@ -35,7 +38,7 @@ pub use teams::TargetBoundary;
 pub use upstream::{CompiledHealthCheck, CompiledName, CompiledProbe, CompiledTarget, CompiledUpstream};
 
 use crate::{
-    document::{CertificateDocument, Defaults, Resource},
+    document::{CertificateDocument, Defaults, ListenerDocument, Resource},
     key_header::KeyHeader,
     resource_set::{self, CertificateOwners, ResourceIndex},
     route::serves_isolated,
@@ -70,7 +73,9 @@ pub struct Compiled {
     pub limits: Arc<[Arc<CompiledLimit>]>,
     /// Schemas, then APIs, each sorted by name.
     pub schemas: Arc<[Arc<CompiledSchema>]>,
-    /// Certificates that the HTTPS listener presents in addition to the node's own files, sorted by name.
+    /// The further ports, sorted by name.
+    pub listeners: Arc<[(Name, ListenerDocument)]>,
+    /// Certificates that listeners present in addition to the node's own files, sorted by name.
     pub certificates: Arc<[(Name, CertificateDocument)]>,
     /// The rules for temporarily suspending callers.
     pub suspensions: Suspensions,
@@ -176,6 +181,9 @@ impl Compiled {
             let unreadable = self.problems_of(Kind::Schema);
             self.dependencies.schemas = schema::compile_all(registry, &before.schemas, unreadable).into();
             self.schemas = readable(&self.dependencies.schemas);
+        }
+        if changed.contains(&Kind::Listener) {
+            self.listeners = listener::listeners(registry, self.problems_of(Kind::Listener)).into();
         }
         if changed.contains(&Kind::Certificate) {
             self.certificates = certificate::certificates(registry, self.problems_of(Kind::Certificate)).into();

@@ -4,7 +4,7 @@
 pub mod enforced;
 
 use crate::{
-    document::{CredentialPlace, PolicyMode, Resource, Route, Target, Upstream},
+    document::{CredentialPlace, PolicyMode, Resource, Route, RouteLog, Target, Upstream},
     resource_set::ResourceSet,
 };
 use machine::{
@@ -38,6 +38,7 @@ const AUDITED_KINDS: [(&str, &[&str]); 5] = [
             "anonymous_limits",
             "masks",
             "validated",
+            "log_required",
             "attributes",
         ],
     ),
@@ -126,14 +127,15 @@ fn route(route: &Route) -> Value {
         "anonymous_limits": texts(route.limits_without_caller()),
         "masks": route.mask.len(),
         "validated": route.validate.is_some(),
+        "log_required": route.log == RouteLog::Required,
         "attributes": labels(&route.attributes),
     })
 }
 
 fn upstream(upstream: &Upstream) -> Value {
     json!({
-        "targets": texts(upstream.targets.iter()),
-        "plain": upstream.targets.iter().any(|target| is_plain(&target.target)),
+        "targets": texts(upstream.all_targets()),
+        "plain": upstream.all_targets().any(|target| is_plain(&target.target)),
         "health": upstream.health.is_some(),
         "credentials": upstream.credentials.is_some(),
     })

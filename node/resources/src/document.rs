@@ -16,6 +16,7 @@ pub use crate::{
             overage::Overage,
             plans::{PlanBy, PlanSettings, amount_text},
         },
+        listener::{LISTENERS_MAX, ListenerDocument, ListenerList, ListenerName},
         suspension::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions, UnusualCallers},
         team::{SharedItem, TeamDocument, TeamPrefix},
         upstream::{
@@ -26,9 +27,10 @@ pub use crate::{
     },
     route::{
         Authenticate, BodyForm, Cors, Cost, Deprecated, Destination, FirewallExclusion, FixedResponse, HeaderChanges,
-        HeaderRules, Mask, MeteredCost, Method, MirrorTo, Moment, OnOverrun, OriginPattern, PathTemplate, PolicyMode,
-        Priority, Redirect, RedirectTarget, RequestDescription, RequestFirewall, RequestShare, RequestValidation,
-        RequiredCredential, Rewrite, Route, RouteCache, SplitBy, SplitReturn, TokenExchange, ValidationMode,
+        HeaderRules, LimitHeaders, Mask, MeteredCost, Method, MirrorTo, Moment, OnOverrun, OriginPattern, PathTemplate,
+        PolicyMode, Priority, Redirect, RedirectTarget, RequestDescription, RequestFirewall, RequestShare,
+        RequestValidation, RequiredCredential, Rewrite, Route, RouteCache, RouteLog, SplitBy, SplitReturn,
+        TokenExchange, ValidationMode,
     },
 };
 
@@ -66,6 +68,8 @@ pub enum Resource {
     Certificate(CertificateDocument),
     /// A team and its territory.
     Team(TeamDocument),
+    /// A further port.
+    Listener(ListenerDocument),
 }
 
 impl Resource {
@@ -83,6 +87,7 @@ impl Resource {
             Self::Suspension(suspension) => serde_json::to_string(suspension),
             Self::Certificate(certificate) => serde_json::to_string(certificate),
             Self::Team(team) => serde_json::to_string(team),
+            Self::Listener(listener) => serde_json::to_string(listener),
         };
         // Cannot fail: documents hold only strings, numbers, lists and maps with string keys.
         json.unwrap_or_default()

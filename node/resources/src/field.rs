@@ -43,6 +43,8 @@ pub(crate) enum FieldShape {
     Name,
     /// `secret:NAME`, `file:PATH` or `env:NAME`.
     Secret,
+    /// PEM text, or `{ file: PATH }`. `units::folder::references` must know the field, so that the file is sent.
+    Pem,
     Switch,
     /// From the first number to the second, inclusive.
     Integer(u64, u64),

@@ -6,6 +6,7 @@
 
 mod later;
 mod rollback;
+mod sign_ups;
 mod team;
 
 pub use rollback::{RollbackDraft, RollbackError};
@@ -51,6 +52,8 @@ pub struct HistoryFilter {
     pub name: Option<Name>,
     /// Only documents.
     pub without_consumers: bool,
+    /// No consumers that were sign-ups at the time. Only [`Timeline::list`] applies this.
+    pub without_sign_ups: bool,
 }
 
 /// What one revision did to the selected resources.
@@ -116,8 +119,13 @@ impl Timeline<'_> {
         revisions_max: usize,
         changes_max: usize,
     ) -> Vec<RevisionChanges> {
-        let earlier = self.newest_first().filter(|(revision, _)| *revision < before);
-        let found = earlier.map(|(revision, change)| (revision, filter.select(change)));
+        let mut sign_ups = filter.without_sign_ups.then(|| sign_ups::PastSignUps::of(self.registry));
+        let found = self.newest_first().filter_map(|(revision, change)| {
+            let hidden = sign_ups.as_mut().map(|sign_ups| sign_ups.undo(change)).unwrap_or_default();
+            let mut ids = (revision < before).then(|| filter.select(change))?;
+            ids.retain(|(kind, name)| *kind != ResourceKind::Consumer || !hidden.contains(name));
+            Some((revision, ids))
+        });
         let found = found.filter(|(_, ids)| !ids.is_empty()).take(revisions_max);
         self.resolve(found.map(|(revision, ids)| (revision, page(ids, 0, changes_max))).collect())
     }

@@ -6,6 +6,7 @@ pub(crate) mod consumer;
 pub(crate) mod defaults;
 pub(crate) mod issuer;
 pub(crate) mod limit;
+pub(crate) mod listener;
 pub(crate) mod schema;
 pub(crate) mod suspension;
 pub(crate) mod team;
@@ -27,6 +28,12 @@ pub(crate) const FILE: FieldTable = FieldTable::new(
     &[
         FieldSpec::new("$schema", Is::Text, "The path or URL of the JSON Schema, for editors. Quorate ignores it."),
         FieldSpec::new("defaults", Is::Table(&defaults::DEFAULTS), "Settings that routes inherit."),
+        FieldSpec::new(
+            "listeners",
+            Is::Map(&Is::Table(&listener::LISTENER)),
+            "Further ports on which every node accepts requests, by name.",
+        )
+        .since(machine::Feature::Listeners),
         FieldSpec::new(
             "upstreams",
             Is::Map(&Is::Table(&upstream::read::UPSTREAM)),
@@ -58,12 +65,12 @@ pub(crate) const FILE: FieldTable = FieldTable::new(
         FieldSpec::new(
             "suspensions",
             Is::Map(&Is::Table(&suspension::SUSPENSION)),
-            "Rules that suspend callers after too many rejections, by name.",
+            "Rules that suspend callers after too many rejections or failed requests, by name.",
         ),
         FieldSpec::new(
             "certificates",
             Is::Map(&Is::Table(&certificate::CERTIFICATE)),
-            "Certificates for the HTTPS listener, by name.",
+            "Certificates for listeners with TLS, by name.",
         ),
         FieldSpec::new(
             "teams",
@@ -151,6 +158,7 @@ impl DocumentReader<'_> {
             ResourceKind::Document(Kind::Issuer) => self.issuer(node, path).map(Resource::Issuer),
             ResourceKind::Document(Kind::Suspension) => self.suspension(node, path).map(Resource::Suspension),
             ResourceKind::Document(Kind::Certificate) => self.certificate(node, path).map(Resource::Certificate),
+            ResourceKind::Document(Kind::Listener) => self.listener(node, path).map(Resource::Listener),
             ResourceKind::Document(Kind::Team) => self.team(node, path).map(Resource::Team),
             ResourceKind::Document(Kind::Schema) => {
                 self.description(node, path, CompileBudget::check_schema).map(Resource::Schema)

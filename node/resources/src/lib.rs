@@ -29,6 +29,7 @@ pub mod route;
 mod rule;
 pub mod subject;
 pub mod suggestion;
+pub mod suspension_warnings;
 pub mod table;
 pub mod team;
 pub mod tree;
@@ -109,6 +110,7 @@ impl ResourceKind {
             Self::Document(Kind::Suspension) => "suspensions",
             Self::Document(Kind::Certificate) => "certificates",
             Self::Document(Kind::Team) => "teams",
+            Self::Document(Kind::Listener) => "listeners",
         }
     }
 }
@@ -173,6 +175,7 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
         document::Authenticate::level(&json),
         document::Balance::level(&json),
         if kind == Kind::Limit { document::LimitDocument::level(&json) } else { 0 },
+        if kind == Kind::Suspension { document::SuspensionDocument::level(&json) } else { 0 },
     ];
     forms.into_iter().fold(shape.level(&json), u32::max)
 }
@@ -180,7 +183,7 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
 /// A kind of resource that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown resource kind {0:?}: expected one of consumer, route, upstream, policy, limit, issuer, schema, api, suspension, certificate, team, defaults"
+    "unknown resource kind {0:?}: expected one of consumer, route, upstream, policy, limit, issuer, schema, api, suspension, certificate, listener, team, defaults"
 )]
 pub struct UnknownResourceKind(pub String);
 

@@ -1,10 +1,7 @@
 //! Addresses that upstreams may not use unless a node's settings allow it: link-local addresses and cloud metadata
 //! services. Permission to write routes must not give access to the credentials of the machines that the nodes run on.
 
-use super::{
-    Diagnostic, ResourceFile,
-    document::{Resource, UpstreamTarget},
-};
+use super::{Diagnostic, ResourceFile, document::Resource};
 use connections::client_network::translated;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use url::Host;
@@ -34,7 +31,7 @@ pub fn targets(file: &ResourceFile) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for ((resource_kind, name), resource) in &file.resources {
         let Resource::Upstream(upstream) = resource else { continue };
-        for (index, UpstreamTarget { target, .. }) in upstream.targets.iter().enumerate() {
+        for (field, target) in upstream.target_fields() {
             // Parse like a resolver: 2852039166 and 0xa9fea9fe are addresses.
             let is_refused = match Host::parse(&target.host) {
                 Ok(Host::Ipv4(address)) => is_link_local(address.into()),
@@ -46,7 +43,7 @@ pub fn targets(file: &ResourceFile) -> Vec<Diagnostic> {
                     "{target} is link-local or a cloud's metadata service, where the credentials of the node's machine can be \
                      read: nodes connect to it only with gateway.link_local_upstreams = true in their settings"
                 );
-                found.push(file.place(*resource_kind, name, &format!("targets[{index}]"), None, message));
+                found.push(file.place(*resource_kind, name, &field, None, message));
             }
         }
     }
@@ -70,7 +67,8 @@ mod tests {
     fn link_local_targets_are_reported_with_their_positions() {
         let text = "upstreams:
   u: { targets: ['http://10.0.0.5', 'http://169.254.169.254', 'http://[::ffff:a9fe:a9fe]:80', 'https://0xa9fea9fe'] }
-  v: { targets: ['http://example.com', 'http://2852039166'] }";
+  v: { targets: ['http://example.com', 'http://2852039166'] }
+  w: { targets: ['http://example.com'], backup_targets: ['http://169.254.0.1'] }";
         let file = crate::parse("f.yaml", text).unwrap();
         let places: Vec<String> =
             targets(&file).iter().map(|place| format!("{}:{}", place.line, place.field)).collect();
@@ -79,6 +77,7 @@ mod tests {
             "2:upstreams.u.targets[2]",
             "2:upstreams.u.targets[3]",
             "3:upstreams.v.targets[1]",
+            "4:upstreams.w.backup_targets[0]",
         ];
         assert_eq!(places, expected);
     }

@@ -10,11 +10,11 @@ pub mod touched;
 
 use crate::{
     common_path::{CATCH_ALL, PARAMETER},
-    document::{Resource, Route},
+    document::{ListenerName, Resource, Route},
     pattern::PathPattern,
     resource_set,
     route::conditions::ConditionOutcome,
-    table::{RouteMatch, RouteTable},
+    table::{RouteHost, RouteMatch, RouteTable},
 };
 use http::Method;
 use machine::{
@@ -34,7 +34,7 @@ const LOST_MAX: usize = 256;
 pub struct LostRequests {
     /// The first of them, such as `GET api.example.com/v1/{*rest}`.
     pub example: String,
-    /// Whether the route also tested hosts or conditions, so that a path and a method do not prove a match.
+    /// Whether the route also tested listeners, hosts or conditions, so that a path and a method do not prove a match.
     pub is_ambiguous: bool,
     lost: Vec<(PathPattern, Method)>,
 }
@@ -50,8 +50,7 @@ impl LostRequests {
     #[must_use]
     pub fn without(route: &Route, table: &RouteTable, foreign: &BTreeSet<usize>) -> Option<Self> {
         let is_lost = |found: Option<usize>| found.is_none_or(|index| foreign.contains(&index));
-        let hosts: Vec<String> =
-            route.hosts.iter().map(ToString::to_string).chain(route.hosts.is_empty().then(String::new)).collect();
+        let hosts = Vec::from_iter(route.sample_hosts());
         let any = METHODS;
         let methods = if route.methods.is_empty() { any.as_slice() } else { &route.methods };
         let requests = route.paths.iter().flat_map(|path| methods.iter().map(move |method| (path, method)));
@@ -64,10 +63,12 @@ impl LostRequests {
                 ))
             })
             .peekable();
-        let example = lost.peek().map(|(host, path, method)| format!("{method} {host}{path}"))?;
+        let example = lost
+            .peek()
+            .map(|((listener, host), path, method)| format!("{method} {host}{path}{}", listener.suffix()))?;
         Some(Self {
             example,
-            is_ambiguous: !route.hosts.is_empty() || route.conditions.is_some(),
+            is_ambiguous: !route.hosts.is_empty() || !route.listeners.is_default() || route.conditions.is_some(),
             lost: lost.take(LOST_MAX).map(|(_, path, method)| (path.clone(), method.clone())).collect(),
         })
     }
@@ -83,8 +84,8 @@ impl LostRequests {
 #[must_use]
 pub fn is_narrowed(before: &Route, after: Option<&Route>) -> bool {
     let Some(after) = after else { return true };
-    let is_same = (&before.hosts, &before.paths, &before.methods, &before.conditions)
-        == (&after.hosts, &after.paths, &after.methods, &after.conditions);
+    let is_same = (&before.listeners, &before.hosts, &before.paths, &before.methods, &before.conditions)
+        == (&after.listeners, &after.hosts, &after.paths, &after.methods, &after.conditions);
     !is_same && LostRequests::of(before, &RouteTable::build([after].into_iter()).0).is_some()
 }
 
@@ -100,10 +101,9 @@ pub fn stored_route(name: &Name, document: &Document) -> Option<Route> {
 /// The indexes of the routes of `table` that take requests of `route`.
 #[must_use]
 pub fn takers(table: &RouteTable, route: &Route) -> BTreeSet<usize> {
-    let hosts = route.hosts.iter().map(ToString::to_string).chain(route.hosts.is_empty().then(String::new));
     let (any, mut found) = (METHODS, BTreeSet::new());
     let methods = if route.methods.is_empty() { any.as_slice() } else { &route.methods };
-    for host in hosts {
+    for host in route.sample_hosts() {
         let requests = route.paths.iter().flat_map(|path| methods.iter().map(move |method| (path, method)));
         found.extend(requests.flat_map(|(path, method)| look_up(table, route, &host, path, method)).flatten());
     }
@@ -111,13 +111,20 @@ pub fn takers(table: &RouteTable, route: &Route) -> BTreeSet<usize> {
 }
 
 /// No literal equals `*.domain` or `{p}`, so a made-up request matches only its own pattern and less specific ones.
-fn look_up(table: &RouteTable, route: &Route, host: &str, path: &PathPattern, method: &Method) -> [Option<usize>; 2] {
+fn look_up(
+    table: &RouteTable,
+    route: &Route,
+    (listener, name): &(&ListenerName, String),
+    path: &PathPattern,
+    method: &Method,
+) -> [Option<usize>; 2] {
     // Only a catch-all matches both one segment and two.
     [PARAMETER.to_owned(), format!("{PARAMETER}/{PARAMETER}")].map(|rest| {
-        let found = table.find_by(host, &path.shape().replace(CATCH_ALL, &rest), method, |other| {
-            let is_met = route.conditions.as_ref().is_some_and(|own| own.imply(&other.conditions));
-            if is_met { ConditionOutcome::Met } else { other.assume_unmet() }
-        });
+        let found =
+            table.find_by(RouteHost { listener, name }, &path.shape().replace(CATCH_ALL, &rest), method, |other| {
+                let is_met = route.conditions.as_ref().is_some_and(|own| own.imply(&other.conditions));
+                if is_met { ConditionOutcome::Met } else { other.assume_unmet() }
+            });
         if let RouteMatch::Route(index) = found { Some(index) } else { None }
     })
 }
@@ -148,6 +155,7 @@ mod tests {
             (V1.to_owned(), with(r#""methods": ["GET"]"#), "POST /v1/{*rest}"),
             (V1.to_owned(), with(r#""hosts": ["a.test"]"#), "GET /v1/{*rest}"),
             (with(r#""hosts": ["*.a.test"]"#), with(r#""hosts": ["x.a.test"]"#), "GET *.a.test/v1/{*rest}"),
+            (with(r#""listeners": ["default", "a"]"#), V1.to_owned(), "GET /v1/{*rest} on the listener a"),
             (V1.to_owned(), header(r#""1""#), "GET /v1/{*rest}"),
             (header(r#"["1", "2"]"#), header(r#""1""#), "GET /v1/{*rest}"),
         ] {

@@ -376,9 +376,7 @@ impl PlanBuilder {
         let (name, bytes) = (name.clone(), json.into_bytes().into());
         self.changes.push(match resource {
             Resource::Limit(limit) => limit.change(name, bytes),
-            Resource::Suspension(suspension) => {
-                Change::PutSuspension { name, bytes, rule: suspension.rule(), lasts_ms: suspension.lasts.ms() }
-            }
+            Resource::Suspension(suspension) => suspension.change(name, bytes),
             _ => Change::PutDocument { kind, name, bytes },
         });
     }

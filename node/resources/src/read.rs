@@ -2,6 +2,7 @@
 //! position. [`crate::field`] declares the fields.
 
 pub(crate) mod header;
+mod pem;
 
 use crate::{
     AttachedFile, Diagnostic,

@@ -14,6 +14,7 @@ mod offline;
 mod option_needs;
 mod overlaps;
 mod policy_text;
+mod ports;
 mod references;
 mod shared_claims;
 mod supplied_headers;
@@ -184,6 +185,7 @@ impl ResourceSet {
         self.check_undone_headers(&mut findings);
         self.check_suspensions(&mut findings);
         self.check_certificates(&mut findings);
+        self.check_ports(callers, &mut findings);
         self.check_policies(callers, &mut findings);
         findings
     }

@@ -17,6 +17,8 @@ pub(crate) mod firewall;
 pub(crate) mod forward_auth;
 pub mod guards;
 pub(crate) mod headers;
+mod limit_headers;
+pub mod log;
 pub(crate) mod mask;
 pub mod mcp;
 mod method_override;
@@ -42,6 +44,8 @@ pub use destination::Destination;
 pub use firewall::{FirewallExclusion, RequestFirewall};
 pub use forward_auth::ForwardAuth;
 pub use headers::{HeaderAction, HeaderChanges, HeaderRules};
+pub use limit_headers::LimitHeaders;
+pub use log::RouteLog;
 pub use mask::Mask;
 pub use mirror::MirrorTo;
 pub use priority::Priority;
@@ -54,7 +58,7 @@ pub use variable::{RequestVariable, RuleValue, VariableTemplate};
 
 use crate::{
     compile::{CHECKED_BYTES_MAX, CompiledLimit, CompiledUpstream, RouteValidation},
-    document::{Defaults, OnRevoke, WhenIsolated, as_texts},
+    document::{Defaults, ListenerList, OnRevoke, WhenIsolated, as_texts},
     field::{FieldShape as Is, FieldSpec, FieldTable},
     key_header::KeyHeader,
     pattern::{HostPattern, PathPattern},
@@ -76,6 +80,7 @@ const ROUTE_LIMITS_MAX: usize = cap::PARTS_PER_WANT_MAX;
 pub(crate) const ROUTE: FieldTable = FieldTable::new(
     "route",
     &[
+        crate::kind::listener::LISTENERS_FIELD,
         FieldSpec::new(
             "hosts",
             Is::List(&Is::Text),
@@ -188,6 +193,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         crate::kind::defaults::WHEN_ISOLATED,
         crate::kind::defaults::ISOLATED_FOR,
         crate::kind::defaults::ON_REVOKE,
+        log::FIELD,
         crate::kind::defaults::BODY_BYTES,
         FieldSpec::new("response_timeout", Is::Duration, "Overrides the upstream's setting for this route.")
             .or("the upstream's")
@@ -204,6 +210,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             "How much one request takes from each of the route's limits, or a metered cost.",
         )
         .or("1"),
+        limit_headers::FIELD,
         FieldSpec::new(
             "limit_messages",
             Is::Switch,
@@ -230,6 +237,9 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
 /// A route: which requests it matches, where they go, and who may send them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Route {
+    /// The listeners that serve the route.
+    #[serde(skip_serializing_if = "ListenerList::is_default")]
+    pub listeners: ListenerList,
     /// The hosts to match. Empty matches any host.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub hosts: Vec<HostPattern>,
@@ -332,6 +342,9 @@ pub struct Route {
     /// The body format of the upstream, if clients use the other format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub translate: Option<BodyForm>,
+    /// The additional forms in which responses report the limits.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
+    pub limit_headers: Vec<LimitHeaders>,
     /// Whether each WebSocket message costs as much as a request.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub limit_messages: bool,
@@ -344,6 +357,9 @@ pub struct Route {
     /// What a revocation does to the route's in-flight requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_revoke: Option<OnRevoke>,
+    /// Whether requests wait until their line of the access log is on disk.
+    #[serde(skip_serializing_if = "RouteLog::is_default")]
+    pub log: RouteLog,
     /// Maximum bytes of a request body.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body_bytes_max: Option<u64>,
@@ -407,6 +423,7 @@ impl DocumentReader<'_> {
             conditions: self
                 .field(&fields, path, "match", |reader, node, path| reader.conditions(node, path, places.1)),
             mcp: self.field(&fields, path, "mcp", Self::mcp),
+            listeners: self.field(&fields, path, "listeners", Self::listener_list).unwrap_or_default(),
             hosts: hosts.unwrap_or_default(),
             paths: paths.unwrap_or_default(),
             methods: methods.unwrap_or_default(),
@@ -424,12 +441,16 @@ impl DocumentReader<'_> {
             limits: self.field(&fields, path, "limits", Self::route_limits).unwrap_or_default(),
             anonymous_limits: self.field(&fields, path, "anonymous_limits", Self::route_limits),
             cost: self.field(&fields, path, "cost", Self::cost).unwrap_or_default(),
+            limit_headers: self.field(&fields, path, "limit_headers", Self::limit_headers).unwrap_or_default(),
             limit_messages: self.field(&fields, path, "limit_messages", Self::switch).unwrap_or_default(),
             translate: self
                 .field(&fields, path, "translate", |reader, node, path| reader.one_of(node, path, &BodyForm::NAMED)),
             when_isolated: self.when_isolated(&fields, path),
             isolated_max: self.isolated_max(&fields, path),
             on_revoke: self.on_revoke(&fields, path),
+            log: self
+                .field(&fields, path, "log", |reader, node, path| reader.one_of(node, path, &RouteLog::NAMED))
+                .unwrap_or_default(),
             body_bytes_max: self.field(&fields, path, "body_bytes_max", Self::bytes),
             response_timeout: self.field(&fields, path, "response_timeout", Self::timeout),
             priority: self
@@ -455,6 +476,12 @@ impl DocumentReader<'_> {
         self.check_mcp(&route, &fields, node, path);
         self.check_header_parameters(&route, node, path);
         self.check_cost(&route, fields.get("cost").unwrap_or(node), path);
+        if let Some(node) = fields.get("limit_headers")
+            && !route.limit_headers.is_empty()
+            && route.charged_limits().next().is_none()
+        {
+            self.wrong(node.position, &Path::Key(path, "limit_headers"), "has no effect: the route has no `limits`");
+        }
         if route.limit_messages && (route.charged_limits().next().is_none() || !route.cost.told().is_empty()) {
             let message = match route.charged_limits().next() {
                 None => "the route has no limits to count messages against",
@@ -536,6 +563,8 @@ pub struct CompiledRoute {
     pub isolated_max: Option<Duration>,
     /// Whether in-flight requests are cancelled when their credential becomes invalid.
     pub cuts_on_revoke: bool,
+    /// Whether the route has `log: required`.
+    pub requires_log: bool,
     /// The route's limits. All of them must admit a request.
     pub limits: Vec<Arc<CompiledLimit>>,
     /// The limits of anonymous callers, if they differ.
@@ -643,6 +672,7 @@ pub(crate) fn compile_route(
         serves_isolated: serves_isolated(Some(route), defaults),
         isolated_max: route.isolated_max.or(defaults.isolated_max).map(Span::duration),
         cuts_on_revoke: route.on_revoke.or(defaults.on_revoke) != Some(OnRevoke::Finish),
+        requires_log: route.log == RouteLog::Required,
         response_timeout: route.response_timeout.or(defaults.response_timeout).map(Span::duration),
         limits: Vec::new(),
         anonymous_limits: None,

@@ -9,6 +9,8 @@
 //! On one path, routes with conditions (`match`) come first, by their rank and then by their name. A route whose
 //! conditions a request fails counts as absent, so the lookup goes on to less specific paths and hosts.
 //!
+//! Each listener has its own hosts, so routes that share no listener never affect each other.
+//!
 //! The table is persistent: a clone shares all of it, and adding or removing a route copies only the way to its paths.
 
 mod conflicts;
@@ -20,11 +22,11 @@ mod text_map;
 mod tree;
 
 use super::{
-    document::Route,
-    pattern::{HostPattern, PathPattern},
+    document::{ListenerName, Route},
+    pattern::PathPattern,
     route::conditions::{ConditionInputs, ConditionOutcome, ConditionalPath, RouteCondition, RouteConditions},
 };
-use hosts::HostTrees;
+use hosts::ListenerTrees;
 use http::{HeaderValue, Method};
 use machine::Name;
 use spellings::SpellingIndex;
@@ -50,7 +52,7 @@ const METHOD_BYTES: usize = 16;
 /// All routes of a node.
 #[derive(Clone, Debug, Default)]
 pub struct RouteTable {
-    paths: HostTrees<Arc<MethodTable>>,
+    paths: ListenerTrees<Arc<MethodTable>>,
     spellings: SpellingIndex,
     /// The number of routes that have a condition on a header or on the caller.
     header_readers: usize,
@@ -79,6 +81,23 @@ struct RouteCandidate {
     /// Index into the route's paths.
     path: usize,
     conditional: Option<Arc<ConditionalPath>>,
+}
+
+/// A host on one listener. Every lookup begins with it.
+#[derive(Clone, Copy, Debug)]
+pub struct RouteHost<'h> {
+    /// Where the request arrives.
+    pub listener: &'h ListenerName,
+    /// Lower case, without the port.
+    pub name: &'h str,
+}
+
+impl<'h> RouteHost<'h> {
+    /// A host on the ports of the node's settings.
+    #[must_use]
+    pub const fn of_settings(name: &'h str) -> Self {
+        Self { listener: ListenerName::of_settings(), name }
+    }
 }
 
 /// Hosts and paths of one table, by the address of their routes.
@@ -116,9 +135,9 @@ impl RouteTable {
         (table, overlaps)
     }
 
-    /// The memory that a route takes in a table, if it shares no segment with another route. Each host has its own
-    /// tree of paths, so this is a product.
-    pub(crate) fn bytes_of(hosts: &[HostPattern], paths: &[PathPattern], methods: &[Method]) -> usize {
+    /// The memory that a route takes in a table, if it shares no segment with another route. Each host of each
+    /// listener has its own tree of paths, so this is a product.
+    pub(crate) fn bytes_of(Route { listeners, hosts, paths, methods, .. }: &Route) -> usize {
         let mut shapes: Vec<&str> = paths.iter().map(PathPattern::shape).collect();
         shapes.sort_unstable();
         let (mut bytes, mut previous) = (NODE_BYTES, "");
@@ -131,7 +150,7 @@ impl RouteTable {
             }
             previous = shape;
         }
-        bytes * hosts.len().max(1)
+        bytes * hosts.len().max(1) * listeners.all().len()
     }
 
     /// Adds a route under an index that no other route has. Of two routes that overlap, the one with the lower `order`
@@ -152,7 +171,7 @@ impl RouteTable {
                 path: place,
                 conditional: route.conditions.clone().map(conditional),
             };
-            self.paths.edit(&route.hosts, path.shape(), &mut |slot| {
+            self.paths.edit(route, path.shape(), &mut |slot| {
                 Arc::make_mut(slot.get_or_insert_default()).insert(choice.clone(), !route.tools().is_empty());
             });
         }
@@ -165,7 +184,7 @@ impl RouteTable {
         self.mcp_routes = self.mcp_routes.saturating_sub(usize::from(route.mcp.is_some()));
         self.spellings.remove(index, route);
         for path in &route.paths {
-            self.paths.edit(&route.hosts, path.shape(), &mut |slot| {
+            self.paths.edit(route, path.shape(), &mut |slot| {
                 if let Some(MethodTable { choices, groups }) = slot.as_mut().map(Arc::make_mut) {
                     choices.retain(|choice| choice.route != index);
                     groups.retain(|group| group.route != index);
@@ -179,10 +198,10 @@ impl RouteTable {
     /// requests of such a host and path. Skips the hosts and paths that an earlier call has put into `seen`.
     pub(crate) fn covering(&self, route: &Route, seen: &mut SeenPaths) -> BTreeSet<usize> {
         let mut found = BTreeSet::new();
-        for host in route.hosts.iter().map(ToString::to_string).chain(route.hosts.is_empty().then(String::new)) {
+        for (listener, name) in route.sample_hosts() {
             for path in &route.paths {
                 // No literal equals `*.domain` or `{p}`, so patterns match only themselves and less specific ones.
-                self.search(&host, path.shape(), |slot| {
+                self.search(RouteHost { listener, name: &name }, path.shape(), |slot| {
                     if seen.0.insert(std::ptr::from_ref(slot).addr()) {
                         found.extend(slot.choices.iter().chain(&slot.groups).map(|choice| choice.route));
                     }
@@ -193,18 +212,18 @@ impl RouteTable {
         found
     }
 
-    /// Like [`Self::find_by`], for a plain HTTP request without headers or a query.
+    /// Like [`Self::find_by`], for a plain HTTP request without headers or a query, on the node's own ports.
     pub fn find(&self, host: &str, path: &str, method: &Method) -> RouteMatch<'_> {
         let inputs = ConditionInputs::default();
-        self.find_by(host, path, method, |route| route.check(path, &inputs))
+        self.find_by(RouteHost::of_settings(host), path, method, |route| route.check(path, &inputs))
     }
 
-    /// Finds the route for a host (lower case, without port), a canonical path and a method. `check` is called for each
+    /// Finds the route for a host, a canonical path and a method. `check` is called for each
     /// route with conditions that is tried.
     #[inline]
     pub fn find_by<'t>(
         &'t self,
-        host: &str,
+        host: RouteHost<'_>,
         path: &str,
         method: &Method,
         mut check: impl FnMut(&'t ConditionalPath) -> ConditionOutcome<'t>,
@@ -223,7 +242,7 @@ impl RouteTable {
     #[inline]
     pub(crate) fn vary<'t>(
         &'t self,
-        host: &str,
+        host: RouteHost<'_>,
         path: &str,
         credentials: impl Fn(usize) -> Vec<&'t str>,
     ) -> Option<HeaderValue> {
@@ -239,7 +258,12 @@ impl RouteTable {
     }
 
     /// Visits the routes with conditions that a lookup of a host and path can try.
-    pub(crate) fn each_conditional<'t>(&'t self, host: &str, path: &str, visit: &mut dyn FnMut(&'t ConditionalPath)) {
+    pub(crate) fn each_conditional<'t>(
+        &'t self,
+        host: RouteHost<'_>,
+        path: &str,
+        visit: &mut dyn FnMut(&'t ConditionalPath),
+    ) {
         self.search(host, path, |slot| {
             slot.choices
                 .iter()
@@ -265,11 +289,20 @@ impl RouteTable {
     #[inline]
     fn search<'t, T>(
         &'t self,
-        host: &str,
+        host: RouteHost<'_>,
         path: &str,
         mut visit: impl FnMut(&'t MethodTable) -> Option<T>,
     ) -> Option<T> {
         self.paths.find_map(host, |_, tree| tree.find_map(path, |slot| visit(slot)))
+    }
+}
+
+impl Route {
+    /// A host for each of the route's host patterns, on each of its listeners. The empty one stands for any. No host name
+    /// equals `*.domain`, so in a lookup a pattern matches only itself and less specific ones.
+    pub(crate) fn sample_hosts(&self) -> impl Iterator<Item = (&ListenerName, String)> {
+        let hosts = || self.hosts.iter().map(ToString::to_string).chain(self.hosts.is_empty().then(String::new));
+        self.listeners.all().iter().flat_map(move |listener| hosts().map(move |host| (listener, host)))
     }
 }
 
@@ -334,6 +367,7 @@ fn reads_caller(route: &Route) -> bool {
 mod tests {
     use super::*;
     use crate::document::{Authenticate, Cost, Destination, HeaderRules, PolicyMode, Priority};
+    use crate::pattern::HostPattern;
     use std::collections::BTreeMap;
 
     fn route(hosts: &[&str], paths: &[&str], methods: &[&str]) -> Route {
@@ -341,6 +375,7 @@ mod tests {
             hosts: hosts.iter().map(|host| HostPattern::new(host).unwrap()).collect(),
             paths: paths.iter().map(|path| PathPattern::new(path).unwrap()).collect(),
             paths_may_hold: Default::default(),
+            listeners: Default::default(),
             methods: methods.iter().map(|method| method.parse().unwrap()).collect(),
             conditions: None,
             mcp: None,
@@ -349,6 +384,7 @@ mod tests {
             mirror: None,
             forward_key: false,
             keep_request_id: false,
+            log: Default::default(),
             method_override: false,
             exact_paths: false,
             anonymous_limits: None,
@@ -372,6 +408,7 @@ mod tests {
             attributes: BTreeMap::new(),
             limits: Vec::new(),
             cost: Cost::Fixed(1),
+            limit_headers: Vec::new(),
             limit_messages: false,
             translate: None,
             when_isolated: None,

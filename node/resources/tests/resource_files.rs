@@ -42,7 +42,7 @@ fn apply(registry: &mut Registry, changes: &[Change]) {
             Change::SetOwner { resource, owner: Some(owner) } => drop(registry.owners.insert(resource, owner)),
             Change::SetOwner { resource, owner: None } => drop(registry.owners.remove(&resource)),
             Change::MarkRollback { .. } | Change::Describe { .. } => {}
-            Change::PutSuspension { name, bytes, .. } => {
+            Change::PutSuspension { name, bytes, .. } | Change::PutSuspensionWithOptions { name, bytes, .. } => {
                 registry.documents.insert((Kind::Suspension, name), Document { bytes, revision });
             }
             Change::PutLimit { name, bytes, rule } | Change::PutPlannedLimit { name, bytes, rule, .. } => {

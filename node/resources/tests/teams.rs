@@ -83,6 +83,7 @@ fn whatever_crosses_the_boundary_is_reported_at_its_field() {
         (route(&format!("{ROUTE}, limits: [flood, by-org]")), "routes.r.limits[1]"),
         (route("hosts: [a.shop.example], paths: [/], exchange: { issuer: own }"), "routes.r.exchange.issuer"),
         ("upstreams: { u: { targets: ['http://10.2.0.1'] } }".to_owned(), "upstreams.u.targets[0]"),
+        (upstream("backup_targets: ['http://10.2.0.1']"), "upstreams.u.backup_targets[0]"),
         (upstream("identity_token: own"), "upstreams.u.identity_token"),
         (upstream("credentials: { bearer: 'secret:of-bank' }"), "upstreams.u.credentials.bearer"),
         (upstream("credentials: { bearer: 'env:HOME' }"), "upstreams.u.credentials.bearer"),
@@ -227,4 +228,21 @@ fn a_disabled_consumer_enters_a_team_only_if_the_cluster_can_bar_it() {
     assert_eq!(warnings_with(as_admin(&moved, consumer, Some("bank")), "rejected on every route").len(), 1);
     registry.feature_level = machine::Feature::BarredConsumers.level() - 1;
     assert!(outside(as_admin(&registry, consumer, Some("shop"))).1.contains("finalize-upgrade"));
+}
+
+#[test]
+fn a_team_opens_no_port_and_binds_only_to_listeners_that_it_uses() {
+    let registry = applied(&platform(), "listeners: { side: { port: 10443, tls: true } }", None);
+    assert!(registry.has_teams());
+    let route = format!("routes: {{ r: {{ {ROUTE}, listeners: [side] }} }}");
+    let order = "domains: [a.shop.example], terms_agreed: true, directory: 'https://ca.shop.internal'";
+    let certificate = format!("certificates: {{ c: {{ acme: {{ {order} }}, listeners: [side] }} }}");
+    assert_eq!(outside(as_shop(&registry, "listeners: { own: { port: 10080 } }")).0, "listeners.own");
+    assert_eq!(outside(as_shop(&registry, &route)).0, "routes.r.listeners[0]");
+    assert_eq!(outside(as_shop(&registry, &certificate)).0, "certificates.c.listeners[0]");
+
+    let registry = applied(&registry, &PLATFORM.replace("uses: [", "uses: [listener/side, "), None);
+    assert!(as_shop(&registry, &route).is_ok() && as_shop(&registry, &certificate).is_ok());
+    assert_eq!(outside(as_shop(&registry, &route.replace("a.shop.example", "bank.example"))).0, "routes.r.hosts[0]");
+    assert!(resources::delete(&registry, ResourceKind::Document(Kind::Listener), "side").is_err());
 }

@@ -9,7 +9,6 @@ use crate::{
 use clock::SystemClock;
 use gateway::listen::Certificates;
 use machine::At;
-use pki::sealing::SealingKeys;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
@@ -45,10 +44,14 @@ pub(super) fn gateway_settings(
     certificates: Option<Certificates>,
     raft: &raft::Handle,
     unknown_key: Arc<Notify>,
-    sealing: SealingKeys,
+    secrets: NodeSecrets,
     firewall: Option<Arc<firewall::FirewallRules>>,
 ) -> gateway::GatewayOptions {
     let of = &settings.gateway;
+    let mut access_log_writer = gateway::LogWriterOptions::new(crate::logging::process_id());
+    if faults::at_start().is_some() {
+        access_log_writer.disk = Arc::new(faults::DelayedLogDisk);
+    }
     gateway::GatewayOptions {
         plain: of.plain.as_ref().map(|listener| listener.bind),
         decisions: of.decisions.as_ref().map(|decisions| gateway::DecisionOptions {
@@ -57,6 +60,10 @@ pub(super) fn gateway_settings(
             tls: certificates.clone().filter(|_| decisions.uses_tls),
         }),
         tls: of.tls.as_ref().and_then(|tls| Some(tls.listener.as_ref()?.bind)).zip(certificates),
+        listeners: of.listeners_bind.map(|address| gateway::ListenerOptions {
+            address,
+            reserved: config::fixed_binds(settings).map(|(setting, bind)| (setting, bind.port())).collect(),
+        }),
         workers: of.workers,
         drain_delay: settings.drain_delay,
         trusted_proxies: of.trusted_proxies.clone(),
@@ -71,31 +78,16 @@ pub(super) fn gateway_settings(
             config::value::AccessLog::Stdout => gateway::AccessLogTarget::Stdout,
             config::value::AccessLog::File(path) => gateway::AccessLogTarget::File(path.clone()),
         },
+        access_log_fields: settings.access_log_fields.clone(),
+        access_log_writer,
         traces: None,
-        caps: gateway::ClientCaps {
-            connections_max: of.connections_max,
-            connections_per_address_max: of.connections_per_address_max,
-            handshakes_max: of.tls.as_ref().map_or(0, |tls| tls.handshakes_max),
-            handshake_timeout: of.tls.as_ref().map_or(of.header_timeout, |tls| tls.handshake_timeout),
-            requests_max: of.requests_max,
-            requests_per_address_max: of.requests_per_address_max,
-            lag_max: of.lag_max,
-            memory_bytes_max: of.memory_max.unwrap_or_else(gateway::memory_default),
-            header_count_max: of.headers_max,
-            header_bytes_max: of.header_bytes_max,
-            header_read_timeout: of.header_timeout,
-            idle_timeout: of.idle_timeout,
-            proxy_idle_timeout: of.proxy_idle_timeout,
-            body_rate_min: of.body_rate_min,
-            body_bytes_max: of.body_bytes_max,
-            ..gateway::ClientCaps::default()
-        },
+        caps: of.caps.clone(),
         lease: raft.lease(),
         allowances: raft.allowances(),
         key_notice: settings.key_notices.before,
         unknown_key,
         introspector: Arc::new(Introspector::new(of.link_local_upstreams)),
-        secrets: Arc::new(NodeSecrets::new(sealing, of.secret_files.clone())),
+        secrets: Arc::new(secrets),
         habits_after: faults::at_start().and_then(|faults| faults.habits_after_ms).map_or(DAY, Duration::from_millis),
     }
 }

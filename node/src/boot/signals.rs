@@ -1,10 +1,11 @@
 //! The events that stop a node, and the SIGHUP that makes it reload its files.
 
-use super::{firewall_rules, systemd};
-use crate::certificate_files::CertificateStore;
-use clock::SystemClock;
-use console::ConsoleTls;
-use pki::{PkiError, identity::NodeIdentity, outside::Holder, trust::Trust};
+use super::{
+    certificate_watch::{self, CertificateWatch},
+    firewall_rules, systemd,
+};
+use crate::key_file::KeyWatch;
+use pki::{identity::NodeIdentity, trust::Trust};
 use std::{io, path::PathBuf, time::Duration};
 use tokio::{
     io::AsyncReadExt,
@@ -73,79 +74,51 @@ async fn end_of_stdin() {
 }
 
 async fn removal(raft: &raft::Handle) {
-    let mut every = tokio::time::interval(Duration::from_millis(500));
-    loop {
-        every.tick().await;
-        if raft.local().session == raft::SessionStatus::Removed {
-            tracing::warn!(
-                "the cluster has removed this node: it stops; to bring it back, empty its data directory and join again"
-            );
-            return;
-        }
+    let (mut views, node) = (raft.watch(), raft.local().node);
+    while raft.local().session != raft::SessionStatus::Removed {
+        // The leader waits for a removed node's last report for only one lease.
+        let is_leaving = views.wait_for(|view| view.registry.members.get(&node).is_some_and(|own| own.is_leaving()));
+        let _ = tokio::time::timeout(Duration::from_millis(500), is_leaving).await.map(drop);
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
+    tracing::warn!(
+        "the cluster has removed this node: it stops; to bring it back, empty its data directory and join again"
+    );
 }
 
 /// SIGHUP, and the files that it reloads.
 pub(super) struct Reloaded {
     pub(super) hangup: Option<Signal>,
-    pub(super) certificates: Option<CertificateStore>,
+    pub(super) certificates: Option<CertificateWatch>,
+    pub(super) keys: Option<KeyWatch>,
     /// The folder of the firewall rules.
     pub(super) firewall_rules: Option<PathBuf>,
 }
 
-/// On each SIGHUP, reads certificates and firewall rules again and reopens the access log.
+/// On each SIGHUP, reads certificates, encryption keys and firewall rules again and reopens the logs.
 pub(super) async fn reload_on_hangup(
     mut files: Reloaded,
     identity: NodeIdentity,
     trust: Trust,
     gateway: gateway::GatewayHandle,
-    console: Option<ConsoleTls>,
-    clock: SystemClock,
 ) {
     let Some(mut hangup) = files.hangup.take() else { return };
     while hangup.recv().await.is_some() {
         systemd::reloading();
-        match reload_own(&identity, &trust, clock) {
-            Ok(()) => tracing::info!("the node's certificate was reloaded"),
-            Err(error) => {
-                tracing::error!(%error, "the node's certificate could not be reloaded: the previous one stays in use")
-            }
+        // First, because the other files may be on a mount that hangs.
+        gateway.reopen_access_log();
+        crate::admin_log::reopen();
+        certificate_watch::reload_own(&identity, &trust);
+        if let Some(certificates) = &files.certificates {
+            certificates.reload().await;
         }
-        if let Some(certificates) = &mut files.certificates {
-            reload_certificates(certificates, &gateway, console.as_ref(), clock);
+        if let Some(keys) = &files.keys {
+            keys.reload().await;
         }
         if let Some(folder) = files.firewall_rules.clone() {
             reload_firewall(folder, &gateway).await;
         }
-        gateway.reopen_access_log();
         systemd::reloaded();
-    }
-}
-
-/// Reloads the files of the HTTPS listener, and serves those that are usable.
-fn reload_certificates(
-    store: &mut CertificateStore,
-    gateway: &gateway::GatewayHandle,
-    console: Option<&ConsoleTls>,
-    clock: SystemClock,
-) {
-    let errors = store.read(clock.utc_ms());
-    for error in &errors {
-        tracing::error!(
-            %error,
-            "a file of the HTTPS listener cannot be used: its last working version stays in force; fix it and send \
-             SIGHUP again"
-        );
-    }
-    let Some(certificates) = store.certificates() else { return };
-    if let (Some(console), Ok(config)) = (console, gateway::listen::server_config(&certificates)) {
-        console.replace(config);
-    }
-    match gateway.reload_certificates(certificates) {
-        Ok(()) => tracing::info!(unusable = errors.len(), "the certificate files were reloaded"),
-        Err(error) => {
-            tracing::error!(%error, "the gateway's certificates could not be reloaded: the previous ones stay in use")
-        }
     }
 }
 
@@ -162,16 +135,6 @@ async fn reload_firewall(folder: PathBuf, gateway: &gateway::GatewayHandle) {
         );
     }
     gateway.reload_firewall(rules).await;
-}
-
-/// Reloads the node's own certificate, and uses it only if peers would accept it.
-fn reload_own(identity: &NodeIdentity, trust: &Trust, clock: SystemClock) -> Result<(), PkiError> {
-    let holder = Holder::Node { cluster: &identity.cluster, id: identity.node };
-    trust.reload(|node, authorities| {
-        holder.check(&node.leaf, Some(&node.key), authorities, clock.utc_ms()).map(drop).map_err(|error| {
-            PkiError::Certificate(format!("the certificate in the data directory cannot be used: {error}"))
-        })
-    })
 }
 
 #[cfg(test)]

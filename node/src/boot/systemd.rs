@@ -3,7 +3,10 @@
 
 use crate::ops::{Condition, NotReady};
 use sd_notify::NotifyState;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, LazyLock, mpsc},
+    time::Duration,
+};
 use tokio::time::Instant;
 
 /// A node that has waited this long for a majority counts as started. Otherwise, when a cluster is started one machine
@@ -13,10 +16,26 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(15);
 const STOP_MARGIN: Duration = Duration::from_secs(55);
 /// How often the node's condition is polled.
 const INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum notifications that wait for systemd. A node sends a few with each reload or change of its condition.
+const WAITING_MAX: usize = 256;
+
+/// The queue of the thread that sends notifications. A send blocks while systemd reads none. `None` without systemd.
+static WAITING: LazyLock<Option<mpsc::SyncSender<String>>> = LazyLock::new(|| {
+    std::env::var_os("NOTIFY_SOCKET")?;
+    let (queue, waiting) = mpsc::sync_channel::<String>(WAITING_MAX);
+    let send = |state: String| {
+        if let Err(error) = sd_notify::notify(&[NotifyState::Custom(&state)]) {
+            tracing::warn!(%error, state, "systemd could not be notified");
+        }
+    };
+    let thread = std::thread::Builder::new().name("systemd".to_owned());
+    let started = thread.spawn(move || waiting.into_iter().for_each(send));
+    started.inspect_err(|error| tracing::error!(%error, "systemd cannot be notified")).ok().map(|_| queue)
+});
 
 /// Reports when the node has started, and every status change after that. Runs until aborted.
 pub(super) async fn report(condition: Arc<Condition>) {
-    if std::env::var_os("NOTIFY_SOCKET").is_none() {
+    if WAITING.is_none() {
         return;
     }
     let (mut has_started, mut waits_since, mut said) = (false, None, None);
@@ -66,8 +85,9 @@ pub(super) fn stopping(drain: Duration) {
 }
 
 fn notify(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, ?state, "systemd could not be notified");
+    let lines: Vec<String> = state.iter().map(NotifyState::to_string).collect();
+    if WAITING.as_ref().is_some_and(|queue| queue.try_send(lines.join("\n")).is_err()) {
+        tracing::warn!("a notification is dropped, because systemd does not read them");
     }
 }
 

@@ -54,8 +54,6 @@ impl Folder {
                 })
                 .collect(),
             clients: None,
-            handshakes_max: 1,
-            handshake_timeout: Duration::from_secs(1),
         })
     }
 }
@@ -96,6 +94,17 @@ fn a_bad_pair_keeps_its_last_version_while_others_reload() {
     assert_eq!(new.read(later).len(), 1);
     assert_eq!(shown(&new), [5]);
     assert!(folder.store(&["b"]).read(BEGIN_MS - 1)[0].to_string().contains("b.pem: is not valid before"));
+}
+
+#[test]
+fn files_are_loaded_again_only_if_they_change_or_become_valid() {
+    let folder = Folder::new();
+    let mut store = folder.store(&["a"]);
+    folder.write_pair("a", &folder.issue("a.test", 10));
+    assert_eq!(store.read(BEGIN_MS - 2).len(), 1);
+    assert!(store.read_if_changed(BEGIN_MS - 1).is_none(), "an error is reported once");
+    assert_eq!(store.read_if_changed(BEGIN_MS).unwrap().len(), 0);
+    assert!(store.read_if_changed(BEGIN_MS).is_none());
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Connections without a certificate have a small pool of their own and a short lifetime: they only serve joins and
 //! logins. `ConnectionLimiter` decides which connection is evicted for which.
 
-use super::{ConnectedPeer, PeerCertificate};
+use super::{ConnectedPeer, Gate, PeerCertificate};
 use connections::{
     ClientKey, ConnectionLimiter, ConnectionMeter, ConnectionPermit, ConnectionPhase, ConnectionState,
     FIRST_BYTES_TIMEOUT,
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use pki::{
     certificate::{public_key, speaker},
     sha256,
-    trust::{Trust, sponsors},
+    trust::{Trust, sponsors, with_rejected_certificate},
 };
 use reasons::Reason;
 use rustls_pki_types::CertificateDer;
@@ -71,7 +71,13 @@ pub(super) struct AcceptedSender {
 }
 
 /// Accepts connections and passes them on after their handshake.
-pub(super) async fn accept(listener: TcpListener, trust: Trust, ready: AcceptedSender, stopped: CancellationToken) {
+pub(super) async fn accept(
+    listener: TcpListener,
+    trust: Trust,
+    gate: Gate,
+    ready: AcceptedSender,
+    stopped: CancellationToken,
+) {
     let admission = Arc::new(Admission::new());
     let mut handshakes = JoinSet::new();
     loop {
@@ -92,10 +98,10 @@ pub(super) async fn accept(listener: TcpListener, trust: Trust, ready: AcceptedS
         while handshakes.try_join_next().is_some() {}
         let state = Arc::<ConnectionState>::default();
         let Some(permit) = admission.handshake(address, &state) else { continue };
-        let (trust, ready, admission) = (trust.clone(), ready.clone(), Arc::clone(&admission));
+        let (trust, gate, ready, admission) = (trust.clone(), gate.clone(), ready.clone(), Arc::clone(&admission));
         handshakes.spawn(async move {
-            let shaken = tokio::select! {
-                shaken = shake(stream, address, &trust, &state) => shaken,
+            let (shaken, rejected) = tokio::select! {
+                shaken = with_rejected_certificate(shake(stream, address, &trust, &state)) => shaken,
                 () = state.ended() => return,
             };
             match shaken {
@@ -108,7 +114,12 @@ pub(super) async fn accept(listener: TcpListener, trust: Trust, ready: AcceptedS
                         let _ = queue.send(accepted).await;
                     }
                 }
-                Err(error) => admission.log_failure(address, &error),
+                Err(error) => {
+                    if let Some(leaf) = rejected {
+                        gate.record_handshake(address, &leaf, &trust, &error);
+                    }
+                    admission.log_failure(address, &error);
+                }
             }
         });
     }
@@ -173,9 +184,10 @@ impl Pool {
 
 impl Admission {
     fn new() -> Self {
+        let handshakes_max = connections::FileBudget::current().fit(HANDSHAKES_MAX);
         Self {
-            strangers: Pool::new(HANDSHAKES_MAX, HANDSHAKES_MAX, Reason::Handshakes),
-            acquaintances: Pool::new(HANDSHAKES_MAX, HANDSHAKES_MAX, Reason::Handshakes),
+            strangers: Pool::new(handshakes_max, HANDSHAKES_MAX, Reason::Handshakes),
+            acquaintances: Pool::new(handshakes_max, HANDSHAKES_MAX, Reason::Handshakes),
             known: Mutex::default(),
             certified: Pool::new(CERTIFIED_MAX, CERTIFIED_PER_CLIENT_MAX, Reason::Connections),
             anonymous: Pool::new(ANONYMOUS_MAX, ANONYMOUS_PER_CLIENT_MAX, Reason::Anonymous),

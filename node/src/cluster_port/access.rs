@@ -61,6 +61,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::NodesTargets
         | Method::NodesSplits
         | Method::NodesFirewall
+        | Method::NodesListeners
         | Method::NodesCalls
         | Method::NodesMetrics
         | Method::NodesCanary
@@ -119,6 +120,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::RequestsShow
         | Method::RequestsList
         | Method::FirewallRules
+        | Method::ListenersStatus
         | Method::UpstreamsHealth
         | Method::ClusterWriteProgress
         // The browser gets no more rights than the requesting operator.

@@ -1,6 +1,8 @@
 //! The gate that every request on the cluster port passes. It identifies the caller by its certificate, and authorizes
-//! it by the table in `access`. Anything that the table does not allow is rejected.
+//! it by the table in `access`. Anything that the table does not allow is rejected. `recording` reports each call to the
+//! admin log.
 
+pub(super) mod recording;
 mod revocable;
 
 use super::{
@@ -8,8 +10,10 @@ use super::{
     accept::AnonymousRequest,
     access::{MethodAccess, TeamScope, access, admits_provisioners, team_scope},
 };
+use crate::admin_log::{AdminLog, CallChannel, CallRecord};
 use admin;
 use console::GatedService;
+use futures::future::BoxFuture;
 use machine::{
     Name, Registry, View, Wall,
     member::{MemberStanding, NodeId},
@@ -25,6 +29,7 @@ use pki::{
     trust::{authorities_from_pem, sponsors},
 };
 use proto::Method;
+use recording::discloses_secrets;
 use revocable::{AccessCheck, Revocable};
 use std::{
     convert::Infallible,
@@ -42,6 +47,7 @@ use tower::{Layer, Service, util::BoxCloneSyncService};
 pub struct Gate {
     raft: raft::Handle,
     this: CalledNode,
+    log: AdminLog,
 }
 
 /// The node that is called.
@@ -63,8 +69,8 @@ enum Admitted {
 impl Gate {
     /// The gate of this node.
     #[must_use]
-    pub const fn new(raft: raft::Handle, identity: &NodeIdentity, keys: MemberKeys) -> Self {
-        Self { raft, this: CalledNode { cluster: identity.cluster, node: identity.node, keys } }
+    pub const fn new(raft: raft::Handle, identity: &NodeIdentity, keys: MemberKeys, log: AdminLog) -> Self {
+        Self { raft, this: CalledNode { cluster: identity.cluster, node: identity.node, keys }, log }
     }
 
     /// The JSON API layer, which goes in front of the gate.
@@ -76,7 +82,15 @@ impl Gate {
         let has_certificate = |extensions: &http::Extensions| {
             extensions.get::<ConnectedPeer>().is_some_and(|peer| peer.certificate.is_some())
         };
-        admin::JsonApi::new(self.raft.clone(), role, has_certificate)
+        let gate = self.clone();
+        let observer = move |extensions: &http::Extensions, path: &str, status| {
+            if let Some(peer) = extensions.get::<ConnectedPeer>() {
+                let mut record = gate.record(CallChannel::Json, peer.address, Some(peer));
+                record.set_path(path);
+                record.end_http(status);
+            }
+        };
+        admin::JsonApi::new(self.raft.clone(), role, has_certificate, Box::new(observer))
     }
 
     pub(super) const fn into_layer(self) -> GateLayer {
@@ -121,10 +135,9 @@ impl Gate {
         }
     }
 
-    /// Admits or rejects a request. For a streamed response to an operator, also returns a check to repeat during the
-    /// stream.
-    fn admit(&self, request: &mut http::Request<Body>) -> Result<Option<AccessCheck>, Status> {
-        let method = Method::of(request.uri().path());
+    /// Admits or rejects a request. For a response to an operator that is streamed or waits for the admin log, also
+    /// returns a check to repeat before each part.
+    fn admit(&self, method: Option<Method>, request: &mut http::Request<Body>) -> Result<Option<AccessCheck>, Status> {
         let peer = request.extensions().get::<ConnectedPeer>();
         let view = self.view_for(peer)?;
         match decide(method, peer, &self.this, &view, self.raft.date().presumed())? {
@@ -162,7 +175,8 @@ impl Gate {
                 }
                 let raft = self.raft.clone();
                 let check = move || Ok(caller.check(&raft.view().registry, raft.date().presumed(), role)?);
-                Ok(method.is_some_and(Method::is_server_streaming).then(|| Box::new(check) as AccessCheck))
+                let may_last = method.is_some_and(|method| method.is_server_streaming() || discloses_secrets(method));
+                Ok(may_last.then(|| Box::new(check) as AccessCheck))
             }
         }
     }
@@ -204,6 +218,7 @@ fn decide(
                 role: operator.role,
                 team: view.registry.team_of_operator(name).cloned(),
                 certificate_sha256: certificate.sha256,
+                written: admin::WrittenRevision::default(),
             };
             let is_admitted_provisioner = operator.role == Role::Provisioner && method.is_some_and(admits_provisioners);
             let role = if is_admitted_provisioner { Role::Provisioner } else { role };
@@ -345,16 +360,35 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let admitted = self.gate.admit(&mut request).and_then(|check| {
+        let method = Method::of(request.uri().path());
+        let mut record = self.gate.record_call(method, &mut request);
+        let admitted = self.gate.admit(method, &mut request).and_then(|check| {
             let progress = request.extensions().get().map_or(Ok(None), ConnectedPeer::begin_request)?;
             Ok((check, progress))
         });
         match admitted {
             Ok((check, progress)) => {
                 let again = check.map(|check| (check, self.gate.raft.watch()));
-                GateFuture::Served { future: Box::pin(self.inner.call(request)), again, _progress: progress }
+                if let (Some(record), Some(caller)) =
+                    (&mut record, request.extensions().get::<admin::CallingOperator>())
+                {
+                    record.written = caller.written.clone();
+                }
+                let mut logged = None;
+                match (method, &mut record) {
+                    (Some(method), Some(record)) if discloses_secrets(method) => logged = Some(record.confirm()),
+                    (Some(method), Some(record)) if method.is_server_streaming() => record.announce(),
+                    _ => {}
+                }
+                let future = Box::pin(self.inner.call(request));
+                GateFuture::Served { logged, future, again, record: record.map(Box::new), _progress: progress }
             }
-            Err(status) => GateFuture::Refused(ready(Ok(status.into_http()))),
+            Err(status) => {
+                if let Some(record) = record {
+                    record.reject(&status);
+                }
+                GateFuture::Refused(ready(Ok(status.into_http())))
+            }
         }
     }
 }
@@ -362,9 +396,12 @@ where
 /// The service's response, or the gate's rejection.
 pub(super) enum GateFuture<F> {
     Served {
+        /// The wait for the line of a call that discloses secrets. Until it succeeds, the service does not run.
+        logged: Option<BoxFuture<'static, Result<(), Status>>>,
         future: Pin<Box<F>>,
         /// Rechecks the caller's access during a streamed response.
         again: Option<(AccessCheck, watch::Receiver<Arc<View>>)>,
+        record: Option<Box<CallRecord>>,
         _progress: Option<AnonymousRequest>,
     },
     Refused(Ready<Result<http::Response<Body>, Infallible>>),
@@ -374,10 +411,22 @@ impl<F: Future<Output = Result<http::Response<Body>, Infallible>>> Future for Ga
     type Output = F::Output;
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match self.get_mut() {
-            Self::Served { future, again, .. } => future.as_mut().poll(cx).map_ok(|response| match again.take() {
-                Some((check, views)) => response.map(|body| Body::new(Revocable::new(body, check, views))),
-                None => response,
-            }),
+            Self::Served { logged, future, again, record, .. } => {
+                let confirmed = logged.as_mut().map_or(Poll::Ready(Ok(())), |logged| logged.as_mut().poll(cx));
+                let confirmed = std::task::ready!(confirmed);
+                *logged = None;
+                let Ok(response) = match confirmed {
+                    Ok(()) => std::task::ready!(future.as_mut().poll(cx)).map(|response| match again.take() {
+                        Some((check, views)) => response.map(|body| Body::new(Revocable::new(body, check, views))),
+                        None => response,
+                    }),
+                    Err(status) => Ok(status.into_http()),
+                };
+                Poll::Ready(Ok(match record.take() {
+                    Some(record) => recording::follow(*record, response),
+                    None => response,
+                }))
+            }
             Self::Refused(answer) => Pin::new(answer).poll(cx),
         }
     }

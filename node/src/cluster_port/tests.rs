@@ -1,5 +1,6 @@
 //! Tests of a node's cluster port over the network, with real certificates: access control, and attacks on it.
 
+mod admin_log;
 mod admin_writes;
 
 use super::{
@@ -7,7 +8,9 @@ use super::{
     access::{MethodAccess, access},
 };
 use crate::{
+    admin_log::AdminLog,
     boot,
+    config::value::AdminLogTarget,
     job::issuers::IssuerKeys,
     service::{
         cache_invalidation::CacheInvalidation, local_gateway::LocalGateway, logins::OperatorLogins, web_console,
@@ -109,6 +112,7 @@ struct Port {
     /// Private key and certificate, in PEM.
     callers: BTreeMap<Kind, (String, String)>,
     ids: BTreeMap<Kind, NodeId>,
+    log: AdminLog,
     _port: ClusterPort,
     _folder: tempfile::TempDir,
 }
@@ -153,11 +157,15 @@ async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
 
 impl Port {
     async fn open() -> Self {
+        Self::with_admin_log(&AdminLogTarget::File("/dev/null".into())).await
+    }
+
+    async fn with_admin_log(target: &AdminLogTarget) -> Self {
         let now_ms = SystemClock.utc_ms();
         let folder = tempfile::tempdir().unwrap();
         let authority = SigningAuthority::create(CLUSTER, now_ms).unwrap();
         let (key, csr) = authority::request().unwrap();
-        let store = Store::open(folder.path().join("pki")).unwrap();
+        let store = Store::open(folder.path().join("pki"), raft::DirectoryCipher::PLAIN).unwrap();
         store.save_node(&key, &authority.sign_node(&csr, CLUSTER, FIRST, now_ms).unwrap().pem).unwrap();
         store.save_authorities(authority.certificates_pem()).unwrap();
         let trust = Trust::load(store.clone()).unwrap();
@@ -175,6 +183,7 @@ impl Port {
                 log: folder.path().join("log"),
                 checkpoint: folder.path().join("checkpoint"),
                 snapshots: folder.path().join("snapshots"),
+                cipher: raft::DirectoryCipher::PLAIN,
             },
             expect_data: false,
             peers: Vec::new(),
@@ -192,7 +201,8 @@ impl Port {
         .await
         .unwrap();
         let registrar = Registrar::new(&identity, raft.clone(), trust.clone(), dial, SystemClock).unwrap();
-        let gate = Gate::new(raft.clone(), &identity, keys);
+        let log = AdminLog::open(target, name("n1")).unwrap();
+        let gate = Gate::new(raft.clone(), &identity, keys, log.clone());
         let issuers = IssuerKeys::new(registrar.clone(), false);
         let (targets, logins) =
             (LocalGateway::new(registrar.clone()), OperatorLogins::new(registrar.clone(), None, false));
@@ -218,7 +228,8 @@ impl Port {
         };
         assert!(matches!(raft.bootstrap(first).await.unwrap(), Outcome::Admitted { id: FIRST, .. }));
         let callers = BTreeMap::from([(Kind::Operator(Role::Admin), (admin.0, admin.1))]);
-        let mut this = Self { raft, address, authority, callers, ids: BTreeMap::new(), _port: port, _folder: folder };
+        let mut this =
+            Self { raft, address, authority, callers, ids: BTreeMap::new(), log, _port: port, _folder: folder };
         for (kind, role) in [
             ("viewer", Role::Viewer),
             ("operator", Role::Operator),
@@ -268,6 +279,10 @@ impl Port {
 
     /// Connects as this kind of caller.
     async fn channel(&self, kind: Kind) -> Channel {
+        self.try_channel(kind).await.unwrap()
+    }
+
+    async fn try_channel(&self, kind: Kind) -> Result<Channel, String> {
         let authorities = read_all(self.authority.certificates_pem()).unwrap();
         let config = match self.callers.get(&kind) {
             Some((key, certificate)) => {
@@ -285,7 +300,7 @@ impl Port {
                 config
             }
         };
-        dial_with(self.address.clone(), config, Duration::from_secs(5)).await.unwrap()
+        dial_with(self.address.clone(), config, Duration::from_secs(5)).await
     }
 }
 

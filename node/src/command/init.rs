@@ -7,7 +7,7 @@
 pub mod outside;
 
 use crate::{
-    command::join::config_flag,
+    command::start_hint,
     command_line::Output,
     config::NodeConfig,
     directory::{Directory, DirectoryError},
@@ -82,6 +82,12 @@ impl NewCluster {
             Name::new(operator).map_err(|error| InitError::Request(format!("the operator {operator:?}: {error}")))?;
         Ok(Self { operator, context_dir, token_life: token_life.duration(), authority })
     }
+
+    /// Where the first operator's context goes.
+    pub(crate) fn context_folder(&self, settings: &NodeConfig) -> Result<PathBuf, InitError> {
+        let folder = self.context_dir.clone().unwrap_or_else(|| settings.data_dir.join("operator"));
+        settings.context_folder(folder).map_err(InitError::Request)
+    }
 }
 
 impl Prepared {
@@ -92,7 +98,7 @@ impl Prepared {
         match output {
             Output::Json => format!("{}\n", self.json(settings)),
             Output::Text => {
-                self.report_text(settings, &cluster, &config_flag(config))
+                self.report_text(settings, &cluster, config)
                     + &secrets_to_set_hint(&self.secrets_to_set)
                     + &self.redo_hint()
             }
@@ -135,7 +141,8 @@ impl Prepared {
         hint
     }
 
-    fn report_text(&self, settings: &NodeConfig, cluster: &str, config: &str) -> String {
+    fn report_text(&self, settings: &NodeConfig, cluster: &str, config: Option<&Path>) -> String {
+        let (start, (next_config, next_start)) = (start_hint::here(settings, config), start_hint::elsewhere(config));
         let (folder, node) = (settings.data_dir.display(), self.node);
         let address = &settings.cluster.advertise;
         let context = self.context.as_ref().map_or_else(String::new, |context| {
@@ -147,27 +154,27 @@ impl Prepared {
         match &self.token {
             Some(token) if self.signed_outside => format!(
                 "A new cluster is prepared in {folder}: cluster {cluster}, node {node} ({name}); its certificates are \
-                 signed outside\n{context}\nStart its first node:\n\n  quorate run{config}\n\n\
+                 signed outside\n{context}\nStart its first node:\n\n  {start}\n\n\
                  Then, on the second node (the token works once, until it expires):\n\n  \
-                 quorate join --config node.toml --peer {address} --token {token} --csr-out node.csr\n  \
+                 quorate join --config {next_config} --peer {address} --token {token} --csr-out node.csr\n  \
                  (have node.csr signed)\n  \
-                 quorate join --config node.toml --certificate node.pem\n  quorate run --config node.toml\n\n\
+                 quorate join --config {next_config} --certificate node.pem\n  {next_start}\n\n\
                  A token for each further node: quoratectl cluster join-token\n",
                 name = settings.name,
                 token = token.as_str(),
             ),
             Some(token) => format!(
                 "A new cluster is prepared in {folder}: cluster {cluster}, node {node} ({name})\n{context}\n\
-                 Start its first node:\n\n  quorate run{config}\n\n\
+                 Start its first node:\n\n  {start}\n\n\
                  Then, on the second node (the token works once, until it expires):\n\n  \
-                 quorate join --config node.toml --peer {address} --token {token}\n  quorate run --config node.toml\n\n\
+                 quorate join --config {next_config} --peer {address} --token {token}\n  {next_start}\n\n\
                  A token for each further node: quoratectl cluster join-token\n",
                 name = settings.name,
                 token = token.as_str(),
             ),
             None => format!(
                 "The data directory is already prepared: cluster {cluster}, node {node} ({name}), in {folder}\n{context}\n  \
-                 quorate run{config}\n\nThe join token is shown only once. To create another: quoratectl cluster \
+                 {start}\n\nThe join token is shown only once. To create another: quoratectl cluster \
                  join-token\n",
                 name = settings.name,
             ),
@@ -208,6 +215,10 @@ pub enum InitError {
 /// # Errors
 /// [`InitError`]; a directory that was new stays new.
 pub fn init(settings: &NodeConfig, new: &NewCluster, clock: SystemClock) -> Result<Prepared, InitError> {
+    // Fail before the directory is created.
+    if !storage::layout::identity(&settings.data_dir).exists() {
+        new.context_folder(settings)?;
+    }
     let directory = Directory::open(settings)?;
     if let Some(identity) = &directory.identity {
         return already(&directory, identity);
@@ -281,11 +292,13 @@ fn establish(
 ) -> Result<Prepared, InitError> {
     let cluster = beginning.identity.cluster;
     let token_not_after_ms = beginning.token_not_after_ms;
+    let context_dir = new.context_folder(settings)?;
+    if new.context_dir.is_some() {
+        keep_other_context(&context_dir, beginning.authorities_pem)?;
+    }
     let token = JoinToken::create(beginning.authority_sha256)?;
     directory.store.save_authorities(beginning.authorities_pem)?;
     directory.store.save_node(beginning.node_key, beginning.node_pem)?;
-    let context_dir = new.context_dir.clone().unwrap_or_else(|| directory.path().join("operator"));
-    let context_dir = std::path::absolute(&context_dir).unwrap_or(context_dir);
     let context = write_context(
         &context_dir,
         &OperatorContext {
@@ -421,6 +434,28 @@ pub(crate) fn write_context(folder: &Path, context: &OperatorContext<'_>) -> Res
     Ok(file)
 }
 
+/// Copies a context with another CA into a subfolder. It may have the only admin key of a cluster that still runs.
+fn keep_other_context(folder: &Path, ca_pem: &str) -> Result<(), PkiError> {
+    let read = |name: &str| match std::fs::read(folder.join(name)) {
+        Ok(bytes) => Ok(Some(zeroize::Zeroizing::new(bytes))),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(PkiError::File { file: folder.join(name), source }),
+    };
+    if read(CONTEXT)?.is_none() || read("ca.pem")?.is_none_or(|old| **old == *ca_pem.as_bytes()) {
+        return Ok(());
+    }
+    let mut free = (1..=u16::MAX).map(|number| folder.join(format!("replaced-{number}"))).filter(|it| !it.exists());
+    let full = || PkiError::File { file: folder.to_owned(), source: std::io::ErrorKind::AlreadyExists.into() };
+    let kept = free.next().ok_or_else(full)?;
+    private_folder(&kept)?;
+    for name in ["ca.pem", "operator.pem", "operator.key", CONTEXT] {
+        if let Some(bytes) = read(name)? {
+            write(&kept.join(name), &bytes, Permissions::Private)?;
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -458,6 +493,22 @@ mod tests {
         let again = init(&settings, &new(), SystemClock).unwrap();
         assert_eq!(again.cluster, prepared.cluster);
         assert!(again.token.is_none());
+    }
+
+    #[test]
+    fn the_context_of_another_cluster_is_kept() {
+        let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let contexts = folders[2].path();
+        let new = NewCluster { context_dir: Some(contexts.to_owned()), ..new() };
+        let read = |folder: &Path| {
+            ["ca.pem", "operator.pem", "operator.key", CONTEXT].map(|name| std::fs::read(folder.join(name)).unwrap())
+        };
+        init(&settings(folders[0].path(), "n1"), &new, SystemClock).unwrap();
+        let first = read(contexts);
+        assert!(!contexts.join("replaced-1").exists());
+        init(&settings(folders[1].path(), "n1"), &new, SystemClock).unwrap();
+        assert_eq!(read(&contexts.join("replaced-1")), first);
+        assert_ne!(read(contexts), first);
     }
 
     #[test]

@@ -1,19 +1,23 @@
 //! `quorate snapshot inspect FILE` and `quorate snapshot audit FILE`: show a snapshot file's contents and its audit
 //! log. `raft` and `storage` read the file. This module only formats the output.
 
-use crate::command_line::Output;
+use crate::{
+    command_line::{BackupKeyOptions, Output},
+    config, key_file,
+};
 use raft::{InspectError, Inspected};
 use std::{
     fmt::Write,
     path::{Path, PathBuf},
 };
+use storage::encryption::{EncryptedBackup, EncryptionKeyId, KeyRing};
 
 /// Reads a whole snapshot file and describes it.
 ///
 /// # Errors
 /// The file cannot be read, or no node would accept it. The message gives the reason, file and offset.
-pub fn report(file: &Path, output: Output) -> Result<String, InspectError> {
-    let found = raft::inspect(file)?;
+pub fn report(file: &Path, keys: BackupKeyOptions, output: Output) -> anyhow::Result<String> {
+    let found = raft::inspect(file, keys_for(file, keys)?.as_ref()).map_err(explained)?;
     Ok(match output {
         Output::Json => format!("{}\n", json(file, &found)),
         Output::Text => text(file, &found),
@@ -24,9 +28,9 @@ pub fn report(file: &Path, output: Output) -> Result<String, InspectError> {
 ///
 /// # Errors
 /// See [`report`].
-pub fn audit(file: &Path) -> Result<String, InspectError> {
+pub fn audit(file: &Path, keys: BackupKeyOptions) -> anyhow::Result<String> {
     let mut lines = String::new();
-    for (number, entry) in raft::audit_log(file)? {
+    for (number, entry) in raft::audit_log(file, keys_for(file, keys)?.as_ref()).map_err(explained)? {
         let line = serde_json::json!({
             "number": number,
             "at": (entry.at.0 > 0).then(|| time(entry.at.0)),
@@ -42,6 +46,25 @@ pub fn audit(file: &Path) -> Result<String, InspectError> {
         let _ = writeln!(lines, "{line}");
     }
     Ok(lines)
+}
+
+/// Reads the settings and the key file only for an encrypted backup, so that neither can keep a plain one from being read.
+fn keys_for(file: &Path, options: BackupKeyOptions) -> anyhow::Result<Option<KeyRing>> {
+    if EncryptedBackup::open(file)?.is_none() {
+        return Ok(None);
+    }
+    Ok(key_file::read(config::load_encryption(options.config.as_deref(), options.encryption)?.as_ref())?)
+}
+
+fn explained(error: InspectError) -> anyhow::Error {
+    match error {
+        InspectError::File(error) => anyhow::Error::msg(key_file::explained(&error)),
+        error @ InspectError::Content { .. } => error.into(),
+    }
+}
+
+fn key_ids(found: &Inspected) -> Vec<String> {
+    found.key_ids.iter().map(EncryptionKeyId::to_string).collect()
 }
 
 fn json(file: &Path, found: &Inspected) -> serde_json::Value {
@@ -65,7 +88,13 @@ fn json(file: &Path, found: &Inspected) -> serde_json::Value {
         "whole": true,
         "format": found.format,
         "bytes": found.bytes,
+        "encryption_key_ids": key_ids(found),
         "cluster": hex::encode(found.cluster),
+        "history": {
+            "id": hex::encode(found.fork.map_or(found.cluster, |fork| fork.id)),
+            "parent": found.fork.map(|fork| hex::encode(fork.parent)),
+            "forked_at_index": found.fork.map(|fork| fork.index),
+        },
         "index": found.index,
         "term": found.term,
         "revision": found.revision,
@@ -77,8 +106,13 @@ fn json(file: &Path, found: &Inspected) -> serde_json::Value {
 }
 
 fn text(file: &Path, found: &Inspected) -> String {
+    let history = found.fork.map(|fork| {
+        let [id, parent] = [fork.id, fork.parent].map(hex::encode);
+        format!("history   {id}, forked from {parent} after index {} at {}\n", fork.index, time(fork.began.0))
+    });
+    let keys = (!found.key_ids.is_empty()).then(|| format!("keys      {}\n", key_ids(found).join(", ")));
     let mut text = format!(
-        "{}: a complete snapshot, format {}, {} bytes\n\ncluster   {}\nrevision  {}\ntime      {}\nindex     {} (term {})\n\nMembers\n",
+        "{}: a complete snapshot, format {}, {} bytes\n\ncluster   {}\nrevision  {}\ntime      {}\nindex     {} (term {})\n{}{}\nMembers\n",
         file.display(),
         found.format,
         found.bytes,
@@ -87,6 +121,8 @@ fn text(file: &Path, found: &Inspected) -> String {
         time(found.at.wall.0),
         found.index,
         found.term,
+        history.unwrap_or_default(),
+        keys.unwrap_or_default(),
     );
     for member in &found.members {
         let role = match (member.leaving, member.voter) {

@@ -245,10 +245,10 @@ impl Joined {
             (Output::Text, None) => {
                 let how = if self.already { "is already" } else { "is now" };
                 format!(
-                    "This {how} node {id} ({name}) of cluster {cluster}; its data is in {folder}\n\n  quorate run{config}\n",
+                    "This {how} node {id} ({name}) of cluster {cluster}; its data is in {folder}\n\n  {start}\n",
                     name = self.identity.name,
                     folder = settings.data_dir.display(),
-                    config = config_flag(config),
+                    start = super::start_hint::here(settings, config),
                 )
             }
         }

@@ -80,8 +80,9 @@ pub fn migrate(settings: &NodeConfig, options: &MigrateArgs) -> Result<String, M
     if !storage::layout::identity(&settings.data_dir).exists() {
         return Err(unfit("is not the data directory of a node"));
     }
-    let data = directory::lock(&settings.data_dir)?;
-    let store = Store::open(data.pki())?;
+    let keys = crate::key_file::read(settings.encryption.as_ref()).map_err(DirectoryError::from)?;
+    let (data, cipher) = directory::lock(&settings.data_dir, keys).map_err(DirectoryError::from)?;
+    let store = Store::open(data.pki(), cipher.clone())?;
     let certificate = store.node()?.ok_or_else(|| unfit("pki/node.pem is missing: the node must join again"))?.leaf;
     if options.print_certificate {
         return Ok(to_pem(&certificate));
@@ -106,7 +107,7 @@ pub fn migrate(settings: &NodeConfig, options: &MigrateArgs) -> Result<String, M
     }
 
     set_aside(&data)?;
-    migration.write(&directory::folders(&data))?;
+    migration.write(&directory::folders(&data, &cipher))?;
     convert_first_entry(&data, own_key)?;
     identity.save(&data.identity())?;
     finish(&data)?;
@@ -116,7 +117,12 @@ pub fn migrate(settings: &NodeConfig, options: &MigrateArgs) -> Result<String, M
 /// Where the old log and state are, also after an interrupted migration.
 pub(crate) fn old_folders(data: &DataDir) -> Folders {
     let find = |folder: PathBuf| Some(aside(data, &folder)).filter(|moved| moved.exists()).unwrap_or(folder);
-    Folders { log: find(data.log()), checkpoint: find(data.checkpoint()), snapshots: find(data.snapshots()) }
+    Folders {
+        log: find(data.log()),
+        checkpoint: find(data.checkpoint()),
+        snapshots: find(data.snapshots()),
+        cipher: raft::DirectoryCipher::PLAIN,
+    }
 }
 
 /// Reads the members' public keys. Expired certificates are accepted, because only their keys are used.

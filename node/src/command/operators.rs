@@ -5,12 +5,11 @@
 use crate::{
     command::init::{OperatorContext, write_context},
     config::NodeConfig,
+    directory::{DirectoryError, shared_store},
 };
 use clock::SystemClock;
 use machine::{Actor, Command, Name, Outcome, Proposal, RequestId, Wall, operator::Role};
-use pki::{
-    OPERATOR_LIFE, PkiError, authority, dial::dial_with, identity::NodeIdentity, random, store::Store, trust::Trust,
-};
+use pki::{OPERATOR_LIFE, PkiError, authority, dial::dial_with, identity::NodeIdentity, random, trust::Trust};
 use proto::peer::{ProposeRequest, leader_client::LeaderClient};
 use std::{
     path::{Path, PathBuf},
@@ -31,6 +30,9 @@ pub enum OperatorsError {
     /// A key or certificate error.
     #[error(transparent)]
     Pki(#[from] PkiError),
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
     /// The request is invalid or cannot be carried out on this node.
     #[error("{0}")]
     Request(String),
@@ -52,7 +54,8 @@ pub async fn create(
     let folder = &settings.data_dir;
     let identity = NodeIdentity::load(&layout::identity(folder))?
         .ok_or_else(|| request(format!("{}: is not the data directory of a node", folder.display())))?;
-    let store = Store::open(layout::pki(folder))?;
+    let context_dir = settings.context_folder(context_dir.unwrap_or_else(|| name.as_str().into())).map_err(request)?;
+    let store = shared_store(settings)?;
     let authority = store.authorities_held()?.into_iter().next().ok_or_else(|| {
         request(format!("{}: this node does not hold the cluster's CA key: run this on a voter", folder.display()))
     })?;
@@ -74,8 +77,6 @@ pub async fn create(
         Outcome::Refused(refusal) => return Err(request(refusal.to_string())),
         Outcome::Done { .. } | Outcome::Admitted { .. } => {}
     }
-    let context_dir = context_dir.unwrap_or_else(|| PathBuf::from(name.as_str()));
-    let context_dir = std::path::absolute(&context_dir).unwrap_or(context_dir);
     let ca_pem = trust.store().authorities()?;
     Ok(write_context(
         &context_dir,

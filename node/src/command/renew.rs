@@ -1,7 +1,11 @@
 //! `quorate certificate`: renews an externally signed node certificate, for the node's existing key. It is safe while
 //! the node runs: nothing here locks the data directory, and files that the node reads are replaced atomically.
 
-use crate::{command::join::config_flag, config::NodeConfig};
+use crate::{
+    command::join::config_flag,
+    config::NodeConfig,
+    directory::{DirectoryError, shared_store},
+};
 use clock::SystemClock;
 use pki::{
     PkiError,
@@ -19,6 +23,9 @@ pub enum RenewError {
     /// An error with a key, a certificate or their files.
     #[error(transparent)]
     Pki(#[from] PkiError),
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
     /// The directory does not belong to a node.
     #[error("{}: is not the data directory of a node", .0.display())]
     NoNode(PathBuf),
@@ -57,7 +64,7 @@ pub fn install(settings: &NodeConfig, certificate: &Path, clock: SystemClock) ->
     let signed = holder(&identity).take_file(certificate, Some(&key), &authorities_pem, now_ms)?;
     store.save_node(&key, &signed.pem)?;
     Ok(format!(
-        "Node {} has a certificate until {}. Send SIGHUP to a running node to load it.\n",
+        "Node {} has a certificate until {}. A running node loads it within 5 seconds.\n",
         identity.node,
         time(signed.not_after_ms)
     ))
@@ -74,7 +81,7 @@ fn node(settings: &NodeConfig) -> Result<(NodeIdentity, Store), RenewError> {
     if !identity.signed_outside {
         return Err(RenewError::SignedInside(folder.clone()));
     }
-    Ok((identity, Store::open(layout::pki(folder))?))
+    Ok((identity, shared_store(settings)?))
 }
 
 #[cfg(test)]
@@ -105,7 +112,7 @@ mod tests {
 
         let now_ms = SystemClock.utc_ms();
         let outside = SigningAuthority::create(CLUSTER, now_ms).unwrap();
-        let store = Store::open(layout::pki(&data)).unwrap();
+        let store = Store::open(layout::pki(&data), raft::DirectoryCipher::PLAIN).unwrap();
         let (key, request_pem) = authority::request().unwrap();
         store.save_node(&key, &outside.sign_node(&request_pem, CLUSTER, 1, now_ms - 86_400_000).unwrap().pem).unwrap();
         store.save_authorities(outside.certificates_pem()).unwrap();

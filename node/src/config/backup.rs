@@ -1,49 +1,7 @@
 //! `[backup]`: where the cluster stores its automatic backups, and how many it keeps.
 
-use super::{ConfigError, setting};
-use serde::Deserialize;
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
-use units::Span;
-
-/// The default region, which most S3-compatible stores accept.
-const REGION: &str = "us-east-1";
-
-/// `[backup]`: automatic backups.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenBackup {
-    /// Folder in which the node saves periodic backups while it is the leader. It must exist.
-    /// [default: none, backups are disabled]
-    #[arg(id = "backup.folder", long = "backup-folder", env = "QUORATE_BACKUP_FOLDER", value_name = "FOLDER")]
-    pub folder: Option<PathBuf>,
-    /// S3-compatible bucket to use instead of a folder: https://HOST/BUCKET or https://HOST/BUCKET/FOLDER.
-    /// [default: none]
-    #[arg(id = "backup.bucket", long = "backup-bucket", env = "QUORATE_BACKUP_BUCKET", value_name = "ADDRESS")]
-    pub bucket: Option<String>,
-    /// Region of the bucket. [default: us-east-1]
-    #[arg(id = "backup.region", long = "backup-region", env = "QUORATE_BACKUP_REGION", value_name = "REGION")]
-    pub region: Option<String>,
-    /// File with aws_access_key_id and aws_secret_access_key for the bucket. [default: none]
-    #[arg(
-        id = "backup.credentials_file",
-        long = "backup-credentials-file",
-        env = "QUORATE_BACKUP_CREDENTIALS_FILE",
-        value_name = "FILE"
-    )]
-    pub credentials_file: Option<PathBuf>,
-    /// CA certificates (PEM) for verifying the object store's certificate. [default: the system's CAs]
-    #[arg(id = "backup.ca", long = "backup-ca", env = "QUORATE_BACKUP_CA", value_name = "FILE")]
-    pub ca: Option<PathBuf>,
-    /// Interval between backups. [default: 6h]
-    #[arg(id = "backup.interval", long = "backup-interval", env = "QUORATE_BACKUP_INTERVAL", value_name = "TIME")]
-    pub interval: Option<Span>,
-    /// Number of backups to keep. Older backups are deleted. [default: 28]
-    #[arg(id = "backup.keep", long = "backup-keep", env = "QUORATE_BACKUP_KEEP", value_name = "NUMBER")]
-    pub keep: Option<u32>,
-}
+use super::{ConfigError, count, setting, written::WrittenBackup};
+use std::{path::PathBuf, time::Duration};
 
 /// Settings of the cluster's automatic backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +20,7 @@ pub enum BackupTarget {
     /// A local or mounted folder.
     Folder(PathBuf),
     /// A bucket of an S3-compatible store.
-    Bucket(BucketSettings),
+    Bucket(Box<BucketSettings>),
 }
 
 /// A bucket of an S3-compatible store, and how to access it.
@@ -80,35 +38,21 @@ pub struct BucketSettings {
     pub credentials_file: PathBuf,
     /// A PEM file of CAs trusted for the store's certificate, or `None` for the system's CAs.
     pub ca: Option<PathBuf>,
-}
-
-impl WrittenBackup {
-    /// Merges two layers of settings: values that are not set in `self` come from `under`.
-    pub(super) fn or(self, under: Self) -> Self {
-        Self {
-            folder: self.folder.or(under.folder),
-            bucket: self.bucket.or(under.bucket),
-            region: self.region.or(under.region),
-            credentials_file: self.credentials_file.or(under.credentials_file),
-            ca: self.ca.or(under.ca),
-            interval: self.interval.or(under.interval),
-            keep: self.keep.or(under.keep),
-        }
-    }
-
-    /// Resolves relative paths against `folder`.
-    pub(super) fn resolve(&mut self, folder: &Path) {
-        for path in [&mut self.folder, &mut self.credentials_file, &mut self.ca].into_iter().flatten() {
-            *path = folder.join(&path);
-        }
-    }
+    /// Whether requests name the bucket in the host, and not in the path.
+    pub virtual_host: bool,
+    /// The headers with which an upload requests server-side encryption. Their values are printable ASCII.
+    pub encryption_headers: Vec<(&'static str, String)>,
 }
 
 pub(super) fn settle_backup(written: WrittenBackup) -> Result<Option<BackupSettings>, ConfigError> {
-    let WrittenBackup { folder, bucket, region, credentials_file, ca, interval, keep } = written;
-    let is_of_bucket = region.is_some() || credentials_file.is_some() || ca.is_some();
-    let target = match (folder, bucket) {
-        (None, None) if interval.is_none() && keep.is_none() && !is_of_bucket => return Ok(None),
+    let is_of_bucket = written.region.is_some()
+        || written.credentials_file.is_some()
+        || written.ca.is_some()
+        || written.virtual_host.is_some()
+        || written.encryption.is_some()
+        || written.kms_key.is_some();
+    let target = match (&written.folder, &written.bucket) {
+        (None, None) if written.interval.is_none() && written.keep.is_none() && !is_of_bucket => return Ok(None),
         (None, None) => {
             let message = "is required for backups: name an existing folder, or a bucket with backup.bucket".to_owned();
             return Err(setting("backup.folder", message));
@@ -125,25 +69,58 @@ pub(super) fn settle_backup(written: WrittenBackup) -> Result<Option<BackupSetti
         }
         (None, Some(address)) => {
             let (endpoint, name, prefix) =
-                read_address(&address).map_err(|message| setting("backup.bucket", message.to_owned()))?;
-            let credentials_file = credentials_file.ok_or_else(|| {
+                read_address(address).map_err(|message| setting("backup.bucket", message.to_owned()))?;
+            let credentials_file = written.credentials_file.clone().ok_or_else(|| {
                 let message = "is required: the file with aws_access_key_id and aws_secret_access_key".to_owned();
                 setting("backup.credentials_file", message)
             })?;
-            let region = region.unwrap_or_else(|| REGION.to_owned());
-            BackupTarget::Bucket(BucketSettings { endpoint, name, prefix, region, credentials_file, ca })
+            let virtual_host = written.virtual_host()?;
+            if virtual_host {
+                check_virtual_host(&endpoint, &name)
+                    .map_err(|message| setting("backup.virtual_host", message.to_owned()))?;
+            }
+            let encryption_headers = encryption_headers(written.encryption.clone(), written.kms_key.clone())?;
+            BackupTarget::Bucket(Box::new(BucketSettings {
+                endpoint,
+                name,
+                prefix,
+                region: written.region()?,
+                credentials_file,
+                ca: written.ca.clone(),
+                virtual_host,
+                encryption_headers,
+            }))
         }
     };
-    let interval = interval.map_or(Duration::from_secs(6 * 60 * 60), Span::duration);
-    if interval < Duration::from_secs(1) {
-        // Backup names have a resolution of one second.
-        return Err(setting("backup.interval", "must be at least 1s".to_owned()));
+    Ok(Some(BackupSettings { target, interval: written.interval()?.duration(), keep: count(written.keep()?) }))
+}
+
+fn encryption_headers(method: Option<String>, key: Option<String>) -> Result<Vec<(&'static str, String)>, ConfigError> {
+    let uses_kms = matches!(method.as_deref(), Some("aws:kms" | "aws:kms:dsse"));
+    if !uses_kms && method.as_deref().is_some_and(|method| method != "AES256") {
+        return Err(setting("backup.encryption", "must be AES256, aws:kms or aws:kms:dsse".to_owned()));
     }
-    let keep = keep.unwrap_or(28);
-    if keep == 0 {
-        return Err(setting("backup.keep", "must be more than 0".to_owned()));
+    if key.is_some() && !uses_kms {
+        return Err(setting("backup.kms_key", "needs backup.encryption = \"aws:kms\" or \"aws:kms:dsse\"".to_owned()));
     }
-    Ok(Some(BackupSettings { target, interval, keep: usize::try_from(keep).unwrap_or(usize::MAX) }))
+    if key.as_ref().is_some_and(|key| key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic())) {
+        return Err(setting("backup.kms_key", "must be the id, alias or ARN of a key, without spaces".to_owned()));
+    }
+    let headers = [("x-amz-server-side-encryption", method), ("x-amz-server-side-encryption-aws-kms-key-id", key)];
+    Ok(headers.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
+}
+
+/// Checks that `BUCKET.HOST` is a host name.
+fn check_virtual_host(endpoint: &str, bucket: &str) -> Result<(), &'static str> {
+    let host = endpoint.parse::<http::Uri>().ok().and_then(|uri| uri.host().map(str::to_owned)).unwrap_or_default();
+    if host.starts_with('[') || host.parse::<std::net::Ipv4Addr>().is_ok() {
+        return Err("needs a host name in backup.bucket, not an IP address");
+    }
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    if !bucket.split('.').all(|label| !label.is_empty() && label.bytes().all(is_allowed)) {
+        return Err("needs a bucket whose name has only lower-case letters, digits, `-` and single dots");
+    }
+    Ok(())
 }
 
 /// Parses `https://HOST/BUCKET[/FOLDER…]` into endpoint, bucket and prefix.
@@ -177,6 +154,26 @@ fn read_address(address: &str) -> Result<(String, String, String), &'static str>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unusable_encryption_and_virtual_hosts_are_rejected() {
+        for (bucket, more, says) in [
+            ("s3.test/b", "encryption = 'aes256'", "backup.encryption: must be AES256"),
+            ("s3.test/b", "encryption = 'AES256'\nkms_key = 'k'", "backup.kms_key: needs backup.encryption"),
+            ("s3.test/b", "kms_key = 'k'", "backup.kms_key: needs backup.encryption"),
+            ("s3.test/b", "encryption = 'aws:kms'\nkms_key = 'a b'", "backup.kms_key: must be the id"),
+            ("127.0.0.1:9000/b", "virtual_host = true", "backup.virtual_host: needs a host name"),
+            ("[::1]/b", "virtual_host = true", "backup.virtual_host: needs a host name"),
+            ("s3.test/My_Bucket", "virtual_host = true", "backup.virtual_host: needs a bucket"),
+        ] {
+            let written = format!("bucket = 'https://{bucket}'\ncredentials_file = 'c'\n{more}");
+            let error = settle_backup(toml::from_str(&written).unwrap()).unwrap_err().to_string();
+            assert!(error.contains(says), "{error}");
+        }
+        for more in ["virtual_host = true", "encryption = 'AES256'", "kms_key = 'k'"] {
+            assert!(settle_backup(toml::from_str(&format!("folder = 'f'\n{more}")).unwrap()).is_err(), "{more}");
+        }
+    }
 
     #[test]
     fn an_address_names_a_bucket_and_maybe_a_folder_in_it() {

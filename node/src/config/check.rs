@@ -1,7 +1,7 @@
 //! `quorate check`: validates a file, or several resource files as one, without a cluster. The kind of file is detected from its name or content.
 //! Checks that need a running cluster, such as whether a referenced name exists there, are skipped.
 
-use super::{ConfigError, parse, position, read, settle};
+use super::{ConfigError, parse, position, read, settle, unserved_addresses};
 use crate::{attached, certificate_files::CertificateStore};
 use clock::SystemClock;
 use std::{
@@ -14,9 +14,12 @@ use units::variables::FileVariables;
 #[derive(Debug, PartialEq, Eq)]
 pub enum Checked {
     /// Settings of a node.
-    NodeSettings,
-    /// Node settings with firewall rules, and a summary of which rules are evaluated.
-    WithFirewallRules(String),
+    NodeSettings {
+        /// A summary of which firewall rules are evaluated, if the node has any.
+        firewall: Option<String>,
+        /// Their likely mistakes: one line each, with its location if the file has the setting.
+        warnings: Vec<String>,
+    },
     /// Resource files.
     Resources {
         /// The number of files.
@@ -35,8 +38,8 @@ pub struct FileErrors(pub Vec<String>);
 impl fmt::Display for Checked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NodeSettings => f.write_str("valid node settings"),
-            Self::WithFirewallRules(rules) => write!(f, "valid node settings\n{rules}"),
+            Self::NodeSettings { firewall: None, .. } => f.write_str("valid node settings"),
+            Self::NodeSettings { firewall: Some(rules), .. } => write!(f, "valid node settings\n{rules}"),
             Self::Resources { files: 1, count, .. } => write!(f, "a valid resource file with {count} resources"),
             Self::Resources { files, count, .. } => write!(f, "{files} valid resource files with {count} resources"),
         }
@@ -96,12 +99,17 @@ fn is_toml(file: &Path, text: &str) -> bool {
 
 fn check_settings(file: &Path, text: &str, clock: SystemClock) -> Result<Checked, FileErrors> {
     let settings = parse(file, text).and_then(settle).map_err(|error| one(position::in_file(error, file, text)))?;
+    let located = |(setting, warning)| format!("{}: {setting}: {warning}", position::of_setting(setting, file, text));
+    let warnings = unserved_addresses(&settings).into_iter().map(located).collect();
+    crate::key_file::read(settings.encryption.as_ref()).map_err(|error| FileErrors(vec![error.to_string()]))?;
     let errors = settings.gateway.tls.map(|tls| CertificateStore::new(&tls).read(clock.utc_ms())).unwrap_or_default();
     if errors.is_empty() {
-        let Some(folder) = settings.gateway.firewall_rules else { return Ok(Checked::NodeSettings) };
+        let Some(folder) = settings.gateway.firewall_rules else {
+            return Ok(Checked::NodeSettings { firewall: None, warnings });
+        };
         let rules = firewall::RuleFiles::read(&folder).and_then(|files| firewall::FirewallRules::compile(&files));
         let rules = rules.map_err(|error| FileErrors(vec![format!("gateway.firewall_rules: {error}")]))?;
-        return Ok(Checked::WithFirewallRules(firewall_summary(&folder, &rules)));
+        return Ok(Checked::NodeSettings { firewall: Some(firewall_summary(&folder, &rules)), warnings });
     }
     Err(FileErrors(errors.iter().map(|error| format!("gateway_tls: {error}")).collect()))
 }

@@ -1,31 +1,8 @@
 //! `[decisions]`: the listener on which other proxies and applications ask for decisions.
 
-use super::{ConfigError, setting, value::Bind};
+use super::{ConfigError, setting, value::Bind, written::WrittenDecisions};
 use ipnet::IpNet;
-use serde::Deserialize;
 use std::net::SocketAddr;
-
-/// `[decisions]`: the listener for other proxies and applications.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenDecisions {
-    /// Listen address for decisions on `decide_only` routes, or `off`. [default: off]
-    #[arg(id = "decisions.bind", long = "decisions-bind", env = "QUORATE_DECISIONS_BIND", value_name = "ADDRESS")]
-    pub bind: Option<Bind>,
-    /// Networks of the proxies and applications that may ask. Connections from other addresses are closed. Required
-    /// with `bind`. [default: none]
-    #[arg(
-        id = "decisions.clients",
-        long = "decisions-clients",
-        env = "QUORATE_DECISIONS_CLIENTS",
-        value_name = "NETWORK,…",
-        value_delimiter = ','
-    )]
-    pub clients: Option<Vec<IpNet>>,
-    /// Whether the listener uses TLS, with the certificates and the client CA of `gateway_tls`. [default: false]
-    #[arg(id = "decisions.tls", long = "decisions-tls", env = "QUORATE_DECISIONS_TLS", value_name = "true|false")]
-    pub tls: Option<bool>,
-}
 
 /// Settings of the decisions listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,10 +16,6 @@ pub struct DecisionSettings {
 }
 
 impl WrittenDecisions {
-    pub(super) fn or(self, under: Self) -> Self {
-        Self { bind: self.bind.or(under.bind), clients: self.clients.or(under.clients), tls: self.tls.or(under.tls) }
-    }
-
     /// `None` if the listener is off.
     pub(super) fn settle(self) -> Result<Option<DecisionSettings>, ConfigError> {
         let bind = match self.bind {
@@ -53,11 +26,12 @@ impl WrittenDecisions {
             }
             Some(Bind::Off) | None => return Ok(None),
         };
+        let uses_tls = self.tls()?;
         let Some(clients) = self.clients.filter(|clients| !clients.is_empty()) else {
             let message = "is required: the networks of the proxies and applications that may ask for decisions";
             return Err(setting("decisions.clients", message.to_owned()));
         };
-        Ok(Some(DecisionSettings { bind, clients, uses_tls: self.tls.unwrap_or(false) }))
+        Ok(Some(DecisionSettings { bind, clients, uses_tls }))
     }
 }
 

@@ -1,10 +1,8 @@
 //! `[operator_login]`: the identity provider of operators, and the role and team that each of its groups grants.
 
-use super::{ConfigError, setting};
+use super::{ConfigError, setting, written::WrittenOperatorLogin};
 use machine::{Name, operator::Role};
-use serde::Deserialize;
 use std::{fmt, time::Duration};
-use units::Span;
 
 /// Settings for operator login through an identity provider.
 #[derive(Clone, PartialEq, Eq)]
@@ -38,114 +36,6 @@ pub struct TeamGroup {
     pub team: Name,
 }
 
-/// `[operator_login]`: operators who log in through an identity provider.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenOperatorLogin {
-    /// Identity provider for operator login, as it appears in the `iss` claim of its tokens. [default: none]
-    #[arg(
-        id = "operator_login.issuer",
-        long = "operator-login-issuer",
-        env = "QUORATE_OPERATOR_LOGIN_ISSUER",
-        value_name = "URL"
-    )]
-    pub issuer: Option<String>,
-    /// Client ID of `quoratectl` at the identity provider: a public client with device authorization. [default: none]
-    #[arg(
-        id = "operator_login.client_id",
-        long = "operator-login-client-id",
-        env = "QUORATE_OPERATOR_LOGIN_CLIENT_ID",
-        value_name = "TEXT"
-    )]
-    pub client_id: Option<String>,
-    /// Scopes to request at login. [default: openid email groups]
-    #[arg(
-        id = "operator_login.scope",
-        long = "operator-login-scope",
-        env = "QUORATE_OPERATOR_LOGIN_SCOPE",
-        value_name = "TEXT"
-    )]
-    pub scope: Option<String>,
-    /// Claim that contains the operator's name. [default: email]
-    #[arg(
-        id = "operator_login.name",
-        long = "operator-login-name",
-        env = "QUORATE_OPERATOR_LOGIN_NAME",
-        value_name = "CLAIM"
-    )]
-    pub name: Option<String>,
-    /// Claim that lists the operator's groups. [default: groups]
-    #[arg(
-        id = "operator_login.groups",
-        long = "operator-login-groups",
-        env = "QUORATE_OPERATOR_LOGIN_GROUPS",
-        value_name = "CLAIM"
-    )]
-    pub groups: Option<String>,
-    /// Groups whose members get the viewer role. [default: none]
-    #[arg(
-        id = "operator_login.viewers",
-        long = "operator-login-viewers",
-        env = "QUORATE_OPERATOR_LOGIN_VIEWERS",
-        value_name = "GROUP,…",
-        value_delimiter = ','
-    )]
-    pub viewers: Option<Vec<String>>,
-    /// Groups whose members get the operator role. [default: none]
-    #[arg(
-        id = "operator_login.operators",
-        long = "operator-login-operators",
-        env = "QUORATE_OPERATOR_LOGIN_OPERATORS",
-        value_name = "GROUP,…",
-        value_delimiter = ','
-    )]
-    pub operators: Option<Vec<String>>,
-    /// Groups whose members get the security role. [default: none]
-    #[arg(
-        id = "operator_login.security",
-        long = "operator-login-security",
-        env = "QUORATE_OPERATOR_LOGIN_SECURITY",
-        value_name = "GROUP,…",
-        value_delimiter = ','
-    )]
-    pub security: Option<Vec<String>>,
-    /// Groups whose members get the admin role. [default: none]
-    #[arg(
-        id = "operator_login.admins",
-        long = "operator-login-admins",
-        env = "QUORATE_OPERATOR_LOGIN_ADMINS",
-        value_name = "GROUP,…",
-        value_delimiter = ','
-    )]
-    pub admins: Option<Vec<String>>,
-    /// Groups whose members get the viewer role in one team. [default: none]
-    #[arg(
-        id = "operator_login.team_viewers",
-        long = "operator-login-team-viewers",
-        env = "QUORATE_OPERATOR_LOGIN_TEAM_VIEWERS",
-        value_name = "TEAM=GROUP,…",
-        value_delimiter = ','
-    )]
-    pub team_viewers: Option<Vec<String>>,
-    /// Groups whose members get the operator role in one team. [default: none]
-    #[arg(
-        id = "operator_login.team_operators",
-        long = "operator-login-team-operators",
-        env = "QUORATE_OPERATOR_LOGIN_TEAM_OPERATORS",
-        value_name = "TEAM=GROUP,…",
-        value_delimiter = ','
-    )]
-    pub team_operators: Option<Vec<String>>,
-    /// Lifetime of a login. [default: 8h]
-    #[arg(
-        id = "operator_login.expires",
-        long = "operator-login-expires",
-        env = "QUORATE_OPERATOR_LOGIN_EXPIRES",
-        value_name = "TIME"
-    )]
-    pub expires: Option<Span>,
-}
-
 impl LoginSettings {
     /// The role and team of a member of the groups for which `is_in` holds. The strongest role wins. Of equal roles, one
     /// without a team wins, and then the first in the settings. Grants never add up.
@@ -173,16 +63,16 @@ impl fmt::Debug for LoginSettings {
 
 pub(super) fn settle(written: WrittenOperatorLogin) -> Result<Option<LoginSettings>, ConfigError> {
     let roles = [
-        (Role::Viewer, written.viewers),
-        (Role::Operator, written.operators),
-        (Role::Security, written.security),
-        (Role::Admin, written.admins),
+        (Role::Viewer, &written.viewers),
+        (Role::Operator, &written.operators),
+        (Role::Security, &written.security),
+        (Role::Admin, &written.admins),
     ];
     let roles: Vec<(Role, Vec<String>)> =
-        roles.into_iter().filter_map(|(role, groups)| Some((role, groups?))).collect();
-    let mut teams = team_groups("operator_login.team_viewers", Role::Viewer, written.team_viewers)?;
-    teams.extend(team_groups("operator_login.team_operators", Role::Operator, written.team_operators)?);
-    let Some(issuer) = written.issuer else {
+        roles.into_iter().filter_map(|(role, groups)| Some((role, groups.clone()?))).collect();
+    let mut teams = team_groups("operator_login.team_viewers", Role::Viewer, written.team_viewers.as_deref())?;
+    teams.extend(team_groups("operator_login.team_operators", Role::Operator, written.team_operators.as_deref())?);
+    let Some(issuer) = written.issuer.clone() else {
         let needed =
             || setting("operator_login.issuer", "is required: the identity provider, as its tokens name it".to_owned());
         return if roles.is_empty() && teams.is_empty() && written.client_id.is_none() {
@@ -195,32 +85,27 @@ pub(super) fn settle(written: WrittenOperatorLogin) -> Result<Option<LoginSettin
         let message = "must begin with https://: an attacker on the network could become an admin".to_owned();
         return Err(setting("operator_login.issuer", message));
     }
-    let client_id = written.client_id.ok_or_else(|| {
+    let client_id = written.client_id.clone().ok_or_else(|| {
         setting("operator_login.client_id", "is required: the client id of quoratectl at the provider".to_owned())
     })?;
     if teams.is_empty() && roles.iter().all(|(_, groups)| groups.is_empty()) {
         let message = "or another role needs a group: otherwise no operator can log in".to_owned();
         return Err(setting("operator_login.admins", message));
     }
-    let expires = written.expires.map_or(Duration::from_secs(8 * 60 * 60), Span::duration);
-    if !(Duration::from_secs(60)..=Duration::from_secs(7 * 24 * 60 * 60)).contains(&expires) {
-        return Err(setting("operator_login.expires", "must be between 1min and 7d".to_owned()));
-    }
-    let or = |text: Option<String>, otherwise: &str| text.unwrap_or_else(|| otherwise.to_owned());
     Ok(Some(LoginSettings {
         issuer,
         client_id,
-        scope: or(written.scope, "openid email groups"),
-        name: or(written.name, "email"),
-        groups: or(written.groups, "groups"),
+        scope: written.scope()?,
+        name: written.name()?,
+        groups: written.groups()?,
         roles,
         teams,
-        expires,
+        expires: written.expires()?.duration(),
     }))
 }
 
 /// Parses the entries `TEAM=GROUP` of a setting. A team's name has no `=`, and a group's may.
-fn team_groups(name: &'static str, role: Role, written: Option<Vec<String>>) -> Result<Vec<TeamGroup>, ConfigError> {
+fn team_groups(name: &'static str, role: Role, written: Option<&[String]>) -> Result<Vec<TeamGroup>, ConfigError> {
     let read = |text: &String| {
         let parts = text.split_once('=').filter(|(_, group)| !group.is_empty());
         let (team, group) = parts
@@ -228,7 +113,7 @@ fn team_groups(name: &'static str, role: Role, written: Option<Vec<String>>) -> 
         let team = Name::new(team).map_err(|error| setting(name, format!("has the team {team:?}: {error}")))?;
         Ok(TeamGroup { group: group.to_owned(), role, team })
     };
-    written.iter().flatten().map(read).collect()
+    written.unwrap_or_default().iter().map(read).collect()
 }
 
 #[cfg(test)]

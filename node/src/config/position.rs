@@ -15,6 +15,13 @@ pub(super) fn in_file(error: ConfigError, file: &Path, text: &str) -> ConfigErro
     ConfigError::Invalid { file: file.to_owned(), line, column, message }
 }
 
+/// The file's name, with the line and column of a setting if the file has it.
+pub(super) fn of_setting(setting: &str, file: &Path, text: &str) -> String {
+    let offset = DeTable::parse(text).ok().and_then(|table| offset_of(table.get_ref(), setting));
+    let found = offset.map(|offset| place(text, offset)).map(|(line, column)| format!(":{line}:{column}"));
+    format!("{}{}", file.display(), found.unwrap_or_default())
+}
+
 /// Where the value of a setting such as `cluster.bind` begins.
 fn offset_of(table: &DeTable<'_>, setting: &str) -> Option<usize> {
     let (name, rest) = setting.split_once('.').unwrap_or((setting, ""));

@@ -5,7 +5,7 @@
 use super::{ConfigError, setting, written::WrittenTelemetry};
 use crate::config::value::{OtlpProtocol, SampleRule, TelemetrySignal};
 use resources::{compile::CompiledTarget, document::Target};
-use std::{collections::BTreeSet, io::Write, path::PathBuf};
+use std::{collections::BTreeSet, path::PathBuf};
 
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 const PROTOCOL: &str = "OTEL_EXPORTER_OTLP_PROTOCOL";
@@ -50,7 +50,7 @@ impl WrittenTelemetry {
 
 pub(super) fn settle_telemetry(written: WrittenTelemetry) -> Result<Option<TelemetrySettings>, ConfigError> {
     // The log depends on the settings, so it has not started yet.
-    let warn = |warning: String| drop(writeln!(std::io::stderr(), "warning: {warning}"));
+    let warn = |warning: String| crate::logging::print(format!("warning: {warning}\n"));
     settle_inherited(written, |name| std::env::var(name).ok(), warn)
 }
 
@@ -81,7 +81,7 @@ fn settle_inherited(
         let is_said = variable(PROTOCOL).is_some_and(|value| !value.is_empty());
         written.protocol = written.protocol.or((!is_said).then_some(OtlpProtocol::HttpProtobuf));
     }
-    let target = match target(endpoint, written.protocol.unwrap_or_default()) {
+    let target = match target(endpoint, written.protocol()?) {
         Err(_) if is_inherited => {
             warn(format!(
                 "{ENDPOINT}: must be an http:// or https:// URL, without a path for gRPC: no telemetry is exported"
@@ -119,7 +119,7 @@ fn target(endpoint: &str, protocol: OtlpProtocol) -> Result<Target, ConfigError>
 
 /// Validates the settings that have no `OTEL_*` variable, and applies the defaults.
 fn validate(written: WrittenTelemetry) -> Result<Option<TelemetrySettings>, ConfigError> {
-    let Some(endpoint) = written.endpoint else {
+    let Some(endpoint) = written.endpoint.clone() else {
         let WrittenTelemetry { signals, headers_file, sample, sample_ratio, .. } = written;
         let is_wanted = signals.is_some() || headers_file.is_some() || sample.is_some() || sample_ratio.is_some();
         return if is_wanted {
@@ -129,11 +129,8 @@ fn validate(written: WrittenTelemetry) -> Result<Option<TelemetrySettings>, Conf
             Ok(None)
         };
     };
-    let protocol = written.protocol.unwrap_or_default();
-    let sample_ratio = written.sample_ratio.unwrap_or(0.01);
-    if !(0.0..=1.0).contains(&sample_ratio) {
-        return Err(setting("telemetry.sample_ratio", format!("{sample_ratio} is not between 0 and 1")));
-    }
+    let (protocol, sample, sample_ratio) = (written.protocol()?, written.sample()?, written.sample_ratio()?);
+    let service_name = written.service_name()?;
     let signals: BTreeSet<TelemetrySignal> =
         written.signals.unwrap_or_else(|| vec![TelemetrySignal::Traces]).into_iter().collect();
     if signals.is_empty() {
@@ -145,9 +142,9 @@ fn validate(written: WrittenTelemetry) -> Result<Option<TelemetrySettings>, Conf
         signals,
         headers_file: written.headers_file,
         ca: written.ca,
-        sample: written.sample.unwrap_or_default(),
+        sample,
         sample_ratio,
-        service_name: written.service_name.unwrap_or_else(|| "quorate".to_owned()),
+        service_name,
     }))
 }
 

@@ -23,10 +23,35 @@ fn an_empty_file_is_a_node_with_defaults() {
 }
 
 #[test]
+fn the_gateway_is_tested_with_the_caps_of_a_node_without_settings() {
+    let settings = settle(parse(Path::new("node.toml"), "name = 'n1'").unwrap()).unwrap();
+    assert_eq!(settings.gateway.caps, ClientCaps::default());
+}
+
+#[test]
+fn every_cap_and_timeout_must_be_more_than_zero() {
+    for name in [
+        "gateway.connections_max",
+        "gateway.connections_per_address_max",
+        "gateway.requests_max",
+        "gateway.requests_per_address_max",
+        "gateway.headers_max",
+        "gateway.header_timeout",
+        "gateway.idle_timeout",
+        "gateway.proxy_idle_timeout",
+        "gateway.lag_max",
+        "gateway_tls.handshakes_max",
+        "gateway_tls.handshake_timeout",
+    ] {
+        assert_eq!(error(&format!("name = 'a'\n{name} = 0")), format!("{name}: must be more than 0"));
+    }
+}
+
+#[test]
 fn a_trusted_proxy_may_be_idle_for_620_seconds_or_as_long_as_any_client() {
     for (line, seconds) in [("", 620), ("idle_timeout = '1h'", 3600), ("proxy_idle_timeout = '5s'", 5)] {
         let settings = settle(parse(Path::new("node.toml"), &format!("name = 'n1'\n[gateway]\n{line}")).unwrap());
-        assert_eq!(settings.unwrap().gateway.proxy_idle_timeout.as_secs(), seconds, "{line}");
+        assert_eq!(settings.unwrap().gateway.caps.proxy_idle_timeout.as_secs(), seconds, "{line}");
     }
 }
 
@@ -83,7 +108,7 @@ fn every_setting_can_be_written() {
     assert_eq!(tls.certificates[0].key, Path::new("/k.pem"));
     assert_eq!(tls.listener.as_ref().unwrap().advertise, "n1.example:443");
     assert_eq!(settings.gateway.trusted_proxies.len(), 2);
-    assert_eq!(settings.gateway.header_bytes_max, 16384);
+    assert_eq!(settings.gateway.caps.header_bytes_max, 16384);
     assert!(settings.ops.is_none());
     let backup = settings.backup.unwrap();
     assert_eq!(backup.target, BackupTarget::Folder("/etc/q/backups".into()));
@@ -181,7 +206,7 @@ fn check_detects_a_key_that_does_not_match_its_certificate() {
     write("a.key", &made.signing_key.serialize_pem());
     write("node.toml", "name = 'a'\n[gateway_tls]\ncertificates = [{ certificate = 'a.pem', key = 'a.key' }]");
     let checked = || check::check(&folder.path().join("node.toml"), clock::SystemClock);
-    assert_eq!(checked(), Ok(check::Checked::NodeSettings));
+    assert_eq!(checked(), Ok(check::Checked::NodeSettings { firewall: None, warnings: Vec::new() }));
     write("a.key", &rcgen::KeyPair::generate().unwrap().serialize_pem());
     let wrong = checked().unwrap_err().to_string();
     assert!(wrong.starts_with("gateway_tls: ") && wrong.contains("a.key: is not the private key of"), "{wrong}");

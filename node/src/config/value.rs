@@ -3,12 +3,7 @@
 //! crate `units`.
 
 use serde::{Deserialize, Deserializer, de};
-use std::{
-    fmt,
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    str::FromStr,
-};
+use std::{fmt, net::SocketAddr, path::PathBuf, str::FromStr};
 
 /// Text that is not a valid value of the expected type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,25 +24,32 @@ pub enum Bind {
 pub struct Address(pub String);
 
 /// Network conditions between the nodes; sets heartbeats and election timeouts together.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimingProfile {
     /// One site: round trips below about 10 ms.
-    #[default]
     Lan,
     /// Several sites: round trips up to about 150 ms.
     Wan,
 }
 
 /// Where the access log goes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AccessLog {
     /// To standard output.
-    #[default]
     Stdout,
     /// To a file, which is opened again on SIGHUP.
     File(PathBuf),
     /// Nowhere.
     Off,
+}
+
+/// Where the admin log goes. It cannot be turned off.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AdminLogTarget {
+    /// Into the node's own log.
+    NodeLog,
+    /// To a file, which is opened again on SIGHUP.
+    File(PathBuf),
 }
 
 /// Whether clients of the HTTPS listener need a certificate, when a client CA is configured.
@@ -61,20 +63,18 @@ pub enum ClientCertificates {
 }
 
 /// The form of the node's own log lines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// One line of text for people.
-    #[default]
     Text,
     /// One JSON object a line.
     Json,
 }
 
 /// The transport used to reach a collector.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OtlpProtocol {
     /// gRPC, by convention on port 4317.
-    #[default]
     Grpc,
     /// Protobuf over HTTP/1.1, by convention on port 4318.
     HttpProtobuf,
@@ -92,10 +92,9 @@ pub enum TelemetrySignal {
 }
 
 /// Whether the gateway or the client decides which requests are traced.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SampleRule {
     /// The gateway samples each request.
-    #[default]
     Ratio,
     /// The client decides, if its request carries a trace context.
     Parent,
@@ -246,6 +245,19 @@ impl FromStr for AccessLog {
     }
 }
 
+impl FromStr for AdminLogTarget {
+    type Err = InvalidValue;
+    fn from_str(text: &str) -> Result<Self, InvalidValue> {
+        match text {
+            "stderr" => Ok(Self::NodeLog),
+            path if path.contains('/') => Ok(Self::File(PathBuf::from(path))),
+            _ => Err(InvalidValue(format!(
+                "{text:?} is not a target of the admin log: write \"stderr\", or the path of a file with a '/' in it"
+            ))),
+        }
+    }
+}
+
 impl FromStr for CertificateFiles {
     type Err = InvalidValue;
     fn from_str(text: &str) -> Result<Self, InvalidValue> {
@@ -254,14 +266,6 @@ impl FromStr for CertificateFiles {
             .filter(|(certificate, key)| !certificate.is_empty() && !key.is_empty())
             .ok_or_else(|| InvalidValue(format!("{text:?} does not name two files: write CERTIFICATE.pem:KEY.pem")))?;
         Ok(Self { certificate: PathBuf::from(certificate), key: PathBuf::from(key) })
-    }
-}
-
-impl CertificateFiles {
-    /// Resolves relative paths against a folder.
-    pub(super) fn resolve(&mut self, folder: &Path) {
-        self.certificate = folder.join(&self.certificate);
-        self.key = folder.join(&self.key);
     }
 }
 
@@ -301,6 +305,7 @@ deserialize_from_text!(
     TimingProfile,
     LogFormat,
     AccessLog,
+    AdminLogTarget,
     ClientCertificates,
     OtlpProtocol,
     TelemetrySignal,

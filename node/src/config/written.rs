@@ -1,601 +1,335 @@
-//! Node settings as they are written: one definition for the file, the environment and the command line. Every setting
-//! is optional here. `config` fills in defaults and rejects contradictions.
-//!
-//! The comments on the fields are what `--help` prints and what the documentation lists.
+//! Node settings as they are written: one row for each. Its key in the file, its flag, its variable, its `--help` and
+//! its names and default in `docs/settings.md` follow from the row. `row` explains the notation. `config` has the rules
+//! that involve several settings.
 
-use super::backup::WrittenBackup;
-use super::decisions::WrittenDecisions;
-use super::login::WrittenOperatorLogin;
+pub(super) mod bounds;
+mod row;
+
 use super::value::{
-    AccessLog, Address, Bind, CertificateFiles, ClientCertificates, LogFormat, OtlpProtocol, SampleRule,
-    TelemetrySignal, TimingProfile,
+    AccessLog, Address, AdminLogTarget, Bind, CertificateFiles, ClientCertificates, LogFormat, OtlpProtocol,
+    SampleRule, TelemetrySignal, TimingProfile,
 };
+use gateway::ClientCaps;
 use ipnet::IpNet;
-use serde::Deserialize;
-use std::{net::SocketAddr, num::NonZeroU16, path::PathBuf};
+use row::settings;
+use std::{
+    net::{IpAddr, SocketAddr},
+    num::NonZeroU16,
+    path::PathBuf,
+};
 use units::{ByteSize, Span};
 
-/// Settings of a node. The command line overrides the environment, and the environment overrides the file.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-#[command(next_help_heading = "Node settings (each can also be set in the --config file)")]
-pub struct WrittenSettings {
-    /// Name of the node, unique in the cluster. [default: the host name up to its first dot]
-    #[arg(long, env = "QUORATE_NAME", value_name = "NAME")]
-    pub name: Option<String>,
-    /// Folder for all of the node's data. Each node needs its own. [default: /var/lib/quorate]
-    #[arg(long, env = "QUORATE_DATA_DIR", value_name = "FOLDER")]
-    pub data_dir: Option<PathBuf>,
-    /// Failure domain of the node, such as a rack or an availability zone. Shown in `cluster status`. [default: none]
-    #[arg(long, env = "QUORATE_ZONE", value_name = "TEXT")]
-    pub zone: Option<String>,
-    /// Heartbeat and election timeout profile, for one site (`lan`) or several (`wan`). Must be the same on all nodes.
-    /// [default: lan]
-    #[arg(long, env = "QUORATE_TIMING", value_name = "lan|wan")]
-    pub timing: Option<TimingProfile>,
-    /// Number of voters: 1, 3, 5 or 7. Only `init` reads it. Change it later with `quoratectl cluster settings set`.
-    /// [default: 3]
-    #[arg(long, env = "QUORATE_VOTERS", value_name = "NUMBER")]
-    pub voters: Option<u8>,
-    /// How long the listeners keep accepting connections after SIGTERM while `/readyz` returns 503, so that load
-    /// balancers can move traffic away first. [default: 5s]
-    #[arg(long, env = "QUORATE_DRAIN_DELAY", value_name = "TIME")]
-    pub drain_delay: Option<Span>,
-    /// How long requests in flight may take to finish after the drain delay. [default: 30s]
-    #[arg(long, env = "QUORATE_DRAIN_TIMEOUT", value_name = "TIME")]
-    pub drain_timeout: Option<Span>,
-    /// Minimum free space on the disk of `data_dir`. Below it, a leader hands over. Only small writes are accepted
-    /// if no voter can take over, or half of the voters are affected. [default: 256MiB]
-    #[arg(long, env = "QUORATE_DISK_FREE_MIN", value_name = "SIZE")]
-    pub disk_free_min: Option<ByteSize>,
-    /// Level of the log on standard error: `error`, `warn`, `info`, `debug`, `trace`, or directives such as
-    /// `info,raft=debug`. With a plain level, the consensus engine (`openraft`) logs only errors. [default: info]
-    #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL")]
-    pub log_level: Option<String>,
-    /// Log format: `text` or `json`. [default: text]
-    #[arg(long, env = "QUORATE_LOG_FORMAT", value_name = "text|json")]
-    pub log_format: Option<LogFormat>,
-    /// Destination of the access log, one JSON line per request: `stdout`, `off`, or a file (reopened on SIGHUP).
-    /// [default: stdout]
-    #[arg(long, env = "QUORATE_ACCESS_LOG", value_name = "TARGET")]
-    pub access_log: Option<AccessLog>,
-    /// The plain HTTP listener, and settings for both gateway listeners.
-    #[command(flatten)]
-    pub gateway: WrittenGateway,
-    /// The HTTPS listener.
-    #[command(flatten)]
-    pub gateway_tls: WrittenGatewayTls,
-    /// The listener for other proxies and applications.
-    #[command(flatten)]
-    pub decisions: WrittenDecisions,
-    /// The listener for nodes and operators: gRPC with mutual TLS.
-    #[command(flatten)]
-    pub cluster: WrittenCluster,
-    /// The plain HTTP listener for health checks and metrics.
-    #[command(flatten)]
-    pub ops: WrittenOps,
-    /// The web console.
-    #[command(flatten)]
-    pub console: WrittenConsole,
-    /// Automatic backups.
-    #[command(flatten)]
-    pub backup: WrittenBackup,
-    /// Export to an OpenTelemetry collector.
-    #[command(flatten)]
-    pub telemetry: WrittenTelemetry,
-    /// Notices about expiring keys.
-    #[command(flatten)]
-    pub key_notices: WrittenKeyNotices,
-    /// Operators who log in through an identity provider.
-    #[command(flatten)]
-    pub operator_login: WrittenOperatorLogin,
-}
+/// The gateway has these defaults, so that its tests run with them too.
+const CAPS: ClientCaps = ClientCaps::DEFAULT;
 
-/// `[gateway]`: the plain HTTP listener, and settings for both gateway listeners.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenGateway {
-    /// Listen address for plain HTTP, or `off`. [default: 0.0.0.0:8080]
-    #[arg(id = "gateway.bind", long = "gateway-bind", env = "QUORATE_GATEWAY_BIND", value_name = "ADDRESS")]
-    pub bind: Option<Bind>,
-    /// Plain HTTP address advertised to clients. Shown in `members list`.
-    /// [default: the host of `cluster.advertise` and the port of `bind`]
-    #[arg(
-        id = "gateway.advertise",
-        long = "gateway-advertise",
-        env = "QUORATE_GATEWAY_ADVERTISE",
-        value_name = "ADDRESS"
-    )]
-    pub advertise: Option<Address>,
-    /// Number of worker threads, each with its own upstream connections. 0 means one per core. [default: 0]
-    #[arg(id = "gateway.workers", long = "gateway-workers", env = "QUORATE_GATEWAY_WORKERS", value_name = "NUMBER")]
-    pub workers: Option<u16>,
-    /// Maximum concurrent client connections. Idle connections are closed to admit new ones. [default: 10000]
-    #[arg(
-        id = "gateway.connections_max",
-        long = "gateway-connections-max",
-        env = "QUORATE_GATEWAY_CONNECTIONS_MAX",
-        value_name = "NUMBER"
-    )]
-    pub connections_max: Option<u32>,
-    /// Maximum connections from one address (IPv6: one /64). Addresses in `trusted_proxies` are exempt.
-    /// [default: a quarter of `connections_max`]
-    #[arg(
-        id = "gateway.connections_per_address_max",
-        long = "gateway-connections-per-address-max",
-        env = "QUORATE_GATEWAY_CONNECTIONS_PER_ADDRESS_MAX",
-        value_name = "NUMBER"
-    )]
-    pub connections_per_address_max: Option<u32>,
-    /// Maximum requests in flight. Further requests are rejected immediately with 503 `overloaded`. [default: 10000]
-    #[arg(
-        id = "gateway.requests_max",
-        long = "gateway-requests-max",
-        env = "QUORATE_GATEWAY_REQUESTS_MAX",
-        value_name = "NUMBER"
-    )]
-    pub requests_max: Option<u32>,
-    /// Maximum requests in flight from one client (IPv6: one /64). Behind `trusted_proxies`, this applies to the client
-    /// that the proxy reports. [default: a tenth of `requests_max`]
-    #[arg(
-        id = "gateway.requests_per_address_max",
-        long = "gateway-requests-per-address-max",
-        env = "QUORATE_GATEWAY_REQUESTS_PER_ADDRESS_MAX",
-        value_name = "NUMBER"
-    )]
-    pub requests_per_address_max: Option<u32>,
-    /// Maximum event loop lag of a worker before it rejects new requests with 503 `overloaded`. [default: 1s]
-    #[arg(id = "gateway.lag_max", long = "gateway-lag-max", env = "QUORATE_GATEWAY_LAG_MAX", value_name = "TIME")]
-    pub lag_max: Option<Span>,
-    /// Maximum memory use of the process. Above it, new requests are rejected with 503 `overloaded` and new connections
-    /// are closed. [default: 80 % of the cgroup limit, or of the machine's memory]
-    #[arg(
-        id = "gateway.memory_max",
-        long = "gateway-memory-max",
-        env = "QUORATE_GATEWAY_MEMORY_MAX",
-        value_name = "SIZE"
-    )]
-    pub memory_max: Option<ByteSize>,
-    /// Minimum transfer rate of a request body in bytes per second, averaged over `idle_timeout` while the gateway
-    /// waits for it. Slower clients are disconnected. [default: 100]
-    #[arg(
-        id = "gateway.body_rate_min",
-        long = "gateway-body-rate-min",
-        env = "QUORATE_GATEWAY_BODY_RATE_MIN",
-        value_name = "SIZE"
-    )]
-    pub body_rate_min: Option<ByteSize>,
-    /// Maximum number of request headers. Requests with more are rejected with 431. [default: 100]
-    #[arg(
-        id = "gateway.headers_max",
-        long = "gateway-headers-max",
-        env = "QUORATE_GATEWAY_HEADERS_MAX",
-        value_name = "NUMBER"
-    )]
-    pub headers_max: Option<u16>,
-    /// Maximum total size of the request headers. Larger requests are rejected with 431. [default: 64KiB]
-    #[arg(
-        id = "gateway.header_bytes_max",
-        long = "gateway-header-bytes-max",
-        env = "QUORATE_GATEWAY_HEADER_BYTES_MAX",
-        value_name = "SIZE"
-    )]
-    pub header_bytes_max: Option<ByteSize>,
-    /// Maximum size of a request body. Larger requests are rejected with 413. [default: 64MiB]
-    #[arg(
-        id = "gateway.body_bytes_max",
-        long = "gateway-body-bytes-max",
-        env = "QUORATE_GATEWAY_BODY_BYTES_MAX",
-        value_name = "SIZE"
-    )]
-    pub body_bytes_max: Option<ByteSize>,
-    /// Timeout for receiving the request headers. [default: 10s]
-    #[arg(
-        id = "gateway.header_timeout",
-        long = "gateway-header-timeout",
-        env = "QUORATE_GATEWAY_HEADER_TIMEOUT",
-        value_name = "TIME"
-    )]
-    pub header_timeout: Option<Span>,
-    /// Timeout for an idle connection, between requests or during one. [default: 75s]
-    #[arg(
-        id = "gateway.idle_timeout",
-        long = "gateway-idle-timeout",
-        env = "QUORATE_GATEWAY_IDLE_TIMEOUT",
-        value_name = "TIME"
-    )]
-    pub idle_timeout: Option<Span>,
-    /// Timeout for a trusted proxy's connection between requests. [default: 620s, or `idle_timeout` if longer]
-    #[arg(
-        id = "gateway.proxy_idle_timeout",
-        long = "gateway-proxy-idle-timeout",
-        env = "QUORATE_GATEWAY_PROXY_IDLE_TIMEOUT",
-        value_name = "TIME"
-    )]
-    pub proxy_idle_timeout: Option<Span>,
-    /// Networks of proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted. [default: none]
-    #[arg(
-        id = "gateway.trusted_proxies",
-        long = "gateway-trusted-proxies",
-        env = "QUORATE_GATEWAY_TRUSTED_PROXIES",
-        value_name = "NETWORK,…",
-        value_delimiter = ','
-    )]
-    pub trusted_proxies: Option<Vec<IpNet>>,
-    /// Whether connections from `trusted_proxies` start with a PROXY protocol header. [default: false]
-    #[arg(
-        id = "gateway.proxy_protocol",
-        long = "gateway-proxy-protocol",
-        env = "QUORATE_GATEWAY_PROXY_PROTOCOL",
-        value_name = "true|false"
-    )]
-    pub proxy_protocol: Option<bool>,
-    /// Redirect plain HTTP requests to HTTPS on this port, usually 443. [default: no redirect]
-    #[arg(
-        id = "gateway.https_redirect",
-        long = "gateway-https-redirect",
-        env = "QUORATE_GATEWAY_HTTPS_REDIRECT",
-        value_name = "PORT"
-    )]
-    pub https_redirect: Option<NonZeroU16>,
-    /// Whether responses include the `X-Quorate-Node` header. [default: true]
-    #[arg(
-        id = "gateway.node_header",
-        long = "gateway-node-header",
-        env = "QUORATE_GATEWAY_NODE_HEADER",
-        value_name = "true|false"
-    )]
-    pub node_header: Option<bool>,
-    /// Whether upstreams may use link-local or cloud metadata service addresses. [default: false]
-    #[arg(
-        id = "gateway.link_local_upstreams",
-        long = "gateway-link-local-upstreams",
-        env = "QUORATE_GATEWAY_LINK_LOCAL_UPSTREAMS",
-        value_name = "true|false"
-    )]
-    pub link_local_upstreams: Option<bool>,
-    /// Folder of the OWASP Core Rule Set, for routes with a firewall. [default: none]
-    #[arg(
-        id = "gateway.firewall_rules",
-        long = "gateway-firewall-rules",
-        env = "QUORATE_GATEWAY_FIREWALL_RULES",
-        value_name = "DIR"
-    )]
-    pub firewall_rules: Option<PathBuf>,
-    /// Folder of secret files that resources may refer to as file:PATH. [default: /etc/quorate/secrets]
-    #[arg(
-        id = "gateway.secret_files",
-        long = "gateway-secret-files",
-        env = "QUORATE_GATEWAY_SECRET_FILES",
-        value_name = "DIR"
-    )]
-    pub secret_files: Option<PathBuf>,
-    /// DNS servers for resolving dns:// and srv:// upstream targets. [default: the servers in /etc/resolv.conf]
-    #[arg(
-        id = "gateway.dns_servers",
-        long = "gateway-dns-servers",
-        env = "QUORATE_GATEWAY_DNS_SERVERS",
-        value_name = "ADDRESS:PORT,…",
-        value_delimiter = ','
-    )]
-    pub dns_servers: Option<Vec<SocketAddr>>,
-}
-
-/// `[gateway_tls]`: the HTTPS listener. It is enabled if it has an address or certificates.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenGatewayTls {
-    /// Listen address for HTTPS, or `off`. Without certificate files, the node serves the certificates stored in the
-    /// cluster. [default: 0.0.0.0:8443 with certificates, else off]
-    #[arg(
-        id = "gateway_tls.bind",
-        long = "gateway-tls-bind",
-        env = "QUORATE_GATEWAY_TLS_BIND",
-        value_name = "ADDRESS"
-    )]
-    pub bind: Option<Bind>,
-    /// HTTPS address advertised to clients. Shown in `members list`.
-    /// [default: the host of `cluster.advertise` and the port of `bind`]
-    #[arg(
-        id = "gateway_tls.advertise",
-        long = "gateway-tls-advertise",
-        env = "QUORATE_GATEWAY_TLS_ADVERTISE",
-        value_name = "ADDRESS"
-    )]
-    pub advertise: Option<Address>,
-    /// Server certificates, selected by SNI. The first one is the default. In the settings file, a list of tables
-    /// `{ certificate = "chain.pem", key = "key.pem" }`. Reloaded on SIGHUP. [default: none]
-    #[arg(
-        id = "gateway_tls.certificates",
-        long = "gateway-tls-certificates",
-        env = "QUORATE_GATEWAY_TLS_CERTIFICATES",
-        value_name = "CHAIN.pem:KEY.pem,…",
-        value_delimiter = ','
-    )]
-    pub certificates: Option<Vec<CertificateFiles>>,
-    /// CA certificates (PEM) for verifying client certificates. If set, clients are asked for a certificate. Reloaded
-    /// on SIGHUP. [default: none]
-    #[arg(
-        id = "gateway_tls.client_ca",
-        long = "gateway-tls-client-ca",
-        env = "QUORATE_GATEWAY_TLS_CLIENT_CA",
-        value_name = "FILE"
-    )]
-    pub client_ca: Option<PathBuf>,
-    /// Whether a client without a certificate is rejected (`required`) or served (`optional`).
-    /// [default: required with `client_ca`]
-    #[arg(
-        id = "gateway_tls.client_certificates",
-        long = "gateway-tls-client-certificates",
-        env = "QUORATE_GATEWAY_TLS_CLIENT_CERTIFICATES",
-        value_name = "required|optional"
-    )]
-    pub client_certificates: Option<ClientCertificates>,
-    /// Certificate revocation lists (PEM), one for each CA that signs client certificates. Reloaded on SIGHUP.
-    /// [default: none]
-    #[arg(
-        id = "gateway_tls.client_revoked",
-        long = "gateway-tls-client-revoked",
-        env = "QUORATE_GATEWAY_TLS_CLIENT_REVOKED",
-        value_name = "FILE,…",
-        value_delimiter = ','
-    )]
-    pub client_revoked: Option<Vec<PathBuf>>,
-    /// Maximum TLS handshakes in progress. The oldest are dropped to admit new ones. [default: 1000]
-    #[arg(
-        id = "gateway_tls.handshakes_max",
-        long = "gateway-tls-handshakes-max",
-        env = "QUORATE_GATEWAY_TLS_HANDSHAKES_MAX",
-        value_name = "NUMBER"
-    )]
-    pub handshakes_max: Option<u32>,
-    /// Timeout for a TLS handshake. [default: 10s]
-    #[arg(
-        id = "gateway_tls.handshake_timeout",
-        long = "gateway-tls-handshake-timeout",
-        env = "QUORATE_GATEWAY_TLS_HANDSHAKE_TIMEOUT",
-        value_name = "TIME"
-    )]
-    pub handshake_timeout: Option<Span>,
-}
-
-/// `[cluster]`: the listener for nodes and operators.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenCluster {
-    /// Listen address for other nodes and operators. [default: 0.0.0.0:7400]
-    #[arg(id = "cluster.bind", long = "cluster-bind", env = "QUORATE_CLUSTER_BIND", value_name = "ADDRESS")]
-    pub bind: Option<Bind>,
-    /// Cluster address advertised to other nodes and operators.
-    /// [default: the address of `bind`, or the host name if that is a wildcard address]
-    #[arg(
-        id = "cluster.advertise",
-        long = "cluster-advertise",
-        env = "QUORATE_CLUSTER_ADVERTISE",
-        value_name = "ADDRESS"
-    )]
-    pub advertise: Option<Address>,
-    /// Addresses at which to look for members that have moved. Needed only once, when so many members have new
-    /// addresses that the cluster cannot elect a leader. [default: none]
-    #[arg(
-        id = "cluster.peers",
-        long = "cluster-peers",
-        env = "QUORATE_CLUSTER_PEERS",
-        value_name = "ADDRESS,…",
-        value_delimiter = ','
-    )]
-    pub peers: Option<Vec<Address>>,
-}
-
-/// `[ops]`: the listener for health checks and metrics.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenOps {
-    /// Listen address for `/livez`, `/readyz`, `/serving`, `/metrics` and `/status`, or `off`. Serves plain HTTP
-    /// without authentication to any client that can connect, such as a load balancer. [default: 127.0.0.1:9400]
-    #[arg(id = "ops.bind", long = "ops-bind", env = "QUORATE_OPS_BIND", value_name = "ADDRESS")]
-    pub bind: Option<Bind>,
-    /// Advertised address of the ops listener. Shown in `members list`.
-    /// [default: the host of `cluster.advertise` and the port of `bind`]
-    #[arg(id = "ops.advertise", long = "ops-advertise", env = "QUORATE_OPS_ADVERTISE", value_name = "ADDRESS")]
-    pub advertise: Option<Address>,
-}
-
-/// `[console]`: the web console.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenConsole {
-    /// Listen address for the web console, or `off`. A loopback address serves plain HTTP. Any other address serves
-    /// HTTPS with `gateway_tls.certificates`. [default: off]
-    #[arg(id = "console.bind", long = "console-bind", env = "QUORATE_CONSOLE_BIND", value_name = "ADDRESS")]
-    pub bind: Option<Bind>,
-    /// Console address advertised to browsers. Printed by `quoratectl console`.
-    /// [default: the host of `cluster.advertise` and the port of `bind`]
-    #[arg(
-        id = "console.advertise",
-        long = "console-advertise",
-        env = "QUORATE_CONSOLE_ADVERTISE",
-        value_name = "ADDRESS"
-    )]
-    pub advertise: Option<Address>,
-}
-
-/// `[telemetry]`: export to an OpenTelemetry collector.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenTelemetry {
-    /// URL of an OpenTelemetry collector, such as `http://127.0.0.1:4317`. [default: none, nothing is exported]
-    #[arg(
-        id = "telemetry.endpoint",
-        long = "telemetry-endpoint",
-        env = "QUORATE_TELEMETRY_ENDPOINT",
-        value_name = "URL"
-    )]
-    pub endpoint: Option<String>,
-    /// OTLP protocol: `grpc` or `http/protobuf`. [default: grpc]
-    #[arg(
-        id = "telemetry.protocol",
-        long = "telemetry-protocol",
-        env = "QUORATE_TELEMETRY_PROTOCOL",
-        value_name = "grpc|http/protobuf"
-    )]
-    pub protocol: Option<OtlpProtocol>,
-    /// Signals to export: `traces`, `metrics`, `logs`. [default: traces]
-    #[arg(
-        id = "telemetry.signals",
-        long = "telemetry-signals",
-        env = "QUORATE_TELEMETRY_SIGNALS",
-        value_name = "SIGNAL,…",
-        value_delimiter = ','
-    )]
-    pub signals: Option<Vec<TelemetrySignal>>,
-    /// File of headers to send to the collector, such as credentials, with one `Name: value` per line. [default: none]
-    #[arg(
-        id = "telemetry.headers_file",
-        long = "telemetry-headers-file",
-        env = "QUORATE_TELEMETRY_HEADERS_FILE",
-        value_name = "FILE"
-    )]
-    pub headers_file: Option<PathBuf>,
-    /// CA certificates (PEM) for verifying the collector's certificate. [default: the system's CAs]
-    #[arg(id = "telemetry.ca", long = "telemetry-ca", env = "QUORATE_TELEMETRY_CA", value_name = "FILE")]
-    pub ca: Option<PathBuf>,
-    /// Trace sampler: `ratio` samples by `sample_ratio`, and `parent` follows the client's decision if the request has
-    /// a trace context. [default: ratio]
-    #[arg(
-        id = "telemetry.sample",
-        long = "telemetry-sample",
-        env = "QUORATE_TELEMETRY_SAMPLE",
-        value_name = "ratio|parent"
-    )]
-    pub sample: Option<SampleRule>,
-    /// Fraction of requests to trace, from 0 to 1. [default: 0.01]
-    #[arg(
-        id = "telemetry.sample_ratio",
-        long = "telemetry-sample-ratio",
-        env = "QUORATE_TELEMETRY_SAMPLE_RATIO",
-        value_name = "RATIO"
-    )]
-    pub sample_ratio: Option<f64>,
-    /// Service name that the nodes report to the collector. [default: quorate]
-    #[arg(
-        id = "telemetry.service_name",
-        long = "telemetry-service-name",
-        env = "QUORATE_TELEMETRY_SERVICE_NAME",
-        value_name = "NAME"
-    )]
-    pub service_name: Option<String>,
-}
-
-/// `[key_notices]`: notices about expiring keys.
-#[derive(Clone, Debug, Default, Deserialize, clap::Args)]
-#[serde(deny_unknown_fields, default)]
-pub struct WrittenKeyNotices {
-    /// How long before a key expires to notify its caller (in `X-Quorate-Key-Expires`) and the webhook. [default: 14d]
-    #[arg(
-        id = "key_notices.before",
-        long = "key-notices-before",
-        env = "QUORATE_KEY_NOTICES_BEFORE",
-        value_name = "TIME"
-    )]
-    pub before: Option<Span>,
-    /// Webhook URL to which the leader sends signed key expiry notices. [default: none]
-    #[arg(id = "key_notices.url", long = "key-notices-url", env = "QUORATE_KEY_NOTICES_URL", value_name = "URL")]
-    pub url: Option<String>,
-    /// File with the secret for signing the notices. [default: none]
-    #[arg(
-        id = "key_notices.secret_file",
-        long = "key-notices-secret-file",
-        env = "QUORATE_KEY_NOTICES_SECRET_FILE",
-        value_name = "FILE"
-    )]
-    pub secret_file: Option<PathBuf>,
-}
-
-/// Takes each field from `$over` if it is set there, otherwise from `$under`.
-macro_rules! first_of {
-    ($over:ident, $under:ident; $($field:ident),* $(,)?) => {
-        Self { $($field: $over.$field.or($under.$field),)* }
-    };
-}
-
-impl WrittenSettings {
-    /// Merges two layers of settings: values that are not set in `self` come from `under`.
-    #[must_use]
-    pub fn or(self, under: Self) -> Self {
-        Self {
-            gateway: self.gateway.or(under.gateway),
-            gateway_tls: self.gateway_tls.or(under.gateway_tls),
-            decisions: self.decisions.or(under.decisions),
-            cluster: self.cluster.or(under.cluster),
-            ops: self.ops.or(under.ops),
-            console: self.console.or(under.console),
-            backup: self.backup.or(under.backup),
-            telemetry: self.telemetry.or(under.telemetry),
-            key_notices: self.key_notices.or(under.key_notices),
-            operator_login: self.operator_login.or(under.operator_login),
-            name: self.name.or(under.name),
-            data_dir: self.data_dir.or(under.data_dir),
-            zone: self.zone.or(under.zone),
-            timing: self.timing.or(under.timing),
-            voters: self.voters.or(under.voters),
-            drain_delay: self.drain_delay.or(under.drain_delay),
-            drain_timeout: self.drain_timeout.or(under.drain_timeout),
-            disk_free_min: self.disk_free_min.or(under.disk_free_min),
-            log_level: self.log_level.or(under.log_level),
-            log_format: self.log_format.or(under.log_format),
-            access_log: self.access_log.or(under.access_log),
-        }
+settings! {
+    /// Settings of a node. The command line overrides the environment, and the environment overrides the file.
+    #[command(next_help_heading = "Node settings (each can also be set in the --config file)")]
+    WrittenSettings, "" {
+        /// Name of the node, unique in the cluster. [default: the host name up to its first dot]
+        name: String as "NAME";
+        /// Folder for all of the node's data. Each node needs its own.
+        data_dir: PathBuf as "FOLDER" = "/var/lib/quorate";
+        /// Failure domain of the node, such as a rack or an availability zone. Shown in `cluster status`.
+        /// [default: none]
+        zone: String as "TEXT";
+        /// Heartbeat and election timeout profile, for one site (`lan`) or several (`wan`). Must be the same on all
+        /// nodes.
+        timing: TimingProfile as "lan|wan" = "lan";
+        /// Number of voters: 1, 3, 5 or 7. Only `init` reads it. Change it later with `quoratectl cluster settings
+        /// set`.
+        voters: u8 as "NUMBER" = 3, voter_count;
+        /// How long the listeners keep accepting connections after SIGTERM while `/readyz` returns 503, so that load
+        /// balancers can move traffic away first.
+        drain_delay: Span as "TIME" = "5s";
+        /// How long requests in flight may take to finish after the drain delay.
+        drain_timeout: Span as "TIME" = "30s";
+        /// Minimum free space on the disk of `data_dir`. Below it, a leader hands over. Only small writes are accepted
+        /// if no voter can take over, or half of the voters are affected.
+        disk_free_min: ByteSize as "SIZE" = "256MiB";
+        /// Level of the log on standard error: `error`, `warn`, `info`, `debug`, `trace`, or directives such as
+        /// `info,raft=debug`. With a plain level, the consensus engine (`openraft`) logs only errors.
+        log_level: String as "LEVEL" = "info", log_filter;
+        /// Log format: `text` or `json`.
+        log_format: LogFormat as "text|json" = "text";
+        /// Destination of the admin log, one line per call of an operator: `stderr` (the node's log), or a file (JSON,
+        /// reopened on SIGHUP).
+        admin_log: AdminLogTarget as "TARGET" = "stderr";
+        /// Destination of the access log, one JSON line per request: `stdout`, `off`, or a file (reopened on SIGHUP).
+        access_log: AccessLog as "TARGET" = "stdout";
+        /// Whether the access log has the host of each request.
+        access_log_host: bool as "true|false" = false;
+        /// Request headers to add to the access log, such as `User-Agent`. Credentials are never logged.
+        /// [default: none]
+        access_log_headers: Vec<String> as "NAME,…";
+    }
+    sections {
+        gateway: WrittenGateway;
+        gateway_tls: WrittenGatewayTls;
+        decisions: WrittenDecisions;
+        cluster: WrittenCluster;
+        ops: WrittenOps;
+        console: WrittenConsole;
+        backup: WrittenBackup;
+        encryption: WrittenEncryption;
+        telemetry: WrittenTelemetry;
+        key_notices: WrittenKeyNotices;
+        operator_login: WrittenOperatorLogin;
     }
 }
 
-impl WrittenGateway {
-    fn or(self, under: Self) -> Self {
-        first_of!(self, under; bind, advertise, workers, connections_max,
-            connections_per_address_max, requests_max, requests_per_address_max, lag_max, memory_max, body_rate_min, headers_max, header_bytes_max, body_bytes_max,
-            header_timeout, idle_timeout, proxy_idle_timeout, trusted_proxies, proxy_protocol, https_redirect, node_header, link_local_upstreams, firewall_rules, secret_files, dns_servers)
+settings! {
+    /// `[gateway]`: the plain HTTP listener, and settings for both gateway listeners.
+    WrittenGateway, "gateway." {
+        /// Listen address for plain HTTP, or `off`.
+        bind: Bind as "ADDRESS" = "0.0.0.0:8080";
+        /// Plain HTTP address advertised to clients. Shown in `members list`.
+        /// [default: the host of `cluster.advertise` and the port of `bind`]
+        advertise: Address as "ADDRESS";
+        /// Number of worker threads, each with its own upstream connections. 0 means one per core.
+        workers: u16 as "NUMBER" = 0;
+        /// Maximum concurrent client connections. Idle connections are closed to admit new ones.
+        connections_max: u32 as "NUMBER" = CAPS.connections_max, positive;
+        /// Maximum connections from one address (IPv6: one /64). Addresses in `trusted_proxies` are exempt.
+        /// [default: a quarter of `connections_max`]
+        connections_per_address_max: u32 as "NUMBER";
+        /// Maximum requests in flight. Further requests are rejected immediately with 503 `overloaded`.
+        requests_max: u32 as "NUMBER" = CAPS.requests_max, positive;
+        /// Maximum requests in flight from one client (IPv6: one /64). Behind `trusted_proxies`, this applies to the
+        /// client that the proxy reports. [default: a tenth of `requests_max`]
+        requests_per_address_max: u32 as "NUMBER";
+        /// Maximum event loop lag of a worker before it rejects new requests with 503 `overloaded`.
+        lag_max: Span as "TIME" = Span::from(CAPS.lag_max), positive;
+        /// Maximum memory use of the process. Above it, new requests are rejected with 503 `overloaded` and new
+        /// connections are closed. [default: 80 % of the current cgroup limit, or of the machine's memory]
+        memory_max: ByteSize as "SIZE";
+        /// Minimum transfer rate of a request body in bytes per second, averaged over `idle_timeout` while the gateway
+        /// waits for it. Slower clients are disconnected.
+        body_rate_min: ByteSize as "SIZE" = CAPS.body_rate_min;
+        /// Maximum number of request headers. Requests with more are rejected with 431.
+        headers_max: u16 as "NUMBER" = CAPS.header_count_max, positive;
+        /// Maximum total size of the request headers. Larger requests are rejected with 431.
+        header_bytes_max: ByteSize as "SIZE" = size(CAPS.header_bytes_max as u64), header_size;
+        /// Maximum size of a request body. Larger requests are rejected with 413.
+        body_bytes_max: ByteSize as "SIZE" = size(CAPS.body_bytes_max);
+        /// Timeout for receiving the request headers.
+        header_timeout: Span as "TIME" = Span::from(CAPS.header_read_timeout), positive;
+        /// Timeout for an idle connection, between requests or during one.
+        idle_timeout: Span as "TIME" = Span::from(CAPS.idle_timeout), positive;
+        /// Timeout for a trusted proxy's connection between requests. [default: 620s, or `idle_timeout` if longer]
+        proxy_idle_timeout: Span as "TIME";
+        /// Networks of proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted. [default: none]
+        trusted_proxies: Vec<IpNet> as "NETWORK,…";
+        /// Whether connections from `trusted_proxies` start with a PROXY protocol header.
+        proxy_protocol: bool as "true|false" = false;
+        /// Redirect plain HTTP requests to HTTPS on this port, usually 443. [default: no redirect]
+        https_redirect: NonZeroU16 as "PORT";
+        /// The IP address on which the listeners of resource files are opened.
+        /// [default: that of `bind`, or else of `gateway_tls.bind`]
+        listeners_bind: IpAddr as "IP";
+        /// Whether responses include the `X-Quorate-Node` header.
+        node_header: bool as "true|false" = true;
+        /// Whether upstreams may use link-local or cloud metadata service addresses.
+        link_local_upstreams: bool as "true|false" = false;
+        /// Folder of the OWASP Core Rule Set, for routes with a firewall. [default: none]
+        firewall_rules: PathBuf as "DIR";
+        /// Folder of secret files that resources may refer to as file:PATH.
+        secret_files: PathBuf as "DIR" = "/etc/quorate/secrets";
+        /// DNS servers for the names of upstream targets. http:// and https:// targets fall back to the system's.
+        /// [default: the servers in /etc/resolv.conf]
+        dns_servers: Vec<SocketAddr> as "ADDRESS:PORT,…";
     }
 }
 
-impl WrittenGatewayTls {
-    fn or(self, under: Self) -> Self {
-        first_of!(self, under; bind, advertise, certificates, client_ca, client_certificates, client_revoked,
-            handshakes_max, handshake_timeout)
+settings! {
+    /// `[gateway_tls]`: the HTTPS listener. It is enabled if it has an address or certificates.
+    WrittenGatewayTls, "gateway_tls." {
+        /// Listen address for HTTPS, or `off`. Without certificate files, the node serves the certificates stored in
+        /// the cluster. [default: 0.0.0.0:8443 with certificates, else off]
+        bind: Bind as "ADDRESS";
+        /// HTTPS address advertised to clients. Shown in `members list`.
+        /// [default: the host of `cluster.advertise` and the port of `bind`]
+        advertise: Address as "ADDRESS";
+        /// Server certificates, selected by SNI. The first one is the default. In the settings file, a list of tables
+        /// `{ certificate = "chain.pem", key = "key.pem" }`. Reloaded when they change. [default: none]
+        certificates: Vec<CertificateFiles> as "CHAIN.pem:KEY.pem,…";
+        /// CA certificates (PEM) for verifying client certificates. If set, clients are asked for a certificate.
+        /// Reloaded when it changes. [default: none]
+        client_ca: PathBuf as "FILE";
+        /// Whether a client without a certificate is rejected (`required`) or served (`optional`).
+        /// [default: required with `client_ca`]
+        client_certificates: ClientCertificates as "required|optional";
+        /// Certificate revocation lists (PEM), one for each CA that signs client certificates. Reloaded when they
+        /// change. [default: none]
+        client_revoked: Vec<PathBuf> as "FILE,…";
+        /// Maximum TLS handshakes in progress. The oldest are dropped to admit new ones.
+        handshakes_max: u32 as "NUMBER" = CAPS.handshakes_max, positive;
+        /// Timeout for a TLS handshake.
+        handshake_timeout: Span as "TIME" = Span::from(CAPS.handshake_timeout), positive;
     }
 }
 
-impl WrittenCluster {
-    fn or(self, under: Self) -> Self {
-        first_of!(self, under; bind, advertise, peers)
+settings! {
+    /// `[decisions]`: the listener for other proxies and applications.
+    WrittenDecisions, "decisions." {
+        /// Listen address for decisions on `decide_only` routes, or `off`. [default: off]
+        bind: Bind as "ADDRESS";
+        /// Networks of the proxies and applications that may ask. Connections from other addresses are closed. Required
+        /// with `bind`. [default: none]
+        clients: Vec<IpNet> as "NETWORK,…";
+        /// Whether the listener uses TLS, with the certificates and the client CA of `gateway_tls`.
+        tls: bool as "true|false" = false;
     }
 }
 
-impl WrittenOps {
-    fn or(self, under: Self) -> Self {
-        first_of!(self, under; bind, advertise)
+settings! {
+    /// `[cluster]`: the listener for nodes and operators.
+    WrittenCluster, "cluster." {
+        /// Listen address for other nodes and operators.
+        bind: Bind as "ADDRESS" = "0.0.0.0:7400";
+        /// Cluster address advertised to other nodes and operators.
+        /// [default: the address of `bind`, or the host name if that is a wildcard address]
+        advertise: Address as "ADDRESS";
+        /// Addresses at which to look for members that have moved. Needed only once, when so many members have new
+        /// addresses that the cluster cannot elect a leader. [default: none]
+        peers: Vec<Address> as "ADDRESS,…";
     }
 }
 
-impl WrittenConsole {
-    fn or(self, under: Self) -> Self {
-        first_of!(self, under; bind, advertise)
+settings! {
+    /// `[ops]`: the listener for health checks and metrics.
+    WrittenOps, "ops." {
+        /// Listen address for `/livez`, `/readyz`, `/serving`, `/metrics` and `/status`, or `off`. Serves plain HTTP
+        /// without authentication to any client that can connect, such as a load balancer.
+        bind: Bind as "ADDRESS" = "127.0.0.1:9400"; // Loopback, because it requires no credentials.
+        /// Advertised address of the ops listener. Shown in `members list`.
+        /// [default: the host of `cluster.advertise` and the port of `bind`]
+        advertise: Address as "ADDRESS";
     }
 }
 
-impl WrittenKeyNotices {
-    fn or(self, under: Self) -> Self {
-        first_of!(self, under; before, url, secret_file)
+settings! {
+    /// `[console]`: the web console.
+    WrittenConsole, "console." {
+        /// Listen address for the web console, or `off`. A loopback address serves plain HTTP. Any other address serves
+        /// HTTPS with `gateway_tls.certificates`.
+        bind: Bind as "ADDRESS" = "off";
+        /// Console address advertised to browsers. Printed by `quoratectl console`.
+        /// [default: the host of `cluster.advertise` and the port of `bind`]
+        advertise: Address as "ADDRESS";
     }
 }
 
-impl WrittenOperatorLogin {
-    fn or(self, under: Self) -> Self {
-        first_of!(self, under; issuer, client_id, scope, name, groups, viewers, operators, security, admins, team_viewers, team_operators, expires)
+settings! {
+    /// `[backup]`: automatic backups.
+    WrittenBackup, "backup." {
+        /// Folder in which the node saves periodic backups while it is the leader. It must exist.
+        /// [default: none, backups are disabled]
+        folder: PathBuf as "FOLDER";
+        /// S3-compatible bucket to use instead of a folder: https://HOST/BUCKET or https://HOST/BUCKET/FOLDER.
+        /// [default: none]
+        bucket: String as "ADDRESS";
+        /// Region of the bucket.
+        region: String as "REGION" = "us-east-1";
+        /// File with aws_access_key_id and aws_secret_access_key for the bucket. [default: none]
+        credentials_file: PathBuf as "FILE";
+        /// CA certificates (PEM) for verifying the object store's certificate. [default: the system's CAs]
+        ca: PathBuf as "FILE";
+        /// Put the bucket's name in front of the store's host name, instead of in the path.
+        virtual_host: bool as "true|false" = false;
+        /// Server-side encryption to request for each upload: AES256, aws:kms or aws:kms:dsse.
+        /// [default: the bucket's own]
+        encryption: String as "METHOD";
+        /// Id, alias or ARN of the KMS key for aws:kms and aws:kms:dsse. [default: the store's own]
+        kms_key: String as "KEY";
+        /// Interval between backups.
+        interval: Span as "TIME" = "6h", backup_interval;
+        /// Number of backups to keep. Older backups are deleted.
+        keep: u32 as "NUMBER" = 28, positive;
     }
 }
 
-impl WrittenTelemetry {
-    pub(super) fn or(self, under: Self) -> Self {
-        first_of!(self, under; endpoint, protocol, signals, headers_file, ca, sample, sample_ratio, service_name)
+settings! {
+    /// `[encryption]`: encryption at rest.
+    WrittenEncryption, "encryption." {
+        /// File of keys that encrypt the data directory and backups, one per line, as `openssl rand -base64 32` prints
+        /// them. A data directory is encrypted from its creation, or never. Reloaded when it changes. [default: none]
+        key_file: PathBuf as "FILE";
     }
 }
+
+settings! {
+    /// `[telemetry]`: export to an OpenTelemetry collector.
+    WrittenTelemetry, "telemetry." {
+        /// URL of an OpenTelemetry collector, such as `http://127.0.0.1:4317`. [default: none, nothing is exported]
+        endpoint: String as "URL";
+        /// OTLP protocol: `grpc` or `http/protobuf`.
+        protocol: OtlpProtocol as "grpc|http/protobuf" = "grpc";
+        /// Signals to export: `traces`, `metrics`, `logs`. [default: traces]
+        signals: Vec<TelemetrySignal> as "SIGNAL,…";
+        /// File of headers to send to the collector, such as credentials, with one `Name: value` per line.
+        /// [default: none]
+        headers_file: PathBuf as "FILE";
+        /// CA certificates (PEM) for verifying the collector's certificate. [default: the system's CAs]
+        ca: PathBuf as "FILE";
+        /// Trace sampler: `ratio` samples by `sample_ratio`, and `parent` follows the client's decision if the request
+        /// has a trace context.
+        sample: SampleRule as "ratio|parent" = "ratio";
+        /// Fraction of requests to trace, from 0 to 1.
+        sample_ratio: f64 as "RATIO" = 0.01, ratio;
+        /// Service name that the nodes report to the collector.
+        service_name: String as "NAME" = "quorate";
+    }
+}
+
+settings! {
+    /// `[key_notices]`: notices about expiring keys.
+    WrittenKeyNotices, "key_notices." {
+        /// How long before a key expires to notify its caller (in `X-Quorate-Key-Expires`) and the webhook.
+        before: Span as "TIME" = "14d";
+        /// Webhook URL to which the leader sends signed key expiry notices. [default: none]
+        url: String as "URL";
+        /// File with the secret for signing the notices. [default: none]
+        secret_file: PathBuf as "FILE";
+    }
+}
+
+settings! {
+    /// `[operator_login]`: operators who log in through an identity provider.
+    WrittenOperatorLogin, "operator_login." {
+        /// Identity provider for operator login, as it appears in the `iss` claim of its tokens. [default: none]
+        issuer: String as "URL";
+        /// Client ID of `quoratectl` at the identity provider: a public client with device authorization.
+        /// [default: none]
+        client_id: String as "TEXT";
+        /// Scopes to request at login.
+        scope: String as "TEXT" = "openid email groups";
+        /// Claim that contains the operator's name.
+        name: String as "CLAIM" = "email";
+        /// Claim that lists the operator's groups.
+        groups: String as "CLAIM" = "groups";
+        /// Groups whose members get the viewer role. [default: none]
+        viewers: Vec<String> as "GROUP,…";
+        /// Groups whose members get the operator role. [default: none]
+        operators: Vec<String> as "GROUP,…";
+        /// Groups whose members get the security role. [default: none]
+        security: Vec<String> as "GROUP,…";
+        /// Groups whose members get the admin role. [default: none]
+        admins: Vec<String> as "GROUP,…";
+        /// Groups whose members get the viewer role in one team. [default: none]
+        team_viewers: Vec<String> as "TEAM=GROUP,…";
+        /// Groups whose members get the operator role in one team. [default: none]
+        team_operators: Vec<String> as "TEAM=GROUP,…";
+        /// Lifetime of a login.
+        expires: Span as "TIME" = "8h", login_lifetime;
+    }
+}
+
+/// A size as a user would write it.
+fn size(bytes: u64) -> String {
+    let unit = [("MiB", 1_u64 << 20), ("KiB", 1 << 10)].into_iter().find(|(_, factor)| bytes.is_multiple_of(*factor));
+    unit.map_or_else(|| bytes.to_string(), |(unit, factor)| format!("{}{unit}", bytes / factor))
+}
+
+#[cfg(test)]
+mod tests;

@@ -3,12 +3,9 @@
 
 use allowances::outage::{LocalBooking, SavedLocalUse};
 use machine::{Name, RequestId, Wall, isolation::LocalUse, member::NodeId};
-use pki::{
-    PkiError,
-    store::{self, Permissions},
-};
+use pki::{PkiError, private_files::PrivateFiles};
 use serde::{Deserialize, Serialize};
-use std::{fs, io, mem, path::Path};
+use std::{io, mem};
 
 const FILE: &str = "isolation";
 
@@ -43,28 +40,29 @@ pub(super) struct OrderedPeriod {
 
 impl IsolationJournal {
     /// Reads the file. One that an earlier node left in this directory counts as empty.
-    pub(super) fn read(folder: &Path, cluster: [u8; 16], node: NodeId) -> Result<Self, PkiError> {
-        let (file, empty) = (folder.join(FILE), Self { cluster, node, ..Self::default() });
-        let bytes = match fs::read(&file) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(empty),
-            Err(source) => return Err(PkiError::File { file, source }),
+    pub(super) fn read(files: &PrivateFiles, cluster: [u8; 16], node: NodeId) -> Result<Self, PkiError> {
+        let empty = Self { cluster, node, ..Self::default() };
+        let damaged = |what: String| PkiError::Damaged {
+            file: files.folder().join(FILE),
+            what: format!("{what}; delete it to start: usage from the node's isolation then stays unreported"),
         };
-        let JournalLayout::First(read) = raft::codec::decode(&bytes).map_err(|error| PkiError::Damaged {
-            file,
-            what: format!("{error}; delete it to start: usage from the node's isolation then stays unreported"),
-        })?;
+        let bytes = match files.read(FILE) {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => return Ok(empty),
+            Err(PkiError::Damaged { what, .. }) => return Err(damaged(what)),
+            Err(error) => return Err(error),
+        };
+        let JournalLayout::First(read) = raft::codec::decode(&bytes).map_err(|error| damaged(error.to_string()))?;
         Ok(if (read.cluster, read.node) == (cluster, node) { read } else { empty })
     }
 
-    pub(super) fn write(self, folder: &Path) -> Result<(), PkiError> {
-        let file = folder.join(FILE);
+    pub(super) fn write(self, files: &PrivateFiles) -> Result<(), PkiError> {
         if self == (Self { cluster: self.cluster, node: self.node, ..Self::default() }) {
-            return store::remove(&file);
+            return files.remove(FILE);
         }
         match raft::codec::encode(&JournalLayout::First(self)) {
-            Ok(bytes) => store::write(&file, &bytes, Permissions::Private),
-            Err(error) => Err(PkiError::File { file, source: io::Error::other(error) }),
+            Ok(bytes) => files.write(FILE, &bytes),
+            Err(error) => Err(PkiError::File { file: files.folder().join(FILE), source: io::Error::other(error) }),
         }
     }
 
@@ -86,6 +84,7 @@ impl IsolationJournal {
 mod tests {
     use super::*;
     use machine::allowance::BucketId;
+    use std::fs;
 
     /// The first layout. Never change it.
     const FROZEN: &str =
@@ -106,8 +105,9 @@ mod tests {
             rate_limits: vec![limit],
         };
         let folder = tempfile::tempdir().unwrap();
-        let (file, read) = (folder.path().join(FILE), |node| IsolationJournal::read(folder.path(), [1; 16], node));
-        journal.clone().write(folder.path()).unwrap();
+        let files = PrivateFiles::new(folder.path().to_owned(), raft::DirectoryCipher::PLAIN);
+        let (file, read) = (folder.path().join(FILE), |node| IsolationJournal::read(&files, [1; 16], node));
+        journal.clone().write(&files).unwrap();
         assert_eq!(hex::encode(fs::read(&file).unwrap()), FROZEN);
         assert_eq!(read(2).unwrap(), journal);
         assert!(!read(3).unwrap().is_removed);

@@ -55,7 +55,7 @@ pub fn give(folder: &Path, duration: Span) -> anyhow::Result<String> {
     let order = ServingOrder { issued_ms: SystemClock.utc_ms(), duration_ms: duration.ms() };
     let owner = crate::ownership::DirectoryOwner::of(folder);
     write(&folder.join(ORDER), &order)?;
-    // This fails if a file of the running node disappears meanwhile. Under the usual umask the order is readable anyway.
+    // Under the usual umask the order is readable even if this fails.
     let _ = owner.take_over();
     let reply = (0..TIMEOUT_MS / POLL_MS).find_map(|_| {
         std::thread::sleep(Duration::from_millis(POLL_MS));

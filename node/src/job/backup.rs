@@ -11,18 +11,19 @@ mod names;
 use super::runner::{LeaderJob, uncancelled};
 use crate::{
     config::{BackupTarget, NodeConfig},
+    outside_file::SILENT_AFTER,
     service::health::SharedFindings,
 };
 use bucket::BackupBucket;
 use folder::BackupFolder;
 use metrics::{counter, gauge};
 use names::BackupFile;
-use pki::identity::NodeIdentity;
+use pki::{enrol::Registrar, identity::NodeIdentity};
 use raft::{InspectError, RaftRole, ReadError};
-use std::{io, path::PathBuf, sync::Arc, time::Duration};
+use std::{io, path::PathBuf, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     sync::Mutex,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 /// How often the leader checks whether a backup is due.
@@ -30,6 +31,12 @@ const TICK: Duration = Duration::from_secs(1);
 /// The initial and the maximum backoff after a failed backup.
 const RETRY: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(30 * 60);
+/// Timeout for listing or removing backups.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The slowest transfer of a backup that is waited for.
+const BYTES_PER_SECOND_MIN: u64 = 16 * 1024;
+/// Maximum timeout for transferring a backup: 5 GB, the limit of one request, at 1.4 MB/s.
+const TRANSFER_TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// Where the backups of a node go.
 #[derive(Clone)]
@@ -82,6 +89,7 @@ enum BackupError {
 #[derive(Clone)]
 pub(crate) struct ScheduledBackups {
     raft: raft::Handle,
+    registrar: Registrar,
     store: BackupStore,
     interval_ms: u64,
     /// Consecutive failed attempts. Locked while the store is in use, because a backup outlives its leader's term, and
@@ -143,7 +151,7 @@ impl ScheduledBackups {
     /// `None` if the settings schedule no backups. A backup that is read back from a bucket is stored temporarily in
     /// the data directory.
     pub(crate) fn new(
-        raft: raft::Handle,
+        registrar: Registrar,
         identity: &NodeIdentity,
         config: &NodeConfig,
         findings: SharedFindings,
@@ -154,12 +162,16 @@ impl ScheduledBackups {
             BackupTarget::Folder(folder) => {
                 BackupStore::Folder(Arc::new(BackupFolder::new(folder.clone(), cluster, node, settings.keep)))
             }
-            BackupTarget::Bucket(bucket) => {
-                BackupStore::Bucket(Arc::new(BackupBucket::new(bucket.clone(), cluster, node, settings.keep, data_dir)))
-            }
+            BackupTarget::Bucket(bucket) => BackupStore::Bucket(Arc::new(BackupBucket::new(
+                (**bucket).clone(),
+                cluster,
+                node,
+                settings.keep,
+                data_dir,
+            ))),
         };
         let interval_ms = u64::try_from(settings.interval.as_millis()).unwrap_or(u64::MAX);
-        Some(Self { raft, store, interval_ms, failures: Arc::default(), findings })
+        Some(Self { raft: registrar.raft().clone(), registrar, store, interval_ms, failures: Arc::default(), findings })
     }
 
     /// Makes one backup. Returns when the next is due, in cluster time.
@@ -185,7 +197,8 @@ impl ScheduledBackups {
     async fn check(&self) -> Result<Vec<BackupFile>, BackupError> {
         let files = match self.store.clone() {
             BackupStore::Folder(folder) => {
-                blocking(move || folder.prove_writable().and_then(|()| folder.list())).await?
+                self.in_folder(folder, SILENT_AFTER, |folder| folder.prove_writable().and_then(|()| folder.list()))
+                    .await?
             }
             BackupStore::Bucket(bucket) => bucket.list().await?,
         };
@@ -197,11 +210,33 @@ impl ScheduledBackups {
     }
 
     async fn save(&self, now_ms: u64) -> Result<Saved, BackupError> {
-        let backup = self.raft.snapshot().await?;
+        let backup = self.registrar.backup().await?;
         match self.store.clone() {
-            BackupStore::Folder(folder) => blocking(move || folder.save(backup, now_ms)).await,
+            BackupStore::Folder(folder) => {
+                self.in_folder(folder, transfer_timeout(backup.bytes), move |folder| folder.save(backup, now_ms)).await
+            }
             BackupStore::Bucket(bucket) => bucket.save(backup, now_ms).await,
         }
+    }
+
+    /// Works on the folder, and reports a failure once that has taken longer than `patience`. It waits on all the same:
+    /// the work cannot be cancelled, and each further attempt would block another thread.
+    async fn in_folder<T: Send + 'static>(
+        &self,
+        folder: Arc<BackupFolder>,
+        patience: Duration,
+        work: impl FnOnce(&BackupFolder) -> Result<T, BackupError> + Send + 'static,
+    ) -> Result<T, BackupError> {
+        let path = folder.path().to_owned();
+        let mut working = pin!(blocking(move || work(&folder)));
+        if let Ok(result) = timeout(patience, &mut working).await {
+            return result;
+        }
+        let error = format!("{}: its file system has not responded within {patience:?}", path.display());
+        tracing::warn!(%error, "this node cannot make backups until the folder responds");
+        counter!(metric_names::BACKUP_FAILURES_TOTAL).increment(1);
+        self.findings.lock().backup_error = Some(error);
+        working.await
     }
 
     fn succeeded(&self, saved: &Saved, failures: &mut u32) {
@@ -234,7 +269,8 @@ impl ScheduledBackups {
                 BackupStore::Bucket(bucket) => tracing::warn!(
                     bucket = bucket.place(), %error,
                     "this node cannot make backups: the bucket must exist, and its credentials must permit listing, reading, \
-                     writing and deleting. The leader retries automatically"
+                     writing and deleting. Some stores also need backup.encryption or backup.virtual_host. The leader retries \
+                     automatically"
                 ),
             }
         }
@@ -253,6 +289,11 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(BackupError::Broken(error.to_string())))
+}
+
+/// How long one transfer of a backup may take. It depends on the size, so that a silent store is found early.
+fn transfer_timeout(bytes: u64) -> Duration {
+    ANSWER_TIMEOUT.saturating_add(Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)).min(TRANSFER_TIMEOUT_MAX)
 }
 
 /// When the next backup is due. Ignores files dated more than one interval in the future, which were written with a
@@ -283,6 +324,11 @@ mod tests {
         // The previous leader's clock was slightly ahead.
         assert_eq!(next_due(&[file(1000 * 3600 + 1)], now, hour), now + hour + 1000);
         assert_eq!(next_due(&[file(5000 * 3600)], now, hour), now, "a date that was wrong stops nothing");
+    }
+
+    #[test]
+    fn the_timeout_of_a_transfer_grows_with_its_size() {
+        assert_eq!([0, 1 << 20, u64::MAX].map(|bytes| transfer_timeout(bytes).as_secs()), [30, 94, 3600]);
     }
 
     #[test]

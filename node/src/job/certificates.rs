@@ -14,7 +14,6 @@ mod renewal;
 
 use super::runner::{LeaderJob, uncancelled};
 use crate::{http_client::OutboundClient, secrets::NodeSecrets};
-use gateway::SecretSource;
 use instant_acme::Account;
 use issuance::Issued;
 use machine::{
@@ -53,6 +52,8 @@ const TICK: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for an order. CAs validate from several locations, and some do so repeatedly.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// How long the last attempt at a CA is remembered. Long enough for many CAs to take their turns.
+const TURN_MEMORY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long the nodes may take to apply the challenge responses. A slower node is not waited for, because it may be
 /// down.
 const ANSWERS_FENCE: Duration = Duration::from_secs(10);
@@ -90,6 +91,9 @@ struct CertificateOrders {
     records: BTreeMap<Name, IssuanceRecord>,
     /// The orders that the CA has not finished, at most one for each certificate.
     unfinished: HashMap<Name, UnfinishedOrder>,
+    /// When the last attempt at each CA ended, by its directory. CAs take turns, so that the many certificates of a slow
+    /// or silent one do not hold back the others.
+    attempted: HashMap<String, Instant>,
 }
 
 /// An order that is kept with its private key, so that the next attempt polls it instead of placing another.
@@ -180,13 +184,14 @@ impl LeaderJob for CertificateJob {
 impl CertificateOrders {
     fn new(job: CertificateJob) -> Self {
         Self {
-            secrets: NodeSecrets::new(job.registrar.sealing().clone(), job.secret_files.clone()),
+            secrets: NodeSecrets::new(job.registrar.sealing().clone(), job.secret_files.clone(), Arc::default()),
             job,
             known: HashMap::new(),
             checked: None,
             failed: BTreeMap::new(),
             records: BTreeMap::new(),
             unfinished: HashMap::new(),
+            attempted: HashMap::new(),
         }
     }
 
@@ -198,6 +203,8 @@ impl CertificateOrders {
             pending: None,
         });
         let done = timeout(ORDER_TIMEOUT, self.order(due, &mut order)).await;
+        self.attempted.retain(|_, ended| ended.elapsed() < TURN_MEMORY);
+        self.attempted.insert(due.order.directory().to_owned(), Instant::now());
         let timed_out = || OrderError::new(format!("ACME order timed out after {} s", ORDER_TIMEOUT.as_secs()));
         let mut outcome = done.unwrap_or_else(|_| Err(timed_out()));
         if let Err(error) = &mut outcome {
@@ -234,7 +241,7 @@ impl CertificateOrders {
         self.job.registrar.raft().view().registry.is_same_certificate(name, revision)
     }
 
-    /// The first certificate that is missing, differs from its document, or is due for renewal.
+    /// The next certificate that is missing, differs from its document, or is due for renewal.
     async fn next_due(&mut self, view: &Arc<View>) -> Option<DueOrder> {
         let registry = &view.registry;
         let is_same = |then: &Registry| {
@@ -253,7 +260,7 @@ impl CertificateOrders {
         let mut failed = acme::failed_orders(registry);
         failed.extend(self.failed.clone());
         self.known.retain(|name, _| registry.document(Kind::Certificate, name).is_some());
-        let (mut has_asked, mut next_ms) = (false, u64::MAX);
+        let (mut has_asked, mut next_ms, mut due) = (false, u64::MAX, Vec::new());
         for (name, document) in registry.documents_of(Kind::Certificate) {
             let last = failed.get(name);
             if let Some(last) = last.filter(|last| !last.is_held && now_ms < last.retry_at_ms) {
@@ -267,7 +274,7 @@ impl CertificateOrders {
                 self.check_certificate(view, name, kept).await;
             }
             // At most one query per round: an unresponsive CA must not delay orders that are due.
-            if !has_asked && self.issued(name).is_some_and(|issued| issued.ask_at <= Instant::now()) {
+            if !has_asked && due.is_empty() && self.issued(name).is_some_and(|issued| issued.ask_at <= Instant::now()) {
                 self.fetch_renewal_window(view, name, &order).await;
                 has_asked = true;
             }
@@ -299,7 +306,10 @@ impl CertificateOrders {
                 }
             };
             let team = OrderingTeam::of(registry, name);
-            return Some(DueOrder { name: name.clone(), revision: document.revision, order, team, replaces, early });
+            due.push(DueOrder { name: name.clone(), revision: document.revision, order, team, replaces, early });
+        }
+        if let Some(next) = due.into_iter().min_by_key(|due| self.attempted.get(due.order.directory()).copied()) {
+            return Some(next);
         }
         let pause = Duration::from_millis(next_ms.saturating_sub(now_ms)).min(CHECK_INTERVAL);
         self.checked = (!has_asked).then(|| (Arc::clone(view), Instant::now() + pause));
@@ -417,10 +427,11 @@ impl CertificateOrders {
         if !again && let Some(credentials) = self.open(&view, &secret).await {
             return authority.account(&credentials).await;
         }
-        let binding = order.external_account.as_ref().map(|external| {
-            let key = self.secrets.value(&view.registry, &external.hmac_key);
-            key.and_then(|key| order::external_account_key(&external.key_id, &key))
-        });
+        let mut binding = None;
+        if let Some(external) = &order.external_account {
+            let key = self.secrets.current(&view.registry, &external.hmac_key).await;
+            binding = Some(key.and_then(|key| order::external_account_key(&external.key_id, &key)));
+        }
         let binding =
             binding.transpose().map_err(|error| OrderError::new(format!("external_account.hmac_key: {error}")))?;
         let (account, credentials) = authority.register(order, binding.as_ref()).await?;

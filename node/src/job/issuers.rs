@@ -16,7 +16,7 @@ use super::runner::LeaderJob;
 use crate::http_client::OutboundClient;
 use clock::SystemClock;
 pub(crate) use fetch::fetch_keys;
-use futures::future::join_all;
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use machine::{Command, Name, resource::Kind};
 use metrics::{counter, gauge};
 use pki::enrol::Registrar;
@@ -27,10 +27,14 @@ use proto::peer::{
 };
 use raft::RaftRole;
 use resources::{SIGNING_SECRET, document, document::Resource, resource_set, team::TeamTargets};
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     sync::Notify,
-    time::{Instant, sleep, timeout},
+    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
 use tonic::{Request, Response, Status};
 
@@ -57,18 +61,34 @@ pub struct IssuerKeys {
     fetch_wanted: Arc<Notify>,
 }
 
-/// The last fetch of each issuer in this term. Dropping it resets their gauges.
+/// The fetches of this term. Dropping it resets their gauges.
 #[derive(Default)]
-struct TermFetches(HashMap<Name, Fetched>);
+struct TermFetches {
+    last: HashMap<Name, Fetched>,
+    /// They run side by side, so that a silent issuer delays no other.
+    running: FuturesUnordered<BoxFuture<'static, EndedFetch>>,
+    /// The issuers of `running`.
+    busy: HashSet<Name>,
+}
+
+struct EndedFetch {
+    issuer: Name,
+    began: Instant,
+    /// See [`Fetched::revision`].
+    revision: u64,
+    result: Result<(), String>,
+}
 
 impl Drop for TermFetches {
     fn drop(&mut self) {
-        self.0.keys().for_each(|name| show_fetched(name, 0));
+        self.last.keys().for_each(|name| show_fetched(name, 0));
     }
 }
 
 /// The leader's record of the last fetch for one issuer.
 struct Fetched {
+    began: Instant,
+    /// When it ended.
     at: Instant,
     /// The revision of the issuer's document, or of the cluster's signing keys if that is higher.
     revision: u64,
@@ -81,14 +101,18 @@ impl LeaderJob for IssuerKeys {
 
     /// Fetches keys as they fall due.
     async fn lead(self) {
-        let (mut fetched, mut wanted_at) = (TermFetches::default(), None::<Instant>);
+        let (mut fetches, mut wanted_at, mut ticks) = (TermFetches::default(), None::<Instant>, interval(TICK));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                () = self.fetch_wanted.notified(), if wanted_at.is_none() => wanted_at = Some(Instant::now()),
-                () = sleep(TICK) => {}
+                () = self.fetch_wanted.notified() => wanted_at = Some(Instant::now()),
+                _ = ticks.tick() => {}
+                Some(ended) = fetches.running.next() => {
+                    fetches.record(ended);
+                    continue;
+                }
             }
-            self.fetch_due(&mut fetched.0, wanted_at).await;
-            wanted_at = wanted_at.filter(|wanted_at| fetched.0.values().any(|last| last.at < *wanted_at));
+            self.begin_due(&mut fetches, wanted_at);
         }
     }
 
@@ -143,17 +167,16 @@ impl IssuerKeys {
         IssuersClient::new(channel).refresh_keys(RefreshKeysRequest {}).await.map(drop)
     }
 
-    /// Fetches the keys of every issuer that is due.
-    async fn fetch_due(&self, fetched: &mut HashMap<Name, Fetched>, wanted_at: Option<Instant>) {
+    /// Begins a fetch for every issuer that is due.
+    fn begin_due(&self, fetches: &mut TermFetches, wanted_at: Option<Instant>) {
         let view = self.registrar.raft().view();
         let registry = &view.registry;
-        fetched.retain(|name, _| {
+        fetches.last.retain(|name, _| {
             registry.document(Kind::Issuer, name).is_some() || {
                 show_fetched(name, 0);
                 false
             }
         });
-        let mut due = Vec::new();
         // The cluster's own keys depend on the secret that holds them, which may have been resealed.
         let signing = registry.secrets.iter().find(|(name, _)| name.as_str() == SIGNING_SECRET);
         let of_signing = signing.map_or(0, |(_, secret)| secret.revision);
@@ -162,50 +185,23 @@ impl IssuerKeys {
             // Treat keys that a previous leader fetched as fresh, so that elections do not let unknown keys trigger
             // extra fetches.
             if let Some(keys) = registry.key_sets.get(name) {
-                fetched.entry(name.clone()).or_insert_with(|| Fetched::inherited(revision, keys.revision));
+                fetches.last.entry(name.clone()).or_insert_with(|| Fetched::inherited(revision, keys.revision));
             }
-            if fetched.get(name).is_none_or(|last| last.is_due(revision, wanted_at)) {
-                due.push((name.clone(), document.clone()));
+            let is_due = fetches.last.get(name).is_none_or(|last| last.is_due(revision, wanted_at));
+            if !is_due || !fetches.busy.insert(name.clone()) {
+                continue;
             }
-        }
-        let fetching =
-            due.iter().map(async |(name, document)| match resource_set::stored(Kind::Issuer, name, document) {
-                Ok(Resource::Issuer(issuer)) if !issuer.has_stored_keys() => Ok(()),
-                Ok(Resource::Issuer(issuer)) => {
-                    let client = self.client.within(TeamTargets::of(registry, Kind::Issuer, name));
-                    self.fetch(&client, name, &issuer).await
-                }
-                _ => Err("this release cannot read the issuer's document".to_owned()),
-            });
-        for ((name, document), result) in due.iter().zip(join_all(fetching).await) {
-            let failed = result.is_err();
-            let failures = fetched.get(name).map_or(0, |last| last.failures);
-            // Create both series on the first fetch, so that alerts see the first failure.
-            for (label, is_so) in [("failed", failed), ("done", !failed)] {
-                let fetches =
-                    counter!(metric_names::ISSUER_KEY_FETCHES_TOTAL, "issuer" => name.to_string(), "result" => label);
-                fetches.increment(u64::from(is_so));
-            }
-            match &result {
-                Ok(()) => show_fetched(name, SystemClock.utc_ms() / 1000),
-                Err(error) => errors::record(name, error),
-            }
-            match result {
-                Err(error) if failures == 0 => {
-                    tracing::warn!(
-                        issuer = %name,
-                        %error,
-                        "the keys of an issuer cannot be fetched: the known keys stay in force"
-                    );
-                }
-                Ok(()) if failures > 0 => tracing::info!(issuer = %name, "the keys of an issuer can be fetched again"),
-                _ => {}
-            }
-            let failures = if failed { failures.saturating_add(1) } else { 0 };
-            fetched.insert(
-                name.clone(),
-                Fetched { at: Instant::now(), revision: document.revision.max(of_signing), failures },
-            );
+            let client = self.client.within(TeamTargets::of(registry, Kind::Issuer, name));
+            let (keys, name, document, began) = (self.clone(), name.clone(), document.clone(), Instant::now());
+            let fetching = async move {
+                let result = match resource_set::stored(Kind::Issuer, &name, &document) {
+                    Ok(Resource::Issuer(issuer)) if !issuer.has_stored_keys() => Ok(()),
+                    Ok(Resource::Issuer(issuer)) => keys.fetch(&client, &name, &issuer).await,
+                    _ => Err("this release cannot read the issuer's document".to_owned()),
+                };
+                EndedFetch { issuer: name, began, revision, result }
+            };
+            fetches.running.push(fetching.boxed());
         }
     }
 
@@ -236,6 +232,38 @@ impl IssuerKeys {
     }
 }
 
+impl TermFetches {
+    /// Logs and counts the result of a fetch.
+    fn record(&mut self, EndedFetch { issuer: name, began, revision, result }: EndedFetch) {
+        self.busy.remove(&name);
+        let failed = result.is_err();
+        let failures = self.last.get(&name).map_or(0, |last| last.failures);
+        // Create both series on the first fetch, so that alerts see the first failure.
+        for (label, is_so) in [("failed", failed), ("done", !failed)] {
+            let fetches =
+                counter!(metric_names::ISSUER_KEY_FETCHES_TOTAL, "issuer" => name.to_string(), "result" => label);
+            fetches.increment(u64::from(is_so));
+        }
+        match &result {
+            Ok(()) => show_fetched(&name, SystemClock.utc_ms() / 1000),
+            Err(error) => errors::record(&name, error),
+        }
+        match result {
+            Err(error) if failures == 0 => {
+                tracing::warn!(
+                    issuer = %name,
+                    %error,
+                    "the keys of an issuer cannot be fetched: the known keys stay in force"
+                );
+            }
+            Ok(()) if failures > 0 => tracing::info!(issuer = %name, "the keys of an issuer can be fetched again"),
+            _ => {}
+        }
+        let failures = if failed { failures.saturating_add(1) } else { 0 };
+        self.last.insert(name, Fetched { began, at: Instant::now(), revision, failures });
+    }
+}
+
 /// Sets the gauge for when this node last fetched an issuer's keys, in seconds since 1970. 0 if it has not fetched them
 /// as the current leader.
 fn show_fetched(issuer: &Name, at: u64) {
@@ -247,7 +275,7 @@ impl Fetched {
     /// The record for keys that a previous leader stored at the cluster revision `stored`. If the issuer has changed
     /// since then, that leader may have missed the change, so a fetch is due.
     fn inherited(revision: u64, stored: u64) -> Self {
-        Self { at: Instant::now(), revision: revision.min(stored), failures: 0 }
+        Self { began: Instant::now(), at: Instant::now(), revision: revision.min(stored), failures: 0 }
     }
 
     fn is_due(&self, revision: u64, wanted_at: Option<Instant>) -> bool {
@@ -256,7 +284,7 @@ impl Fetched {
             0 => REFRESH_INTERVAL,
             failures => RETRY.saturating_mul(1 << failures.min(10)).min(RETRY_MAX),
         };
-        let is_wanted = wanted_at.is_some_and(|wanted_at| self.at < wanted_at) && age >= UNKNOWN_KEY_INTERVAL;
+        let is_wanted = wanted_at.is_some_and(|wanted_at| self.began < wanted_at) && age >= UNKNOWN_KEY_INTERVAL;
         revision != self.revision || age >= interval || is_wanted
     }
 }

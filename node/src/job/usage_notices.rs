@@ -1,8 +1,9 @@
-//! Delivers the notices of `notify_at` to the webhook. The replicated state queues a notice in the entry that reaches
-//! its threshold, and keeps it until a leader records its delivery. A delivered notice is repeated only if the leader
-//! is lost in between, and then has the same `webhook-id`. `queue` decides the order of attempts.
+//! Delivers the notices of quotas (`notify_at`) and of suspensions (`notify`) to the webhook. The replicated state queues
+//! a notice in the entry that causes it, and keeps it until a leader records its delivery. A delivered notice is repeated
+//! only if the leader is lost in between, and then has the same `webhook-id`. `queue` decides the order of attempts.
 
 mod queue;
+mod suspensions;
 
 use super::{
     propose,
@@ -91,21 +92,28 @@ impl UsageNotices {
     /// Queues the new notices, and starts the attempts that are due.
     fn start_attempts(&self, progress: &mut DeliveryProgress) {
         let state = self.registrar.raft().state();
-        let notices = &state.buckets.usage.notices;
-        if notices.is_empty() || !progress.queue.is_retrying() {
+        let (notices, of_suspensions) = (&state.buckets.usage.notices, &state.suspension_notices.queued);
+        if (notices.is_empty() && of_suspensions.is_empty()) || !progress.queue.is_retrying() {
             self.findings.lock().usage_notice_error = None;
         }
-        while let Some((number, notice)) = notices.get_next(&progress.queued_below) {
+        // Both kinds are numbered by one counter.
+        let from = std::mem::replace(&mut progress.queued_below, state.buckets.usage.counters.next_notice);
+        for (number, notice) in notices.range(from..) {
             progress.queue.add(*number, &notice.bucket);
-            progress.queued_below = number.saturating_add(1);
+        }
+        for (number, notice) in of_suspensions.range(from..) {
+            progress.queue.add(*number, &suspensions::sequence(notice));
         }
         let now = Instant::now();
         while let Some(attempt) = progress.queue.start(now) {
-            let Some(notice) = notices.get(&attempt.number) else {
+            let (registry, number) = (&state.registry, attempt.number);
+            let of_suspension = || Some(suspensions::message(registry, number, of_suspensions.get(&number)?));
+            let of_quota = notices.get(&number).map(|notice| message(registry, number, notice));
+            let Some((id, body)) = of_quota.or_else(of_suspension) else {
                 progress.queue.finish(attempt, None);
                 continue;
             };
-            let (webhook, (id, body)) = (self.webhook.clone(), message(&state.registry, attempt.number, notice));
+            let webhook = self.webhook.clone();
             progress.in_flight.spawn(async move {
                 let result = webhook.post(&id, body).await;
                 let result = result.map_err(|error| FailedDelivery { error, at: Instant::now() });
@@ -168,16 +176,12 @@ fn forgetting(state: &State, delivered: &BTreeSet<u64>) -> Option<(Command, u64)
 /// The id and the body of a notice.
 fn message(registry: &Registry, number: u64, notice: &UsageNotice) -> (String, Vec<u8>) {
     let UsageNotice { bucket, percent, used, amount, plan, window_end, at } = notice;
-    let time = |wall: &Wall| {
-        let time = i64::try_from(wall.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-        time.unwrap_or(Timestamp::MAX).to_string()
-    };
     let (id, subject) = (notice_id(registry, number, notice), resources::subject::text(&bucket.subject));
     let of_subject = if subject.is_empty() { String::new() } else { format!(" for {}", quoted(&subject)) };
     let text = format!(
         "The quota {} has reached {percent}%{of_subject}: {used} of {amount} used. Its window ends at {}.",
         quoted(bucket.limit.as_str()),
-        time(window_end)
+        time(*window_end)
     );
     let body = json!({
         "type": "quota.threshold",
@@ -189,11 +193,16 @@ fn message(registry: &Registry, number: u64, notice: &UsageNotice) -> (String, V
         "percent": percent,
         "used": used,
         "amount": amount,
-        "window_end": time(window_end),
-        "reached_at": time(at),
+        "window_end": time(*window_end),
+        "reached_at": time(*at),
         "text": text,
     });
     (id, body.to_string().into_bytes())
+}
+
+fn time(wall: Wall) -> String {
+    let time = i64::try_from(wall.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or(Timestamp::MAX).to_string()
 }
 
 /// Receivers drop an id that they have seen, so it must differ between clusters, and when a threshold is reached again

@@ -6,6 +6,7 @@
 use crate::{
     config::KeyNoticeSettings,
     http_client::{HttpError, OutboundClient, retry_after},
+    outside_file::OutsideFile,
 };
 use aws_lc_rs::hmac;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use http::{Request, Uri, header};
 use http_body_util::Full;
 use pki::enrol::Registrar;
-use std::{fmt, path::PathBuf, time::Duration};
+use std::{fmt, time::Duration};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
@@ -25,7 +26,7 @@ const RETRY_MAX: Duration = Duration::from_secs(10 * 60);
 /// The longest `Retry-After` that is obeyed. A wrong one must not keep a notice waiting until it expires.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60 * 60);
 /// Maximum size of the secret's file.
-const SECRET_BYTES_MAX: u64 = 4 * 1024;
+const SECRET_BYTES_MAX: usize = 4 * 1024;
 /// The start of a secret whose rest is base64.
 const SECRET_PREFIX: &[u8] = b"whsec_";
 /// Maximum characters of one name in a notice's `text`, so that it stays a line.
@@ -37,7 +38,7 @@ pub(super) struct Webhook {
     registrar: Registrar,
     client: OutboundClient,
     url: Uri,
-    secret_file: PathBuf,
+    secret_file: OutsideFile,
 }
 
 /// Why the webhook has not accepted a notice.
@@ -52,7 +53,7 @@ impl Webhook {
     /// `None` if the settings name no webhook.
     pub(super) fn new(registrar: Registrar, settings: &KeyNoticeSettings, client: OutboundClient) -> Option<Self> {
         let (url, secret_file) = settings.webhook.clone()?;
-        Some(Self { registrar, client, url, secret_file })
+        Some(Self { registrar, client, url, secret_file: OutsideFile::new(secret_file, SECRET_BYTES_MAX) })
     }
 
     /// The only part of the URL that may be logged: the path of a webhook is often its secret.
@@ -65,7 +66,7 @@ impl Webhook {
         match self.secret().await {
             Ok(secret) if secret.is_standard => {}
             Ok(_) => tracing::warn!(
-                file = %self.secret_file.display(),
+                file = %self.secret_file.path().display(),
                 "key_notices.secret_file does not start with whsec_, so Standard Webhooks libraries derive another key \
                  from the same text and reject every notice: write whsec_ and a key in base64"
             ),
@@ -97,19 +98,9 @@ impl Webhook {
 
     /// Reads the secret for each notice, because it may be replaced while the node runs.
     async fn secret(&self) -> Result<WebhookSecret, String> {
-        let file = self.secret_file.clone();
-        let reading = tokio::task::spawn_blocking(move || {
-            let unreadable = |error: std::io::Error| format!("{}: {error}", file.display());
-            if std::fs::metadata(&file).map_err(unreadable)?.len() > SECRET_BYTES_MAX {
-                return Err(format!(
-                    "{}: the secret file is too large (maximum {SECRET_BYTES_MAX} bytes)",
-                    file.display()
-                ));
-            }
-            let text = Zeroizing::new(std::fs::read(&file).map_err(unreadable)?);
-            WebhookSecret::parse(&text).ok_or_else(|| format!("{}: the file contains no secret", file.display()))
-        });
-        reading.await.unwrap_or_else(|error| Err(error.to_string()))
+        let parse = |text: &[u8]| WebhookSecret::parse(text).ok_or_else(|| "the file contains no secret".to_owned());
+        let secret = self.secret_file.read().await.and_then(|text| parse(&text));
+        secret.map_err(|error| format!("{}: {error}", self.secret_file.path().display()))
     }
 }
 

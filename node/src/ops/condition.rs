@@ -241,6 +241,7 @@ impl Condition {
                 json!({
                     "role": role(local.role),
                     "voter": local.voter,
+                    "voters": raft.voters().into_iter().map(|voter| raft.name_of(voter)).collect::<Vec<_>>(),
                     "term": local.term,
                     "leader": local.leader,
                     "leader_heard_ms": local.leader_heard_ms,

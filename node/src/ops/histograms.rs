@@ -1,12 +1,10 @@
 //! Histograms that count into fixed buckets. The exporter's own histograms keep every sample until they are drained. At
 //! 100,000 requests a second, that costs more time and memory than everything else recorded about a request. The
-//! exporter still handles counters, gauges and the rules of the text format.
+//! exporter still handles the rules of the text format, and the counters and gauges that name no resource.
 
+use super::resource_series::{ResourceLabels, ResourceSeries, first_label, labels_text};
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit};
-use metrics_exporter_prometheus::{
-    PrometheusRecorder,
-    formatting::{sanitize_label_key, sanitize_label_value, write_type_line},
-};
+use metrics_exporter_prometheus::{PrometheusRecorder, formatting::write_type_line};
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
@@ -27,7 +25,7 @@ const SUM_SCALE: f64 = 1e6;
 
 /// The counters and gauges that consoles and health reports read. They have an exporter of their own, so that a reading
 /// does not render the six counters that even an idle route has.
-const WATCHED: [&str; 6] = [
+pub(super) const WATCHED: [&str; 6] = [
     metric_names::GATEWAY_CERTIFICATES_UNUSABLE,
     metric_names::ROUTE_ERRORS_TOTAL,
     metric_names::PREFLIGHTS_DENIED_TOTAL,
@@ -36,12 +34,13 @@ const WATCHED: [&str; 6] = [
     metric_names::ISSUER_KEYS_FETCHED_TIMESTAMP_SECONDS,
 ];
 
-/// The process's recorder. It delegates everything except histograms to the exporter.
+/// The process's recorder. It delegates to the exporter, except for histograms and the series of resources.
 pub(super) struct Recording {
     exporter: PrometheusRecorder,
     /// The exporter of `WATCHED`.
     watched: PrometheusRecorder,
     histograms: Histograms,
+    resources: Arc<ResourceSeries>,
 }
 
 /// All histograms, by name and labels.
@@ -59,8 +58,13 @@ struct HistogramBuckets {
 }
 
 impl Recording {
-    pub(super) const fn new(exporter: PrometheusRecorder, watched: PrometheusRecorder, histograms: Histograms) -> Self {
-        Self { exporter, watched, histograms }
+    pub(super) const fn new(
+        exporter: PrometheusRecorder,
+        watched: PrometheusRecorder,
+        histograms: Histograms,
+        resources: Arc<ResourceSeries>,
+    ) -> Self {
+        Self { exporter, watched, histograms, resources }
     }
 
     fn exporter_of(&self, key: &Key) -> &PrometheusRecorder {
@@ -82,11 +86,15 @@ impl Recorder for Recording {
     }
 
     fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
-        self.exporter_of(key).register_counter(key, metadata)
+        self.resources
+            .get(key, true)
+            .map_or_else(|| self.exporter_of(key).register_counter(key, metadata), Counter::from_arc)
     }
 
     fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
-        self.exporter_of(key).register_gauge(key, metadata)
+        self.resources
+            .get(key, false)
+            .map_or_else(|| self.exporter_of(key).register_gauge(key, metadata), Gauge::from_arc)
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
@@ -96,12 +104,7 @@ impl Recorder for Recording {
 
 impl Histograms {
     fn get(&self, key: &Key) -> Arc<HistogramBuckets> {
-        let mut labels = String::new();
-        for label in key.labels() {
-            let comma = if labels.is_empty() { "" } else { "," };
-            let (name, value) = (sanitize_label_key(label.key()), sanitize_label_value(label.value()));
-            let _ = write!(labels, "{comma}{name}=\"{value}\"");
-        }
+        let labels = labels_text(key);
         let mut all = self.0.lock();
         let series = all.entry(key.name().to_owned()).or_default();
         Arc::clone(series.entry(labels).or_insert_with(|| Arc::new(HistogramBuckets::new(key.name()))))
@@ -116,12 +119,23 @@ impl Histograms {
         }
     }
 
-    /// Writes all histograms in the text format.
-    pub(super) fn render(&self, text: &mut String) {
+    /// Removes the histograms of these resources, unless a new resource of the same name already holds them.
+    pub(super) fn remove(&self, resources: &ResourceLabels) {
+        for series in self.0.lock().values_mut() {
+            series.retain(|labels, buckets| Arc::strong_count(buckets) > 1 || !resources.contains(first_label(labels)));
+        }
+    }
+
+    /// Writes the histograms in the text format, without those of the hidden resources.
+    pub(super) fn render(&self, text: &mut String, hidden: &ResourceLabels) {
         let all = self.0.lock();
         for (name, series) in all.iter() {
+            let mut shown = series.iter().filter(|(labels, _)| !hidden.contains(first_label(labels))).peekable();
+            if shown.peek().is_none() {
+                continue;
+            }
             write_type_line(text, name, None, None, "histogram");
-            for (labels, buckets) in series {
+            for (labels, buckets) in shown {
                 buckets.render(name, labels, text);
             }
             text.push('\n');
@@ -182,7 +196,7 @@ mod tests {
         again.record(f64::NAN);
         histograms.get(&Key::from_name("things")).record(3.0);
         let mut text = String::new();
-        histograms.render(&mut text);
+        histograms.render(&mut text, &ResourceLabels::new());
         for line in [
             "# TYPE wait_seconds histogram",
             "wait_seconds_bucket{route=\"a\\\"b\",le=\"0.00001\"} 2",

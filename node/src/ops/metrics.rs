@@ -1,8 +1,14 @@
 //! The recorder behind the `metrics` facade. All other code only records through the facade.
 
-use super::histograms::{Histograms, Recording};
+use super::{
+    histograms::{Histograms, Recording, WATCHED},
+    resource_series::{ResourceLabels, ResourceSeries, SeriesOwner, SeriesRetention},
+};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use std::{sync::OnceLock, time::Instant};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Instant,
+};
 
 /// A handle for reading the recorded metrics.
 #[derive(Clone)]
@@ -10,6 +16,7 @@ pub struct Metrics {
     exporter: PrometheusHandle,
     watched: PrometheusHandle,
     histograms: Histograms,
+    resources: Arc<ResourceSeries>,
     started: Instant,
 }
 
@@ -23,29 +30,55 @@ pub fn start() -> Option<Metrics> {
                 exporter: exporter.handle(),
                 watched: watched.handle(),
                 histograms: Histograms::default(),
+                resources: Arc::default(),
                 started: Instant::now(),
             };
-            metrics::set_global_recorder(Recording::new(exporter, watched, made.histograms.clone()))
-                .inspect_err(|error| tracing::error!(%error, "metrics are not available"))
-                .ok()
-                .map(|()| made)
+            metrics::set_global_recorder(Recording::new(
+                exporter,
+                watched,
+                made.histograms.clone(),
+                Arc::clone(&made.resources),
+            ))
+            .inspect_err(|error| tracing::error!(%error, "metrics are not available"))
+            .ok()
+            .map(|()| made)
         })
         .clone()
 }
 
 impl Metrics {
-    /// The metrics in Prometheus' text format.
+    /// The metrics in Prometheus' text format, for scrapers and collectors.
     pub(crate) fn render(&self) -> String {
+        self.render_without(&self.resources.hidden(Instant::now()))
+    }
+
+    /// The same with the series of deleted resources. A reader that takes a new series to begin at 0 needs them.
+    pub(crate) fn render_all(&self) -> String {
+        self.render_without(&ResourceLabels::new())
+    }
+
+    fn render_without(&self, hidden: &ResourceLabels) -> String {
         let mut text = self.exporter.render();
         text.push_str(&self.watched.render());
-        self.histograms.render(&mut text);
+        self.resources.render(&mut text, |_| true, hidden);
+        self.histograms.render(&mut text, hidden);
         super::process::render(&mut text);
         super::help::explain(&text)
     }
 
     /// Only the counters and gauges that consoles and health reports read.
     pub(crate) fn render_watched(&self) -> String {
-        self.watched.render()
+        let mut text = self.watched.render();
+        self.resources.render(&mut text, |name| WATCHED.contains(&name), &ResourceLabels::new());
+        text
+    }
+
+    /// Notes which resources exist, so that the series of the others go away.
+    pub(crate) fn follow_resources(&self, exists: impl Fn(SeriesOwner, &str) -> bool, retention: SeriesRetention) {
+        let removed = self.resources.sweep(exists, retention, Instant::now());
+        if !removed.is_empty() {
+            self.histograms.remove(&removed);
+        }
     }
 
     /// Visits each series of a histogram with its rendered labels and the count of each bucket.

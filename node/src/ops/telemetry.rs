@@ -6,12 +6,14 @@
 
 mod collector;
 mod examples;
+mod failures;
 mod logs;
 mod metrics;
 mod retry;
 mod split;
 mod traces;
 
+pub(crate) use failures::failures;
 pub use logs::{LogLayer, log_layer};
 
 use crate::{
@@ -45,6 +47,8 @@ const BATCH_MAX: usize = 1_024;
 const BATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How often metrics are sent.
 const METRICS_INTERVAL: Duration = Duration::from_secs(15);
+/// How often a collector that has failed is tried again while there is nothing to send.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a stopping node waits for the collector.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -133,6 +137,10 @@ impl TelemetrySender {
             let mut batch = Vec::new();
             tokio::select! {
                 count = waiting.recv_many(&mut batch, BATCH_MAX) => if count == 0 { return },
+                () = sleep(PROBE_INTERVAL) => {
+                    self.collector.probe(&mut state, &self.stop).await;
+                    continue;
+                }
                 () = self.stop.cancelled() => stopping = true,
             }
             if !stopping {

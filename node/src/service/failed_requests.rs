@@ -5,31 +5,30 @@
 mod advice;
 mod cure;
 
-use crate::service::local_gateway::LocalGateway;
+use crate::service::{local_gateway::LocalGateway, unreachable_target};
 use access::credential::without_secrets;
 use admin::CallingOperator;
-use gateway::{FailureFilter, FailureReport, LimitRejection, RequestFailure};
+use gateway::{ConnectCause, FailureFilter, FailureReport, LimitRejection, RequestFailure};
 use machine::{Name, Registry, outcome::ObjectKind, resource::Kind};
 use pki::{ask::ask_members, problem::Problem, question::ask};
 use prost::Message as _;
 use proto::{
     admin::{
-        FailedRequest, FailuresReply, ListFailuresRequest, NodeFailureRecord, RejectingLimit, ShowFailureRequest,
-        requests_server::Requests,
+        FailedRequest, FailureGroup, FailuresReply, ListFailuresRequest, NodeFailureRecord, RejectingLimit,
+        ShowFailureRequest, requests_server::Requests,
     },
+    failures::{GROUPS_MAX, LISTED_MAX, group_rank, parse_statuses},
     peer::FailureSearch,
 };
 use reasons::Reason;
 use resources::{document::Resource, resource_set};
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 /// Timeout for each node. A slower node is reported as not responding.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The length of a list unless the caller sets one.
 const LISTED_DEFAULT: u32 = 50;
-/// Maximum requests in a list, which keeps a node's reply below gRPC's 4 MiB.
-const LISTED_MAX: u32 = 500;
 /// Maximum requests with one id that a node returns. Only the clients of a trusted proxy can repeat an id.
 const SAME_ID_MAX: u32 = 20;
 /// How often a node looks for erased consumers, besides before each search.
@@ -53,21 +52,21 @@ impl Requests for LocalGateway {
 
     async fn list(&self, request: Request<ListFailuresRequest>) -> Result<Response<FailuresReply>, Status> {
         let team = team_of(&request)?;
-        let ListFailuresRequest { route, consumer, limit, slow } = request.into_inner();
+        let ListFailuresRequest { route, consumer, limit, slow, status, summarize } = request.into_inner();
         let count_max = match limit {
             0 => LISTED_DEFAULT,
             1..=LISTED_MAX => limit,
             _ => return Err(Problem::invalid(format!("limit: must be at most {LISTED_MAX}")).into()),
         };
         let (route, consumer) = (checked_name("route", route)?, checked_name("consumer", consumer)?);
-        let search = FailureSearch { route, consumer, count_max, team, slow, ..FailureSearch::default() };
+        parse_statuses(&status).map_err(|error| Problem::invalid(format!("status: {error}")))?;
+        let search =
+            FailureSearch { route, consumer, count_max, team, slow, status, summarize, ..FailureSearch::default() };
         let mut reply = self.search_all(&search).await;
-        let found = reply.requests.len();
-        if found == 0 {
+        if reply.requests.is_empty() {
             check_exist(&self.registrar.raft().view().registry, &search)?;
         }
-        reply.requests.truncate(count_max as usize);
-        reply.omitted += (found - reply.requests.len()) as u64;
+        reply.limit(count_max);
         Ok(Response::new(reply))
     }
 }
@@ -133,7 +132,7 @@ impl LocalGateway {
     }
 
     async fn search_all(&self, search: &FailureSearch) -> FailuresReply {
-        let mut all = FailuresReply { has_slow: true, ..FailuresReply::default() };
+        let mut all = FailuresReply { has_slow: true, has_selection: true, ..FailuresReply::default() };
         for (member, reply) in ask_members(&self.registrar, PATIENCE, |channel| self.search_one(channel, search)).await
         {
             let reply = match reply {
@@ -144,21 +143,33 @@ impl LocalGateway {
                 Some(reply) => reply,
             };
             let (node, name) = (member.id, member.name.to_string());
-            let requests = reply.requests.into_iter();
-            all.requests.extend(requests.map(|request| FailedRequest { node, node_name: name.clone(), ..request }));
+            let placed = |request: FailedRequest| FailedRequest { node, node_name: name.clone(), ..request };
+            all.requests.extend(reply.requests.into_iter().map(placed));
+            all.groups.extend(reply.groups.into_iter().map(|it| FailureGroup { latest: it.latest.map(placed), ..it }));
+            all.ungrouped = all.ungrouped.saturating_add(reply.ungrouped);
             all.nodes.extend(reply.nodes.into_iter().next().map(|record| NodeFailureRecord { node, name, ..record }));
             all.omitted = all.omitted.saturating_add(reply.omitted);
         }
         all.requests.sort_by_key(|request| Reverse(request.time_ms));
+        all.merge_groups();
         all
     }
 
     async fn search_one(&self, channel: Option<Channel>, search: &FailureSearch) -> Result<FailuresReply, Status> {
         let Some(channel) = channel else { return Ok(self.own_failures(search)) };
-        match ask(channel, search.clone()).await?.encoded {
-            Some(encoded) => FailuresReply::decode(encoded).map_err(|error| Status::internal(error.to_string())),
-            None => Ok(not_searched("earlier-release", "runs an earlier release, which keeps no record")),
+        let mut reply = ask_for_failures(channel.clone(), search.clone()).await?;
+        if reply.has_selection || (search.status.is_empty() && !search.summarize) {
+            return Ok(reply);
         }
+        // An earlier release has applied the limit to all statuses.
+        if reply.omitted > 0 && search.count_max < LISTED_MAX {
+            reply = ask_for_failures(channel, FailureSearch { count_max: LISTED_MAX, ..search.clone() }).await?;
+        }
+        if !reply.select(&parse_statuses(&search.status).unwrap_or_default(), search.summarize) {
+            let summary = format!("runs an earlier release, so only its latest {LISTED_MAX} entries were searched");
+            reply.nodes = not_searched("earlier-release", &summary).nodes;
+        }
+        Ok(reply)
     }
 
     /// This node's part of a reply, without its id and name.
@@ -167,25 +178,68 @@ impl LocalGateway {
             let starting = not_searched("starting", "is starting, and has lost its earlier record");
             return FailuresReply { has_slow: true, ..starting };
         };
-        let FailureSearch { request_id, route, consumer, count_max, team, slow } = search;
+        let FailureSearch { request_id, route, consumer, count_max, team, slow, status, summarize } = search;
+        // The node that asks has checked them.
+        let statuses = &parse_statuses(status).unwrap_or_default();
         let count_max = LISTED_MAX.min(*count_max) as usize;
         let state = self.registrar.raft().state();
         gateway.forget_erased(&state);
-        let report = gateway.failures(FailureFilter { request_id, route, consumer, team, slow: *slow, count_max });
+        let filter = FailureFilter { request_id, route, consumer, team, slow: *slow, statuses, count_max };
+        let report =
+            gateway.failures(if *summarize { FailureFilter { count_max: usize::MAX, ..filter } } else { filter });
+        let (groups, ungrouped) = if *summarize { grouped(&report, &state.registry) } else { (Vec::new(), 0) };
+        let listed = report.failures.iter().take(count_max);
         let complete_since_ms = report.wall_ms(report.complete_since_us);
         let oldest_ms = report.oldest_us.map_or(0, |oldest_us| report.wall_ms(oldest_us));
-        let kind = if *slow { "slow request" } else { "failure" };
+        let kind = match (*slow, statuses.is_empty()) {
+            (true, _) => "slow request",
+            (false, true) => "failure",
+            (false, false) => "failure with such a status",
+        };
         let mut summary = format!("has every {kind} since {}", advice::utc(complete_since_ms));
         if oldest_ms != 0 && oldest_ms < complete_since_ms {
             summary.push_str(&format!(", and some since {}", advice::utc(oldest_ms)));
         }
         FailuresReply {
-            requests: report.failures.iter().map(|failure| described(failure, &report, &state.registry)).collect(),
-            omitted: report.omitted as u64,
+            requests: listed.map(|failure| described(failure, &report, &state.registry)).collect(),
+            omitted: (report.omitted + report.failures.len().saturating_sub(count_max)) as u64,
             nodes: vec![NodeFailureRecord { summary, complete_since_ms, oldest_ms, ..NodeFailureRecord::default() }],
             has_slow: true,
+            groups,
+            ungrouped,
+            has_selection: true,
         }
     }
+}
+
+async fn ask_for_failures(channel: Channel, search: FailureSearch) -> Result<FailuresReply, Status> {
+    match ask(channel, search).await?.encoded {
+        Some(encoded) => FailuresReply::decode(encoded).map_err(|error| Status::internal(error.to_string())),
+        None => Ok(not_searched("earlier-release", "runs an earlier release, which keeps no record")),
+    }
+}
+
+/// The groups of a report, and the number of requests that are in none. Only the latest of each is put into words.
+fn grouped(report: &FailureReport, registry: &Registry) -> (Vec<FailureGroup>, u64) {
+    let mut groups: BTreeMap<_, (u64, u64, &RequestFailure)> = BTreeMap::new();
+    for one in &report.failures {
+        let detail = one.connect_cause.as_ref().and_then(ConnectCause::code);
+        let kind = (&one.route, one.status, one.grpc_status, one.reason, detail);
+        let (count, first_us, latest) = groups.entry(kind).or_insert((0, one.began_us, &**one));
+        (*count, *first_us) = (*count + 1, one.began_us.min(*first_us));
+        if one.began_us > latest.began_us {
+            *latest = &**one;
+        }
+    }
+    let mut groups: Vec<_> = groups.into_values().collect();
+    groups.sort_by_key(|(count, _, latest)| group_rank(latest.status.into(), *count));
+    let ungrouped = groups.iter().skip(GROUPS_MAX).map(|(count, ..)| count).sum();
+    let group = |(count, first_us, latest)| FailureGroup {
+        count,
+        first_ms: report.wall_ms(first_us),
+        latest: Some(described(latest, report, registry)),
+    };
+    (groups.into_iter().take(GROUPS_MAX).map(group).collect(), ungrouped)
 }
 
 fn not_searched(problem: &str, summary: &str) -> FailuresReply {
@@ -219,6 +273,10 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
     };
     advice::add(&mut request, failure.limit.as_ref().map(|limit| limit.rule), || origin(failure, registry));
     cure::add(&mut request, failure.reason, failure.clue);
+    if let Some(cause) = &failure.connect_cause {
+        request.detail = cause.code().unwrap_or_default().to_owned();
+        (request.cause, request.remedy) = unreachable_target::in_words(cause, &request.upstream);
+    }
     if failure.reason == Reason::Slow {
         request.cause = advice::slow(failure);
     }

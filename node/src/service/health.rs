@@ -1,15 +1,20 @@
 //! This node's report on its own health. It states facts: the crate `admin` judges them. `routes` finds the traffic of
-//! routes, `outcomes` how it ends, and `job/health.rs` exports the verdict as metrics.
+//! routes, `outcomes` how it ends, `capacity` the load of limits, and `job/health.rs` exports the verdict as metrics.
 
+pub(crate) mod capacity;
+mod deleted_series;
 mod outcomes;
 mod routes;
 
 use crate::{
     config::{NodeConfig, value::TimingProfile},
+    job::issuers,
+    key_file::KeyWatch,
     ops::{
         samples::{MetricLine, MetricSample, read},
-        start_metrics,
+        start_metrics, telemetry,
     },
+    secrets::SecretFiles,
     service::local_gateway::LocalGateway,
 };
 use admin::HealthSource;
@@ -19,6 +24,7 @@ use outcomes::OutcomeWatch;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::admin::NodeOutcomes;
+use proto::health::HealthCode;
 use proto::peer::{
     ComparedSetting, JobsReport, NodeHealthReport, NodeHealthRequest, RouteUseReport, RouteUseRequest,
     ServedCertificate, UnservedCertificate, node_health_server::NodeHealth,
@@ -35,15 +41,21 @@ use units::Span;
 
 /// Maximum certificates of each list in a report.
 const CERTIFICATES_MAX: usize = 100;
+/// Maximum secret files, and maximum issuers, that a report names.
+const FAULTS_MAX: usize = 20;
 
 /// What a node keeps for its reports.
 #[derive(Default)]
 pub(crate) struct LocalHealth {
     pub(crate) findings: SharedFindings,
+    pub(crate) secret_files: Arc<SecretFiles>,
+    /// Set before the cluster port opens.
+    pub(crate) key_watch: OnceLock<Option<KeyWatch>>,
     settings: OnceLock<Vec<ComparedSetting>>,
     /// Locked only on blocking threads.
     routes: Mutex<RouteWatch>,
     outcomes: Mutex<OutcomeWatch>,
+    capacity_warnings: Mutex<Vec<String>>,
 }
 
 /// The findings, shared by the jobs and the reports.
@@ -61,6 +73,8 @@ pub(crate) struct JobFindings {
     pub(crate) comparison_due: Option<Instant>,
     pub(crate) differing: Vec<String>,
     pub(crate) uncompared: Vec<String>,
+    /// The nodes that run although a recovery or restore has left them behind.
+    pub(crate) old_nodes: Option<proto::peer::OutsideFault>,
 }
 
 impl LocalHealth {
@@ -105,6 +119,8 @@ impl LocalGateway {
     /// Counts the requests of each route since the last call. Blocks.
     pub(crate) fn sample_routes(&self) {
         if let Some(gateway) = self.running() {
+            // First, so that the samples miss the removed series before a route of the same name can count again.
+            deleted_series::follow(gateway);
             self.health.routes.lock().sample(gateway);
             self.health.outcomes.lock().sample();
         }
@@ -123,7 +139,19 @@ impl LocalGateway {
             jobs: Some(self.health.findings.lock().report()),
             ..NodeHealthReport::default()
         };
+        report.outside.extend(resolver::fault().map(|fault| proto::health::HealthCode::NamesUnresolved.fault(fault)));
+        if let Some(Some(watch)) = self.health.key_watch.get() {
+            let keys = watch.status();
+            report.encryption_key_ids = keys.ids.iter().map(ToString::to_string).collect();
+            report.encryption_key_ids.sort();
+            report.outside.extend(keys.fault.map(|fault| HealthCode::KeyFileUnusable.fault(fault)));
+        }
+        if local.role == raft::RaftRole::Leader {
+            report.outside.extend(self.health.findings.lock().old_nodes.clone());
+        }
+        report.outside.extend(log_fault(self.running()));
         let Some(gateway) = self.running() else { return report };
+        add_required_log(gateway, &mut report);
         let rules = gateway.firewall().digest;
         report.settings.push(setting("gateway.firewall_rules", if rules.is_empty() { "off" } else { &rules }, false));
         report.resources_unreadable = gateway.status().unreadable.len() as u64;
@@ -131,8 +159,35 @@ impl LocalGateway {
         if gateway.uses_tls() {
             add_certificates(gateway, &mut report);
         }
+        for (code, messages) in [
+            (HealthCode::ListenerClosed, super::listeners::faults(gateway)),
+            (HealthCode::SecretFileUnreadable, self.health.secret_files.unreadable()),
+            (HealthCode::IssuerWithoutKeys, issuers::errors::without_keys(&gateway.published().1)),
+            (HealthCode::LimitsNearCapacity, self.health.capacity_warnings.lock().clone()),
+            (HealthCode::CollectorFailing, telemetry::failures()),
+        ] {
+            report.outside.extend(messages.into_iter().take(FAULTS_MAX).map(|message| code.fault(message)));
+        }
         report
     }
+}
+
+fn log_fault(gateway: Option<&GatewayHandle>) -> Option<proto::peer::OutsideFault> {
+    let own = crate::logging::fault().map(|fault| format!("the node's log {fault}"));
+    let own = own.into_iter().chain(crate::admin_log::fault().map(|fault| format!("the admin log {fault}")));
+    let access = gateway.and_then(GatewayHandle::access_log_fault).map(|fault| format!("the access log {fault}"));
+    let faults: Vec<String> = own.chain(access).collect();
+    (!faults.is_empty()).then(|| proto::health::HealthCode::LogStalled.fault(faults.join("; ")))
+}
+
+/// The fault is a problem only while a route needs the log. `apply` reads it before there is one.
+fn add_required_log(gateway: &GatewayHandle, report: &mut NodeHealthReport) {
+    let Some(fault) = gateway.required_log_fault() else { return };
+    if gateway.published().1.routes.iter().any(|route| route.requires_log) {
+        let message = format!("routes with `log: required` return 503, because the access log {fault}");
+        report.outside.push(HealthCode::LogUnavailable.fault(message));
+    }
+    report.required_log_fault = fault;
 }
 
 fn setting(name: &str, value: &str, is_for_voters: bool) -> ComparedSetting {

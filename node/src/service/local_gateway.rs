@@ -14,8 +14,9 @@ use pki::{
 use prost::Message as _;
 use proto::peer::{
     CallsReport, CallsRequest, CanaryRequest, CanaryState, FailureSearch, FailuresReport, FirewallReport,
-    FirewallRequest, MetricsReport, MetricsRequest, SplitCounts, SplitsReport, SplitsRequest, TargetHealth,
-    TargetsReport, TargetsRequest, TrafficSince, TrafficSummary, UpstreamLoad, nodes_server::Nodes,
+    FirewallRequest, ListenersReport, ListenersRequest, MetricsReport, MetricsRequest, SplitCounts, SplitsReport,
+    SplitsRequest, TargetHealth, TargetsReport, TargetsRequest, TrafficSince, TrafficSummary, UpstreamLoad,
+    nodes_server::Nodes,
 };
 use std::{
     ops::Deref,
@@ -32,6 +33,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub struct LocalGateway {
     pub(crate) registrar: Registrar,
     pub(crate) health: Arc<LocalHealth>,
+    /// The routes and targets that are slower than usual on this node.
+    pub(crate) slow: Arc<parking_lot::Mutex<Vec<proto::admin::Slowness>>>,
     /// Behind `dyn`, so that the compiler need not walk the gateway's types to see that each async method is `Send`.
     running: Arc<dyn Deref<Target = OnceLock<GatewayHandle>> + Send + Sync>,
 }
@@ -40,7 +43,7 @@ impl LocalGateway {
     /// Creates the handle before the gateway is running.
     #[must_use]
     pub fn new(registrar: Registrar) -> Self {
-        Self { registrar, health: Arc::default(), running: Arc::new(Box::new(OnceLock::new())) }
+        Self { registrar, health: Arc::default(), slow: Arc::default(), running: Arc::new(Box::new(OnceLock::new())) }
     }
 
     /// Registers the running gateway.
@@ -72,11 +75,19 @@ impl LocalGateway {
 
     pub(crate) fn own_targets(&self) -> TargetsReport {
         let Some(gateway) = self.running() else { return TargetsReport::default() };
-        let target = |TargetStatus { upstream, target, away, .. }| TargetHealth {
-            upstream: upstream.to_string(),
-            target: target.to_string(),
-            reason: away.map(|(reason, _)| reason.to_string()).unwrap_or_default(),
-            away_ms: away.map_or(0, |(_, away)| u64::try_from(away.as_millis()).unwrap_or(u64::MAX)),
+        let target = |TargetStatus { upstream, target, away, cause, .. }| {
+            let detail = cause.as_ref().and_then(gateway::ConnectCause::code).unwrap_or_default().to_owned();
+            let (cause, remedy) =
+                cause.map(|it| super::unreachable_target::in_words(&it, &upstream)).unwrap_or_default();
+            TargetHealth {
+                upstream: upstream.to_string(),
+                target: target.to_string(),
+                reason: away.map(|(reason, _)| reason.to_string()).unwrap_or_default(),
+                away_ms: away.map_or(0, |(_, away)| u64::try_from(away.as_millis()).unwrap_or(u64::MAX)),
+                detail,
+                cause,
+                remedy,
+            }
         };
         let load = |gateway::UpstreamLoad { upstream, requests_max, in_flight, refused }| UpstreamLoad {
             upstream: upstream.to_string(),
@@ -130,6 +141,10 @@ impl Nodes for LocalGateway {
         Ok(Response::new(self.own_firewall()))
     }
 
+    async fn listeners(&self, _: Request<ListenersRequest>) -> Result<Response<ListenersReport>, Status> {
+        Ok(Response::new(self.own_listeners()))
+    }
+
     async fn calls(&self, request: Request<CallsRequest>) -> Result<Response<CallsReport>, Status> {
         let CallsRequest { limit, subject } = request.into_inner();
         let limit = Name::new(&limit).map_err(|error| Problem::invalid(format!("limit: {error}")))?;
@@ -138,7 +153,7 @@ impl Nodes for LocalGateway {
     }
 
     async fn metrics(&self, request: Request<MetricsRequest>) -> Result<Response<MetricsReport>, Status> {
-        Ok(Response::new(MetricsReport { values: traffic::own(request.into_inner().metrics).await }))
+        Ok(Response::new(self.own_metrics(request.into_inner().metrics).await))
     }
 
     async fn canary(&self, request: Request<CanaryRequest>) -> Result<Response<CanaryState>, Status> {
@@ -152,7 +167,7 @@ impl Nodes for LocalGateway {
     async fn traffic(&self, request: Request<TrafficSince>) -> Result<Response<TrafficSummary>, Status> {
         let cursor = prost::Message::decode(request.into_inner().cursor).unwrap_or_default();
         let report =
-            traffic::reports::own(cursor).await.ok_or_else(|| Status::unavailable("no metrics are recorded"))?;
+            traffic::reports::own(self, cursor).await.ok_or_else(|| Status::unavailable("no metrics are recorded"))?;
         Ok(Response::new(TrafficSummary { encoded: Some(report.encode_to_vec().into()) }))
     }
 }

@@ -8,6 +8,7 @@
 //! issuer resource.
 
 use crate::{
+    admin_log::LoginNote,
     config::LoginSettings,
     http_client::{FORM, OutboundClient},
     job::issuers::fetch_keys,
@@ -188,7 +189,11 @@ impl OperatorLogins {
         })
     }
 
-    async fn finish_login(&self, request: FinishLoginRequest) -> Result<Response<FinishLoginReply>, Problem> {
+    async fn finish_login(
+        &self,
+        request: FinishLoginRequest,
+        note: &LoginNote,
+    ) -> Result<Response<FinishLoginReply>, Problem> {
         let settings = self.settings()?;
         let FinishLoginRequest { device_code, certificate_request_pem } = request;
         if device_code.len() > DEVICE_CODE_BYTES_MAX || certificate_request_pem.len() > PEM_BYTES_MAX {
@@ -204,7 +209,8 @@ impl OperatorLogins {
         let token = tokens
             .id_token
             .ok_or_else(|| silent("the provider returned no ID token: the scope must include openid"))?;
-        let (name, role, team) = self.person(settings, &token).await?;
+        let (name, role, team) = self.person(settings, &token, note).await?;
+        note.update(|line| (line.role, line.team) = (Some(role.as_str()), team.as_ref().map(ToString::to_string)));
         if team.is_some() {
             // Members of an older release could not read the entry.
             self.registrar.raft().view().registry.require(Feature::Teams)?;
@@ -233,7 +239,8 @@ impl OperatorLogins {
             return Err(refused(format!("the groups of {name} map to the team {team}, which does not exist"))
                 .hint("an admin can define it under `teams` in a resource file"));
         }
-        done(written.outcome, raft.time().wall)?;
+        let revision = done(written.outcome, raft.time().wall)?;
+        note.update(|line| (line.revision, line.certificate_sha256) = (Some(revision), Some(hex::encode(sha256))));
         let team = team.map(String::from).unwrap_or_default();
         tracing::info!(operator = %name, role = role.as_str(), team = team.as_str(), "an operator has logged in");
         Ok(Response::new(FinishLoginReply {
@@ -249,7 +256,12 @@ impl OperatorLogins {
     }
 
     /// Verifies the ID token, and returns the person's name, and the role and team that their groups map to.
-    async fn person(&self, settings: &LoginSettings, token: &str) -> Result<(Name, Role, Option<Name>), Problem> {
+    async fn person(
+        &self,
+        settings: &LoginSettings,
+        token: &str,
+        note: &LoginNote,
+    ) -> Result<(Name, Role, Option<Name>), Problem> {
         let keys = fetch_keys(&self.client, &described(&settings.issuer)).await.map_err(|error| silent(&error))?.keys;
         let name = Name::new("login").map_err(|error| Problem::internal(error.to_string()))?;
         let issuer = TrustedIssuer {
@@ -262,6 +274,7 @@ impl OperatorLogins {
         let now = self.registrar.raft().date().presumed();
         let token = tokens::verify(token, [&issuer], now)
             .map_err(|error| refused(format!("the provider's token is not accepted: {error}")))?;
+        note.update(|line| line.operator = verified_name(settings, &token).ok().map(|(name, _)| name.into()));
         identified(settings, &token).map_err(refused)
     }
 }
@@ -281,6 +294,14 @@ fn pending(told: &OauthError) -> Result<Response<FinishLoginReply>, Problem> {
 
 /// The name, role and team of a token's subject.
 fn identified(settings: &LoginSettings, token: &VerifiedToken) -> Result<(Name, Role, Option<Name>), String> {
+    let (name, said) = verified_name(settings, token)?;
+    let grant = settings.grant(|group| token.roles.iter().any(|role| **role == *group));
+    let (role, team) = grant.ok_or_else(|| format!("{said} is in no group that may administer this cluster"))?;
+    Ok((name, role, team))
+}
+
+/// The name of a token's subject as an operator, and as the provider writes it.
+fn verified_name<'t>(settings: &LoginSettings, token: &'t VerifiedToken) -> Result<(Name, &'t str), String> {
     let said = token.claims.get(&settings.name).and_then(|name| name.as_str());
     let said = said.ok_or_else(|| format!("the provider's token has no claim {:?} with a name", settings.name))?;
     if token.is_unverified(&settings.name, said) {
@@ -288,9 +309,7 @@ fn identified(settings: &LoginSettings, token: &VerifiedToken) -> Result<(Name, 
     }
     let name =
         Name::new(&escaped(said)).map_err(|error| format!("{said:?} cannot be the name of an operator: {error}"))?;
-    let grant = settings.grant(|group| token.roles.iter().any(|role| **role == *group));
-    let (role, team) = grant.ok_or_else(|| format!("{said} is in no group that may administer this cluster"))?;
-    Ok((name, role, team))
+    Ok((name, said))
 }
 
 /// Replaces each byte that a name cannot contain by `..` and its hexadecimal value. An e-mail address has no two dots
@@ -343,7 +362,8 @@ impl Logins for OperatorLogins {
 
     async fn finish(&self, request: Request<FinishLoginRequest>) -> Result<Response<FinishLoginReply>, Status> {
         let _working = self.working.try_acquire().map_err(|_| busy())?;
-        Ok(self.finish_login(request.into_inner()).await?)
+        let note = request.extensions().get::<LoginNote>().cloned().unwrap_or_default();
+        Ok(self.finish_login(request.into_inner(), &note).await?)
     }
 }
 

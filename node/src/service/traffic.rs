@@ -1,7 +1,8 @@
 //! The request data for `quoratectl top`: selected metrics from every node. The node that receives the query asks the
-//! others. `reports` does the same for the console.
+//! others. `reports` does the same for the console. Both carry the findings of `slowness`.
 
 pub(crate) mod reports;
+pub(crate) mod slowness;
 
 use crate::{
     ops::{
@@ -13,9 +14,13 @@ use crate::{
 use admin::CallingOperator;
 use machine::{Registry, allowance::BucketId, resource::Kind};
 use pki::{ask::ask_members, question::ask};
+use prost::Message as _;
 use proto::{
-    admin::{MetricValue, NodeTraffic, TrafficReply, TrafficRequest, UsedBucket, traffic_server::Traffic},
-    peer::{CountedValue, MetricsRequest},
+    admin::{
+        MetricValue, NodeTraffic, Slowness, SlownessReport, TrafficReply, TrafficRequest, UsedBucket,
+        traffic_server::Traffic,
+    },
+    peer::{CountedValue, MetricsReport, MetricsRequest},
 };
 use std::{
     collections::{BTreeMap, HashMap},
@@ -34,15 +39,26 @@ const TEAM_BUCKETS_SCANNED_MAX: usize = 100_000;
 const RESOURCE_LABELS: [(&str, Kind); 4] =
     [("route", Kind::Route), ("upstream", Kind::Upstream), ("limit", Kind::Limit), ("issuer", Kind::Issuer)];
 
-/// This node's values for these metrics, summed over all workers.
-pub(crate) async fn own(metrics: Vec<String>) -> Vec<CountedValue> {
-    crate::ops::render_apart(move || sums(&metrics)).await.unwrap_or_default()
+impl LocalGateway {
+    /// This node's values for these metrics, summed over all workers, and what is slow on it.
+    pub(crate) async fn own_metrics(&self, metrics: Vec<String>) -> MetricsReport {
+        let values = crate::ops::render_apart(move || sums(&metrics)).await.unwrap_or_default();
+        let slow = SlownessReport { findings: self.slow.lock().clone() };
+        MetricsReport { values, slow: Some(slow.encode_to_vec().into()) }
+    }
+
+    async fn metrics_of(&self, channel: Option<Channel>, metrics: &[String]) -> Result<MetricsReport, Status> {
+        match channel {
+            None => Ok(self.own_metrics(metrics.to_vec()).await),
+            Some(channel) => ask(channel, MetricsRequest { metrics: metrics.to_vec() }).await,
+        }
+    }
 }
 
 fn sums(metrics: &[String]) -> Vec<CountedValue> {
     let Some(recorder) = start_metrics() else { return Vec::new() };
     let mut sums: BTreeMap<(String, Vec<(String, String)>), f64> = BTreeMap::new();
-    for line in read(&recorder.render()) {
+    for line in read(&recorder.render_all()) {
         let MetricLine::Sample(MetricSample { name, mut labels, value }) = line else { continue };
         if metrics.iter().any(|metric| metric == name) {
             labels.retain(|(label, _)| label != "worker");
@@ -57,13 +73,10 @@ fn sums(metrics: &[String]) -> Vec<CountedValue> {
     sums.into_iter().map(told).collect()
 }
 
-async fn values_of(channel: Option<Channel>, metrics: &[String]) -> Result<Vec<MetricValue>, Status> {
-    let values = match channel {
-        None => own(metrics.to_vec()).await,
-        Some(channel) => ask(channel, MetricsRequest { metrics: metrics.to_vec() }).await?.values,
-    };
-    let same = |CountedValue { metric, labels, value }| MetricValue { metric, labels, value };
-    Ok(values.into_iter().map(same).collect())
+/// The resources that an operator of a team must own to see a finding.
+pub(crate) fn named_in(found: &Slowness) -> impl Iterator<Item = (Kind, &str)> {
+    let named = [(Kind::Route, found.route.as_str()), (Kind::Upstream, found.upstream.as_str())];
+    named.into_iter().filter(|(_, name)| !name.is_empty())
 }
 
 /// Whether the caller may see a value. A value without a resource counts the traffic of all teams.
@@ -116,13 +129,17 @@ impl Traffic for LocalGateway {
         let (raft, reader) = (self.registrar.raft().clone(), caller.clone());
         let most = usize::try_from(buckets).unwrap_or(BUCKETS_MAX).min(BUCKETS_MAX);
         let used = tokio::task::spawn_blocking(move || nearly_used(&reader, &raft, most));
-        let replies = ask_members(&self.registrar, PATIENCE, |channel| values_of(channel, &metrics)).await;
+        let replies = ask_members(&self.registrar, PATIENCE, |channel| self.metrics_of(channel, &metrics)).await;
         let view = self.registrar.raft().view();
-        let nodes = replies.into_iter().map(|(member, values)| NodeTraffic {
-            node: member.id,
-            name: member.name.to_string(),
-            unreachable: values.is_none(),
-            values: values.into_iter().flatten().filter(|value| is_seen(&caller, &view.registry, value)).collect(),
+        let nodes = replies.into_iter().map(|(member, report)| {
+            let (unreachable, MetricsReport { values, slow }) = (report.is_none(), report.unwrap_or_default());
+            let same = |CountedValue { metric, labels, value }| MetricValue { metric, labels, value };
+            let values = values.into_iter().map(same).filter(|value| is_seen(&caller, &view.registry, value)).collect();
+            let mut slow = slow.and_then(|encoded| SlownessReport::decode(encoded).ok());
+            if let Some(SlownessReport { findings }) = &mut slow {
+                findings.retain(|it| named_in(it).all(|(kind, name)| caller.sees_document(&view.registry, kind, name)));
+            }
+            NodeTraffic { node: member.id, name: member.name.to_string(), unreachable, values, slow }
         });
         let nodes = nodes.collect();
         let told = |(id, usage): (BucketId, raft::Usage)| UsedBucket {

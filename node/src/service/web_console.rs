@@ -2,19 +2,24 @@
 //! `console`.
 
 use crate::{
+    admin_log::{CallChannel, Summarizing},
     cluster_port::{ConnectedPeer, Gate},
     config::ListenerSettings,
-    service::{route_policies::PolicyScopes, traffic::reports::ReportCollector},
+    service::{
+        local_gateway::LocalGateway,
+        route_policies::PolicyScopes,
+        traffic::{self, reports::ReportCollector},
+    },
 };
 use console::{
-    ApplicablePolicy, Console, ConsoleHost, GatedServices, LocalNode, NodeReport, OperatorProof, ReportCursor,
-    SignedInOperator,
+    ApplicablePolicy, Browser, BrowserAction, Console, ConsoleHost, EndOfRequest, GatedServices, LocalNode, NodeReport,
+    OperatorProof, ReportCursor, SignedInOperator,
 };
 use futures::future::BoxFuture;
 use machine::{Name, operator::Role, resource::Kind};
-use pki::{enrol::Registrar, problem::Problem};
+use pki::problem::Problem;
 use proto::admin::{
-    ConsoleSignInReply, ConsoleSignInRequest,
+    ConsoleSignInReply, ConsoleSignInRequest, Slowness,
     console_server::{self, ConsoleServer},
 };
 use std::collections::BTreeMap;
@@ -34,16 +39,16 @@ struct Host {
 pub(crate) fn start(
     name: &Name,
     listener: &ListenerSettings,
-    registrar: &Registrar,
+    gateway: &LocalGateway,
     gate: &Gate,
     [cluster, local]: [&Routes; 2],
 ) -> Console {
     let services = GatedServices { cluster: gate.guard(cluster.clone()), local: gate.guard(local.clone()) };
     let host = Host {
         name: name.clone(),
-        reports: ReportCollector::new(registrar.clone()),
+        reports: ReportCollector::new(gateway.clone()),
         policies: PolicyScopes::default(),
-        raft: registrar.raft().clone(),
+        raft: gateway.registrar.raft().clone(),
         gate: gate.clone(),
     };
     let scheme = if listener.bind.ip().is_loopback() { "http" } else { "https" };
@@ -77,6 +82,25 @@ impl ConsoleHost for Host {
         })
     }
 
+    fn record(&self, action: BrowserAction<'_>, browser: Browser, proof: Option<&OperatorProof>) -> EndOfRequest {
+        let peer = proof.and_then(|proof| proof.0.get::<ConnectedPeer>());
+        let mut record = self.gate.record(CallChannel::Console, browser.address, peer);
+        let method = match action {
+            BrowserAction::OpenSession => "Console.OpenSession",
+            BrowserAction::CloseSession => "Console.CloseSession",
+            BrowserAction::Page(path) => {
+                record.set_path(path);
+                record.line.reason = proof.and_then(|proof| self.operator(proof).err());
+                "Console.Page"
+            }
+        };
+        record.line.method = Some(method.to_owned());
+        if browser.is_refresh && peer.is_some() {
+            record.summarizing = Summarizing::Polling;
+        }
+        Box::new(move |status| record.end_http(status))
+    }
+
     fn traffic(&self, cursors: BTreeMap<u64, ReportCursor>) -> BoxFuture<'_, Vec<NodeReport>> {
         Box::pin(self.reports.collect(cursors))
     }
@@ -93,6 +117,14 @@ impl ConsoleHost for Host {
         let with_team =
             |route: &Name| Some((route.to_string(), registry.team_of_document(Kind::Route, route)?.to_string()));
         registry.documents_of(Kind::Route).filter_map(|(route, _)| with_team(route)).collect()
+    }
+
+    fn concerns_team(&self, found: &Slowness, team: &str) -> bool {
+        let registry = &self.raft.view().registry;
+        traffic::named_in(found).all(|(kind, name)| {
+            let owner = Name::new(name).ok().and_then(|name| registry.team_of_document(kind, &name));
+            owner.is_some_and(|owner| owner.as_str() == team)
+        })
     }
 
     fn is_sign_up(&self, consumer: &str) -> bool {

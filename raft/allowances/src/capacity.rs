@@ -1,6 +1,6 @@
 //! How limits share a node's slots and its room for waiting requests.
 
-use crate::Slot;
+use crate::{Allowances, Slot, lock};
 use machine::Name;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,6 +8,17 @@ use std::{collections::BTreeMap, sync::Arc};
 /// than it leaves free. One flood therefore gets `cap`, two get two thirds of it each, and other limits still find room.
 pub(crate) const fn has_room(cap: usize, total: usize, own: usize) -> bool {
     own < cap.saturating_mul(2).saturating_sub(total)
+}
+
+impl Allowances {
+    /// The one of `limits` with the most slots, and the percentage of its room that it uses. At 100,
+    /// [`Allowances::slot`] rejects its new buckets.
+    pub fn fullest<'n>(&self, limits: impl Iterator<Item = &'n Name>) -> Option<(&'n Name, usize)> {
+        let inner = lock(&self.inner);
+        let (limit, own) = limits.map(|limit| (limit, inner.ledger.len_of(limit))).max_by_key(|(_, own)| *own)?;
+        let taken = own.saturating_add(inner.ledger.len());
+        Some((limit, taken.saturating_mul(100).checked_div(self.caps.slots.saturating_mul(2))?))
+    }
 }
 
 /// The limits that a request waits for.

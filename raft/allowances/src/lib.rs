@@ -7,6 +7,7 @@
 
 mod capacity;
 mod clock;
+mod crowds;
 pub mod mutation;
 pub mod outage;
 mod places;
@@ -16,8 +17,8 @@ pub use places::NoPlace;
 pub use session::{
     lease::Lease,
     ledger::{
-        NO_RETRY_US, PlaceCover, PlaceTicket, RefreshSettings, Reservation, Reservations, Slot, TakenPlace,
-        TokenResult, admit, reserve,
+        CrowdSettings, ImplicitTokens, NO_RETRY_US, PlaceCover, PlaceTicket, RefreshSettings, Reservation,
+        Reservations, Slot, TakenPlace, TokenResult, admit, reserve,
     },
     with_drift,
 };
@@ -32,7 +33,7 @@ use machine::{
     plan::TokenPlan,
 };
 use outage::OutageState;
-use session::ledger::Ledger;
+use session::ledger::{ImplicitShares, Ledger};
 use std::{
     collections::{BTreeMap, VecDeque},
     fmt,
@@ -76,6 +77,7 @@ pub struct Allowances {
     wanted: Arc<Notify>,
     outage: Arc<OutageState>,
     cover: Arc<PlaceCover>,
+    implicit: Arc<ImplicitShares>,
     /// The requests that wait for a place.
     place_waits: Mutex<WaitingCounts>,
 }
@@ -168,7 +170,8 @@ impl Allowances {
         // The ledger's patience is the duration of a lease.
         let outage = Arc::new(OutageState::new(Arc::clone(&clock), pace.patience_us, caps.waiting));
         let cover = Arc::clone(inner.ledger.place_cover());
-        Self { clock, caps, inner: Mutex::new(inner), wanted, outage, cover, place_waits: Mutex::default() }
+        let implicit = Arc::clone(inner.ledger.implicit_shares());
+        Self { clock, caps, inner: Mutex::new(inner), wanted, outage, cover, implicit, place_waits: Mutex::default() }
     }
 
     /// The node's state for serving without the cluster.
@@ -182,7 +185,8 @@ impl Allowances {
     pub fn with_lease(self, lease: Arc<Lease>) -> Self {
         let inner = self.inner.into_inner().unwrap_or_else(PoisonError::into_inner);
         let ledger = inner.ledger.with_lease(lease);
-        Self { cover: Arc::clone(ledger.place_cover()), inner: Mutex::new(AllowancesState { ledger, ..inner }), ..self }
+        let (cover, implicit) = (Arc::clone(ledger.place_cover()), Arc::clone(ledger.implicit_shares()));
+        Self { cover, implicit, inner: Mutex::new(AllowancesState { ledger, ..inner }), ..self }
     }
 
     /// Returns the slot of a bucket, creating it on first use; `None` if that would exceed the node's cap on slots.
@@ -191,6 +195,12 @@ impl Allowances {
     /// A worker caches the slot in its own map and drops it after a few idle seconds. The ledger removes a bucket only
     /// when nothing else refers to its slot.
     pub fn slot(&self, id: &BucketId, burst: u64) -> Option<Arc<Slot>> {
+        self.slot_counting(id, burst, None)
+    }
+
+    /// Like [`Allowances::slot`]. With a `cost`, the request could have used an implicit share, and a new slot counts
+    /// towards a crowd.
+    pub fn slot_counting(&self, id: &BucketId, burst: u64, cost: Option<u64>) -> Option<Arc<Slot>> {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
         let before = inner.ledger.len();
@@ -201,6 +211,9 @@ impl Allowances {
         }
         let slot = inner.ledger.slot(id, burst, now_us);
         let is_new = inner.ledger.len() > before;
+        if let Some(cost) = cost.filter(|_| is_new) {
+            inner.ledger.count_newcomer(&id.limit, cost, now_us);
+        }
         drop(inner);
         if is_new {
             // Wake the refresher, which manages the slot until it is no longer used.
@@ -343,6 +356,22 @@ impl Allowances {
         inner.ledger.close_all(now_us)
     }
 
+    /// Takes all that [`Allowances::close_all`] still has to send, for the node's next process.
+    pub fn take_closes(&self, now_us: u64) -> Vec<Acquire> {
+        lock(&self.inner).ledger.take_closes(now_us)
+    }
+
+    /// Takes over the last closes of earlier processes. [`Allowances::collect`] returns them first.
+    pub fn inherit(&self, closes: Vec<Acquire>) {
+        lock(&self.inner).ledger.inherit(closes);
+    }
+
+    /// Whether closes of earlier processes still wait for their reply.
+    #[must_use]
+    pub fn has_inherited(&self) -> bool {
+        lock(&self.inner).ledger.has_inherited()
+    }
+
     /// Called once all workers of this node enforce `state`. Drops the standing shares that `state` ends, and adopts
     /// its limits. `limits` are those of the previous state.
     ///
@@ -354,7 +383,10 @@ impl Allowances {
         self.limits_changed(limits, &state.registry.limits);
         let tenancy = state.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number);
         let (registry, now_us) = (&state.registry, self.clock.boot_us());
-        lock(&self.inner).ledger.enforce_level(registry.feature_level, &registry.limits, tenancy, now_us);
+        let ledger = &mut lock(&self.inner).ledger;
+        ledger.enforce_level(registry.feature_level, &registry.limits, tenancy, now_us);
+        // A floor counts from here, so the clock is read after the state was applied.
+        ledger.enforce_crowds(state, now_us);
     }
 
     /// Makes a bucket follow the plan that a caller's token names, unless it has the plan of a newer token.

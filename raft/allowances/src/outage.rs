@@ -112,6 +112,14 @@ impl OutageState {
         self.clock.boot_us() < until_us && lease.expiry_us() == expiry_us
     }
 
+    /// Whether the order has expired, or a newer lease has replaced it. A stopping node gives up its lease, which ends
+    /// the serving but not the order: the next process continues it.
+    #[must_use]
+    pub fn is_order_over(&self, lease: &Lease) -> bool {
+        let (until_us, expiry_us) = *lock(&self.order);
+        until_us <= self.clock.boot_us() || lease.expiry_us() > expiry_us
+    }
+
     /// Records whether a leader has said that this node is not a member.
     pub fn set_removed(&self, is_removed: bool) {
         self.is_removed.store(is_removed, Ordering::Release);

@@ -218,3 +218,14 @@ async fn closing_returns_all_allowances_and_rejects_waiters() {
     assert_eq!(allowances.wait(&parts, LONG).await, TokenResult::Dry);
     assert_eq!(allowances.collect(9_000_000), None);
 }
+
+#[test]
+fn only_time_or_a_newer_lease_ends_an_order_to_serve() {
+    let (allowances, _) = with(AllowanceCaps::default());
+    let outage = allowances.outage();
+    outage.order_serving(500, LONG);
+    let (expired, given_up, newer) = (Lease::until(500), Lease::default(), Lease::until(2_000));
+    assert_eq!([&expired, &given_up, &newer].map(|lease| outage.is_order_over(lease)), [false, false, true]);
+    outage.order_serving(500, Duration::ZERO);
+    assert!(outage.is_order_over(&expired));
+}

@@ -5,13 +5,14 @@ mod credit;
 
 use credit::GrantOrder;
 pub use credit::GrantOrders;
-pub(crate) use credit::LostOrder;
+pub(crate) use credit::{LostOrder, TakenBack};
 
 use crate::{
     Feature,
     allowance::{BucketId, Buckets},
     apply::Effect,
     cap::{BUCKETS_MAX, LIMIT_TOKENS_MAX, SUBJECT_BYTES_MAX},
+    command::Actor,
     limit::Rule,
     name::Name,
     outcome::{Field, ObjectKind, ProposalRejection},
@@ -19,7 +20,7 @@ use crate::{
     registry::Registry,
     resource::Kind,
     time::{At, Wall},
-    usage_ledger::{Bookkeeper, before_accounts},
+    usage_ledger,
 };
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
@@ -180,6 +181,13 @@ pub struct Adjustments {
 
 /// The adjustments of one limit, by subject.
 pub type SubjectAdjustments = OrdMap<Arc<[u8]>, Arc<Adjustment>>;
+
+impl LimitAdjustment {
+    /// The subject of an audit entry that says `what` it has changed.
+    pub(crate) fn audit_subject(&self, what: &str) -> String {
+        format!("limit/{} for {}: {what}", self.bucket.limit, self.subject)
+    }
+}
 
 impl AdjustmentAction {
     /// The action's name in the audit log and metrics.
@@ -408,15 +416,12 @@ pub(crate) fn adjust(
     registry: &mut Registry,
     buckets: &mut Buckets,
     at: At,
-    wanted: &LimitAdjustment,
+    (by, wanted): (&Actor, &LimitAdjustment),
 ) -> Result<Effect, ProposalRejection> {
     let id = &wanted.bucket;
     check(registry, buckets, id, wanted.consumer.as_ref(), &wanted.action)?;
     let mut changed = buckets.clone();
-    let effect = match Bookkeeper::with_accounts(registry, &mut changed, at) {
-        Some(mut keeper) => keeper.adjust(wanted)?,
-        None => before_accounts::adjust(registry, &mut changed, at, wanted)?,
-    };
+    let effect = usage_ledger::adjust(registry, &mut changed, at, (by, wanted))?;
     if matches!(effect, Effect::Changed { .. }) {
         *buckets = changed;
     }
@@ -430,13 +435,15 @@ pub(crate) struct QuotaRemainders {
     pub(crate) quota: u64,
     pub(crate) credit: u64,
     pub(crate) used: u64,
+    /// What the book removes for a take-back, from [`Feature::AuditedTakeBacks`] on.
+    pub(crate) taken: Option<TakenBack>,
 }
 
 /// The registry's part of [`adjust`].
 pub(crate) fn change(
     registry: &mut Registry,
     now: Wall,
-    LimitAdjustment { bucket: id, subject, consumer, action }: &LimitAdjustment,
+    wanted @ LimitAdjustment { bucket: id, consumer, action, .. }: &LimitAdjustment,
     left: QuotaRemainders,
 ) -> Result<Effect, ProposalRejection> {
     let has_ledger = registry.has(Feature::UsageLedger);
@@ -479,8 +486,8 @@ pub(crate) fn change(
             order.as_ref().map_or_else(|| what.clone(), |order| format!("{what} with id {order:?}"))
         }
         AdjustmentAction::TakeBack { id: order } => {
-            match after.take_back(order, (left.quota, left.credit), registry.has(Feature::Accounts), now)? {
-                Some(amount) => format!("{amount} taken back of id {order:?}"),
+            match after.take_back(order, left, registry.has(Feature::Accounts), now)? {
+                Some(taken) => taken.text(order),
                 None => return Ok(Effect::Unchanged),
             }
         }
@@ -488,7 +495,7 @@ pub(crate) fn change(
     };
     (after.consumer, after.revision) = (consumer.clone(), registry.revision);
     registry.adjustments.put(id, Arc::new(after));
-    Ok(Effect::changed(format_args!("limit/{} for {subject}: {what}", id.limit), before.map(|it| it.revision)))
+    Ok(Effect::changed(wanted.audit_subject(&what), before.map(|it| it.revision)))
 }
 
 /// Checks everything that does not depend on earlier adjustments.

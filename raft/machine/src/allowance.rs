@@ -6,18 +6,22 @@
 //!
 //! This file defines the requests and replies. [`Buckets`] serves them step by step, `allocator` holds the buckets that
 //! one log entry touches, and `allocation_batch` divides the tokens. `places` serves limits on requests in flight.
+//! `division` and `seats` let nodes serve a crowd without buckets.
 
 mod allocation_batch;
 mod allocator;
 mod buckets;
+mod division;
 mod places;
 mod quotas;
+mod seats;
 mod tenancy;
 mod unconfirmed;
 
 pub use crate::usage_ledger::QuotaOutlook;
 pub(crate) use buckets::insert_shared;
 pub use buckets::{AcquireSession, Buckets, Served, Sharing};
+pub use division::{Division, DivisionSeat};
 pub use places::{PlaceBucket, PlaceGrant, PlaceHolder, PlaceUpkeep, Places};
 pub(crate) use quotas::forgive_unconfirmed;
 pub use tenancy::{Tenancies, Tenancy};
@@ -30,10 +34,10 @@ use crate::{
     name::Name,
 };
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{cmp::Ordering, sync::Arc};
 
 /// Identifies a bucket: one limit for one subject.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BucketId {
     /// The limit's name.
     pub limit: Name,
@@ -179,9 +183,53 @@ impl BucketId {
     }
 }
 
+/// By limit, then by subject, both as bytes. A request for tokens takes hundreds of comparisons, nearly all within one
+/// limit, whose stored ids share its name. The first eight bytes decide most of them without a call.
+impl Ord for BucketId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let (limit, other_limit) = (self.limit.as_str(), other.limit.as_str());
+        if !std::ptr::eq(limit, other_limit) && limit != other_limit {
+            return limit.cmp(other_limit);
+        }
+        match (self.subject.first_chunk(), other.subject.first_chunk()) {
+            (Some(one), Some(other)) if one != other => u64::from_be_bytes(*one).cmp(&u64::from_be_bytes(*other)),
+            _ => self.subject.cmp(&other.subject),
+        }
+    }
+}
+
+impl PartialOrd for BucketId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 impl Want {
     /// Whether the number of parts and every bucket id are within bounds.
     pub(crate) fn is_sound(&self) -> bool {
         (1..=PARTS_PER_WANT_MAX).contains(&self.parts.len()) && self.parts.iter().all(|part| part.bucket.is_sound())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        /// The sweep, and with it the replicated state, depends on this order.
+        #[test]
+        fn ids_are_ordered_by_the_bytes_of_limit_and_subject(
+            parts in prop::array::uniform2(("a{1,2}b?", "(12345)?[aé\\x00]{0,7}")),
+        ) {
+            let [one, other] = parts.each_ref().map(|(limit, subject)| {
+                BucketId { limit: Name::new(limit).unwrap(), subject: subject.as_bytes().into() }
+            });
+            prop_assert_eq!(one.cmp(&other), parts[0].cmp(&parts[1]));
+            let beside = BucketId { limit: one.limit.clone(), ..other };
+            prop_assert_eq!(one.cmp(&beside), parts[0].1.cmp(&parts[1].1));
+        }
     }
 }

@@ -1,59 +1,40 @@
-//! The steps of applying a proposal, in order: advance the time, check the request id, authorize the actor, and
-//! dispatch the command. Each command is implemented in the file for its kind of object.
+//! The steps of applying a proposal, in order: advance the time, check the request id, authorize the actor, dispatch
+//! the command, and commit its [`Transaction`]. Each command is implemented in the file for its kind of object.
+
+mod transaction;
+
+pub(crate) use transaction::{Effect, ExtraStep};
 
 use crate::{
     Feature, adjustment,
     allowance::{self, Acquire, BucketId, Served, Sharing},
     authority,
-    bucket::{BucketReport, PlaceReport, QuotaReport, Spent, Terms},
+    bucket::{BucketReport, CrowdReport, PlaceReport, QuotaReport, Spent, Terms},
     canary,
     cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, EVICTED_PER_INSERT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
-    command::{Actor, Command, Proposal},
+    command::{Actor, Command, Proposal, Restore},
     consumer, isolation,
     key::{
         KeyOrigin, last_use,
         lifecycle::{self as key, NewKey},
     },
-    key_set, manual_suspension,
-    member::{self, NodeId},
-    note,
+    key_set, manual_suspension, member, note,
     operator::{self, OperatorCertificate, Role},
     outcome::{Applied, Outcome, ProposalRejection},
     purge,
     registry::Registry,
-    resource::{self, Change},
-    revocation, secret, settings, split_return, stage,
+    revocation, secret, settings, split_return,
     state::State,
     suspension, team,
     time::At,
     token,
     usage_ledger::{self, Bookkeeper},
 };
+use transaction::Transaction;
 
 /// Notices that one command forgets.
 const NOTICES_PER_ENTRY_MAX: usize = 4_096;
-
-/// What a command did to the registry.
-pub(crate) enum Effect {
-    /// There was nothing to change.
-    Unchanged,
-    /// The registry changed.
-    Changed {
-        /// The changed object, for the audit log.
-        subject: String,
-        /// The object's previous revision, if it had one.
-        from_revision: Option<u64>,
-        /// The id of the member that the command added, if any.
-        admitted: Option<NodeId>,
-    },
-}
-
-impl Effect {
-    pub(crate) fn changed(subject: impl ToString, from_revision: Option<u64>) -> Self {
-        Self::Changed { subject: subject.to_string(), from_revision, admitted: None }
-    }
-}
 
 /// Applies one proposal; see [`State::apply`].
 pub(crate) fn apply(state: &mut State, index: u64, at: At, proposal: &Proposal) -> Applied {
@@ -65,6 +46,7 @@ pub(crate) fn apply(state: &mut State, index: u64, at: At, proposal: &Proposal) 
         Ok(()) => {
             let outcome = carry_out(state, proposal).unwrap_or_else(Outcome::Refused);
             state.remember(index, proposal, &outcome);
+            state.audit_take_backs();
             outcome
         }
         Err(refusal) => Outcome::Refused(refusal),
@@ -84,131 +66,24 @@ fn admit(state: &mut State, proposal: &Proposal) -> Result<(), ProposalRejection
     team::permit(state, proposal)
 }
 
-/// Runs a command on a copy of the registry, which replaces the original only on success. That makes every command
-/// atomic. The copy shares everything that is not modified.
 fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, ProposalRejection> {
-    if let Some(done) = change_unaudited(state, &proposal.command) {
-        return done.map(|()| Outcome::Done { revision: state.registry.revision });
-    }
-    let mut registry = state.registry.clone();
-    registry.revision = registry.revision.saturating_add(1);
-    let staged;
-    let changes: Vec<&Change> = match &proposal.command {
-        Command::ApplyResources { changes, .. } => changes.iter().collect(),
-        Command::ApplyStaged { stage, parts, .. } => {
-            stage::check(&state.staged, *stage, *parts)?;
-            // The stage is consumed whatever the outcome: a rejected client plans again.
-            staged = std::mem::take(&mut state.staged);
-            staged.values().flat_map(|part| &part.changes).collect()
-        }
-        _ => Vec::new(),
-    };
-    let team = state.registry.team_of_actor(&proposal.actor).cloned();
-    let effect = match &proposal.command {
-        Command::ApplyStaged { validated_against, .. } => {
-            resource::apply_all(&mut registry, state.at.tick, *validated_against, changes.iter().copied())
-        }
-        Command::EraseConsumer { name, precondition } => {
-            consumer::erase::delete(&mut registry, &state.history, (name, team.as_ref()), *precondition)
-        }
-        Command::SetConsumerEnabled { name, enabled, precondition } => {
-            consumer::set_enabled(&mut registry, (name, team.as_ref()), *enabled, *precondition)
-        }
-        Command::Suspend(wanted) => match &proposal.actor {
-            Actor::Operator(by) => manual_suspension::begin(&mut registry, state.at.wall, by, wanted),
-            Actor::Node(_) | Actor::Bootstrap => Err(ProposalRejection::NotPermitted { needed: Role::Operator }),
-        },
-        Command::ForgiveUnconfirmed { bucket, subject } => {
-            allowance::forgive_unconfirmed(&mut registry, &mut state.buckets, state.at, bucket, subject)
-        }
-        Command::ForgiveSubjects { limit, subjects } => {
-            allowance::forgive_subjects(&mut registry, &mut state.buckets, state.at, limit, subjects)
-        }
-        Command::AdjustLimit(wanted) => adjustment::adjust(&mut registry, &mut state.buckets, state.at, wanted),
-        Command::CorrectUsage(wanted) => usage_ledger::correct(&mut registry, &mut state.buckets, state.at, wanted),
-        Command::Restore(_) => change(&mut registry, state.at, &proposal.command).inspect(|_| {
-            // The import reads the buckets, which a restore forgets.
-            state.keep_ledger(|keeper| keeper.continue_import(usize::MAX));
-        }),
-        command => change(&mut registry, state.at, command),
-    };
-    match effect? {
-        Effect::Unchanged => Ok(Outcome::Done { revision: state.registry.revision }),
-        Effect::Changed { subject, from_revision, admitted } => {
-            team::confine(state, &mut registry, proposal, &changes)?;
-            let revision = registry.revision;
-            let before = std::mem::replace(&mut state.registry, registry);
-            state.keep_replaced(&before);
-            adjustment::forget_deleted_consumers(&mut state.registry, &before);
-            state.forget_rejections(&before);
-            state.refill_rates(&before);
-            team::upgrade::follow(state, &before);
-            match &proposal.command {
-                Command::ForgetMember { id } => state.buckets.forget(*id, state.at.tick),
-                // Absent buckets count as full, or as used up if the limit's `spent_until` says so.
-                Command::Restore(restore) => {
-                    state.buckets.forget_all(&state.registry, state.at.wall);
-                    state.keep_ledger(|keeper| keeper.restored(before.cluster, restore.quotas_are_spent));
-                }
-                _ => state.keep_ledger(|keeper| keeper.follow(&before)),
-            }
-            if let Command::EraseConsumer { name, .. } = &proposal.command {
-                consumer::erase::scrub(&mut state.history, name, team.as_ref());
-            }
-            // Nothing is known of the uses before an upgrade, or of those between a backup and its restore.
-            let has_gap = matches!(proposal.command, Command::Restore(_))
-                || before.is_initialized() && !before.has(Feature::LastUse);
-            if has_gap && state.registry.has(Feature::LastUse) {
-                state.key_uses.since = Some(last_use::day_of(state.at.wall));
-            }
-            state.note_change(&before, proposal, &changes);
-            state.record_change(proposal, &subject, from_revision);
-            Ok(match admitted {
-                Some(id) => Outcome::Admitted { revision, id },
-                None => Outcome::Done { revision },
-            })
-        }
-    }
+    let mut transaction = Transaction::begin(state, proposal);
+    let effect = dispatch(&mut transaction)?;
+    transaction.commit(effect)
 }
 
-/// Carries out a command that raises no revision and leaves no audit entry. Returns `None` for any other command.
-fn change_unaudited(state: &mut State, command: &Command) -> Option<Result<(), ProposalRejection>> {
-    Some(match command {
-        Command::StageChanges { stage, part, changes } => state.stage(*stage, *part, changes),
-        Command::EndTenancy { node, number } => {
-            state.buckets.end_tenancy(*node, *number, state.at.tick);
-            Ok(())
-        }
-        Command::IssueCanary { id, hash } => canary::issue(&mut state.registry, state.at.wall, *id, *hash),
-        Command::RevokeCanary { id } => canary::revoke(&mut state.registry, state.at.wall, *id),
-        Command::BookLocalUse(uses) => isolation::book(state, uses),
-        Command::BookLocalUseSince(uses) => isolation::book_since(state, uses),
-        Command::ForgetUsageNotices { below } => {
-            state.buckets.usage.forget_notices(crate::usage::NOTICES_MAX, |number, _| number < *below);
-            Ok(())
-        }
-        Command::ForgetNotices(numbers) => state.registry.require(Feature::UsageLedger).map(|()| {
-            numbers
-                .iter()
-                .take(NOTICES_PER_ENTRY_MAX)
-                .for_each(|number| drop(state.buckets.usage.notices.remove(number)));
-        }),
-        Command::RecordKeyUses(uses) => last_use::report(state, uses),
-        Command::ClosePeriods => {
-            state.keep_ledger(|keeper| keeper.sweep(CROWDED_SWEEP_PER_ENTRY_MAX));
-            state.registry.require(Feature::UsageLedger)
-        }
-        _ => return None,
-    })
-}
-
-/// Dispatches a command. `registry.revision` is already the revision that the change will create.
-fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, ProposalRejection> {
-    let now = at.wall;
+/// Calls the handler of a command.
+///
+/// INVARIANT: no arm is a default or a list of commands, so a command without a handler does not compile.
+fn dispatch(transaction: &mut Transaction<'_>) -> Result<Effect, ProposalRejection> {
+    let Transaction { state, registry, proposal, .. } = transaction;
+    let (at @ At { wall: now, .. }, Proposal { actor, command, .. }) = (state.at, *proposal);
+    let team = state.registry.team_of_actor(actor);
     match command {
         Command::Initialize(first) => cluster::initialize(registry, now, first),
-        Command::ApplyResources { validated_against, changes } => {
-            resource::apply(registry, at.tick, *validated_against, changes)
+        Command::ApplyResources { validated_against, changes } => transaction.apply(*validated_against, changes),
+        Command::ApplyStaged { stage, parts, validated_against } => {
+            transaction.apply_staged(*validated_against, *stage, *parts)
         }
         Command::CreateKey { id, consumer, label, scopes, hash, not_after } => {
             let (id, hash, not_after, origin) = (*id, *hash, *not_after, KeyOrigin::Issued);
@@ -231,6 +106,12 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
             operator::create(registry, now, name, *role, *certificate_sha256, *not_after)
         }
         Command::EditConsumer { name, edit } => consumer::edit(registry, name, edit),
+        Command::EraseConsumer { name, precondition } => {
+            consumer::erase::delete(registry, &state.history, (name, team), *precondition)
+        }
+        Command::SetConsumerEnabled { name, enabled, precondition } => {
+            consumer::set_enabled(registry, (name, team), *enabled, *precondition)
+        }
         Command::CreateProvisioner { name, certificate, roles } => {
             crate::provisioner::create(registry, now, name, *certificate, roles)
         }
@@ -257,7 +138,7 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::UpdateMember { id, spec } => member::update(registry, *id, spec),
         Command::SetStanding { id, standing } => member::set_standing(registry, *id, *standing),
         Command::RemoveMember { id, key_holders } => member::remove(registry, *id, key_holders),
-        Command::ForgetMember { id } => member::forget(registry, *id),
+        Command::ForgetMember { id } => member::forget(registry, *id).map(|it| it.then(ExtraStep::Forget(*id))),
         Command::PutSettings { settings, precondition } => {
             settings::put(registry, settings, (None, None, None), *precondition)
         }
@@ -281,27 +162,7 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::AddAuthority { sha256, certificate_pem } => authority::add(registry, now, *sha256, certificate_pem),
         Command::SetAuthorityPhase { sha256, phase } => authority::set_phase(registry, sha256, *phase),
         Command::RemoveAuthority { sha256 } => authority::remove(registry, sha256),
-        // All but the first have been handled by `carry_out`.
-        Command::Nothing
-        | Command::StageChanges { .. }
-        | Command::ApplyStaged { .. }
-        | Command::BookLocalUse(_)
-        | Command::BookLocalUseSince(_)
-        | Command::EndTenancy { .. }
-        | Command::ForgiveUnconfirmed { .. }
-        | Command::ForgiveSubjects { .. }
-        | Command::AdjustLimit(_)
-        | Command::ForgetUsageNotices { .. }
-        | Command::ForgetNotices(_)
-        | Command::CorrectUsage(_)
-        | Command::ClosePeriods
-        | Command::SetConsumerEnabled { .. }
-        | Command::EraseConsumer { .. }
-        | Command::Suspend(_)
-        | Command::RecordKeyUses(_)
-        | Command::IssueCanary { .. }
-        | Command::RevokeCanary { .. } => Ok(Effect::Unchanged),
-        Command::Restore(restore) => cluster::restore(registry, now, restore),
+        Command::Restore(restore) => state.restore(registry, restore),
         Command::PutKeySet { issuer, source, keys } => key_set::put(registry, now, issuer, source, keys),
         Command::SetSecret { name, key, sealed, precondition } => {
             secret::set(registry, now, name, *key, sealed, *precondition)
@@ -321,10 +182,65 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::ReturnSplit { route, revision, evidence } => {
             split_return::return_split(registry, route, *revision, evidence)
         }
+        Command::Suspend(wanted) => match actor {
+            Actor::Operator(by) => manual_suspension::begin(registry, now, by, wanted),
+            Actor::Node(_) | Actor::Bootstrap => Err(ProposalRejection::NotPermitted { needed: Role::Operator }),
+        },
+        Command::ForgiveUnconfirmed { bucket, subject } => {
+            allowance::forgive_unconfirmed(registry, &mut state.buckets, at, bucket, subject)
+        }
+        Command::ForgiveSubjects { limit, subjects } => {
+            allowance::forgive_subjects(registry, &mut state.buckets, at, limit, subjects)
+        }
+        Command::AdjustLimit(wanted) => adjustment::adjust(registry, &mut state.buckets, at, (actor, wanted)),
+        Command::CorrectUsage(wanted) => usage_ledger::correct(registry, &mut state.buckets, at, wanted),
+        Command::Nothing => Ok(Effect::Unchanged),
+        Command::StageChanges { stage, part, changes } => unaudited(state.stage(*stage, *part, changes)),
+        Command::EndTenancy { node, number } => {
+            state.buckets.end_tenancy(*node, *number, at.tick);
+            Ok(Effect::Unchanged)
+        }
+        Command::IssueCanary { id, hash } => unaudited(canary::issue(&mut state.registry, now, *id, *hash)),
+        Command::RevokeCanary { id } => unaudited(canary::revoke(&mut state.registry, now, *id)),
+        Command::BookLocalUse(uses) => unaudited(isolation::book(state, uses)),
+        Command::BookLocalUseSince(uses) => unaudited(isolation::book_since(state, uses)),
+        Command::ForgetUsageNotices { below } => {
+            state.buckets.usage.forget_notices(crate::usage::NOTICES_MAX, |number, _| number < *below);
+            Ok(Effect::Unchanged)
+        }
+        Command::ForgetNotices(numbers) => unaudited(state.forget_notices(numbers)),
+        Command::RecordKeyUses(uses) => unaudited(last_use::report(state, uses)),
+        Command::ClosePeriods => unaudited(state.close_periods()),
     }
 }
 
+/// For a handler that changes the state itself. It raises no revision and leaves no audit entry.
+fn unaudited(result: Result<(), ProposalRejection>) -> Result<Effect, ProposalRejection> {
+    result.map(|()| Effect::Unchanged)
+}
+
 impl State {
+    fn restore(&mut self, registry: &mut Registry, restore: &Restore) -> Result<Effect, ProposalRejection> {
+        let effect = cluster::restore(registry, self.at.wall, restore)?;
+        // The import reads the buckets, which a restore forgets.
+        self.keep_ledger(|keeper| keeper.continue_import(usize::MAX));
+        Ok(effect.then(ExtraStep::Restart { quotas_are_spent: restore.quotas_are_spent }))
+    }
+
+    fn forget_notices(&mut self, numbers: &[u64]) -> Result<(), ProposalRejection> {
+        self.registry.require(Feature::UsageLedger)?;
+        for number in numbers.iter().take(NOTICES_PER_ENTRY_MAX) {
+            self.buckets.usage.notices.remove(number);
+            self.suspension_notices.queued.remove(number);
+        }
+        Ok(())
+    }
+
+    fn close_periods(&mut self) -> Result<(), ProposalRejection> {
+        self.keep_ledger(|keeper| keeper.sweep(CROWDED_SWEEP_PER_ENTRY_MAX));
+        self.registry.require(Feature::UsageLedger)
+    }
+
     /// Books the nodes' reports in the ledger, and serves their requests.
     pub(crate) fn acquire(&mut self, terms: Terms, acquires: &[Acquire]) -> Served {
         if acquires.is_empty() {
@@ -354,7 +270,7 @@ impl State {
         let is_barred = |(_, spent): &(BucketId, Spent), is_member: bool| match spent.meaning() {
             BucketReport::Quota(QuotaReport::Void { .. }) => !is_member && registry.has(Feature::Tallies),
             BucketReport::Places(PlaceReport::Keeps { places, .. }) => !is_member && places > 0,
-            BucketReport::Places(PlaceReport::Wants { .. }) => true,
+            BucketReport::Places(PlaceReport::Wants { .. }) | BucketReport::Crowd(CrowdReport::Join { .. }) => true,
             _ => false,
         };
         let may_have = |acquire: &Acquire| match registry.members.get(&acquire.node) {
@@ -396,10 +312,12 @@ impl State {
     pub(crate) fn sweep(&mut self, before: At, buckets_before: usize) {
         let created = self.buckets.buckets.len().saturating_sub(buckets_before);
         self.keep_ledger(|keeper| keeper.sweep(SWEEP_PER_ENTRY_MAX.saturating_add(created)));
+        self.audit_take_backs();
         // Sweeping a bucket ends its window, whose use the import must read first.
         if !self.buckets.ledger.is_importing() {
             self.sweep_buckets(buckets_before);
         }
+        self.buckets.sweep_divisions(&self.registry, self.at.tick);
         self.buckets.sweep_places(self.at, SWEEP_PER_ENTRY_MAX);
         self.buckets.usage.sweep(self.at.wall, SWEEP_PER_ENTRY_MAX);
         self.registry.adjustments.forget_ended(self.at.wall, SWEEP_PER_ENTRY_MAX);
@@ -408,10 +326,12 @@ impl State {
         self.forget_stage();
         revocation::forget_ended(&mut self.registry, self.at.wall, SWEEP_PER_ENTRY_MAX);
         suspension::forget_ended(&mut self.registry, self.at.wall, SWEEP_PER_ENTRY_MAX);
+        self.sweep_suspension_notices(SWEEP_PER_ENTRY_MAX);
         // Scanning all join tokens costs more than the rest, so it runs once per minute of cluster time.
         if before.wall.minute() != self.at.wall.minute() {
             token::forget_ended(&mut self.registry, self.at.wall, SWEEP_PER_ENTRY_MAX);
             manual_suspension::forget_ended(&mut self.registry, self.at.wall);
+            suspension::shadow::forget(&mut self.registry, |_, one| one.until <= self.at.wall);
             team::sweep(self);
             self.registry.lifetimes.sweep(self.history.oldest());
         }

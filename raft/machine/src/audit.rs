@@ -14,7 +14,7 @@ pub use note::AuditNote;
 use crate::{
     Feature,
     cap::{AUDIT_CHAINED_AT_ONCE_MAX, AUDIT_SUBJECT_BYTES_MAX, EVICTED_PER_INSERT_MAX},
-    command::{Actor, Proposal},
+    command::Actor,
     state::State,
     text::Hex,
     time::Wall,
@@ -69,12 +69,12 @@ impl AuditEntry {
 
 impl State {
     /// Appends the entries for the change that created the current revision.
-    pub(crate) fn record_change(&mut self, proposal: &Proposal, subject: &str, from_revision: Option<u64>) {
+    pub(crate) fn record_change(&mut self, (actor, action): (&Actor, &str), subject: &str, from_revision: Option<u64>) {
         let is_whole = self.registry.has(Feature::WholeSubjects);
         let mut rest = subject;
         loop {
             let (part, later) = if is_whole { split(rest) } else { (rest, "") };
-            self.record(proposal.actor.clone(), proposal.command.action(), part, from_revision);
+            self.record(actor.clone(), action, part, from_revision);
             if later.is_empty() {
                 return;
             }

@@ -14,7 +14,7 @@ use crate::{
     state::State,
     time::Wall,
     usage::{HISTORIES_MAX, NOTICES_MAX, UsageCounters, UsageHistory, UsageNotice},
-    usage_ledger::{AccountSpans, LedgerCounters, LimitMarks, SubjectRecords, UsageAccount},
+    usage_ledger::{AccountLayout, AccountNotes, AccountSpans, LedgerCounters, LimitMarks, SubjectRecords},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -60,7 +60,7 @@ pub enum BillingRecord {
     /// A bucket with all its parts, under [`RecordKey::Bucket`].
     Bucket(Arc<Bucket>, Shares, Option<Box<QuotaTally>>, Box<BucketBilling>),
     /// A subject's periods that can still change.
-    Account(Arc<UsageAccount>),
+    Account(Box<AccountLayout>),
     /// A subject's usage records.
     Records(Arc<SubjectRecords>),
     /// What the ledger remembers of a limit.
@@ -75,9 +75,11 @@ pub enum BillingRecord {
         Arc<SubjectRecords>,
     ),
     /// An account with its book, under [`BillingKey::Account`]. Written with [`Feature::Accounts`].
-    BookedAccount(Arc<UsageAccount>, Box<AccountSpans>),
+    BookedAccount(Box<AccountLayout>, Box<AccountSpans>),
     /// The time of the last restore.
     Restored(Wall),
+    /// An account with its book and its notes, under [`BillingKey::Account`]. Written only if it has any.
+    NotedAccount(Box<AccountLayout>, Box<AccountSpans>, Box<AccountNotes>),
 }
 
 impl BillingRecord {

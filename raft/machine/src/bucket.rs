@@ -11,6 +11,7 @@
 mod allowances;
 mod billing;
 mod hold;
+mod implicit;
 mod meter;
 mod recent_grants;
 mod report;
@@ -23,7 +24,7 @@ pub use allowances::AllowanceList;
 pub use billing::BucketBilling;
 pub use meter::{Meter, MeterLevel};
 pub(crate) use report::TAGGED_VALUE_MAX;
-pub use report::{BucketReport, PlaceReport, QuotaReport, UNCOVERED_TOKENS_MAX, UseReport};
+pub use report::{BucketReport, CrowdReport, PlaceReport, QuotaReport, UNCOVERED_TOKENS_MAX, UseReport};
 pub use shares::{Share, Shares, WHOLE_RATE};
 pub use sticky::TOKEN_FRACTIONS;
 pub(crate) use tally::QuotaShareWanted;
@@ -381,7 +382,7 @@ impl Bucket {
     /// without returning tokens. The result is whether there was such a share.
     pub fn disown_share(&mut self, node: NodeId) -> bool {
         let before = self.shares.len();
-        self.shares.retain(|share| share.node != node);
+        self.shares.retain(|share| share.node != node || share.is_implicit());
         self.shares.len() < before
     }
 
@@ -403,7 +404,7 @@ impl Bucket {
 
     /// Like [`Bucket::grant_share`], with a minimum for the capacity of a rate's share.
     fn grant_share_of_at_least(&mut self, at: At, terms: Terms, wanted: &ShareWanted, tokens: u64) -> bool {
-        let one_of = wanted.members.max(1);
+        let one_of = wanted.members.max(self.implicit_one_of()).max(1);
         let (part, one_of, ends) = match self.rule() {
             Rule::Rate(rate) => ((rate.burst / u64::from(one_of)).max(tokens), one_of, Tick(u64::MAX)),
             Rule::Quota(quota) => {
@@ -422,8 +423,8 @@ impl Bucket {
             rule @ (Rule::Rate(_) | Rule::InFlight(_)) => rule.burst().saturating_sub(self.held()),
             Rule::Quota(_) => self.available(),
         };
-        let is_free =
-            self.shares.paused_until() <= at.tick && self.shares.iter().all(|share| share.node != wanted.node);
+        let is_free = self.shares.paused_until() <= at.tick
+            && self.shares.iter().all(|share| share.node != wanted.node || share.is_implicit());
         let is_free = is_free && self.shares.has_rate_for(one_of);
         if !is_free || u64::from(level) < wanted.least.max(1) || room.saturating_sub(wanted.promised) < burst.into() {
             return false;
@@ -443,8 +444,11 @@ impl Bucket {
     }
 
     /// Whether shares were recalled so recently that their tokens may still return in time for waiting requests.
-    pub(crate) fn is_recalling(&self, now: Tick) -> bool {
-        self.has_shares() && self.shares.paused_for_us(now) < RECALL_US
+    /// An implicit share gets a lease: its node must first enforce the new bucket, and even a caller that has spent
+    /// nothing there lacks those tokens until then.
+    pub(crate) fn is_recalling(&self, now: Tick, terms: Terms) -> bool {
+        let wait_us = if self.implicit_one_of() > 0 { terms.ttl_us } else { RECALL_US };
+        self.has_shares() && self.shares.paused_for_us(now) < wait_us
     }
 
     fn has_shares(&self) -> bool {

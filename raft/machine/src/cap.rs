@@ -63,6 +63,12 @@ pub const SEALED_BYTES_MAX: usize = SECRET_BYTES_MAX + 64;
 pub const PURGED_PATHS_MAX: usize = 32;
 /// Callers suspended at a time: a few MB. At the cap, a new suspension evicts the one that expires first.
 pub const SUSPENSIONS_MAX: usize = 10_000;
+/// Callers that shadow rules list at a time: a sample that is large enough to judge a rule.
+pub const SHADOW_SUSPENSIONS_MAX: usize = 1_000;
+/// Notices of suspensions in one minute. An attacker with many addresses must not flood the webhook.
+pub const SUSPENSION_NOTICES_PER_MINUTE_MAX: u32 = 20;
+/// Undelivered notices of suspensions: eight hours of the maximum rate. At the cap, a new one evicts the oldest.
+pub const SUSPENSION_NOTICES_MAX: usize = 10_000;
 /// A suspension's maximum length in milliseconds: 31 days. Use a policy to block a caller for longer.
 pub const SUSPENSION_MS_MAX: u64 = 31 * 24 * 60 * 60 * 1000;
 /// Manual suspensions at a time, for each team and for the rest of the cluster. Use a policy for longer lists.
@@ -141,7 +147,7 @@ pub const EXPIRED_ALLOWANCES_MAX: usize = 64;
 /// The maximum for an allowance's lifetime, and for the margin after it. With more, a dead node would tie up its tokens
 /// for too long.
 pub const TERMS_MAX_US: u64 = 60_000_000;
-/// Standing shares in all buckets. Each share keeps its bucket stored, so this leaves capacity for other buckets. At
+/// Granted shares in all buckets. Each share keeps its bucket stored, so this leaves capacity for other buckets. At
 /// the cap, nodes get allowances instead, which expire on their own.
 pub const SHARES_MAX: usize = BUCKETS_MAX / 2;
 /// Buckets of limits on requests in flight in which nodes hold places: five times what one node can have in use. At
@@ -149,6 +155,12 @@ pub const SHARES_MAX: usize = BUCKETS_MAX / 2;
 pub const PLACE_BUCKETS_MAX: usize = 1_000_000;
 /// Processes that hold places of one bucket: one for each member, and those whose tenancy has just ended.
 pub const PLACE_HOLDERS_MAX: usize = 2 * MEMBERS_MAX;
+/// Rates that are divided for a crowd at a time. At the cap, the callers of a further rate get buckets.
+pub const DIVISIONS_MAX: usize = 32;
+/// The longest time in which the shares of a divided rate fill. A crash costs every subject one share for that long.
+pub const DIVISION_FILL_MAX_US: u64 = 60_000_000;
+/// How long a rate can stay divided after the last report of a crowd.
+pub const DIVISION_LASTS_MAX_US: u64 = 600_000_000;
 /// Shares that one entry recalls. Recalls are repeated while requests find too few tokens.
 pub const RECALLS_PER_ENTRY_MAX: usize = 65_536;
 /// How long no share of a bucket is granted after it could not serve all waiting requests, in microseconds. A contended

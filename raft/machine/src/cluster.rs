@@ -58,7 +58,7 @@ fn begin(registry: &mut Registry, now: Wall, first: &Initialize) -> Result<Effec
     let (certificate, end) = (first.operator_certificate_sha256, first.operator_not_after);
     operator::create(registry, now, &first.operator, Role::Admin, certificate, end)?;
     token::create(registry, now, &first.join_token, None)?;
-    Ok(Effect::Changed { subject: Hex(&first.cluster).to_string(), from_revision: None, admitted: Some(id) })
+    Ok(Effect::admitted(Hex(&first.cluster), id))
 }
 
 /// Raises the feature level; it never goes down. The check uses the levels that members have reported, because this

@@ -198,10 +198,32 @@ features! {
         "Its use, overrides, grants and credit outlast its deletion, and a new consumer of its name gets them.";
     OwnOpenings: 25, "The upgrade from 0.8.0 counts only the current window's use after a jump of the date",
         "If the limit's window was edited, a subject with credit can lose the quota of one window.";
+    HeldCredit: 26, "Credit that a running call has reserved [stays withheld](rules/limits.md#late-use) after its window has ended",
+        "It returns 10 s after the window's end, and a second call can spend it.";
+    AuditedTakeBacks: 26, "The audit log has the exact amount of a [take-back](billing.md#credit)",
+        "The amount includes use that nodes had not reported yet.";
+    ClosedBalances: 26, "A [restore](restores.md#usage-records-and-credit) returns a balance of credit that was deleted after the backup",
+        "It returns the backup's balance less what was spent. A repeated order counts in full, even if some of it was spent.";
+    TimedShadowUse: 26, "Use beyond a shadow quota counts under the plan at its admission",
+        "Up to a second of such use before a change of plan counts under the new plan.";
+    NewBillingDays: 26, "`window_start: billing_day` shortens the next month of every subject with use",
+        "A subject that makes no request between the edit and the month's end gets a whole amount for the short month.";
+    LastingNotices: 26, "An edit of a quota's window does not repeat its [notices](billing.md#notices)", "They are sent again.";
+    LastCloses: 26, "A node that is [stopped without a leader, or removed](rules/limits.md#nodes-that-stop), reports its last use",
+        "Up to 5 s of its use is not billed, and its tokens stay unconfirmed.";
+    Crowds: 26, "[A rate with a crowd](rules/limits.md#crowds) serves light callers without the log",
+        "Each caller's first request on each node waits for a log entry.";
     LeaderZones: 26, "[Zones for the leader](operate.md#leader-zones)";
     LenientPaths: 26, "403 for a path that differs from a better guarded one only in [letter case or a final slash](http.md#letter-case-and-final-slashes), unless its upstream has `exact_paths: true`. Less specific routes, and those for other servers, no longer guard an [ambiguous path](http.md#ambiguous-paths)",
         "`/Admin` can bypass the route for `/admin` through a catch-all. Every route that a reading matches guards it.";
+    ResponseSuspensions: 26, "`statuses`, `routes`, `rate-limited`, `mode`, `notify` and `suspended_max` of [suspensions](suspensions.md)",
+        "These are rejected. A node that dies can delay a suspension for some seconds.";
     CookieDomains: 26, "[`cookie_domain`](upstreams.md#affinity-by-cookie)";
+    RequiredLog: 26, "[`log: required`](logs.md#required-lines), and `log-unavailable` in `errors`";
+    BackupTargets: 26, "[`backup_targets`](upstreams.md#backup-targets), and the `port` of a health check";
+    AppendedHeaders: 26, "`append` in [header rules](headers.md)";
+    Listeners: 26, "[`listeners`](listeners.md), and routes and certificates that are bound to them";
+    OlderLimitHeaders: 26, "[`X-RateLimit-*` headers](rate-limit-headers.md)";
 }
 
 impl Feature {
@@ -214,6 +236,18 @@ impl Feature {
     /// The features that raising the level from `from` to `to` enables.
     pub fn between(from: u32, to: u32) -> impl Iterator<Item = Self> {
         Self::ALL.iter().copied().filter(move |feature| feature.is_at(to) && !feature.is_at(from))
+    }
+}
+
+/// A feature level, for code that has no registry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FeatureLevel(pub u32);
+
+impl FeatureLevel {
+    /// Whether a cluster at this level has a feature.
+    #[must_use]
+    pub const fn has(self, feature: Feature) -> bool {
+        feature.is_at(self.0)
     }
 }
 

@@ -6,11 +6,12 @@ use crate::{
     authority::Phase,
     cap::{
         AUDIT_ENTRIES_MAX, AUDIT_SUBJECT_BYTES_MAX, AUTHORITIES_MAX, BUCKETS_MAX, CERTIFICATE_BYTES_MAX,
-        CERTIFICATES_PER_OPERATOR_MAX, CONSUMERS_MAX, DOCUMENTS_PER_KIND_MAX, HISTORY_BYTES_MAX, HISTORY_MAX,
-        JOIN_TOKENS_MAX, KEY_SET_BYTES_MAX, KEY_SET_SOURCE_BYTES_MAX, KEYS_MAX, LABEL_BYTES_MAX, LABELS_MAX,
-        MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, NOTE_BYTES_MAX, NOTES_MAX, OPERATORS_MAX, PUBLIC_KEY_BYTES_MAX,
+        CERTIFICATES_PER_OPERATOR_MAX, CONSUMERS_MAX, DIVISIONS_MAX, DOCUMENTS_PER_KIND_MAX, HISTORY_BYTES_MAX,
+        HISTORY_MAX, JOIN_TOKENS_MAX, KEY_SET_BYTES_MAX, KEY_SET_SOURCE_BYTES_MAX, KEYS_MAX, LABEL_BYTES_MAX,
+        LABELS_MAX, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, NOTE_BYTES_MAX, NOTES_MAX, OPERATORS_MAX, PUBLIC_KEY_BYTES_MAX,
         PURGED_PATHS_MAX, REQUEST_AHEAD_MAX_MS, REQUESTS_MAX, REVOCATIONS_MAX, REVOKED_TEXT_BYTES_MAX,
-        SEALED_BYTES_MAX, SECRETS_MAX, SHARES_MAX, STAGED_PARTS_MAX, SUBJECT_BYTES_MAX, SUSPENSIONS_MAX,
+        SEALED_BYTES_MAX, SECRETS_MAX, SHADOW_SUSPENSIONS_MAX, SHARES_MAX, STAGED_PARTS_MAX, SUBJECT_BYTES_MAX,
+        SUSPENSION_NOTICES_MAX, SUSPENSIONS_MAX,
     },
     consumer::names::ConsumerNames,
     key::KeyOrigin,
@@ -76,6 +77,7 @@ pub(crate) fn find_broken_record(state: &State) -> Result<(), BrokenInvariant> {
     purges(registry)?;
     split_returns(registry)?;
     suspensions(registry)?;
+    shadows_and_notices(state)?;
     notes(registry)?;
     owners(registry)?;
     teams(state)?;
@@ -345,13 +347,29 @@ fn split_returns(registry: &Registry) -> Result<(), BrokenInvariant> {
     })
 }
 
+fn shadows_and_notices(state: &State) -> Result<(), BrokenInvariant> {
+    let (registry, notices) = (&state.registry, &state.suspension_notices.queued);
+    cap("there are not too many shadow suspensions", registry.shadow_suspensions.len(), SHADOW_SUSPENSIONS_MAX)?;
+    registry.shadow_suspensions.iter().try_for_each(|((name, who), entry)| {
+        revision(registry, entry.id, who)?;
+        let has_rule = registry.suspension_rules.get(name).is_some_and(|it| it.options.is_shadow);
+        rule("a shadow suspension has a shadow rule", has_rule, who)
+    })?;
+    cap("there are not too many notices of suspensions", notices.len(), SUSPENSION_NOTICES_MAX)?;
+    let usage = &state.buckets.usage;
+    notices.keys().try_for_each(|number| {
+        let is_its_own = *number < usage.counters.next_notice && !usage.notices.contains_key(number);
+        rule("a notice has a number of its own", is_its_own, number)
+    })
+}
+
 fn suspensions(registry: &Registry) -> Result<(), BrokenInvariant> {
     let documents = registry.documents_of(Kind::Suspension).map(|(name, _)| name);
     rule("every suspension's document has a rule", registry.suspension_rules.keys().eq(documents), &"")?;
     cap("there are not too many suspensions", registry.suspensions.len(), SUSPENSIONS_MAX)?;
     registry.suspensions.iter().try_for_each(|(who, suspension)| {
         revision(registry, suspension.id, who)?;
-        let has_rule = registry.suspension_rules.contains_key(&suspension.rule);
+        let has_rule = registry.suspension_rules.get(&suspension.rule).is_some_and(|it| !it.options.is_shadow);
         rule("no suspension outlives its rule", has_rule, who)?;
         let filed = registry.suspensions_by_end.contains(&(suspension.until, who.clone()));
         rule("a suspension is filed under its end", filed, who)
@@ -416,9 +434,21 @@ fn buckets(state: &State) -> Result<(), BrokenInvariant> {
         rule("a bucket is of a rule that there was", bucket.generation() <= state.registry.revision, id)
     })?;
     let shares = buckets.buckets.values().map(|bucket| bucket.shares().len()).sum::<usize>();
-    rule("standing shares are counted", shares == buckets.shares && shares <= SHARES_MAX, &shares)?;
+    let granted = || buckets.buckets.values().flat_map(|it| it.shares().iter()).filter(|it| !it.is_implicit()).count();
+    let are_few = shares <= SHARES_MAX || granted() <= SHARES_MAX;
+    rule("standing shares are counted", shares == buckets.shares && are_few, &shares)?;
+    cap("there are not too many divisions", buckets.divisions.len(), DIVISIONS_MAX)?;
+    buckets.divisions.iter().try_for_each(|(name, division)| {
+        rule("a rate is divided as it can be", division.check(buckets.next_allowance, state.at.tick), name)?;
+        let is_tenant = |node| buckets.tenancies.get(&node).is_some_and(|tenancy| tenancy.process.is_some());
+        let mut holders = division.seats.iter().filter_map(|seat| seat.holder);
+        rule("only tenants hold seats", holders.all(|(node, _)| is_tenant(node)), name)
+    })?;
     let are_sound = buckets.places.check(buckets.next_allowance, state.at, &buckets.tenancies);
     rule("places are held as they can be granted", are_sound, &buckets.places.buckets.len())?;
+    // This is a property of the code and not of stored bytes, so a starting node does not pay for it.
+    let is_same = !cfg!(debug_assertions) || buckets.are_skipped_rightly(&state.registry, state.at);
+    rule("a sweep skips only buckets that it would not change", is_same, &state.at)?;
     let mut known = buckets.sessions.keys().chain(buckets.tenancies.keys());
     known.try_for_each(|id| {
         rule("only members are known to ask for allowances", state.registry.members.contains_key(id), id)

@@ -29,6 +29,7 @@ pub mod key_set;
 pub mod lifetime;
 pub mod limit;
 pub mod limit_terms;
+pub mod lineage;
 pub mod manual_suspension;
 pub mod member;
 pub mod name;

@@ -57,6 +57,18 @@ impl Registry {
         let listed = self.lifetimes.deleted.range((earlier.revision.saturating_add(1), Name::least())..);
         missing.chain(listed.map(|((_, name), ())| name)).cloned().collect()
     }
+
+    /// The consumers that were created since `earlier` under the name of a deleted one.
+    #[must_use]
+    pub fn namesakes_since(&self, earlier: &Self) -> BTreeSet<Name> {
+        if self.lifetimes.deleted.is_empty() || self.consumers.ptr_eq(&earlier.consumers) {
+            return BTreeSet::new();
+        }
+        let is_new = |(deleted, name): &&(u64, Name)| {
+            self.consumers.contains_key(name) && (*deleted > earlier.revision || !earlier.consumers.contains_key(name))
+        };
+        self.lifetimes.deleted.keys().filter(is_new).map(|(_, name)| name.clone()).collect()
+    }
 }
 
 impl State {

@@ -156,7 +156,7 @@ pub(crate) fn admit(
     let used = token::consume(registry, now, token, id)?;
     let standing = if used.spec.learner || learner { MemberStanding::Learner } else { MemberStanding::Eligible };
     add(registry, now, spec, public_key, standing, used.pool_max.map(|_| *token))?;
-    Ok(Effect::Changed { subject: format!("{id} {}", spec.name), from_revision: None, admitted: Some(id) })
+    Ok(Effect::admitted(format_args!("{id} {}", spec.name), id))
 }
 
 /// Adds a member with the next id.

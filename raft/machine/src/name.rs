@@ -32,7 +32,8 @@ impl Name {
     }
 
     /// The name that sorts before all others.
-    pub(crate) fn least() -> Self {
+    #[must_use]
+    pub fn least() -> Self {
         Self(Arc::from("0"))
     }
 

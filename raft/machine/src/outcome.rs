@@ -307,6 +307,8 @@ pub enum Field {
     VoterTimeout,
     /// The number of zones in which the leader should be.
     LeaderZones,
+    /// The number of callers that a rule may suspend at a time.
+    SuspendedMax,
 }
 
 impl std::fmt::Display for ObjectKind {
@@ -355,6 +357,7 @@ impl std::fmt::Display for Field {
             Self::IssuedBefore => "the instant before which tokens were issued, in milliseconds since 1970",
             Self::SecretBytes => "the size of a sealed secret in bytes",
             Self::SuspensionMs => "the length of a suspension in milliseconds (at least 1)",
+            Self::SuspendedMax => "the number of callers that a rule may suspend (at least 1)",
             Self::NoteBytes => "the size of a note in bytes",
             Self::LeaderZones => "the number of leader zones",
             Self::VoterTimeout => "the voter timeout in milliseconds (0, or at least 30000)",

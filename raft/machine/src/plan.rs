@@ -10,6 +10,7 @@ use crate::{
     bucket::{Bucket, BucketReport, Limit, Spent, TAGGED_VALUE_MAX},
     cap::LIMIT_TOKENS_MAX,
     consumer::Consumer,
+    feature::FeatureLevel,
     key::KeyId,
     limit::{Rule, Window},
     name::Name,
@@ -111,15 +112,10 @@ pub struct SubjectLimit {
     /// Whether `included` is without a ceiling.
     has_no_ceiling: bool,
     pub(crate) has_billing_days: bool,
-    /// Whether the cluster has reached [`crate::Feature::UsageLedger`].
-    pub(crate) has_ledger: bool,
+    pub(crate) level: FeatureLevel,
     /// Whether `plan` is certain. It is not if the consumer is deleted, or no token has been seen.
     pub(crate) knows_plan: bool,
     pub(crate) token_plan: Option<TokenPlan>,
-    /// Whether the cluster has reached [`crate::Feature::Plans`].
-    pub(crate) keeps_usage: bool,
-    /// Whether it has reached [`crate::Feature::LastingUsage`].
-    pub(crate) outlasts_edits: bool,
     pub(crate) thresholds: u128,
     pub(crate) windows_kept: u8,
     /// Whether the stored bucket is that of a deleted limit of the same name.
@@ -135,19 +131,19 @@ pub trait LimitSource {
     /// Each limit's own rule.
     fn rules(&self) -> &OrdMap<Name, Limit>;
 
-    /// Whether closed windows go into the usage history.
-    fn keeps_usage(&self) -> bool {
-        false
+    /// The cluster's feature level.
+    fn level(&self) -> FeatureLevel {
+        FeatureLevel::default()
     }
 
-    /// Whether reports stay correct when a limit becomes another kind of limit.
-    fn outlasts_edits(&self) -> bool {
-        false
+    /// Whether closed windows go into the usage history.
+    fn keeps_usage(&self) -> bool {
+        self.level().has(Feature::Plans)
     }
 
     /// Whether the ledger keeps the use, and the usage history no longer does.
     fn has_ledger(&self) -> bool {
-        false
+        self.level().has(Feature::UsageLedger)
     }
 
     /// The registry, if accounts have books.
@@ -160,9 +156,19 @@ pub trait LimitSource {
         false
     }
 
+    /// Whether nodes may hold this limit's tokens for requests that have not arrived, in allowances or in shares.
+    fn allows_reserves(&self, _limit: &Name) -> bool {
+        true
+    }
+
+    /// The plans of a limit, if it has any.
+    fn plans(&self, _limit: &Name) -> Option<&LimitPlans> {
+        None
+    }
+
     /// `limit` as it applies to the subject of `id`.
     fn tailor(&self, limit: Limit, _id: &BucketId, _now: Wall, _token: Option<TokenPlan>) -> SubjectLimit {
-        SubjectLimit { has_ledger: self.has_ledger(), ..SubjectLimit::plain(limit) }
+        SubjectLimit::plain(limit, self.level())
     }
 
     /// The limit of a bucket as it applies to its subject; `None` if the limit does not exist.
@@ -195,16 +201,16 @@ impl LimitSource for Registry {
         &self.limits
     }
 
-    fn keeps_usage(&self) -> bool {
-        self.has(Feature::Plans)
+    fn level(&self) -> FeatureLevel {
+        FeatureLevel(self.feature_level)
     }
 
-    fn outlasts_edits(&self) -> bool {
-        self.has(Feature::LastingUsage)
+    fn allows_reserves(&self, limit: &Name) -> bool {
+        !(self.has(Feature::ResponseSuspensions) && self.suspension_rules.contains_key(limit))
     }
 
-    fn has_ledger(&self) -> bool {
-        self.has(Feature::UsageLedger)
+    fn plans(&self, limit: &Name) -> Option<&LimitPlans> {
+        self.limit_plans.get(limit).map(|plans| &**plans)
     }
 
     fn with_accounts(&self) -> Option<&Registry> {
@@ -220,9 +226,7 @@ impl LimitSource for Registry {
     }
 
     fn tailor(&self, limit: Limit, id: &BucketId, now: Wall, token: Option<TokenPlan>) -> SubjectLimit {
-        let (keeps_usage, outlasts_edits) = (self.keeps_usage(), self.outlasts_edits());
-        let mut subject =
-            SubjectLimit { keeps_usage, outlasts_edits, has_ledger: self.has_ledger(), ..SubjectLimit::plain(limit) };
+        let mut subject = SubjectLimit::plain(limit, self.level());
         let (mut rule, mut day) = (limit.rule, 1);
         if let Some(plans) = self.limit_plans.get(&id.limit) {
             let consumer = plans.consumer_part.as_ref().and_then(|part| self.consumer_of(&id.limit, part, &id.subject));
@@ -258,7 +262,7 @@ impl LimitSource for Registry {
         subject.limit.rule = rule.plus(subject.granted).starting_on(day);
         subject.has_no_ceiling = subject.source != AmountSource::Default && rule.is_unlimited();
         subject.included = subject.limit.rule.burst();
-        if subject.has_ledger && rule.window().is_some() {
+        if subject.has_ledger() && rule.window().is_some() {
             let terms = self.terms_of(&id.limit);
             let of_plan = subject.plan.as_ref().and_then(|plan| terms.plan_overages.get(plan));
             subject.is_booked = self.has(Feature::Accounts);
@@ -274,7 +278,7 @@ impl LimitSource for Registry {
 }
 
 impl SubjectLimit {
-    const fn plain(limit: Limit) -> Self {
+    const fn plain(limit: Limit, level: FeatureLevel) -> Self {
         Self {
             limit,
             source: AmountSource::Default,
@@ -285,11 +289,9 @@ impl SubjectLimit {
             overage: 0,
             has_no_ceiling: false,
             has_billing_days: false,
-            has_ledger: false,
+            level,
             knows_plan: false,
             token_plan: None,
-            keeps_usage: false,
-            outlasts_edits: false,
             thresholds: 0,
             windows_kept: WINDOWS_KEPT,
             has_leftover: false,
@@ -316,7 +318,12 @@ impl SubjectLimit {
     }
 
     pub(crate) const fn retention(&self) -> Retention {
-        Retention { windows: if self.has_ledger { 0 } else { self.windows_kept }, outlasts_edits: self.outlasts_edits }
+        let windows = if self.has_ledger() { 0 } else { self.windows_kept };
+        Retention { windows, outlasts_edits: self.level.has(Feature::LastingUsage) }
+    }
+
+    pub(crate) const fn has_ledger(&self) -> bool {
+        self.level.has(Feature::UsageLedger)
     }
 
     /// Sets what the meter admits of a quota, before credit and overage.

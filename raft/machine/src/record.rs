@@ -7,7 +7,7 @@ mod load;
 pub use load::{FiledRecords, IndexedRecords};
 
 use crate::{
-    allowance::{AcquireSession, BucketId, PlaceBucket, PlaceUpkeep, Tenancy, insert_shared},
+    allowance::{AcquireSession, BucketId, Division, PlaceBucket, PlaceUpkeep, Tenancy, insert_shared},
     audit::AuditEntry,
     authority::Authority,
     billing_record::{BillingKey, BillingRecord},
@@ -29,13 +29,16 @@ use crate::{
     spare::Takeover,
     stage::StagedPart,
     state::State,
-    suspension::{Suspended, Suspension, SuspensionRule},
+    suspension::{
+        Suspended, Suspension, SuspensionOptions, SuspensionRule,
+        notice::{NoticeWindow, SuspensionNotice},
+        shadow,
+    },
     time::At,
     token::StoredJoinToken,
     tree::{self, Difference},
 };
 use imbl::{OrdMap, ordmap::DiffItem};
-use keys::Keys;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -124,6 +127,14 @@ pub enum RecordKey {
     DeletedConsumer(u64, Name),
     /// The [`Record::LeaderZones`], if there are any.
     LeaderZones,
+    /// A caller that a shadow rule would suspend, as a [`Record::Suspension`].
+    ShadowSuspension(Name, Suspended),
+    /// An undelivered notice of suspensions.
+    SuspensionNotice(u64),
+    /// The [`Record::NoticeWindow`], if one is open.
+    NoticeWindow,
+    /// The division of a rate.
+    Division(Name),
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -219,6 +230,14 @@ pub enum Record {
     Revision(u64),
     /// The zones in which the leader should be.
     LeaderZones(BTreeSet<String>),
+    /// A suspension rule with its options, under [`RecordKey::SuspensionRule`].
+    SuspensionRuleWithOptions(SuspensionRule, SuspensionOptions),
+    /// An undelivered notice of suspensions.
+    SuspensionNotice(Arc<SuspensionNotice>),
+    /// The current minute of notices of suspensions.
+    NoticeWindow(NoticeWindow),
+    /// The division of a rate that has a crowd.
+    Division(Arc<Division>),
 }
 
 /// The scalars of the state.
@@ -264,8 +283,6 @@ pub struct InvalidRecords {
 /// Receives changed records: the new record, or `None` if it was removed.
 pub type ChangeSink<'a> = &'a mut dyn FnMut(RecordKey, Option<Record>);
 
-const MISFILED: InvalidRecords = InvalidRecords { what: "a record is not what its key says" };
-
 impl State {
     /// Every record of the state, in the order of their keys.
     pub fn records(&self) -> impl Iterator<Item = (RecordKey, Record)> + '_ {
@@ -309,6 +326,9 @@ impl State {
             .chain(self.key_uses.records())
             .chain(registry.lifetimes.records())
             .chain(registry.leader_zones_record().map(|record| (RecordKey::LeaderZones, record)))
+            .chain(registry.shadow_suspensions.iter().map(shadow::record))
+            .chain(self.suspension_notices.records())
+            .chain(self.buckets.divisions.iter().map(division))
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -381,147 +401,9 @@ impl State {
         self.key_uses.changes_since(&earlier.key_uses, each);
         now.lifetimes.changes_since(&then.lifetimes, each);
         now.leader_zones_since(then, each);
-    }
-
-    /// The first phase of [`State::from_records`].
-    ///
-    /// # Errors
-    /// [`InvalidRecords`] if a record is missing, comes twice or does not fit its key.
-    pub fn file_records(
-        records: impl IntoIterator<Item = (RecordKey, Record)>,
-    ) -> Result<FiledRecords, InvalidRecords> {
-        let mut state = Self::default();
-        let (mut has_cluster, mut has_ledger) = (false, false);
-        let mut keys = Keys::default();
-        for (key, record) in records {
-            let is_new = match (key, record) {
-                (RecordKey::Cluster, Record::Cluster(cluster)) => {
-                    state.set_cluster_record(cluster);
-                    !std::mem::replace(&mut has_cluster, true)
-                }
-                (RecordKey::Key(id), Record::Key(key)) if id == key.id => keys.add(key, &state.registry),
-                (RecordKey::Operator(name), Record::Operator(operator)) => state.add_operator(name, operator),
-                (RecordKey::Operator(name), Record::RenewedOperator(operator, replaced)) => {
-                    let operator = Operator { replaced, ..Arc::unwrap_or_clone(operator) };
-                    state.add_operator(name, Arc::new(operator))
-                }
-                (RecordKey::Operator(name), Record::LoggedInOperator(operator, replaced)) => {
-                    let operator = Operator { replaced, logs_in: true, ..Arc::unwrap_or_clone(operator) };
-                    state.add_operator(name, Arc::new(operator))
-                }
-                (RecordKey::Consumer(name), Record::Consumer(it)) => state.registry.add_consumer(name, it),
-                (RecordKey::Document(kind, name), Record::Document(it)) => {
-                    state.registry.documents.insert((kind, name), it).is_none()
-                }
-                (RecordKey::Member(id), Record::Member(it)) => state.registry.members.insert(id, it).is_none(),
-                (RecordKey::Member(id), Record::PoolMember(it, pool)) => {
-                    let member = Member { pool: Some(pool), ..Arc::unwrap_or_clone(it) };
-                    state.registry.members.insert(id, Arc::new(member)).is_none()
-                }
-                (RecordKey::JoinToken(hash), Record::JoinToken(it)) => {
-                    state.registry.join_tokens.insert(hash, it).is_none()
-                }
-                (RecordKey::JoinToken(hash), Record::PoolToken(it, nodes_max)) => {
-                    let token = StoredJoinToken { pool_max: Some(nodes_max), ..it };
-                    state.registry.join_tokens.insert(hash, token).is_none()
-                }
-                (RecordKey::Authority(hash), Record::Authority(it)) => {
-                    state.registry.authorities.insert(hash, it).is_none()
-                }
-                (RecordKey::Audit(number), Record::Audit(it)) => state.audit.insert(number, it).is_none(),
-                (RecordKey::Audit(number), Record::ChainedAudit(it, previous)) => {
-                    let entry = AuditEntry { previous: Some(previous), ..Arc::unwrap_or_clone(it) };
-                    state.audit.insert(number, Arc::new(entry)).is_none()
-                }
-                (RecordKey::Request(id), Record::Request(it)) => state.requests.insert(id, it),
-                (RecordKey::Limit(name), Record::Limit(it)) => state.registry.limits.insert(name, it).is_none(),
-                (RecordKey::Bucket(id), Record::Bucket(it)) => state.add_bucket(&id, it),
-                (RecordKey::Bucket(id), Record::SharedBucket(it, shares)) => {
-                    state.buckets.shares = state.buckets.shares.saturating_add(shares.len());
-                    state.add_bucket(&id, Arc::new(Arc::unwrap_or_clone(it).with_shares(shares)))
-                }
-                (RecordKey::Bucket(id), Record::TalliedBucket(it, shares, tally)) => {
-                    state.buckets.shares = state.buckets.shares.saturating_add(shares.len());
-                    state.add_bucket(&id, Arc::new(Arc::unwrap_or_clone(it).with_shares(shares).with_tally(*tally)))
-                }
-                (RecordKey::Tenancy(id), Record::Tenancy(it)) => state.buckets.tenancies.insert(id, it).is_none(),
-                (RecordKey::NodeSession(id), Record::NodeSession(it)) => {
-                    state.buckets.sessions.insert(id, it).is_none()
-                }
-                (RecordKey::Ledger, Record::Ledger(ledger)) => {
-                    state.buckets.next_allowance = ledger.next_allowance;
-                    state.swept = ledger.swept;
-                    !std::mem::replace(&mut has_ledger, true)
-                }
-                (RecordKey::Staged(number), Record::Staged(it)) => state.staged.insert(number, it).is_none(),
-                (RecordKey::KeySet(issuer), Record::KeySet(it)) => state.registry.key_sets.insert(issuer, it).is_none(),
-                (RecordKey::Revocation(what), Record::Revocation(it)) => {
-                    state.registry.revocations_by_end.insert((it.kept_until, what.clone()));
-                    state.registry.revocations.insert(what, it).is_none()
-                }
-                (RecordKey::Secret(name), Record::Secret(it)) => state.registry.secrets.insert(name, it).is_none(),
-                (RecordKey::Purges(name), Record::Purges(it)) => state.registry.purges.insert(name, it).is_none(),
-                (RecordKey::SuspensionRule(name), Record::SuspensionRule(it)) => {
-                    state.registry.suspension_rules.insert(name, it).is_none()
-                }
-                (RecordKey::Suspension(who), Record::Suspension(it)) => {
-                    state.registry.suspensions_by_end.insert((it.until, who.clone()));
-                    state.registry.suspensions.insert(who, it).is_none()
-                }
-                (RecordKey::Note(name), Record::Note(it)) => state.registry.notes.insert(name, it).is_none(),
-                (RecordKey::SplitReturn(route), Record::SplitReturn(revision)) => {
-                    state.registry.split_returns.insert(route, revision).is_none()
-                }
-                (RecordKey::Replaced(revision), Record::Replaced(change)) => {
-                    state.history.add(revision, Arc::unwrap_or_clone(change))
-                }
-                (RecordKey::Replaced(revision), Record::ReplacedWithOwners(change, owners)) => {
-                    state.history.add(revision, ReplacedResources { owners, ..Arc::unwrap_or_clone(change) })
-                }
-                (RecordKey::Canary, Record::Key(key)) => state.registry.canary.replace(key).is_none(),
-                (key, Record::Billing(it)) => state.add_billing_record(key, it).ok_or(MISFILED)?,
-                (RecordKey::Owner(of), Record::Owner(it)) => state.registry.add_owner(&of, &it).is_none(),
-                (RecordKey::AllowedRoles(of), Record::AllowedRoles(it)) => {
-                    state.registry.allowed_roles.insert(of, it).is_none()
-                }
-                (RecordKey::Takeover, Record::Takeover(it)) if it != Takeover::default() => {
-                    std::mem::replace(&mut state.registry.takeover, it) == Takeover::default()
-                }
-                (RecordKey::Places(id), Record::Places(it)) => state.buckets.places.buckets.insert(id, it).is_none(),
-                (RecordKey::PlaceUpkeep, Record::PlaceUpkeep(it)) if it != PlaceUpkeep::default() => {
-                    std::mem::replace(&mut state.buckets.places.upkeep, it) == PlaceUpkeep::default()
-                }
-                (RecordKey::TeamItem(item), Record::Owner(team)) => {
-                    state.registry.team_items.insert(item, team).is_none()
-                }
-                (RecordKey::ManualSuspension(who), Record::ManualSuspension(it)) => {
-                    state.registry.manual_suspensions.insert(who, it).is_none()
-                }
-                (RecordKey::Profile, Record::Profile(profile, rules_revision)) => {
-                    let is_new = state.registry.profile_record().is_none();
-                    (state.registry.profile, state.registry.rules_revision) = (profile, rules_revision);
-                    state.registry.profile_record().ok_or(MISFILED).map(|_| is_new)?
-                }
-                (RecordKey::AuditNote(revision), Record::AuditNote(it)) => {
-                    state.audit_notes.insert(revision, it).is_none()
-                }
-                (RecordKey::KeyUse(id), Record::Day(day)) => state.key_uses.days.insert(id, day).is_none(),
-                (RecordKey::KeyUsesSince, Record::Day(day)) => state.key_uses.since.replace(day).is_none(),
-                (RecordKey::LeaderZones, Record::LeaderZones(it)) if !it.is_empty() => state.registry.add_zones(it),
-                (key, Record::Revision(it)) => state.registry.lifetimes.add(key, it).ok_or(MISFILED)?,
-                _ => return Err(MISFILED),
-            };
-            if !is_new {
-                return Err(InvalidRecords { what: "a record comes twice" });
-            }
-        }
-        if !has_cluster {
-            return Err(InvalidRecords { what: "the record of the cluster is missing" });
-        }
-        if !has_ledger {
-            return Err(InvalidRecords { what: "the record of the ledger is missing" });
-        }
-        Ok(FiledRecords { state, keys })
+        add_differences(each, &then.shadow_suspensions, &now.shadow_suspensions, shadow::record);
+        self.suspension_notices.changes_since(&earlier.suspension_notices, each);
+        add_differences(each, &earlier.buckets.divisions, &self.buckets.divisions, division);
     }
 
     /// Adds an operator. Returns whether its name was new.
@@ -641,6 +523,10 @@ fn places((id, bucket): (&BucketId, &Arc<PlaceBucket>)) -> (RecordKey, Record) {
     (RecordKey::Places(id.clone()), Record::Places(Arc::clone(bucket)))
 }
 
+fn division((name, division): (&Name, &Arc<Division>)) -> (RecordKey, Record) {
+    (RecordKey::Division(name.clone()), Record::Division(Arc::clone(division)))
+}
+
 fn limit((name, limit): (&Name, &Limit)) -> (RecordKey, Record) {
     (RecordKey::Limit(name.clone()), Record::Limit(*limit))
 }
@@ -679,7 +565,11 @@ fn purges((route, purges): (&Name, &Arc<RoutePurges>)) -> (RecordKey, Record) {
 }
 
 fn suspension_rule((name, rule): (&Name, &SuspensionRule)) -> (RecordKey, Record) {
-    (RecordKey::SuspensionRule(name.clone()), Record::SuspensionRule(*rule))
+    let record = match rule.options == SuspensionOptions::default() {
+        true => Record::SuspensionRule(*rule),
+        false => Record::SuspensionRuleWithOptions(*rule, rule.options),
+    };
+    (RecordKey::SuspensionRule(name.clone()), record)
 }
 
 fn suspension((who, suspension): (&Suspended, &Suspension)) -> (RecordKey, Record) {

@@ -99,6 +99,8 @@ pub struct Registry {
     pub suspensions: OrdMap<Suspended, Suspension>,
     /// The suspensions, indexed by expiry.
     pub suspensions_by_end: OrdSet<(Wall, Suspended)>,
+    /// The callers that shadow rules would suspend, by rule. May include expired entries.
+    pub shadow_suspensions: OrdMap<(Name, Suspended), Suspension>,
     /// The stored state of the cluster's internal tasks, by task.
     pub notes: OrdMap<Name, Arc<StoredNote>>,
     /// The key that the leader issues and revokes to prove that revocations work. It changes without a new revision.

@@ -16,7 +16,8 @@ use crate::{
     outcome::{Field, ObjectKind, ProposalRejection},
     owner::{self, Ownable},
     registry::Registry,
-    secret, suspension,
+    secret,
+    suspension::{self, SuspensionOptions, SuspensionRule},
     time::{Tick, Wall},
 };
 use serde::{Deserialize, Serialize};
@@ -45,14 +46,17 @@ pub enum Kind {
     Suspension,
     /// A certificate that the gateway presents to TLS clients.
     Certificate,
-    /// A team and its territory. INVARIANT: this is the last variant, which [`Registry::has_teams`] relies on.
+    /// A team and its territory.
     Team,
+    /// A further port on which every node accepts requests.
+    Listener,
 }
 
 impl Kind {
     /// All kinds, in the order in which a file lists them.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Defaults,
+        Self::Listener,
         Self::Upstream,
         Self::Limit,
         Self::Issuer,
@@ -80,6 +84,7 @@ impl Kind {
             Self::Suspension => "suspension",
             Self::Certificate => "certificate",
             Self::Team => "team",
+            Self::Listener => "listener",
         }
     }
 
@@ -101,6 +106,7 @@ impl Kind {
             Self::Suspension => Feature::Suspensions.level(),
             Self::Certificate => Feature::Certificates.level(),
             Self::Team => Feature::Teams.level(),
+            Self::Listener => Feature::Listeners.level(),
             _ => 0,
         }
     }
@@ -205,6 +211,20 @@ pub enum Change {
     Describe {
         /// At most [`crate::cap::LABEL_BYTES_MAX`] bytes.
         message: Arc<str>,
+    },
+    /// Like `PutSuspension`, for a rule with options. Only with [`crate::Feature::ResponseSuspensions`].
+    PutSuspensionWithOptions {
+        /// Unique among limits and suspensions.
+        name: Name,
+        /// Its document.
+        #[serde(with = "crate::octets")]
+        bytes: Arc<[u8]>,
+        /// How many rejections are tolerated.
+        rule: Rule,
+        /// How long a suspension lasts, in milliseconds.
+        lasts_ms: u64,
+        /// What the rule does with a caller that exceeds it.
+        options: SuspensionOptions,
     },
 }
 
@@ -336,7 +356,12 @@ impl Change {
                 crate::plan::put_limit(registry, now, name, bytes, (rule, Some(plans)))
             }
             Self::PutSuspension { name, bytes, rule, lasts_ms } => {
-                suspension::put_rule(registry, now, name, bytes, rule, *lasts_ms)
+                let settings = SuspensionRule { lasts_ms: *lasts_ms, options: SuspensionOptions::default() };
+                suspension::put_rule(registry, now, name, bytes, rule, settings)
+            }
+            Self::PutSuspensionWithOptions { name, bytes, rule, lasts_ms, options } => {
+                let settings = SuspensionRule { lasts_ms: *lasts_ms, options: *options };
+                suspension::put_rule(registry, now, name, bytes, rule, settings)
             }
             Self::SetOwner { resource, owner } => owner::set(registry, resource, owner.as_ref()),
             Self::MarkRollback { .. } => registry.require(Feature::Owners).map(|()| true),
@@ -357,7 +382,9 @@ impl Change {
             Self::PutLimit { name, .. } | Self::PutPlannedLimit { name, .. } => {
                 Ownable::Document(Kind::Limit, name.clone())
             }
-            Self::PutSuspension { name, .. } => Ownable::Document(Kind::Suspension, name.clone()),
+            Self::PutSuspension { name, .. } | Self::PutSuspensionWithOptions { name, .. } => {
+                Ownable::Document(Kind::Suspension, name.clone())
+            }
             Self::PutConsumer { name, .. } | Self::DeleteConsumer { name } => Ownable::Consumer(name.clone()),
             Self::SetOwner { resource, .. } => resource.clone(),
             Self::MarkRollback { .. } | Self::Describe { .. } => return None,
@@ -376,9 +403,10 @@ impl Change {
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
-            Self::PutDocument { bytes, .. } | Self::PutLimit { bytes, .. } | Self::PutSuspension { bytes, .. } => {
-                bytes.len()
-            }
+            Self::PutDocument { bytes, .. }
+            | Self::PutLimit { bytes, .. }
+            | Self::PutSuspension { bytes, .. }
+            | Self::PutSuspensionWithOptions { bytes, .. } => bytes.len(),
             Self::PutPlannedLimit { bytes, .. } => bytes.len().saturating_mul(2),
             Self::PutConsumer { spec, .. } => spec.bytes(),
             Self::DeleteDocument { .. } | Self::DeleteConsumer { .. } | Self::MarkRollback { .. } => 0,
@@ -396,7 +424,9 @@ impl fmt::Display for Change {
             Self::PutConsumer { name, .. } => write!(f, "consumer/{name}"),
             Self::DeleteConsumer { name } => write!(f, "-consumer/{name}"),
             Self::PutLimit { name, .. } | Self::PutPlannedLimit { name, .. } => write!(f, "limit/{name}"),
-            Self::PutSuspension { name, .. } => write!(f, "suspension/{name}"),
+            Self::PutSuspension { name, .. } | Self::PutSuspensionWithOptions { name, .. } => {
+                write!(f, "suspension/{name}")
+            }
             Self::SetOwner { resource, owner: Some(owner) } => write!(f, "{resource} owned by {owner}"),
             Self::SetOwner { resource, owner: None } => write!(f, "{resource} without an owner"),
             Self::MarkRollback { revision } => write!(f, "{ROLLBACK_OF}{revision}"),
@@ -449,7 +479,7 @@ fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), Propos
         // The private key must not outlive its certificate.
         Kind::Certificate => secret::forget_certificate(registry, name),
         Kind::Team => crate::team::deletion::forget(registry, name),
-        Kind::Defaults | Kind::Upstream | Kind::Policy | Kind::Schema | Kind::Api => {}
+        Kind::Defaults | Kind::Upstream | Kind::Policy | Kind::Schema | Kind::Api | Kind::Listener => {}
     }
     Ok(())
 }

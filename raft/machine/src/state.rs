@@ -39,6 +39,8 @@ pub struct State {
     pub audit_notes: OrdMap<u64, crate::audit::AuditNote>,
     /// The day on which each key was last used.
     pub key_uses: crate::key::last_use::KeyUseDays,
+    /// The notices of suspensions that are not delivered yet.
+    pub suspension_notices: crate::suspension::notice::SuspensionNotices,
 }
 
 /// The results of applying one entry.

@@ -3,6 +3,15 @@
 //! A rule (a document of [`Kind::Suspension`]) counts rejections in buckets, as a limit counts requests. Nodes take a
 //! token for each rejection they see. An entry suspends the caller when a rejection is waiting for a token, the bucket
 //! is empty, and no other node holds a token. Neither a rejection nor a suspension needs its own log entry.
+//!
+//! With [`Feature::ResponseSuspensions`], a node gets tokens only for the rejections that it has seen. A node that dies
+//! then holds none in reserve, and cannot delay a suspension.
+
+pub mod notice;
+mod options;
+pub(crate) mod shadow;
+
+pub use options::SuspensionOptions;
 
 use crate::{
     Feature,
@@ -23,6 +32,7 @@ use crate::{
     text::Hex,
     time::{Tick, Wall},
 };
+use options::SuspensionCounts;
 use serde::{Deserialize, Serialize};
 use std::{fmt, sync::Arc};
 
@@ -54,6 +64,9 @@ pub enum Suspended {
 pub struct SuspensionRule {
     /// How long a suspension lasts, in milliseconds.
     pub lasts_ms: u64,
+    /// Stored beside the rule, so that a rule without options keeps its encoding.
+    #[serde(skip)]
+    pub options: SuspensionOptions,
 }
 
 /// A suspension, as stored.
@@ -163,36 +176,57 @@ impl Registry {
     }
 }
 
-/// Creates or replaces a rule. Returns `false` if nothing changed. The rule's existing suspensions are not affected.
+/// Creates or replaces a rule. Returns `false` if nothing changed. Only a change of its mode affects the rule's existing
+/// suspensions: a shadow rule has none, and its entries never become suspensions.
 pub(crate) fn put_rule(
     registry: &mut Registry,
     now: Tick,
     name: &Name,
     bytes: &Arc<[u8]>,
     rule: &Rule,
-    lasts_ms: u64,
+    settings: SuspensionRule,
 ) -> Result<bool, ProposalRejection> {
-    if !(1..=SUSPENSION_MS_MAX).contains(&lasts_ms) {
+    settings.options.check(registry)?;
+    if !(1..=SUSPENSION_MS_MAX).contains(&settings.lasts_ms) {
         return Err(ProposalRejection::OutOfBounds { what: Field::SuspensionMs, max: SUSPENSION_MS_MAX });
     }
     let is_new = resource::put_limit_rule(registry, now, Kind::Suspension, name, bytes, rule)?;
-    let before = registry.suspension_rules.insert(name.clone(), SuspensionRule { lasts_ms });
-    Ok(is_new || before != Some(SuspensionRule { lasts_ms }))
+    let before = registry.suspension_rules.insert(name.clone(), settings);
+    match (before.map(|before| before.options.is_shadow), settings.options.is_shadow) {
+        (Some(false), true) => {
+            for (who, suspension) in take_suspensions(registry, |_, one| one.rule == *name) {
+                shadow::add(registry, who, suspension);
+            }
+        }
+        (Some(true), false) => shadow::forget(registry, |_, one| one.rule == *name),
+        _ => {}
+    }
+    Ok(is_new || before != Some(settings))
 }
 
 /// Removes a deleted rule and lifts its suspensions.
 pub(crate) fn forget_rule(registry: &mut Registry, name: &Name) {
     registry.suspension_rules.remove(name);
-    let begun = registry.suspensions.iter().filter(|(_, one)| one.rule == *name);
-    let begun: Vec<Suspended> = begun.map(|(who, _)| who.clone()).collect();
-    for who in &begun {
+    take_suspensions(registry, |_, one| one.rule == *name);
+    shadow::forget(registry, |_, one| one.rule == *name);
+}
+
+/// Ends the suspensions for which `is_taken` holds, and returns them.
+fn take_suspensions(
+    registry: &mut Registry,
+    is_taken: impl Fn(&Suspended, &Suspension) -> bool,
+) -> Vec<(Suspended, Suspension)> {
+    let taken = registry.suspensions.iter().filter(|(who, one)| is_taken(who, one));
+    let taken: Vec<_> = taken.map(|(who, one)| (who.clone(), one.clone())).collect();
+    for (who, _) in &taken {
         registry.end_suspension(who);
     }
+    taken
 }
 
 /// Lifts a suspension before it expires.
 pub(crate) fn lift(registry: &mut Registry, id: u64) -> Result<Effect, ProposalRejection> {
-    if let Some(effect) = crate::manual_suspension::lift(registry, id) {
+    if let Some(effect) = crate::manual_suspension::lift(registry, id).or_else(|| shadow::lift(registry, id)) {
         return Ok(effect);
     }
     let found = registry.suspensions.iter().find(|(_, one)| one.id == id).map(|(who, _)| who.clone());
@@ -219,16 +253,43 @@ impl State {
         if self.registry.suspension_rules.is_empty() {
             return;
         }
+        // Counted at most once for an entry, and only if a rule with a cap needs it.
+        let mut counts = None;
+        let has_reserves = !self.registry.has(Feature::ResponseSuspensions);
         for (acquire, answer) in acquires.iter().zip(answers) {
             for DeniedBucket { bucket: id, .. } in &answer.denied {
                 let Some(rule) = self.registry.suspension_rules.get(&id.limit).copied() else { continue };
                 // An absent bucket is full. It was denied because of the cap on buckets, not because of the caller.
-                let is_used_up = self.buckets.buckets.get(id).is_some_and(|bucket| !is_held(bucket, acquires));
-                if let (true, Some(who)) = (is_used_up, Suspended::of_bucket(&id.subject)) {
+                let bucket = self.buckets.buckets.get(id);
+                let is_used_up = bucket.is_some_and(|bucket| !is_held(bucket, acquires, has_reserves));
+                if let (true, Some(who)) = (is_used_up, Suspended::of_bucket(&id.subject))
+                    && self.may_suspend((&id.limit, rule.options), &who, &mut counts)
+                {
                     self.begin_suspension(acquire.node, &id.limit, rule, &who);
+                    counts.iter_mut().for_each(|counts| counts.add(&id.limit, &who));
                 }
             }
         }
+    }
+
+    /// Drops the shadow entries of the consumers that a change has deleted, and all that rules hold against their keys.
+    pub(crate) fn forget_deleted_callers(&mut self, before: &Registry) {
+        let registry = &mut self.registry;
+        let is_empty = registry.suspensions.is_empty() && registry.shadow_suspensions.is_empty();
+        if is_empty || !registry.has(Feature::ResponseSuspensions) {
+            return;
+        }
+        let deleted = registry.consumers_deleted_since(before);
+        if deleted.is_empty() {
+            return;
+        }
+        let is_deleted = |who: &Suspended| match who {
+            Suspended::Key(id) => before.keys.get(id).is_some_and(|key| deleted.contains(key.consumer())),
+            Suspended::Consumer(name) => deleted.contains(name),
+            Suspended::Ipv4(_) | Suspended::Ipv6Network(_) | Suspended::Subject(_) | Suspended::Credential(_) => false,
+        };
+        shadow::forget(registry, |who, _| is_deleted(who));
+        take_suspensions(registry, |who, _| is_deleted(who));
     }
 
     /// Clears what the rules have counted against the consumers that a change has deleted.
@@ -256,23 +317,52 @@ impl State {
         }
     }
 
-    /// Suspends a caller that is not yet suspended. At the cap, evicts the suspension that expires first.
+    /// Whether a caller is not yet suspended, or listed by a shadow rule, and the rule has room for it.
+    fn may_suspend(
+        &mut self,
+        (name, options): (&Name, SuspensionOptions),
+        who: &Suspended,
+        counts: &mut Option<SuspensionCounts>,
+    ) -> bool {
+        let (registry, now) = (&mut self.registry, self.at.wall);
+        let there = match options.is_shadow {
+            true => registry.shadow_suspensions.get(&(name.clone(), who.clone())),
+            false => registry.suspensions.get(who),
+        };
+        if there.is_some_and(|there| there.until > now) {
+            return false;
+        }
+        if !options.is_shadow && options.suspended_max.is_none() {
+            return true;
+        }
+        let counts = counts.get_or_insert_with(|| {
+            shadow::forget(registry, |_, one| one.until <= now);
+            SuspensionCounts::of(registry, now)
+        });
+        options.suspended_max.is_none_or(|most| counts.get(name, who) < most)
+            && (!options.is_shadow || shadow::has_room(registry))
+    }
+
+    /// Suspends a caller, or lists it for a shadow rule. At the cluster's cap, a suspension evicts the one that expires
+    /// first.
     fn begin_suspension(&mut self, node: NodeId, name: &Name, rule: SuspensionRule, who: &Suspended) {
         let now = self.at.wall;
-        if self.registry.suspensions.get(who).is_some_and(|there| there.until > now) {
-            return;
+        self.registry.revision = self.registry.revision.saturating_add(1);
+        let (id, until) = (self.registry.revision, now.plus_ms(rule.lasts_ms));
+        let suspension = Suspension { id, rule: name.clone(), since: now, until, node };
+        if rule.options.notifies {
+            self.announce_suspension(who, &suspension, rule.options.is_shadow);
         }
         let registry = &mut self.registry;
+        if rule.options.is_shadow {
+            return shadow::add(registry, who.clone(), suspension);
+        }
         registry.end_suspension(who);
         if registry.suspensions.len() >= SUSPENSIONS_MAX
             && let Some((_, first)) = registry.suspensions_by_end.get_min().cloned()
         {
             registry.end_suspension(&first);
         }
-        registry.revision = registry.revision.saturating_add(1);
-        let until = now.plus_ms(rule.lasts_ms);
-        let id = registry.revision;
-        let suspension = Suspension { id, rule: name.clone(), since: now, until, node };
         registry.suspensions.insert(who.clone(), suspension);
         registry.suspensions_by_end.insert((until, who.clone()));
         if !self.has_audited_enough() {
@@ -293,10 +383,11 @@ impl State {
 
 /// Whether a node holds tokens of a bucket for future rejections. Tokens granted to `acquires` do not count: the bucket
 /// could not serve all waiting rejections, so those tokens are already taken.
-fn is_held(bucket: &Bucket, acquires: &[Acquire]) -> bool {
+/// Without `has_reserves` that holds for every allowance, and only a share from before the upgrade can be left.
+fn is_held(bucket: &Bucket, acquires: &[Acquire], has_reserves: bool) -> bool {
     let is_of_these = |node, request| acquires.iter().any(|acquire| (acquire.node, acquire.request) == (node, request));
     let mut allowances = bucket.allowances().values().filter(|allowance| !allowance.expired && allowance.left() > 0);
-    allowances.any(|allowance| !is_of_these(allowance.node, allowance.request))
+    (has_reserves && allowances.any(|allowance| !is_of_these(allowance.node, allowance.request)))
         || bucket.shares().iter().any(|share| !is_of_these(share.node, share.request))
 }
 

@@ -84,7 +84,7 @@ impl Kind {
     #[must_use]
     pub const fn fits_team(self) -> bool {
         match self {
-            Self::Defaults | Self::Suspension | Self::Team => false,
+            Self::Defaults | Self::Suspension | Self::Team | Self::Listener => false,
             Self::Upstream
             | Self::Route
             | Self::Policy
@@ -101,8 +101,11 @@ impl Registry {
     /// Whether the cluster has any team.
     #[must_use]
     pub fn has_teams(&self) -> bool {
-        // Teams are the last kind.
-        self.documents.get_max().is_some_and(|((kind, _), _)| *kind == Kind::Team)
+        // Only listeners sort after teams, so most clusters need no search.
+        match self.documents.get_max() {
+            Some(((Kind::Listener, _), _)) => self.documents_of(Kind::Team).next().is_some(),
+            last => last.is_some_and(|((kind, _), _)| *kind == Kind::Team),
+        }
     }
 
     /// Whether a team has this name.

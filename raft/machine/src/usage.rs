@@ -251,7 +251,10 @@ impl UsageBook {
     pub(crate) fn kept_without_limit(&self, limits: &impl LimitSource, id: &BucketId) -> Retention {
         let has = self.histories.get(id).map_or(0, |history| history.windows.len());
         let windows = u8::try_from(has + 1).unwrap_or(u8::MAX).clamp(crate::plan::WINDOWS_KEPT, WINDOWS_KEPT_MAX);
-        Retention { windows: if limits.has_ledger() { 0 } else { windows }, outlasts_edits: limits.outlasts_edits() }
+        Retention {
+            windows: if limits.has_ledger() { 0 } else { windows },
+            outlasts_edits: limits.level().has(crate::Feature::LastingUsage),
+        }
     }
 
     /// Books the reports about allowances of windows that have just closed.

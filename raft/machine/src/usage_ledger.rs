@@ -1,24 +1,49 @@
 //! The usage ledger: what each subject of a quota has used, as records that an invoice can be made from. Kept with
 //! [`crate::Feature::UsageLedger`].
 //!
-//! Each subject has an *account*, whose `book` decides both what it may use and what it pays. Only the nodes' reports
-//! and operators' corrections write use. In doubt, a token is withheld but not billed. `spans` makes the time of a
-//! report irrelevant, and `standing` gives the bucket its figures. Older levels count as in `before_accounts`.
+//! # One customer's month
 //!
-//! A *period* is the part of a window in which a subject has one plan and unit. Each allowance belongs to the period
-//! in which it was granted, so a report counts there however late it arrives. When a period has ended, its *record* is
-//! written, and never changes. Whatever arrives later is a further record that *corrects* it.
+//! Acme may make 1,000 requests in June and 200 more as overage. It has bought 300 of credit.
+//!
+//! | day | what happens | quota used | credit left | overage | room |
+//! | --- | --- | ---: | ---: | ---: | ---: |
+//! | 1 | June begins. | 0 | 300 | 0 | 1,500 |
+//! | 10 | Nodes have reported 900 requests. | 900 | 300 | 0 | 600 |
+//! | 11 | A node obtains 250 tokens, and spends 150 of them. | 900 | 300 | 0 | 600 |
+//! | 11 | Acme moves to a plan of 2,000. | 900 | 300 | 0 | 1,600 |
+//! | 11 | The node reports the 150, and returns the other 100. | 1,000 | 250 | 0 | 1,450 |
+//! | 30 | Nodes have reported 1,300 more. | 2,000 | 0 | 50 | 150 |
+//!
+//! - The *book* (`book`) is these figures. It decides both what Acme may use and what it pays. Use takes the quota first,
+//!   then the credit, then the overage.
+//! - The *bucket* grants the book's room to nodes, less what they already hold: 350 after the third row. It counts no use
+//!   itself, and gets its figures from `standing`.
+//! - An *allowance* is the 250 tokens. Until their node reports, they are withheld but not billed.
+//! - A *span* (`spans`) is the time between two changes of the terms. The 250 belong to the span before the new plan. So
+//!   the 150 take the last 100 of the old quota and 50 of credit, although they are reported after the change.
+//! - A *period* (`period`) is the part of a window with one plan and unit. June has two. A grant or an order would begin
+//!   another span, but no period.
+//! - A *record* is written when a period has ended, and never changes. The first says 1,050 used, with 50 of credit. The
+//!   second says 1,300 used, with 250 of credit and 50 of overage. Use that arrives later is a further record that
+//!   *corrects* one of them.
+//! - The *account* (`booked`) is the book, its spans and the periods that can still change.
+//!
+//! Only the nodes' reports (`booking`, `uncovered`) and operators' corrections write use. Operators' other commands are
+//! in `steps`, and `upkeep` follows edits and the time. All reach an account through `account`, which alone knows that
+//! feature levels below 21 count in another way.
 //!
 //! INVARIANT: for each subject and unit, over all records and open periods,
 //! `used <= served <= used + estimated + unconfirmed + held` (`chaos/sim/tests/ledger.rs`).
 
-pub(crate) mod before_accounts;
+mod account;
 mod book;
+mod booked;
 mod booking;
 mod correction;
 mod cursor;
-mod import;
 mod keeper;
+mod legacy;
+mod notes;
 mod number_index;
 mod opening;
 mod packed;
@@ -36,20 +61,24 @@ mod team_payers;
 mod uncovered;
 mod upkeep;
 
+pub use account::AccountLayout;
+pub(crate) use account::{adjust, forgive};
 pub use book::BookStep;
 pub(crate) use correction::correct;
 pub use correction::{REASON_BYTES_MAX, UsageCorrection};
 pub use cursor::{CursorError, InvalidCursor, RecordsPage, UsageCursor};
 pub(crate) use keeper::Bookkeeper;
+pub use notes::AccountNotes;
 pub use packed::SubjectRecords;
-pub use period::UsageAccount;
 pub use record::{CorrectionNote, PeriodLabels, UsageFigures, UsageRecord};
 pub use spans::AccountSpans;
 pub use standing::QuotaOutlook;
 pub(crate) use standing::QuotaStanding;
 
-use crate::{Feature, allowance::BucketId, name::Name, registry::Registry, time::Wall};
+use crate::{allowance::BucketId, name::Name, time::Wall};
+use account::UsageAccount;
 use imbl::{OrdMap, OrdSet};
+use period::AccountPeriods;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use store::RecordStore;
@@ -57,7 +86,9 @@ use store::RecordStore;
 /// The open periods and the records of all quotas. A subject's id is in several maps, which share one copy of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsageLedger {
-    accounts: OrdMap<Arc<BucketId>, Arc<UsageAccount>>,
+    accounts: OrdMap<Arc<BucketId>, UsageAccount>,
+    /// How many of them have no book yet.
+    without_book: usize,
     records: RecordStore,
     marks: OrdMap<Name, LimitMarks>,
     counters: LedgerCounters,
@@ -67,6 +98,8 @@ pub struct UsageLedger {
     by_due: OrdSet<(Wall, Arc<BucketId>)>,
     /// The accounts of each consumer, apart from those whose subject is its name.
     by_consumer: OrdSet<(Name, Arc<BucketId>)>,
+    /// With their amounts, on their way to the audit log. Not stored: it is empty after every proposal and entry.
+    final_take_backs: Vec<(notes::OpenTakeBack, u64)>,
 }
 
 /// What the ledger remembers of a limit, even a deleted one.
@@ -120,17 +153,6 @@ impl UsageLedger {
         has_ended || self.is_importing() || !self.counters.reviewing.is_empty()
     }
 
-    /// Whether accounts of a limit still wait for their book after an upgrade. A book is opened under the limit's present
-    /// terms, so an edit of the limit must wait. Can iterate over all of its accounts, while they are being reviewed.
-    #[must_use]
-    pub fn is_opening_books(&self, registry: &Registry, limit: &Name) -> bool {
-        let next = self.counters.reviewing.iter().find(|next| next.limit == *limit && registry.has(Feature::Accounts));
-        next.is_some_and(|next| {
-            let mut unseen = self.accounts.range(next.clone()..).take_while(|(id, _)| id.limit == *limit);
-            unseen.any(|(_, account)| account.spans.is_none())
-        })
-    }
-
     /// The number of records that are kept.
     #[must_use]
     pub const fn records_kept(&self) -> usize {
@@ -159,16 +181,31 @@ impl UsageLedger {
     }
 
     /// Stores an account in the place of `before`, or removes it.
-    fn put(&mut self, id: &Arc<BucketId>, before: Option<&UsageAccount>, after: Option<Arc<UsageAccount>>) {
-        let due = [before, after.as_deref()].map(|account| account.map(UsageAccount::due));
-        let owner = [before, after.as_deref()]
-            .map(|account| account?.consumer().filter(|name| name.as_str().as_bytes() != &*id.subject).cloned());
+    fn put(&mut self, id: &Arc<BucketId>, before: Option<&UsageAccount>, after: Option<UsageAccount>) {
+        let due = [before, after.as_ref()].map(|account| account.map(UsageAccount::due));
+        let owner = [before, after.as_ref()].map(|account| {
+            account?.periods().consumer().filter(|name| name.as_str().as_bytes() != &*id.subject).cloned()
+        });
         reindex(&mut self.by_due, id, due);
         reindex(&mut self.by_consumer, id, owner);
-        match (after, self.accounts.get_mut(id)) {
-            (Some(after), Some(there)) => *there = after,
-            (Some(after), None) => drop(self.accounts.insert(id.clone(), after)),
-            (None, _) => drop(self.accounts.remove(id)),
+        let lacks_book = |account: Option<&UsageAccount>| usize::from(account.is_some_and(|it| it.booked().is_none()));
+        self.without_book = self.without_book.saturating_add(lacks_book(after.as_ref()));
+        let replaced = match after {
+            Some(after) => self.accounts.insert(id.clone(), after),
+            None => self.accounts.remove(id),
+        };
+        self.without_book = self.without_book.saturating_sub(lacks_book(replaced.as_ref()));
+    }
+
+    /// Lets a new account use the labels of its neighbour, if they are equal. Subjects without a consumer, such as those
+    /// of tokens, usually all have the same.
+    fn share_labels(&self, id: &BucketId, periods: &mut AccountPeriods) {
+        for period in periods.list.iter_mut().filter(|period| period.terms.labels.consumer.is_none()) {
+            let neighbour = self.accounts.get_prev(id).or_else(|| self.accounts.get_next(id));
+            let known = neighbour.and_then(|(_, account)| account.periods().list.last()).map(|it| &it.terms.labels);
+            if let Some(equal) = known.filter(|known| **known == period.terms.labels) {
+                period.terms.labels = Arc::clone(equal);
+            }
         }
     }
 }

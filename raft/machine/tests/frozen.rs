@@ -7,10 +7,12 @@
 
 mod accounts;
 mod billing;
+mod crowds;
 mod owners;
 mod packed;
 mod places;
 mod quota;
+mod suspensions;
 mod teams;
 mod upkeep;
 mod usage_ledger;
@@ -92,9 +94,16 @@ fn encodings_match_the_frozen_files() {
     );
     frozen.check_variants(
         "change",
-        &[values::later_changes(), vec![billing::change()], owners::changes(), vec![teams::change()]].concat(),
+        &[
+            values::later_changes(),
+            vec![billing::change()],
+            owners::changes(),
+            vec![teams::change(), suspensions::change()],
+        ]
+        .concat(),
     );
     frozen.check_variants("suspended", &values::suspended());
+    frozen.check_variants("suspension_notice", &suspensions::notices());
     frozen.check_variants("revoked", &values::revoked());
     frozen.check_variants("outcome", &values::outcomes());
     frozen.check_variants(
@@ -102,8 +111,14 @@ fn encodings_match_the_frozen_files() {
         &[values::refusals(), vec![billing::rejections().remove(0).into()], teams::rejections()].concat(),
     );
     frozen.check_variants("object", &values::nouns());
-    frozen.check_variants("field", &[values::fields(), upkeep::fields(), vec![zones::FIELD]].concat());
-    frozen.check_variants("kind", &[values::kinds(), vec![machine::resource::Kind::Team]].concat());
+    frozen.check_variants(
+        "field",
+        &[values::fields(), upkeep::fields(), vec![zones::FIELD, suspensions::FIELD]].concat(),
+    );
+    frozen.check_variants(
+        "kind",
+        &[values::kinds(), vec![machine::resource::Kind::Team, machine::resource::Kind::Listener]].concat(),
+    );
     frozen.check_variants("team_item", &teams::items());
     frozen.check_variants("suspension_target", &teams::targets());
     frozen.check_variants("role", &[values::roles(), owners::roles()].concat());
@@ -120,6 +135,8 @@ fn encodings_match_the_frozen_files() {
             places::record_keys(),
             teams::record_keys(),
             vec![zones::RECORD_KEY],
+            suspensions::record_keys(),
+            vec![crowds::record_key()],
         ]
         .concat(),
     );
@@ -133,6 +150,8 @@ fn encodings_match_the_frozen_files() {
             places::records(),
             teams::records(),
             vec![zones::record()],
+            suspensions::records(),
+            vec![crowds::record()],
         ]
         .concat(),
     );
@@ -148,6 +167,7 @@ fn encodings_match_the_frozen_files() {
         &[billing::records(), usage_ledger::records(), packed::records(), accounts::records()].concat(),
     );
     frozen.check("token_plan_report", &billing::token_plan().report());
+    frozen.check("timed_use_report", &accounts::report());
     frozen.check("use_reports", &usage_ledger::reports());
     frozen.check_variants("consumer_part", &usage_ledger::consumer_parts());
     frozen.check("answer", &values::answer());
@@ -158,6 +178,7 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("ownable", &owners::ownables());
     frozen.check("recall", &values::recall());
     frozen.check("place_reports", &places::reports());
+    frozen.check("crowd_reports", &crowds::reports());
     frozen.check("place_grants", &places::grants());
     frozen.check("place_recall", &places::recall());
     for entry in fs::read_dir(&frozen.folder).unwrap() {

@@ -2,10 +2,13 @@
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod book;
+mod late;
 mod moves;
 mod namesakes;
 mod old_logs;
 mod packed;
+mod recoveries;
+mod repeats;
 mod unconfirmed;
 
 use crate::{

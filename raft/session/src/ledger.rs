@@ -21,29 +21,38 @@
 //!
 //! A slot of a limit on requests in flight holds **places** instead of tokens: see `places`.
 //!
+//! The light callers of a rate with a crowd need no slot: see `crowds` and `implicit`.
+//!
 //! A slot is checked only when due, not in every cycle, so the cost follows current use rather than recent use.
 
 mod account;
+mod crowds;
 mod denials;
 mod enforced;
+mod implicit;
 mod places;
 mod plans;
 mod quotas;
 mod recalls;
 mod replies;
 mod reservation;
+mod rest;
 mod served;
 mod share;
 mod slot;
+mod stopping;
 mod turns;
 
+pub use crowds::CrowdSettings;
 pub use denials::NO_RETRY_US;
+pub use implicit::{ImplicitShares, ImplicitTokens};
 pub use places::{PlaceCounts, PlaceCover, PlaceTicket, TakenPlace};
 pub use reservation::{Reservation, Reservations, reserve};
 pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, admit_arrived};
 
 use crate::{lease::Lease, pacing::RequestBudget};
 use account::Account;
+use crowds::Crowds;
 use enforced::EnforcedLevel;
 use machine::{
     Name, Registry, Wall,
@@ -54,7 +63,7 @@ use machine::{
 };
 use quotas::CheckRequests;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, atomic::Ordering},
 };
 use turns::CheckSchedule;
@@ -127,6 +136,8 @@ pub struct Ledger {
     /// The quotas until then. They get no shares, because an upgrade would leave the use of such a share out of the book.
     untallied: BTreeSet<Name>,
     check_requests: Arc<CheckRequests>,
+    /// When quotas next report. A time in the past after a quiet interval.
+    reports_us: u64,
     /// The last request whose reply was accepted.
     accepted: u64,
     /// The registry that the node enforces, and its time. Empty until the cluster supports plans.
@@ -136,6 +147,9 @@ pub struct Ledger {
     cover: Arc<PlaceCover>,
     /// The accounts with places in use whose tenancy has ended, until the cluster confirms them.
     doubted: BTreeSet<u64>,
+    /// The last closes of earlier processes that the cluster has not acknowledged, oldest first.
+    inherited: VecDeque<Acquire>,
+    crowds: Crowds,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -216,18 +230,22 @@ impl Ledger {
             quotas: None,
             untallied: BTreeSet::new(),
             check_requests: Arc::default(),
+            reports_us: 0,
             accepted: 0,
             enforced: Default::default(),
             wall_offset_ms: 0,
             cover: Arc::new(PlaceCover::new(Arc::default(), pace.patience_us)),
             doubted: BTreeSet::new(),
+            inherited: VecDeque::new(),
+            crowds: Crowds::new(Arc::default(), CrowdSettings::default(), pace.return_us),
         }
     }
 
     /// Sets the node's lease, which must be valid for standing shares to be spent and places to be taken.
     #[must_use]
     pub fn with_lease(self, lease: Arc<Lease>) -> Self {
-        Self { cover: Arc::new(PlaceCover::new(Arc::clone(&lease), self.pace.patience_us)), lease, ..self }
+        let crowds = Crowds::new(Arc::clone(&lease), self.crowds.settings, self.pace.return_us);
+        Self { cover: Arc::new(PlaceCover::new(Arc::clone(&lease), self.pace.patience_us)), lease, crowds, ..self }
     }
 
     /// Changes the incarnation, for simulations of a restart.
@@ -320,14 +338,17 @@ impl Ledger {
     #[must_use]
     pub fn next_us(&self) -> Option<u64> {
         let doubt_ends_us = (!self.doubted.is_empty()).then(|| self.cover.doubt_ends_us());
-        self.next_request_us().into_iter().chain(doubt_ends_us).min()
+        self.next_request_us().into_iter().chain(doubt_ends_us).chain(self.crowds.next_check_us()).min()
     }
 
     fn next_request_us(&self) -> Option<u64> {
         if let Some(under_way) = &self.under_way {
             return Some(under_way.sent_us.saturating_add(self.pace.patience_us));
         }
-        let checks_us = if self.check_requests.is_empty() { self.due.first_us() } else { Some(0) };
+        if self.has_inherited() {
+            return Some(0);
+        }
+        let checks_us = self.next_check_us().into_iter().chain(self.crowds.next_report_us()).min();
         if self.waiting.is_empty() {
             return checks_us.map(|due_us| due_us.max(self.next_cycle_us()));
         }
@@ -361,6 +382,7 @@ impl Ledger {
     /// A request stays within the node's budget and the cluster's caps. Whatever does not fit goes in a later one.
     pub fn collect(&mut self, now_us: u64) -> Option<Acquire> {
         self.check_cover(now_us);
+        self.crowds.check(now_us);
         if let Some(under_way) = &self.under_way {
             if now_us.saturating_sub(under_way.sent_us) < self.pace.patience_us {
                 return None;
@@ -368,11 +390,15 @@ impl Ledger {
             self.budget.measure(under_way.items(), self.pace.patience_us, now_us);
             self.give_up();
         }
+        if self.has_inherited() {
+            return self.send_inherited(now_us);
+        }
         self.schedule_requested_checks(now_us);
         if self.next_request_us().is_none_or(|next_us| next_us > now_us) {
             return None;
         }
         let mut draft = AcquireBuilder::default();
+        self.crowds.report(now_us, &mut draft);
         self.ask_for_waiting(now_us, &mut draft);
         self.check_due_accounts(now_us, &mut draft);
         self.send(draft, now_us)
@@ -573,31 +599,6 @@ impl Ledger {
 
     fn account_mut(&mut self, id: &BucketId) -> Option<&mut Account> {
         self.accounts.get_mut(self.numbers.get(id)?).map(Box::as_mut)
-    }
-
-    /// Builds the final requests of a stopping node, which return all its tokens and idle places. One request may not fit everything,
-    /// so call this again after accepting each reply, until it returns `None`. A reply to the request that was in
-    /// flight may still arrive; its grants are returned in the next request.
-    pub fn close_all(&mut self, now_us: u64) -> Option<Acquire> {
-        self.give_up();
-        self.waiting.clear();
-        let mut draft = AcquireBuilder::default();
-        for account in self.accounts.values_mut() {
-            account.charge_debt(self.requests.saturating_add(1), now_us);
-            account.report_uncovered(self.requests.saturating_add(1), u64::MAX);
-            account.close(|_| true);
-            account.close_share(now_us);
-            account.end_in_flight(true);
-            let room = REPORTS_PER_ACQUIRE_MAX.saturating_sub(draft.reports.len());
-            let reports = account.reports(now_us).into_iter().take(room);
-            let id = account.slot.id().clone();
-            draft.reports.extend(reports.map(|spent| (id.clone(), spent)));
-            account.slot.places.get().into_iter().for_each(|cell| cell.close());
-        }
-        for number in self.accounts.keys() {
-            self.report_places(*number, now_us, &mut draft);
-        }
-        self.send(draft, now_us)
     }
 }
 

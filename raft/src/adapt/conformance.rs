@@ -23,8 +23,12 @@ impl StoreBuilder<TypeConfig, RaftLog, Machine, TempDir> for OnDisk {
     async fn build(&self) -> Result<(TempDir, RaftLog, Machine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path();
-        let folders =
-            Folders { log: path.join("log"), checkpoint: path.join("checkpoint"), snapshots: path.join("snapshots") };
+        let folders = Folders {
+            log: path.join("log"),
+            checkpoint: path.join("checkpoint"),
+            snapshots: path.join("snapshots"),
+            cipher: crate::DirectoryCipher::PLAIN,
+        };
         let log = RaftLog::new(storage::Log::open(&folders.log, storage::LogSettings::default()).unwrap());
         let (state_store, applied) = StateStore::open(&folders, &crate::Environment::System).unwrap();
         Ok((dir, log, Machine::new(&applied, Arc::new(state_store), Arc::new(Marks::new(0)))))

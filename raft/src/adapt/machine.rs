@@ -16,7 +16,7 @@ use openraft::{
     storage::{EntryResponder, RaftStateMachine},
 };
 use std::{io, sync::Arc};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 /// Maximum entries applied before the state is published to readers.
 const BATCH_ENTRIES_MAX: usize = 256;
@@ -81,6 +81,7 @@ impl Machine {
             return EntryResult::default();
         });
         let (revision, next_end) = (self.state.registry.revision, self.state.registry.adjustments.next_end());
+        let began = Instant::now();
         let Effects { applied, answers, recalls } = self.state.apply_entry(id.index, entry);
         // An allowance request can change the registry by suspending a caller, and any entry removes the overrides
         // and grants that have expired.
@@ -90,7 +91,7 @@ impl Machine {
         inject_bug!(ForgetsRequests, self.state.requests = Default::default());
         inject_bug!(AppliesInItsOwnWay, self.state.at.wall.0 += u64::from(std::process::id() % 7));
         let outcomes = applied.into_iter().map(|applied| (applied.outcome, applied.index)).collect();
-        EntryResult { outcomes, answers, recalls }
+        EntryResult { outcomes, answers, recalls, took: began.elapsed() }
     }
 
     fn hand_out(&self) {

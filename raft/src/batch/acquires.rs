@@ -18,7 +18,7 @@ pub(crate) const ACQUIRE_BYTES_MAX: usize = 15 * 1024 * 1024;
 /// A queued request.
 pub(super) struct QueuedAcquire {
     pub(super) acquire: Acquire,
-    bytes: usize,
+    pub(super) bytes: usize,
     pub(super) answer: oneshot::Sender<Result<AcquireReply, BatchError>>,
 }
 

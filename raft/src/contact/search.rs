@@ -12,6 +12,7 @@ use machine::member::NodeId;
 use proto::peer::GreetReply;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
     time::Duration,
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -23,6 +24,8 @@ const ADDRESSES_MAX: usize = 64;
 /// How long a search lasts before the node logs advice and searches less often, and how often it repeats the advice.
 const PATIENCE: Duration = Duration::from_secs(10);
 const REMINDER: Duration = Duration::from_secs(60);
+/// How long a name may still lead to its previous address. The DNS of Kubernetes usually caches it for 30 s.
+const DNS_CACHED_MAX: Duration = Duration::from_secs(60);
 
 /// See [`crate::Handle::search`].
 pub(crate) async fn search(node: &Node, named: &[String], identify: &Identify) {
@@ -63,7 +66,7 @@ pub(crate) async fn search(node: &Node, named: &[String], identify: &Identify) {
         let found = probe(node, addresses.into_iter().take(ADDRESSES_MAX).collect(), identify, within).await;
         if began.elapsed() >= advice_at {
             advice_at = began.elapsed() + REMINDER;
-            advise(node, &missing, &found);
+            advise(node, &missing, &found, began.elapsed());
         }
         if !(is_urgent && local.voter) {
             sleep(node.timing.silence / 2).await;
@@ -161,8 +164,16 @@ async fn probe(
     join_all(probes).await.into_iter().collect()
 }
 
-fn advise(node: &Node, missing: &BTreeSet<NodeId>, found: &BTreeMap<String, Result<NodeId, String>>) {
+fn advise(node: &Node, missing: &BTreeSet<NodeId>, found: &BTreeMap<String, Result<NodeId, String>>, lasted: Duration) {
     if let Some(address) = node.peers.unreachable_address(node.id) {
+        if lasted < DNS_CACHED_MAX && address.parse::<SocketAddr>().is_err() {
+            tracing::warn!(
+                %address,
+                "the other nodes cannot connect to this node yet: if its name has moved to a new address, they will \
+                 when their DNS caches expire"
+            );
+            return;
+        }
         tracing::error!(
             %address,
             "the other nodes cannot connect to this node at the address that it advertises: correct the setting \

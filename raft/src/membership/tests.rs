@@ -102,6 +102,10 @@ fn a_leaving_voter_is_replaced_removed_and_forgotten() {
     assert_eq!(plan(&cluster), vote([1, 3, 4]));
     cluster.voters = [1, 3, 4].into();
     assert_eq!(plan(&cluster), Some(Step::LetGo([2].into())));
+    cluster.awaited.insert(2);
+    assert_eq!(plan(&cluster), None, "it runs, and has use to report");
+    cluster.reachable.remove(&2);
+    assert_eq!(plan(&cluster), Some(Step::LetGo([2].into())));
     cluster.known.remove(&2);
     cluster.silent_ms.insert(2, 3_600_000);
     assert_eq!(plan(&cluster), None, "it may still serve");

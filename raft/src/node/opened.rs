@@ -21,7 +21,7 @@ pub(super) struct Opened {
 
 /// Loads the log and the state from disk, and checks that they are consistent.
 pub(super) fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Result<Opened, StartError> {
-    let settings = storage::LogSettings::default();
+    let settings = storage::LogSettings { key: folders.cipher.data_key().cloned(), ..storage::LogSettings::default() };
     let (store, stepper) = match environment {
         Environment::System => (storage::Log::open(&folders.log, settings).map_err(StateStoreError::from)?, None),
         Environment::Simulated(environment) => {

@@ -9,6 +9,7 @@ use crate::{codec, node::Node};
 use allowances::{Allowances, Clock};
 use bytes::Bytes;
 use machine::{
+    Feature,
     allowance::{Acquire, AcquireReply},
     bucket::Spent,
     cap::LIMIT_TOKENS_MAX,
@@ -28,7 +29,7 @@ const CHECK_PAUSE_MIN: Duration = Duration::from_millis(1);
 const REST: u32 = 4;
 
 /// How long a stopping node waits for the reply in flight, and then again for the reply to its last request. Allowances
-/// that it fails to return are unavailable to all nodes until they expire.
+/// that it fails to return are unavailable to all nodes until it starts again.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How often a stopping node checks for the reply.
@@ -99,14 +100,23 @@ impl RequestQueue {
 /// Requests allowances until the node starts returning them at shutdown.
 pub(crate) async fn ask(node: Arc<Node>) {
     let (allowances, request_queue) = (node.allowances(), node.request_queue());
+    let mut has_file = inherit(&node).await;
     while !request_queue.closing.is_cancelled() {
         let began = Instant::now();
         // Read the clock before building the request: the lifetime of the granted allowances counts from here.
         let now_us = node.clock.boot_us();
         let acquire = allowances.collect(now_us);
-        let rested = Instant::now() + began.elapsed() * REST;
+        let took = began.elapsed();
+        let rested = Instant::now() + took * REST;
         if let Some(acquire) = acquire {
+            node.batcher.work.collected(&acquire, took, took * REST);
             request_queue.put(acquire);
+        }
+        if has_file && !allowances.has_inherited() {
+            has_file = false;
+            if let Err(error) = node.closes.remove().await {
+                tracing::warn!(%error, "the file `closes` has been reported, but could not be removed");
+            }
         }
         let (next_us, asking) = (allowances.next_us(), allowances.is_asking());
         let pause = Duration::from_micros(next_us.unwrap_or(0).saturating_sub(now_us)).max(CHECK_PAUSE_MIN);
@@ -121,19 +131,47 @@ pub(crate) async fn ask(node: Arc<Node>) {
     }
 }
 
-/// Returns all allowances when the node stops, and waits briefly for the leader to confirm.
-pub(crate) async fn give_back(node: &Node) {
+/// Hands the last closes of the previous process to the ledger. Returns whether there was a file of them.
+async fn inherit(node: &Node) -> bool {
+    if !node.closes.is_found() {
+        return false;
+    }
+    let cluster = node.watch().wait_for(|view| view.registry.is_initialized()).await.map(|view| view.registry.cluster);
+    cluster.is_ok_and(|cluster| {
+        node.allowances().inherit(node.closes.take(cluster, node.id));
+        true
+    })
+}
+
+/// Returns all allowances when the node stops. What the leader does not confirm in time is stored for the next process.
+/// A node that `departs` or was removed has none, so it waits for up to a lease.
+pub(crate) async fn give_back(node: &Node, departs: bool) {
     let (allowances, request_queue) = (node.allowances(), node.request_queue());
     request_queue.closing.cancel();
+    let is_last = departs || node.is_dismissed();
+    let patience = if is_last { Duration::from_micros(node.timing.lease_us()) } else { CLOSE_TIMEOUT };
     // Wait for the request in flight first: its reply may grant allowances that must be returned too.
     answered(&allowances, Instant::now() + CLOSE_TIMEOUT).await;
-    let until = Instant::now() + CLOSE_TIMEOUT;
+    let until = Instant::now() + patience;
     while let Some(acquire) = allowances.close_all(node.clock.boot_us()) {
         request_queue.put(acquire);
         if !answered(&allowances, until).await {
-            tracing::warn!("allowances could not be returned: the cluster counts them as held until they expire");
-            return;
+            return store_closes(node).await;
         }
+    }
+}
+
+async fn store_closes(node: &Node) {
+    let view = node.view();
+    // After a rollback, an older release would neither send the file nor remove it.
+    if !view.registry.has(Feature::LastCloses) {
+        tracing::warn!("allowances could not be returned: the cluster counts them as held until they expire");
+        return;
+    }
+    let closes = node.allowances().take_closes(node.clock.boot_us());
+    match node.closes.store(view.registry.cluster, closes).await {
+        Ok(()) => tracing::info!("no leader has confirmed this node's last use: it is reported after the next start"),
+        Err(error) => tracing::error!(%error, "this node's last use could not be stored: its tokens stay unconfirmed"),
     }
 }
 

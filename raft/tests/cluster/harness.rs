@@ -412,7 +412,12 @@ impl Cluster {
 
 pub(crate) fn folders(dir: &Path) -> Folders {
     std::fs::create_dir_all(dir).unwrap();
-    Folders { log: dir.join("log"), checkpoint: dir.join("checkpoint"), snapshots: dir.join("snapshots") }
+    Folders {
+        log: dir.join("log"),
+        checkpoint: dir.join("checkpoint"),
+        snapshots: dir.join("snapshots"),
+        cipher: raft::DirectoryCipher::PLAIN,
+    }
 }
 
 pub(crate) fn done(written: CommittedWrite) -> CommittedWrite {

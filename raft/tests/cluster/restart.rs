@@ -209,7 +209,7 @@ async fn a_damaged_log_names_the_file() {
 async fn a_backup_is_a_whole_snapshot_file() {
     let cluster = Cluster::of(3).await;
     let hashes = writes(&cluster, 1, 5).await;
-    let mut backup = cluster.node(3).snapshot().await.unwrap();
+    let mut backup = cluster.node(3).snapshot(|_| Vec::new().into()).await.unwrap();
     let mut bytes = Vec::new();
     while let Some(piece) = backup.pieces.recv().await {
         bytes.extend(piece.unwrap());

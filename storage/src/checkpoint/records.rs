@@ -1,18 +1,22 @@
 //! The layout of records in sled, and the running total that proves a checkpoint complete.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
 use crc32fast::Hasher;
 
+use super::cipher::{RecordDecryptor, RecordEncryptor};
+use super::ranges::{RangeReader, RangeTable};
 use super::tree::guarded;
-use crate::KeyValue;
+use crate::{Error, KeyValue};
 
 const MARKER: u8 = 0;
 const RECORD: u8 = 1;
 const PART: u8 = 2;
 /// Layout version of the marker and the records. Other versions are not read: the checkpoint is rebuilt instead.
 const FORMAT: u32 = 1;
+const ENCRYPTED_FORMAT: u32 = 2;
 /// Values are split into parts of this size. A sled leaf holds up to 17 of them, and a leaf over 128 KiB gets its own
 /// file.
 const PART_BYTES: usize = 4 << 10;
@@ -117,67 +121,62 @@ pub(super) fn split<'a>(stamp: &RecordChecksum, value: &'a [u8]) -> (Vec<u8>, im
     (head, rest.chunks(PART_BYTES))
 }
 
-pub(super) fn encode_marker(total: &Total, marker: &[u8]) -> Vec<u8> {
-    let mut bytes = vec![0; 4];
-    bytes.extend_from_slice(&FORMAT.to_le_bytes());
-    bytes.extend_from_slice(&total.count.to_le_bytes());
-    bytes.extend_from_slice(&total.sum.to_le_bytes());
-    bytes.extend_from_slice(&total.bytes.to_le_bytes());
-    bytes.extend_from_slice(marker);
-    let crc = crc32fast::hash(bytes.get(4..).unwrap_or_default());
-    crc.to_le_bytes().into_iter().chain(bytes.into_iter().skip(4)).collect()
+pub(super) fn encode_marker(
+    total: &Total,
+    marker: &[u8],
+    encryptor: Option<&mut RecordEncryptor>,
+) -> Result<Vec<u8>, Error> {
+    let mut head = if encryptor.is_some() { ENCRYPTED_FORMAT } else { FORMAT }.to_le_bytes().to_vec();
+    head.extend_from_slice(&total.count.to_le_bytes());
+    head.extend_from_slice(&total.sum.to_le_bytes());
+    head.extend_from_slice(&total.bytes.to_le_bytes());
+    let mut bytes = head.clone();
+    match encryptor {
+        Some(encryptor) => encryptor.seal(&head, &[marker], &mut bytes)?,
+        None => bytes.extend_from_slice(marker),
+    }
+    Ok(crc32fast::hash(&bytes).to_le_bytes().into_iter().chain(bytes).collect())
 }
 
-pub(super) fn decode_marker(bytes: &[u8]) -> Option<(Total, Bytes)> {
-    if u32_at(bytes, 0)? != crc32fast::hash(bytes.get(4..)?) || u32_at(bytes, 4)? != FORMAT {
-        return None;
-    }
-    let total = Total { count: u64_at(bytes, 8)?, sum: u64_at(bytes, 16)?, bytes: u64_at(bytes, 24)? };
-    Some((total, Bytes::copy_from_slice(bytes.get(32..)?)))
+/// The total and the caller's marker, or the reason why they are unreadable.
+pub(super) fn decode_marker(
+    bytes: &[u8],
+    decryptor: Option<&mut RecordDecryptor>,
+) -> Result<(Total, Bytes), &'static str> {
+    let checked = || {
+        let total = Total { count: u64_at(bytes, 8)?, sum: u64_at(bytes, 16)?, bytes: u64_at(bytes, 24)? };
+        let parts = (u32_at(bytes, 4)?, total, bytes.get(4..32)?, bytes.get(32..)?);
+        (u32_at(bytes, 0)? == crc32fast::hash(bytes.get(4..)?)).then_some(parts)
+    };
+    let (format, total, head, stored) = checked().ok_or("its marker does not match its checksum")?;
+    let marker = match (format, decryptor) {
+        (FORMAT, None) => stored,
+        (ENCRYPTED_FORMAT, Some(decryptor)) => decryptor.open(head, stored).ok_or("its marker fails authentication")?,
+        _ => return Err("it has another format"),
+    };
+    Ok((total, Bytes::copy_from_slice(marker)))
 }
 
 /// An iterator over a checkpoint's records, each verified as it is read. It ends early at a damaged record.
 /// Completeness is only checked at the end.
 pub struct Records {
-    db: sled::Db,
-    iter: sled::Iter,
-    total: Total,
-    failed: Option<String>,
+    scan: VerifiedScan,
+    /// `None` in a plain checkpoint.
+    ranges: Option<RangeReader>,
+    /// How many of the stored records describe ranges.
+    pub(super) stored_ranges: u64,
 }
 
 impl Records {
-    pub(super) fn new(db: &sled::Db) -> Records {
-        Records { db: db.clone(), iter: db.scan_prefix([RECORD]), total: Total::default(), failed: None }
+    pub(super) fn new(mut scan: VerifiedScan, decryptor: Option<RecordDecryptor>) -> Records {
+        let ranges = decryptor.map(|decryptor| RangeReader::new(&mut scan, decryptor));
+        Records { stored_ranges: scan.total.count, scan, ranges }
     }
 
-    /// Reads the remaining records and returns the total, or the reason why a record is unreadable.
-    pub(super) fn finish(mut self) -> Result<Total, String> {
+    /// Reads the remaining records. Returns their total and their ranges, or the reason why a record is unreadable.
+    pub(super) fn finish(mut self) -> Result<(Total, RangeTable), String> {
         self.by_ref().for_each(drop);
-        self.failed.map_or(Ok(self.total), Err)
-    }
-
-    /// The next record with its checksum, or the reason why it is unreadable.
-    fn step(&mut self) -> Option<Result<(RecordChecksum, KeyValue), String>> {
-        let (db, iter) = (&self.db, &mut self.iter);
-        match guarded(|| iter.next().transpose()) {
-            Ok(None) => None,
-            Ok(Some((stored, head))) => Some(read(db, stored.get(1..).unwrap_or_default(), &head)),
-            Err(error) => Some(Err(error.to_string())),
-        }
-    }
-}
-
-fn read(db: &sled::Db, key: &[u8], head: &[u8]) -> Result<(RecordChecksum, KeyValue), String> {
-    let stamp = RecordChecksum::stored(key, head).ok_or("a record is too short for its header")?;
-    let mut value = head.get(RECORD_HEADER..).unwrap_or_default().to_vec();
-    for part in 1..=stamp.parts() {
-        let stored = guarded(|| db.get(part_key(key, part))).map_err(|error| error.to_string())?;
-        value.extend_from_slice(&stored.ok_or("a part of a value is missing")?);
-    }
-    if RecordChecksum::of(key, &value) == stamp {
-        Ok((stamp, (key.to_vec(), value)))
-    } else {
-        Err("a record does not match its checksum".to_owned())
+        Ok((self.scan.finish()?, self.ranges.map(|ranges| ranges.table).unwrap_or_default()))
     }
 }
 
@@ -185,25 +184,67 @@ impl Iterator for Records {
     type Item = KeyValue;
 
     fn next(&mut self) -> Option<KeyValue> {
-        if self.failed.is_some() {
-            return None;
-        }
-        match self.step()? {
-            Ok((stamp, record)) => {
-                self.total.add(stamp);
-                Some(record)
-            }
-            Err(why) => {
-                self.failed = Some(why);
-                None
-            }
+        match &mut self.ranges {
+            Some(ranges) => ranges.next(&mut self.scan),
+            None => self.scan.next_with(|key, value| Some((key.to_vec(), value.into_owned()))),
         }
     }
 }
 
 impl fmt::Debug for Records {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Records").field("total", &self.total).finish_non_exhaustive()
+        f.debug_struct("Records").field("total", &self.scan.total).finish_non_exhaustive()
+    }
+}
+
+/// Reads stored records, verifies their checksums, and totals them. After a failure it reads nothing more.
+pub(super) struct VerifiedScan {
+    db: sled::Db,
+    iter: sled::Iter,
+    total: Total,
+    failed: Option<String>,
+}
+
+impl VerifiedScan {
+    /// Starts a scan of all records.
+    pub(super) fn new(db: &sled::Db) -> VerifiedScan {
+        VerifiedScan { db: db.clone(), iter: db.scan_prefix([RECORD]), total: Total::default(), failed: None }
+    }
+
+    /// Continues with only the records whose keys have this prefix.
+    pub(super) fn seek(&mut self, prefix: &[u8]) {
+        self.iter = self.db.scan_prefix(record_key(prefix));
+    }
+
+    /// The next record, as `decode` returns it. `decode` returns `None` for a record that is not authentic.
+    pub(super) fn next_with<T>(&mut self, decode: impl FnOnce(&[u8], Cow<'_, [u8]>) -> Option<T>) -> Option<T> {
+        if self.failed.is_some() {
+            return None;
+        }
+        self.step(decode).map_err(|why| self.failed = Some(why)).ok().flatten()
+    }
+
+    /// The total of the records read, or the reason why a record is unreadable.
+    pub(super) fn finish(self) -> Result<Total, String> {
+        self.failed.map_or(Ok(self.total), Err)
+    }
+
+    fn step<T>(&mut self, decode: impl FnOnce(&[u8], Cow<'_, [u8]>) -> Option<T>) -> Result<Option<T>, String> {
+        let Some((stored, head)) = guarded(|| self.iter.next().transpose()).map_err(|error| error.to_string())? else {
+            return Ok(None);
+        };
+        let key = stored.get(1..).unwrap_or_default();
+        let stamp = RecordChecksum::stored(key, &head).ok_or("a record is too short for its header")?;
+        let mut value = Cow::Borrowed(head.get(RECORD_HEADER..).unwrap_or_default());
+        for part in 1..=stamp.parts() {
+            let stored = guarded(|| self.db.get(part_key(key, part))).map_err(|error| error.to_string())?;
+            value.to_mut().extend_from_slice(&stored.ok_or("a part of a value is missing")?);
+        }
+        if RecordChecksum::of(key, &value) != stamp {
+            return Err("a record does not match its checksum".to_owned());
+        }
+        self.total.add(stamp);
+        Ok(Some(decode(key, value).ok_or("a record fails authentication")?))
     }
 }
 

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use rustix::fs::{FlockOperation, flock};
 use sled::Batch;
 
-use super::records::{self, RecordChecksum, Records, Total};
+use super::cipher::RecordDecryptor;
+use super::records::{self, RecordChecksum, Total, VerifiedScan};
 use crate::Error;
 use crate::fs::before_sync;
 
@@ -23,6 +24,12 @@ const CACHE_BYTES: u64 = 16 << 20;
 /// so 20,000 writes temporarily take 80 MiB, and a million would take gigabytes.
 const BATCH_WRITES: usize = 20_000;
 const BATCH_BYTES: usize = 16 << 20;
+/// Writes in one batch of a commit that is not atomic. The pages that stay are scattered among the old versions, so the
+/// allocator cannot return the memory of the largest batch.
+const SLICE_WRITES: usize = 500;
+/// A larger commit is atomic only if it changes at most one in this many records. Its old page versions then take less
+/// memory than the state, and a state that is slow to rebuild keeps its checkpoint through a crash.
+const ATOMIC_PART: u64 = 32;
 /// Rounds of garbage collection that even the smallest batch may use. A round frees up to 500 page versions.
 const GARBAGE_ROUNDS_MIN: usize = 64;
 /// How long to wait for sled's file lock. Its threads may hold the lock a little longer than its handle lives.
@@ -60,14 +67,14 @@ impl Writes {
         self.count >= BATCH_WRITES || self.bytes >= BATCH_BYTES
     }
 
-    /// Whether this many changes are sure not to fit in one batch, unless they remove records that do not exist.
-    pub(super) const fn cannot_hold(changes: usize) -> bool {
-        changes > BATCH_WRITES
+    /// Whether this many changes to a checkpoint of this many records are too many for one batch.
+    pub(super) const fn cannot_hold(changes: usize, records: u64) -> bool {
+        changes > BATCH_WRITES || (changes > SLICE_WRITES && changes as u64 > records / ATOMIC_PART)
     }
 
     /// Whether the batch is large enough to write when atomicity is not needed.
     pub(super) fn enough(&self) -> bool {
-        self.count >= BATCH_WRITES / 10 || self.bytes >= BATCH_BYTES / 10
+        self.count >= SLICE_WRITES || self.bytes >= BATCH_BYTES / 10
     }
 }
 
@@ -114,16 +121,16 @@ impl SledTree {
     }
 
     /// The stored marker, with the expected total.
-    pub(super) fn marker(&self) -> Result<Option<(Total, Bytes)>, String> {
+    pub(super) fn marker(&self, decryptor: Option<&mut RecordDecryptor>) -> Result<Option<(Total, Bytes)>, String> {
         match guarded(|| self.db.get(records::marker_key())).map_err(|fault| fault.to_string())? {
-            Some(bytes) => Ok(Some(records::decode_marker(&bytes).ok_or("its marker does not match its checksum")?)),
+            Some(bytes) => Ok(Some(records::decode_marker(&bytes, decryptor)?)),
             None => Ok(None),
         }
     }
 
     /// All records, verified and totalled as they are read.
-    pub(super) fn records(&self) -> Records {
-        Records::new(&self.db)
+    pub(super) fn scan(&self) -> VerifiedScan {
+        VerifiedScan::new(&self.db)
     }
 
     /// Adds the writes that insert, replace or remove a record, depending on what is stored.
@@ -165,9 +172,9 @@ impl SledTree {
         applied
     }
 
-    /// Writes the rest together with the marker, and syncs.
-    pub(super) fn finish(&self, mut writes: Writes, total: &Total, marker: &[u8]) -> Result<(), Error> {
-        writes.insert(records::marker_key().to_vec(), records::encode_marker(total, marker));
+    /// Writes the rest together with the encoded marker, and syncs.
+    pub(super) fn finish(&self, mut writes: Writes, marker: Vec<u8>) -> Result<(), Error> {
+        writes.insert(records::marker_key().to_vec(), marker);
         self.apply(&mut writes)?;
         guarded(|| self.db.flush()).map_err(|fault| self.error("flush", fault))?;
         sync_all(&self.dir)
@@ -180,6 +187,10 @@ impl SledTree {
     /// Closes the database, catching any panic from sled.
     pub(super) fn close(self) {
         drop(catch_unwind(AssertUnwindSafe(move || drop(self.db))));
+    }
+
+    pub(super) fn damaged(&self, why: String) -> Error {
+        Error::corrupt(&self.dir, 0, why)
     }
 
     fn error(&self, action: &'static str, fault: SledError) -> Error {
@@ -293,4 +304,16 @@ fn files(dir: &Path) -> Result<Vec<PathBuf>, Error> {
         }
     }
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_small_beside_the_checkpoint() {
+        for (records, most) in [(0, 500), (16_000, 500), (160_000, 5_000), (5_000_000, 20_000)] {
+            assert!(!Writes::cannot_hold(most, records) && Writes::cannot_hold(most + 1, records), "{records}");
+        }
+    }
 }

@@ -14,10 +14,21 @@
 //! when this record was written. Bytes before the largest `synced` of any intact record were once durable, so a
 //! checksum failure there is damage. Bytes after it may be the remains of an unacknowledged batch after a power cut.
 //! `durable` does the same for the records at the head, which are synced before the segment gets its final name.
+//!
+//! An encrypted segment has the magic `QUORELG\n` and a key of its own. Each body, even an empty one, is stored as
+//! `nonce | ciphertext | tag`. `len` and the checksums describe the stored bytes, so a torn tail is found without the key.
+//! A crash cannot produce a record with valid checksums and an invalid tag, so such a record is always damage.
+//!
+//! The nonces are random, because offsets are used again after a torn tail. A key allows 2³² of them, and a segment of
+//! 64 MiB holds at most 2²⁰ records.
 
 use crc32fast::Hasher;
 
-pub(crate) const MAGIC: [u8; 8] = *b"QUORLOG\n";
+use crate::Error;
+use crate::encryption::{Cipher, Nonces, SEAL_OVERHEAD};
+
+const MAGIC: [u8; 8] = *b"QUORLOG\n";
+const ENCRYPTED_MAGIC: [u8; 8] = *b"QUORELG\n";
 /// The format that this release writes, and the newest that it reads.
 pub(crate) const FORMAT: u32 = 1;
 pub(crate) const SEGMENT_HEADER: u64 = 64;
@@ -80,6 +91,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) number: u64,
     pub(crate) salt: u64,
     pub(crate) durable: u64,
+    pub(crate) is_encrypted: bool,
 }
 
 /// Why a segment's header was not accepted.
@@ -93,7 +105,7 @@ pub(crate) enum HeaderFault {
 impl SegmentHeader {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(SEGMENT_HEADER as usize);
-        bytes.extend_from_slice(&MAGIC);
+        bytes.extend_from_slice(if self.is_encrypted { &ENCRYPTED_MAGIC } else { &MAGIC });
         bytes.extend_from_slice(&FORMAT.to_le_bytes());
         bytes.extend_from_slice(&[0; 4]);
         bytes.extend_from_slice(&self.number.to_le_bytes());
@@ -106,7 +118,8 @@ impl SegmentHeader {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<SegmentHeader, HeaderFault> {
-        if bytes.get(..8) != Some(&MAGIC) {
+        let is_encrypted = bytes.starts_with(&ENCRYPTED_MAGIC);
+        if !is_encrypted && !bytes.starts_with(&MAGIC) {
             return Err(HeaderFault::NotASegment);
         }
         let checked = bytes.get(..SEGMENT_HEADER as usize - 4).ok_or(HeaderFault::Damaged)?;
@@ -120,7 +133,7 @@ impl SegmentHeader {
             _ => return Err(HeaderFault::Damaged),
         }
         match (u64_at(bytes, 16), u64_at(bytes, 24), u64_at(bytes, 32)) {
-            (Some(number), Some(salt), Some(durable)) => Ok(SegmentHeader { number, salt, durable }),
+            (Some(number), Some(salt), Some(durable)) => Ok(SegmentHeader { number, salt, durable, is_encrypted }),
             _ => Err(HeaderFault::Damaged),
         }
     }
@@ -145,7 +158,7 @@ impl RecordHeader {
             return None;
         }
         let len = u32_at(header, 8)?;
-        if len as usize > BODY_BYTES_MAX {
+        if len as usize > BODY_BYTES_MAX + SEAL_OVERHEAD {
             return None;
         }
         Some(RecordHeader {
@@ -161,6 +174,11 @@ impl RecordHeader {
     pub(crate) fn body<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let padded = bytes.get(RECORD_HEADER as usize..footprint(self.len as usize) as usize)?;
         (crc32fast::hash(padded) == self.body_crc).then(|| padded.get(..self.len as usize)).flatten()
+    }
+
+    /// Decrypts the stored body of the record at `offset` into `plain`; `None` if it is not authentic.
+    pub(crate) fn decrypt(&self, cipher: &Cipher, offset: u64, stored: &[u8], plain: &mut Vec<u8>) -> Option<()> {
+        cipher.open(context(self.kind?, self.index, offset, self.synced).as_flattened(), stored, plain)
     }
 }
 
@@ -180,23 +198,52 @@ pub(crate) struct Stamp {
 
 /// Appends an encoded record to `out`. The record is valid only at the offset in `stamp`.
 pub(crate) fn encode(out: &mut Vec<u8>, stamp: Stamp, kind: RecordKind, index: u64, body: &[u8]) {
-    let mut padding = [0; ALIGNMENT as usize].as_slice();
-    padding = padding.get(..body.len().next_multiple_of(ALIGNMENT as usize) - body.len()).unwrap_or_default();
-    let mut body_crc = Hasher::new();
-    body_crc.update(body);
-    body_crc.update(padding);
-    let mut header = Vec::with_capacity(RECORD_HEADER as usize);
-    header.extend_from_slice(&[0; 4]);
-    header.extend_from_slice(&body_crc.finalize().to_le_bytes());
-    header.extend_from_slice(&(body.len() as u32).to_le_bytes());
-    header.extend_from_slice(&[kind.code(), 0, 0, 0]);
-    header.extend_from_slice(&index.to_le_bytes());
-    header.extend_from_slice(&stamp.synced.to_le_bytes());
-    let crc = header_crc(&header, stamp.salt, stamp.offset).unwrap_or_default();
-    out.extend_from_slice(&crc.to_le_bytes());
-    out.extend_from_slice(header.get(4..).unwrap_or_default());
+    let start = begin_record(out);
     out.extend_from_slice(body);
-    out.extend_from_slice(padding);
+    end_record(out, start, stamp, kind, index);
+}
+
+/// Like [`encode`], for an encrypted segment.
+pub(crate) fn encode_encrypted(
+    out: &mut Vec<u8>,
+    (cipher, nonces): (&Cipher, &mut Nonces),
+    stamp: Stamp,
+    kind: RecordKind,
+    index: u64,
+    body: &[u8],
+) -> Result<(), Error> {
+    let start = begin_record(out);
+    let context = context(kind, index, stamp.offset, stamp.synced);
+    cipher.seal(nonces, context.as_flattened(), &[body], out).inspect_err(|_| out.truncate(start))?;
+    end_record(out, start, stamp, kind, index);
+    Ok(())
+}
+
+/// What the tag authenticates besides the body.
+fn context(kind: RecordKind, index: u64, offset: u64, synced: u64) -> [[u8; 8]; 4] {
+    [u64::from(kind.code()).to_le_bytes(), index.to_le_bytes(), offset.to_le_bytes(), synced.to_le_bytes()]
+}
+
+/// Leaves room for a header, and returns where it starts.
+fn begin_record(out: &mut Vec<u8>) -> usize {
+    let start = out.len();
+    out.extend_from_slice(&[0; RECORD_HEADER as usize]);
+    start
+}
+
+/// Pads the body at the end of `out`, and fills in the header at `start`.
+fn end_record(out: &mut Vec<u8>, start: usize, stamp: Stamp, kind: RecordKind, index: u64) {
+    let len = out.len() - start - RECORD_HEADER as usize;
+    out.resize(start + footprint(len) as usize, 0);
+    let record = out.get_mut(start..).unwrap_or_default();
+    let Some((header, padded)) = record.split_first_chunk_mut::<{ RECORD_HEADER as usize }>() else { return };
+    header[4..8].copy_from_slice(&crc32fast::hash(padded).to_le_bytes());
+    header[8..12].copy_from_slice(&(len as u32).to_le_bytes());
+    header[12] = kind.code();
+    header[16..24].copy_from_slice(&index.to_le_bytes());
+    header[24..].copy_from_slice(&stamp.synced.to_le_bytes());
+    let crc = header_crc(header, stamp.salt, stamp.offset).unwrap_or_default();
+    header[..4].copy_from_slice(&crc.to_le_bytes());
 }
 
 /// Whether an intact later record proves that the bytes at offset `damaged` had been synced.

@@ -1,6 +1,6 @@
 //! Opens a log: reads every segment in order, truncates a torn tail, and reports any other invalid data as damage.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,8 +9,9 @@ use bytes::Bytes;
 use super::INDEX_MAX;
 use super::contents::{EntryLocation, LogContents};
 use super::format::{self, HeaderFault, RecordHeader, RecordKind, SEGMENT_HEADER, SegmentHeader, footprint};
-use super::segment::{self, Segment, UNFINISHED};
+use super::segment::{self, Segment, SegmentCodec, UNFINISHED};
 use crate::Error;
+use crate::encryption::{DataKey, KeyProblem};
 use crate::fs::Fs;
 
 /// The log as found on disk, with everything in it durable.
@@ -33,8 +34,9 @@ pub(crate) struct ReplayedSegment {
     pub(crate) highest: Option<u64>,
 }
 
-pub(crate) fn replay(fs: &dyn Fs, dir: &Path) -> Result<Replayed, Error> {
-    let numbers = tidy(fs, dir)?;
+pub(crate) fn replay(fs: &dyn Fs, dir: &Path, key: Option<&DataKey>) -> Result<Replayed, Error> {
+    let names = fs.list(dir).map_err(|error| Error::io(dir, "list", error))?;
+    let numbers = Vec::from_iter(names.iter().filter_map(|name| segment::number(name)).collect::<BTreeSet<_>>());
     let mut contents = LogContents::default();
     let mut segments = Vec::with_capacity(numbers.len());
     let (mut end, mut torn_bytes) = (0, 0);
@@ -65,7 +67,13 @@ pub(crate) fn replay(fs: &dyn Fs, dir: &Path) -> Result<Replayed, Error> {
         if header.number != *number {
             return Err(Error::corrupt(&path, 16, format!("the header says that this is segment {}", header.number)));
         }
-        let segment = Arc::new(Segment { number: *number, path, salt: header.salt, file });
+        match (header.is_encrypted, key) {
+            (true, None) => return Err(Error::key(&path, KeyProblem::NoDataKey)),
+            (false, Some(_)) => return Err(Error::corrupt(&path, 0, "not an encrypted log segment")),
+            _ => {}
+        }
+        let codec = SegmentCodec::new(*number, header.salt, key)?;
+        let segment = Arc::new(Segment { number: *number, path, codec, file });
         let mut reading =
             SegmentReplay { segment: &segment, header, contents: &mut contents, oldest: at == 0, highest: None };
         end = reading.read(&bytes, newest)?;
@@ -80,25 +88,14 @@ pub(crate) fn replay(fs: &dyn Fs, dir: &Path) -> Result<Replayed, Error> {
         let what = format!("entries {first} to {last} should be in an earlier segment, which is missing");
         return Err(Error::corrupt(&oldest.segment.path, SEGMENT_HEADER, what));
     }
+    // Only now, so that opening with the wrong key changes nothing.
+    for path in names.iter().filter(|name| name.ends_with(UNFINISHED)).map(|name| dir.join(name)) {
+        fs.remove(&path).map_err(|error| Error::io(&path, "remove", error))?;
+    }
     if !segments.is_empty() {
         fs.sync_dir(dir).map_err(|error| Error::io(dir, "sync", error))?;
     }
     Ok(Replayed { contents, segments, end, torn_bytes })
-}
-
-/// Removes unfinished segments, and lists the others in order.
-fn tidy(fs: &dyn Fs, dir: &Path) -> Result<Vec<u64>, Error> {
-    let names = fs.list(dir).map_err(|error| Error::io(dir, "list", error))?;
-    let mut numbers = BTreeMap::new();
-    for name in names {
-        if name.ends_with(UNFINISHED) {
-            let path = dir.join(&name);
-            fs.remove(&path).map_err(|error| Error::io(&path, "remove", error))?;
-        } else if let Some(number) = segment::number(&name) {
-            numbers.insert(number, ());
-        }
-    }
-    Ok(numbers.into_keys().collect())
 }
 
 struct SegmentReplay<'a> {
@@ -113,6 +110,7 @@ impl SegmentReplay<'_> {
     /// Applies the records of the segment, and returns where they end.
     fn read(&mut self, bytes: &[u8], newest: bool) -> Result<u64, Error> {
         let mut offset = SEGMENT_HEADER;
+        let mut plain = Vec::new();
         while offset < bytes.len() as u64 {
             let record = bytes.get(offset as usize..).unwrap_or_default();
             let heading = RecordHeader::decode(record, self.header.salt, offset);
@@ -122,6 +120,15 @@ impl SegmentReplay<'_> {
                     return Ok(offset);
                 }
                 return Err(self.corrupt(offset, "the record does not match its checksum"));
+            };
+            let body = match &self.segment.codec.cipher {
+                // `apply` rejects an unknown kind.
+                Some(cipher) if heading.kind.is_some() => {
+                    let what = "the record fails authentication: it was altered, or belongs to another data directory";
+                    heading.decrypt(cipher, offset, body, &mut plain).ok_or_else(|| self.corrupt(offset, what))?;
+                    plain.as_slice()
+                }
+                _ => body,
             };
             self.apply(offset, &heading, body)?;
             offset += footprint(heading.len as usize);
@@ -146,7 +153,8 @@ impl SegmentReplay<'_> {
                     let next = self.contents.next().unwrap_or_default();
                     return Err(self.corrupt(offset, format!("found entry {index}, expected entry {next}")));
                 }
-                let place = EntryLocation::Stored { segment: self.segment.number as u32, len: heading.len, offset };
+                let place =
+                    EntryLocation::Stored { segment: self.segment.number as u32, len: body.len() as u32, offset };
                 self.contents.push(index, place, None);
                 self.highest = self.highest.max(Some(index));
             }

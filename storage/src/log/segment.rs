@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::contents::Markers;
 use super::format::{self, RECORD_HEADER, RecordHeader, RecordKind, SEGMENT_HEADER, SegmentHeader, Stamp, footprint};
 use crate::Error;
+use crate::encryption::{Cipher, DataKey, Nonces, Purpose, SEAL_OVERHEAD};
 use crate::fs::{File, Fs};
 
 const SUFFIX: &str = ".log";
@@ -20,8 +21,50 @@ pub(crate) const UNFINISHED: &str = ".new";
 pub(crate) struct Segment {
     pub(crate) number: u64,
     pub(crate) path: PathBuf,
-    pub(crate) salt: u64,
+    pub(crate) codec: SegmentCodec,
     pub(crate) file: Box<dyn File>,
+}
+
+/// What encodes and verifies the records of one segment.
+#[derive(Debug)]
+pub(crate) struct SegmentCodec {
+    salt: u64,
+    /// `None` in a plain segment.
+    pub(crate) cipher: Option<Cipher>,
+}
+
+impl SegmentCodec {
+    pub(crate) fn new(number: u64, salt: u64, key: Option<&DataKey>) -> Result<SegmentCodec, Error> {
+        let of_segment = [number.to_le_bytes(), salt.to_le_bytes()];
+        let cipher = key.map(|key| key.cipher(Purpose::LogSegment, of_segment.as_flattened())).transpose()?;
+        Ok(SegmentCodec { salt, cipher })
+    }
+
+    pub(crate) fn stamp(&self, offset: u64, synced: u64) -> Stamp {
+        Stamp { salt: self.salt, offset, synced }
+    }
+
+    /// Appends a record to `out`.
+    pub(crate) fn encode(
+        &self,
+        out: &mut Vec<u8>,
+        nonces: &mut Nonces,
+        stamp: Stamp,
+        kind: RecordKind,
+        index: u64,
+        body: &[u8],
+    ) -> Result<(), Error> {
+        match &self.cipher {
+            Some(cipher) => format::encode_encrypted(out, (cipher, nonces), stamp, kind, index, body)?,
+            None => format::encode(out, stamp, kind, index, body),
+        }
+        Ok(())
+    }
+
+    /// Bytes that a record with a body of this length takes in the segment.
+    fn footprint(&self, body: u32) -> u64 {
+        footprint(body as usize + if self.cipher.is_some() { SEAL_OVERHEAD } else { 0 })
+    }
 }
 
 pub(crate) fn path(dir: &Path, number: u64) -> PathBuf {
@@ -45,29 +88,31 @@ impl Segment {
         held: Option<(u64, u64)>,
         markers: &Markers,
         reserve: Option<u64>,
+        key: Option<&DataKey>,
     ) -> Result<(Segment, u64), Error> {
         // The salt is not a secret. It only keeps bytes from other files from passing for records of this one.
         let salt = RandomState::new().build_hasher().finish();
-        let mut records = Vec::new();
+        let codec = SegmentCodec::new(number, salt, key)?;
+        let (mut records, mut nonces) = (Vec::new(), Nonces::default());
         let mut put = |kind, index, body: &[u8]| {
-            let offset = SEGMENT_HEADER + records.len() as u64;
-            format::encode(&mut records, Stamp { salt, offset, synced: 0 }, kind, index, body);
+            let stamp = codec.stamp(SEGMENT_HEADER + records.len() as u64, 0);
+            codec.encode(&mut records, &mut nonces, stamp, kind, index, body)
         };
         match held {
-            Some((first, last)) => put(RecordKind::Held, first, &last.to_le_bytes()),
-            None => put(RecordKind::Held, 0, &[]),
+            Some((first, last)) => put(RecordKind::Held, first, &last.to_le_bytes())?,
+            None => put(RecordKind::Held, 0, &[])?,
         }
         if let Some((index, marker)) = &markers.purged {
-            put(RecordKind::Purge, *index, marker);
+            put(RecordKind::Purge, *index, marker)?;
         }
         if let Some(vote) = &markers.vote {
-            put(RecordKind::Vote, 0, vote);
+            put(RecordKind::Vote, 0, vote)?;
         }
         if let Some(committed) = &markers.committed {
-            put(RecordKind::Committed, 0, committed);
+            put(RecordKind::Committed, 0, committed)?;
         }
         let durable = SEGMENT_HEADER + records.len() as u64;
-        let mut bytes = SegmentHeader { number, salt, durable }.encode();
+        let mut bytes = SegmentHeader { number, salt, durable, is_encrypted: key.is_some() }.encode();
         bytes.append(&mut records);
 
         let path = path(dir, number);
@@ -86,7 +131,7 @@ impl Segment {
         // Never report this as `Full`: after the rename, nothing may be written to the previous segment.
         let sync = |error| Error::Io { file: dir.to_owned(), action: "sync", source: Arc::new(error) };
         fs.sync_dir(dir).map_err(sync)?;
-        Ok((Segment { number, path, salt, file }, durable))
+        Ok((Segment { number, path, codec, file }, durable))
     }
 
     pub(crate) fn write(&self, bytes: &[u8], offset: u64) -> Result<(), Error> {
@@ -113,19 +158,27 @@ impl Segment {
         let (Some((_, start, _)), Some((_, last, len))) = (run.first(), run.last()) else {
             return Ok(Vec::new());
         };
-        let end = last + footprint(*len as usize);
+        let end = last + self.codec.footprint(*len);
         let mut bytes = vec![0; (end - start) as usize];
         let read = self.file.read_at(&mut bytes, *start).map_err(|error| Error::io(&self.path, "read", error))?;
         bytes.truncate(read);
         let mut entries = Vec::with_capacity(run.len());
         for (index, offset, _) in run {
             let record = bytes.get((offset - start) as usize..).unwrap_or_default();
-            let heading = RecordHeader::decode(record, self.salt, *offset)
+            let heading = RecordHeader::decode(record, self.codec.salt, *offset)
                 .filter(|heading| heading.kind == Some(RecordKind::Entry) && heading.index == *index);
-            let Some(body) = heading.and_then(|heading| heading.body(record)) else {
+            let Some((heading, stored)) = heading.and_then(|heading| Some((heading, heading.body(record)?))) else {
                 return Err(Error::corrupt(&self.path, *offset, format!("entry {index} does not match its checksum")));
             };
-            entries.push((*index, Bytes::copy_from_slice(body)));
+            let Some(cipher) = &self.codec.cipher else {
+                entries.push((*index, Bytes::copy_from_slice(stored)));
+                continue;
+            };
+            let mut body = Vec::new();
+            if heading.decrypt(cipher, *offset, stored, &mut body).is_none() {
+                return Err(Error::corrupt(&self.path, *offset, format!("entry {index} fails authentication")));
+            }
+            entries.push((*index, body.into()));
         }
         Ok(entries)
     }

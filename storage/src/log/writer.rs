@@ -7,11 +7,12 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::contents::{EntryLocation, Markers};
-use super::format::{self, RecordKind, Stamp};
+use super::format::RecordKind;
 use super::replay::{Replayed, ReplayedSegment};
 use super::segment::Segment;
 use super::{Completion, Job, LogSettings, LogState, SharedLog, Shortage};
 use crate::Error;
+use crate::encryption::{DataKey, Nonces};
 use crate::fs::Fs;
 
 /// Approximate maximum size of one batch. Larger batches gain nothing and make the first job wait for the last.
@@ -38,6 +39,8 @@ pub(super) struct IoThread {
     /// The offset up to which space is preallocated in the current segment.
     reserved: u64,
     shortage: Shortage,
+    key: Option<DataKey>,
+    nonces: Nonces,
     segment: Arc<Segment>,
     /// The offset at which the segment's head ends; 0 for a reopened segment.
     begun_at: u64,
@@ -75,7 +78,7 @@ impl IoThread {
         let (current, end, fresh) = match segments.pop() {
             Some(found) => (found, end, false),
             None => {
-                let (segment, end) = Segment::begin(fs.as_ref(), dir, 1, held, &markers, None)?;
+                let (segment, end) = Segment::begin(fs.as_ref(), dir, 1, held, &markers, None, settings.key.as_ref())?;
                 (ReplayedSegment { segment: Arc::new(segment), bytes: end, highest: None }, end, true)
             }
         };
@@ -98,6 +101,8 @@ impl IoThread {
             reserve_bytes: settings.reserve_bytes,
             reserved: 0,
             shortage,
+            key: settings.key.clone(),
+            nonces: Nonces::default(),
             segment: current.segment,
             begun_at: if fresh { end } else { 0 },
             end,
@@ -279,8 +284,8 @@ impl IoThread {
             self.rotate()?;
             offset = self.end;
         }
-        let stamp = Stamp { salt: self.segment.salt, offset, synced: self.synced };
-        format::encode(&mut self.buffer, stamp, kind, index, body);
+        let codec = &self.segment.codec;
+        codec.encode(&mut self.buffer, &mut self.nonces, codec.stamp(offset, self.synced), kind, index, body)?;
         Ok(offset)
     }
 
@@ -369,7 +374,8 @@ impl IoThread {
     fn rotate(&mut self) -> Result<(), Error> {
         let number = self.segment.number + 1;
         let reserve = (self.reserve_bytes > 0).then(|| self.reserve_bytes + self.reserve_step());
-        let begun = Segment::begin(self.fs.as_ref(), &self.dir, number, self.held, &self.markers, reserve);
+        let key = self.key.as_ref();
+        let begun = Segment::begin(self.fs.as_ref(), &self.dir, number, self.held, &self.markers, reserve, key);
         let (segment, end) = match begun {
             Ok(begun) => begun,
             // Meanwhile the current segment grows beyond its size limit, by no more than the reserve.
@@ -419,10 +425,10 @@ impl IoThread {
     /// disk.
     fn mark(&mut self) {
         self.marked = true;
-        let stamp = Stamp { salt: self.segment.salt, offset: self.end, synced: self.synced };
+        let stamp = self.segment.codec.stamp(self.end, self.synced);
         let mut record = Vec::new();
-        format::encode(&mut record, stamp, RecordKind::Mark, 0, &[]);
-        match self.segment.write(&record, self.end) {
+        let encoded = self.segment.codec.encode(&mut record, &mut self.nonces, stamp, RecordKind::Mark, 0, &[]);
+        match encoded.and_then(|()| self.segment.write(&record, self.end)) {
             Ok(()) => {
                 self.end += record.len() as u64;
                 self.shared.lock().bytes += record.len() as u64;

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use crc32fast::Hasher;
 
 use super::writer::block_crc;
-use super::{BLOCK_BYTES, BLOCK_HEADER, FORMAT, MAGIC, RECORD_BYTES_MAX, TRAILER};
+use super::{BLOCK_BYTES, BLOCK_HEADER, FORMAT, MAGIC, RECORD_BYTES_MAX, TRAILER, contents};
+use crate::encryption::{DataKey, Envelope, FileKind, KeyProblem};
 use crate::fs::{File, Fs, Real};
 use crate::{Error, KeyValue};
 
@@ -34,16 +35,21 @@ pub struct Reader {
 impl Reader {
     /// Opens a snapshot file at any path, read-only, and verifies its header.
     pub fn open(path: &Path) -> Result<Reader, Error> {
-        Reader::of(path, Real::open_to_read(path))
+        Reader::open_with(path, None)
+    }
+
+    /// Like `open`. With a key, the file must be a snapshot of that key's directory.
+    pub fn open_with(path: &Path, key: Option<&DataKey>) -> Result<Reader, Error> {
+        Reader::from_file(path, contents(path, Real::open_to_read(path), key)?)
     }
 
     /// Like `open`, on the given file system.
     pub fn open_on(fs: &dyn Fs, path: &Path) -> Result<Reader, Error> {
-        Reader::of(path, fs.open(path))
+        Reader::from_file(path, contents(path, fs.open(path), None)?)
     }
 
-    fn of(path: &Path, file: std::io::Result<Box<dyn File>>) -> Result<Reader, Error> {
-        let file = file.map_err(|error| Error::io(path, "open", error))?;
+    /// Reads format 1 from an open file. `path` is only used in errors.
+    pub fn from_file(path: &Path, file: Box<dyn File>) -> Result<Reader, Error> {
         let mut reader = Reader {
             path: path.to_owned(),
             file,
@@ -67,7 +73,7 @@ impl Reader {
         self.index
     }
 
-    /// The file's size.
+    /// The size in format 1.
     pub fn file_bytes(&self) -> Result<u64, Error> {
         self.file.len().map_err(|error| Error::io(&self.path, "read", error))
     }
@@ -88,7 +94,7 @@ impl Reader {
     fn header(&mut self) -> Result<(), Error> {
         let fixed = self.bytes(0, 0, HEADER)?;
         if fixed.get(..8) != Some(&MAGIC) {
-            return Err(self.corrupt(0, "not a snapshot"));
+            return Err(self.other_format(&fixed));
         }
         let (format, length) = (number(&fixed, 8), number(&fixed, 12) as usize);
         if length > RECORD_BYTES_MAX {
@@ -110,6 +116,20 @@ impl Reader {
         self.whole.update(&crc);
         self.offset = (HEADER + length + 4) as u64;
         Ok(())
+    }
+
+    /// The error for a file that starts with these bytes instead of the magic.
+    fn other_format(&self, start: &[u8]) -> Error {
+        if start.starts_with(FileKind::Snapshot.magic()) {
+            return Error::key(&self.path, KeyProblem::NoDataKey);
+        }
+        if !start.starts_with(FileKind::Backup.magic()) {
+            return self.corrupt(0, "not a snapshot");
+        }
+        match Envelope::read(FileKind::Backup, &self.path, self.file.as_ref()) {
+            Ok(envelope) => Error::key(&self.path, KeyProblem::Missing { wanted: envelope.key_ids() }),
+            Err(error) => error,
+        }
     }
 
     fn next_record(&mut self) -> Result<Option<KeyValue>, Error> {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use crc32fast::Hasher;
 
-use super::{BLOCK_BYTES, BLOCK_HEADER, FORMAT, MAGIC, RECORD_BYTES_MAX, Reader, Stored, TemporaryFile};
+use super::{BLOCK_BYTES, BLOCK_HEADER, FORMAT, MAGIC, RECORD_BYTES_MAX, Stored, TemporaryFile};
 use crate::Error;
 
 /// Writes records into a new snapshot. The snapshot exists once [`Writer::finish`] has returned. If the writer is
@@ -114,14 +114,12 @@ impl Incoming {
 
     /// Starts over, with nothing received.
     pub fn restart(&mut self) -> Result<(), Error> {
-        self.aside.file.truncate(0).map_err(|error| Error::io(&self.aside.path, "cut", error))?;
-        self.aside.end = 0;
-        Ok(())
+        self.aside.restart()
     }
 
     /// Verifies every byte, and makes the snapshot durable under the name that its own header gives it.
-    pub fn finish(self) -> Result<Stored, Error> {
-        let reader = Reader::open_on(self.aside.fs.as_ref(), &self.aside.path)?;
+    pub fn finish(mut self) -> Result<Stored, Error> {
+        let reader = self.aside.read()?;
         let index = reader.index();
         reader.verify()?;
         self.aside.finish(index)

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use storage::{Checkpoint, Log, LogRecord, LogSettings};
+use storage::{Checkpoint, DataDir, Log, LogRecord, LogSettings};
 
 /// Segments are small, so that they are often created and deleted.
-pub fn settings() -> LogSettings {
-    LogSettings { segment_bytes: 64 << 10, cache_bytes: 32 << 10, ..LogSettings::default() }
+pub fn settings(data: &DataDir) -> LogSettings {
+    LogSettings { segment_bytes: 64 << 10, cache_bytes: 32 << 10, key: data.key().cloned(), ..LogSettings::default() }
 }
 
 /// The log operation of one step of the history.

@@ -15,9 +15,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use storage::{Checkpoint, DataDir, Error, Log, LogRecord};
 
+use super::form::Form;
 use super::history::{self, History, Step};
 
 const DIR: &str = "QUORATE_TORTURE_DIR";
+const FORM: &str = "QUORATE_TORTURE_FORM";
 const STEPS: &str = "QUORATE_TORTURE_STEPS";
 const COMMITS: &str = "QUORATE_TORTURE_COMMITS";
 /// Maximum calls in flight. At up to eight steps per call, that is fewer steps than [`History::matching`] searches.
@@ -31,15 +33,16 @@ pub fn run_if_asked() {
     };
     let number = |name| std::env::var(name).expect(name).parse::<u64>().expect(name);
     let (steps, commits) = (number(STEPS), number(COMMITS));
-    let dir = DataDir::open(dir).expect("data directory");
-    let checkpoint = dir.checkpoint();
-    let committing = std::thread::spawn(move || write_checkpoint(&checkpoint, commits));
-    write_log(&dir.log(), steps);
+    let form = if std::env::var(FORM).expect(FORM) == "Encrypted" { Form::Encrypted } else { Form::Plain };
+    let dir = form.data_dir(dir).expect("data directory");
+    let shared = dir.clone();
+    let committing = std::thread::spawn(move || write_checkpoint(&shared, commits));
+    write_log(&dir, steps);
     committing.join().expect("the checkpoint's writer");
 }
 
-fn write_log(dir: &Path, steps: u64) {
-    let log = Log::open(dir, history::settings()).expect("log");
+fn write_log(dir: &DataDir, steps: u64) {
+    let log = Log::open(&dir.log(), history::settings(dir)).expect("log");
     let mut history = History::after(steps);
     let (enter, leave) = sync_channel(IN_FLIGHT);
     let leave = Arc::new(Mutex::new(leave));
@@ -71,8 +74,8 @@ fn write_log(dir: &Path, steps: u64) {
     }
 }
 
-fn write_checkpoint(dir: &Path, commits: u64) {
-    let mut checkpoint = Checkpoint::open(dir).expect("checkpoint");
+fn write_checkpoint(dir: &DataDir, commits: u64) {
+    let mut checkpoint = Checkpoint::open_with(&dir.checkpoint(), dir.key()).expect("checkpoint");
     let marker = |commits: u64| Bytes::from(commits.to_le_bytes().to_vec());
     if checkpoint.load(|_| ()).expect("checkpoint").is_none() {
         checkpoint.replace(history::records_after(commits), marker(commits)).expect("replace");
@@ -105,10 +108,11 @@ struct Heard {
 
 impl Writer {
     /// Starts the test's binary again, to run only the test of this name, which must call [`run_if_asked`].
-    pub fn start(test: &str, dir: &Path, steps: u64, commits: u64) -> Writer {
+    pub fn start(test: &str, form: Form, dir: &Path, steps: u64, commits: u64) -> Writer {
         let mut child = Command::new(std::env::current_exe().expect("own path"))
             .args(["--exact", test, "--nocapture", "--test-threads=1"])
             .env(DIR, dir)
+            .env(FORM, format!("{form:?}"))
             .env(STEPS, steps.to_string())
             .env(COMMITS, commits.to_string())
             .stdin(Stdio::null())

@@ -119,7 +119,10 @@ fn pages_explain_the_failure(browser: &Browser, revision: &str) {
     );
     assert!(!page.contains("analysts") && !page.contains("Open to anyone") && !page.contains("p99 –"), "{page}");
     assert!(!page.contains("Recent changes"), "the changes are listed once: {page}");
-    shows(browser, "/routes?name=catalog", &["Open to anyone"]);
+    let marked = format!("<title>Revision {revision} by");
+    assert!(page.contains(&marked), "the graphs mark the change of the route's upstream: {page}");
+    let other = shows(browser, "/routes?name=catalog", &["Open to anyone"]);
+    assert!(!other.contains(&marked), "the change does not concern this route: {other}");
     assert_eq!(shows(browser, "/routes", &["Failing"]).matches("Open to anyone").count(), 1);
 }
 

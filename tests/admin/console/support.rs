@@ -41,7 +41,8 @@ impl Company {
     fn start() -> Self {
         let (upstream, folder) = (Upstream::echo(), tempfile::tempdir().unwrap());
         let arguments = ["--nodes", "1", "--no-echo"].map(str::to_owned).into();
-        let dev = Dev::start_with(DevOptions { config: Some("routes: {}".to_owned()), arguments, data_dir: None });
+        let dev =
+            Dev::start_with(DevOptions { config: Some("routes: {}".to_owned()), arguments, ..DevOptions::default() });
         let team = |name: &str| format!("  {name}: {{ hosts: [{name}.test], targets: [127.0.0.0/8] }}\n");
         dev.ctl().apply(&format!("teams:\n{}{}", team("shop"), team("zebra")));
         dev.ctl().json(["cluster", "settings", "set", "--name", "production"]);

@@ -433,22 +433,25 @@ fn requests_that_fail_before_routing_are_missed_on_their_route() {
 }
 
 #[test]
-fn only_a_terminal_shows_the_progress_of_a_watch() {
+fn a_watch_shows_its_progress_to_people_only() {
     let (cluster, echo) = (Cluster::start(1), Upstream::echo());
     let (ctl, file) = (cluster.ctl(), |path: &str| routes(&echo.url(), &["orders"]).replace("/orders", path));
     let piped = typed(&ctl, "apply --watch 100ms", &file("/a"));
-    assert!(piped.code == 0 && !piped.to_string().contains("Watching"), "{piped}");
+    assert!(piped.stderr.contains("Watching the traffic for 100ms."), "{piped}");
+    assert!(piped.code == 0 && !piped.stdout.contains("Watching") && !piped.stderr.contains('\x1b'), "{piped}");
+    let parsed = ctl.run_file("apply", &file("/b"), &["--watch", "100ms"]);
+    assert_eq!((&parsed.done()["watch"]["verdict"], &*parsed.stderr), (&"too_little_traffic".into(), ""));
     let Some(script) = programs::installed("script") else { return };
-    for (format, shows_progress) in [("table", true), ("json", false)] {
+    for (format, terminal) in [("table", "xterm"), ("json", "xterm"), ("yaml", "dumb")] {
         let path = cluster.node(1).config().with_file_name("watched.yaml");
         std::fs::write(&path, file(&format!("/{format}"))).unwrap();
         let [program, context, path] =
             [programs::quoratectl(), ctl.context(), &path].map(|it| it.display().to_string());
-        let line = format!("{program} --context {context} -o {format} apply -f {path} --watch 100ms");
+        let line = format!("TERM={terminal} {program} --context {context} -o {format} apply -f {path} --watch 100ms");
         let output = std::process::Command::new(&script).args(["-qc", &line, "/dev/null"]).output().unwrap();
         let shown = String::from_utf8(output.stdout).unwrap();
-        assert!(shown.contains("too little traffic"), "{shown}");
-        assert_eq!(shown.contains("Watching: 0 requests, 0 failed, 0s left"), shows_progress, "{shown}");
+        assert!(shown.contains("Watching the traffic for") && shown.contains("too little"), "{shown}");
+        assert_eq!(shown.contains("\x1b[KWatching: 0 requests, 0 failed, 0s left"), terminal != "dumb", "{shown}");
     }
 }
 

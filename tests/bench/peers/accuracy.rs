@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-const RULE: Rule = Rule { gateways: 3, rate: 100, burst: 10 };
+const RULE: Rule = Rule { gateways: 3, rate: 100, burst: 10, for_each_caller: None };
 /// Time for the gateways that share a limit to find each other.
 const SETTLE: Duration = Duration::from_secs(5);
 /// Requests per second, over all gateways.

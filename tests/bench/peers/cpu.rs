@@ -51,7 +51,8 @@ impl Used {
         Self::by_all(&tree(process))
     }
 
-    fn by_all(processes: &[u32]) -> Self {
+    /// Reads the threads of these processes.
+    pub fn by_all(processes: &[u32]) -> Self {
         let mut used = Self::default();
         for thread in processes.iter().flat_map(|process| threads(*process)) {
             let number = thread.file_name().and_then(|name| name.to_str()).and_then(|name| name.parse().ok());

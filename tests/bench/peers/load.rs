@@ -61,6 +61,31 @@ pub enum Shape {
     ManyHeaders,
     /// A response body of this many bytes.
     Download(usize),
+    /// Like `Small`, with a random caller in each request. The only key must be [`Callers::KEY`].
+    Crowd(Callers),
+}
+
+/// The callers of a crowd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Callers {
+    /// How many there are at a time.
+    pub present: u64,
+    /// After this many requests of all callers, one leaves and a new one comes.
+    pub requests_each: u64,
+    /// The connections that they share.
+    pub connections: usize,
+}
+
+impl Callers {
+    /// The text that each request replaces with its caller.
+    pub const KEY: &str = "0000000000000000";
+
+    /// The caller of the next request. The sequence continues across loads, so that a new caller stays new.
+    fn next(self) -> u64 {
+        static REQUESTS: AtomicU64 = AtomicU64::new(0);
+        let number = REQUESTS.fetch_add(1, Ordering::Relaxed);
+        number / self.requests_each + crate::site::scramble(number) % self.present
+    }
 }
 
 /// The body of a POST.
@@ -79,6 +104,7 @@ impl Shape {
             Self::Download(..=65_536) => 32,
             Self::NewConnection => 16,
             Self::Download(_) => 8,
+            Self::Crowd(callers) => callers.connections,
         }
     }
 }
@@ -155,6 +181,7 @@ pub struct Count {
 struct Shared {
     counts: Arc<Counts>,
     pace: Pace,
+    shape: Shape,
     /// One lane per gateway.
     lanes: Vec<Lane>,
     latencies: RefCell<Vec<u64>>,
@@ -240,6 +267,7 @@ fn run(
     let shared = Rc::new(Shared {
         counts,
         pace,
+        shape: target.shape,
         lanes: target.addresses.iter().map(|_| Lane::default()).collect(),
         latencies: RefCell::default(),
         next: Cell::new(0),

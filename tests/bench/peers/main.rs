@@ -10,8 +10,8 @@
 //!
 //! Modules: `options` (what to measure), `row` (the scenarios), `site` (the shared upstream, keys and certificate),
 //! `peer` (the gateways, one file each), `load` and `upstream` (the two ends of a request), `cpu` (CPU accounting),
-//! `measure` (the rounds) and `report` (the tables). Two experiments are separate: `accuracy` (how accurately several
-//! gateways enforce one limit) and `saturation` (what happens to an overloaded backend).
+//! `measure` (the rounds) and `report` (the tables). Some experiments are separate: `accuracy` (how accurately several
+//! gateways enforce one limit), `saturation` (what happens to an overloaded backend) and `crowd` (many callers).
 //!
 //! `cargo test` also runs this program. It then measures nothing, and only has each installed peer validate its
 //! generated configuration.
@@ -27,6 +27,7 @@
 
 mod accuracy;
 mod cpu;
+mod crowd;
 mod load;
 mod measure;
 mod options;
@@ -66,7 +67,10 @@ fn main() {
     if options.saturation {
         saturation::run(&options);
     }
-    println!("\nEvery round is in {}.", options.out.display());
+    crowd::run(&options);
+    if !all.is_empty() {
+        println!("\nEvery round is in {}.", options.out.display());
+    }
     // A profile-guided build trains on this run, and would optimise the code of a void row for size.
     let is_void = |one: &measure::Measured| one.peer == "quorate" && one.failure.is_some();
     if let Some((row, _)) = all.iter().find(|(_, measured)| measured.iter().any(is_void)) {

@@ -1,6 +1,7 @@
 //! Command-line options.
 
 use crate::{
+    crowd::{EXPERIMENTS, Experiment},
     peer::{self, Peer},
     row::{ROWS, Row},
 };
@@ -18,6 +19,10 @@ pub struct Options {
     pub accuracy: bool,
     /// Whether to measure an overloaded backend. This also runs only if named.
     pub saturation: bool,
+    /// The experiments with many callers. These also run only if named.
+    pub crowds: Vec<Experiment>,
+    /// Their requests per second, where they have an open loop.
+    pub rate: u32,
     /// The peers to measure.
     pub peers: Vec<Box<dyn Peer>>,
     /// The number of measurements per peer.
@@ -42,6 +47,8 @@ impl Options {
             rows: ROWS.iter().collect(),
             accuracy: false,
             saturation: false,
+            crowds: Vec::new(),
+            rate: 2_000,
             peers: peer::all(),
             rounds: 5,
             window: Duration::from_millis(1200),
@@ -60,9 +67,13 @@ impl Options {
                 "--rows" => {
                     options.accuracy = value.split(',').any(|name| name == ACCURACY);
                     options.saturation = value.split(',').any(|name| name == SATURATION);
+                    options.crowds =
+                        EXPERIMENTS.into_iter().filter(|it| value.split(',').any(|name| name == it.0)).collect();
                     options.rows = value
                         .split(',')
-                        .filter(|name| ![ACCURACY, SATURATION].contains(name))
+                        .filter(|name| {
+                            ![ACCURACY, SATURATION].contains(name) && EXPERIMENTS.iter().all(|it| it.0 != *name)
+                        })
                         .map(|name| ROWS.iter().find(|row| row.name == name).ok_or_else(bad))
                         .collect::<Result<_, _>>()?;
                 }
@@ -76,6 +87,7 @@ impl Options {
                     options.peers = chosen;
                 }
                 "--rounds" => options.rounds = value.parse().ok().filter(|rounds| *rounds > 0).ok_or_else(bad)?,
+                "--rate" => options.rate = value.parse().ok().filter(|rate| *rate > 1).ok_or_else(bad)?,
                 "--seconds" => {
                     let seconds: f64 = value.parse().map_err(|_| bad())?;
                     options.window = Duration::try_from_secs_f64(seconds).map_err(|_| bad())?;
@@ -93,14 +105,17 @@ impl Options {
 }
 
 fn help() -> String {
-    let rows: Vec<String> = ROWS.iter().map(|row| format!("    {:<13} {}", row.name, row.title)).collect();
+    let crowds = EXPERIMENTS.iter().map(|(name, title, _)| format!("    {name:<13} {title} (only if named)"));
+    let rows: Vec<String> =
+        ROWS.iter().map(|row| format!("    {:<13} {}", row.name, row.title)).chain(crowds).collect();
     let peers: Vec<String> = peer::all().iter().map(|peer| format!("    {}", peer.name())).collect();
     format!(
         "cargo bench -p tests --bench peers -- [OPTIONS]\n\n\
          \x20 --rows A,B      only these rows\n\
          \x20 --peers A,B     only these peers\n\
          \x20 --rounds N      how often each peer is measured in a row (5)\n\
-         \x20 --seconds S     how long each time (1.2)\n\
+         \x20 --seconds S     how long each time, each step of a ceiling, or a soak (1.2)\n\
+         \x20 --rate N        requests a second of a soak, beside a first request, or at the first step of a ceiling (2000)\n\
          \x20 --cores G,L     where gateways run, and where load and upstream (0,1)\n\
          \x20 --out FILE      where every round is written to, as JSON; {ACCURACY} writes a .csv beside it\n\n\
          Rows:\n{}\n    {ACCURACY:<13} One limit over three gateways while its store fails (20 s a round; only if named)\n    \

@@ -10,6 +10,8 @@ mod quorate;
 mod redis;
 mod traefik;
 
+pub use quorate::crowd_cluster;
+
 use crate::{row::Stack, site::Site};
 use std::{
     fmt::Write,
@@ -72,12 +74,17 @@ pub struct Rule {
     pub rate: u64,
     /// The burst size.
     pub burst: u64,
+    /// For a crowd: the limit of each caller, in Quorate's words. A request that cannot be counted is then rejected.
+    pub for_each_caller: Option<&'static str>,
 }
 
 /// Running gateways that share a limit.
 pub trait Together {
     /// Their listen addresses.
     fn gateways(&self) -> Vec<SocketAddr>;
+
+    /// The ids of all processes.
+    fn processes(&self) -> Vec<u32>;
 
     /// The process that stores the limit's state, if any.
     fn rests_on(&mut self) -> Option<&mut Process>;
@@ -196,6 +203,11 @@ impl Group {
 impl Together for Group {
     fn gateways(&self) -> Vec<SocketAddr> {
         self.gateways.iter().map(|gateway| gateway.0).collect()
+    }
+
+    fn processes(&self) -> Vec<u32> {
+        let store = self.store.iter().map(|store| store.1.pid());
+        store.chain(self.gateways.iter().map(|gateway| gateway.1.pid())).collect()
     }
 
     fn rests_on(&mut self) -> Option<&mut Process> {

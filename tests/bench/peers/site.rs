@@ -85,13 +85,15 @@ pub fn write(folder: &Path, name: &str, text: &str) -> PathBuf {
     path
 }
 
-/// A key that looks random but is the same in every run (splitmix64).
+/// A key that looks random but is the same in every run.
 fn client_key(number: u64) -> String {
-    let word = |seed: u64| {
-        let mut word = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        word ^ (word >> 31)
-    };
-    format!("ak_{:016x}{:016x}", word(2 * number + 1), word(2 * number + 2))
+    format!("ak_{:016x}{:016x}", scramble(2 * number + 1), scramble(2 * number + 2))
+}
+
+/// A number that looks random (splitmix64).
+pub fn scramble(seed: u64) -> u64 {
+    let mut word = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    word ^ (word >> 31)
 }

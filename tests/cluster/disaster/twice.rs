@@ -9,13 +9,13 @@ use tests::{
     json::{Value, json, list, number, text},
 };
 
-fn restore(node: &Node, from: &Path, more: &[&str]) -> Ran {
+pub(super) fn restore(node: &Node, from: &Path, more: &[&str]) -> Ran {
     let config = node.config();
     quorate(&[&["snapshot", "restore", from.to_str().unwrap(), "--config", config.to_str().unwrap()], more].concat())
 }
 
 /// Restores in two steps, as an operator does. Returns the text of the first, and the JSON of the second.
-fn accept(node: &Node, from: &Path, more: &[&str]) -> (String, Value) {
+pub(super) fn accept(node: &Node, from: &Path, more: &[&str]) -> (String, Value) {
     let asked = restore(node, from, more);
     assert_eq!(asked.code, 1, "{asked}");
     let revision = asked.stderr.split_whitespace().last().unwrap();
@@ -25,7 +25,7 @@ fn accept(node: &Node, from: &Path, more: &[&str]) -> (String, Value) {
     (asked.stderr, done.done())
 }
 
-fn start(node: &mut Node) {
+pub(super) fn start(node: &mut Node) {
     node.run();
     node.wait_ready();
 }
@@ -34,7 +34,7 @@ fn statuses(node: &Node, key: &Value, requests: usize) -> Vec<u16> {
     (0..requests).map(|_| node.client().send(get("/plan").key(text(key, "key"))).status).collect()
 }
 
-fn save(ctl: &Ctl, file: &Path) {
+pub(super) fn save(ctl: &Ctl, file: &Path) {
     ctl.json(["snapshot", "save", file.to_str().unwrap()]);
 }
 

@@ -1,4 +1,4 @@
-//! The remedies for the leader's jobs, and for lost routes.
+//! The remedies for the leader's jobs, for lost routes and for capped suspensions.
 
 use super::{Cured, Row};
 use std::{
@@ -22,6 +22,19 @@ pub(super) fn route_lost(row: Row) -> Option<Cured> {
         number(&applied, "revision")
     });
     row.cure_by(&cluster.ctl(), "rollback", &[&revision.to_string()])
+}
+
+pub(super) fn suspensions_capped(row: Row) -> Option<Cured> {
+    let (cluster, upstream) = (Cluster::start(1), Upstream::with(|_| Reply { status: 404, ..Reply::default() }));
+    cluster.apply_example(&upstream.url());
+    let apply = |mode: &str| {
+        let rule = format!("after: 1/day, statuses: [404], per: key, for: 1h, suspended_max: 1, mode: {mode}");
+        cluster.ctl().apply(&format!("suspensions: {{ scrapers: {{ {rule} }} }}"))
+    };
+    apply("enforce");
+    let key = cluster.ctl().key("acme");
+    (0..2).for_each(|_| drop(cluster.node(1).client().send(get("/guarded/x").key(&key))));
+    row.cure(&cluster.ctl(), "set `mode: shadow`", || apply("shadow"))
 }
 
 fn create_the_backup_folder(row: Row, advice: &str) -> Option<Cured> {

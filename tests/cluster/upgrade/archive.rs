@@ -86,7 +86,10 @@ impl Archive {
         let command = ["snapshot", "restore", backup.to_str().unwrap(), "--config", config.to_str().unwrap()];
         let ran = quorate(&[&command[..], &["--accept-loss-after", &revision], options].concat());
         assert_eq!(ran.code, 0, "{ran}");
-        node.run();
+        // The archived nodes' ports may be another test's by now.
+        let faults = self.path("restored-faults.toml");
+        fs::write(&faults, "ignores_old_nodes = true\n").unwrap();
+        node.run_with(|command| _ = command.arg("--unsafe-test-faults").arg(&faults));
         node.wait_ready();
         (node, Ctl::new(printed_context(&ran)))
     }

@@ -94,7 +94,7 @@ fn commands(lines: &mut Lines, program: &Path, command: &str) {
         let mut words = line.split([' ', ',']).filter(|word| !word.is_empty());
         match (line.len() - line.trim_start().len(), section) {
             (0, _) => section = line,
-            (2, "Commands:") if !line.starts_with("  help ") => {
+            (2, heading) if heading.to_lowercase().ends_with("commands:") && !line.starts_with("  help ") => {
                 commands(lines, program, &format!("{command} {}", words.next().unwrap()));
             }
             (2 | 6, _) => {

@@ -154,7 +154,7 @@ fn is_rejected_for_its_key(node: &Node, peer: &str) -> bool {
 
 fn wait_for_log(node: &Node, message: &str) {
     eventually(message, || {
-        let log = node.process.as_ref().unwrap().tail();
+        let log = node.process.as_ref().unwrap().stderr();
         if log.contains(message) { Ok(()) } else { Err(log) }
     });
 }

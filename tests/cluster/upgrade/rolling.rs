@@ -2,6 +2,8 @@
 //!
 //!     cargo test -p tests --test cluster upgrade::rolling -- --ignored
 
+mod failed_requests;
+
 use std::{net::Ipv4Addr, path::Path, process::Command};
 use tests::{
     Client, Cluster, Upstream,

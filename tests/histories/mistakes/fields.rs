@@ -48,6 +48,7 @@ const OLD_NAME: &str = "it is the earlier name of another field";
 
 #[rustfmt::skip]
 pub const EDITS: &[FieldEdit] = &[
+    omitted("route.listeners", "the clients of all scenes call the port of the settings, and the node has no other"),
     breaks("route.hosts", "", "'hosts': ['api.exmaple.com']", GET),
     breaks("route.paths", "", "'paths': ['/vl/{*rest}']", GET),
     breaks("route.paths", CORS, "'paths': ['/vl/{*rest}']", BROWSER),
@@ -96,16 +97,19 @@ pub const EDITS: &[FieldEdit] = &[
     harmless("route.when_isolated", "", "'when_isolated': 'serve'"),
     harmless("route.isolated_max", "'when_isolated': 'serve'", "'isolated_max': '1h'"),
     harmless("route.on_revoke", "", "'on_revoke': 'finish'"),
+    omitted("route.log", "whether calls fail depends on the node's disk, and not on the edit"),
     breaks("route.body_bytes_max", "", "'body_bytes_max': 4", POST),
     breaks("route.response_timeout", "", "'response_timeout': '10ms'", SLOW),
     breaks("route.limits", "", "'limits': ['scarce']", GET),
     breaks("route.anonymous_limits", "'authenticate': ['basic', 'anonymous'], 'anonymous_limits': ['ample']", "'anonymous_limits': ['scarce']", GET),
     breaks("route.cost", "'limits': ['hourly']", "'cost': 50000", GET),
+    harmless("route.limit_headers", "'limits': ['ample']", "'limit_headers': ['x-ratelimit']"),
     harmless("route.limit_messages", "'limits': ['ample']", "'limit_messages': true"),
     breaks("route.translate", "", "'translate': 'form'", "POST /v1/x\nx-needs: content-type=application/json"),
     harmless("route.priority", "", "'priority': 'low'"),
     breaks("upstream.targets", "", "'targets': ['BROKEN']", GET),
     breaks("upstream.targets", "", "'targets': ['https://SERVER']", GET),
+    harmless("upstream.backup_targets", "", "'backup_targets': ['BROKEN']"),
     harmless("upstream.balance", "", "'balance': 'round-robin'"),
     harmless("upstream.protocol", "", "'protocol': 'http2'"),
     breaks("upstream.proxy_protocol", "", "'proxy_protocol': 'v1'", GET),

@@ -77,6 +77,7 @@ pub struct Judge<S> {
     records: Vec<Record>,
     /// The earliest end of a window that an edit of the window or unit began.
     edited_until_ms: Option<u64>,
+    was_shadow: bool,
     /// No window after this date is ended.
     pub last_ms: u64,
 }
@@ -97,6 +98,7 @@ impl<S: Seller> Judge<S> {
             rejections: 0,
             records,
             edited_until_ms: None,
+            was_shadow: false,
             last_ms,
         };
         judge.write(Write::PutLimit(offer));
@@ -201,10 +203,11 @@ impl<S: Seller> Judge<S> {
         format!("{failure}, after {} judged waits\n  {}", self.rejections, self.transcript.join("\n  "))
     }
 
-    fn write(&mut self, write: Write) {
+    pub fn write(&mut self, write: Write) {
         self.transcript.push(format!("{write:?}"));
         self.shop.write(write);
         self.has_late_use = false;
+        self.was_shadow |= self.shop.offer.is_shadow;
         // Level 20 can delete the orders of a shared account with one of its consumers.
         if self.opening == Opening::Wild && matches!(write, Write::DeleteConsumer) {
             self.shop.orders.clear();
@@ -361,6 +364,11 @@ impl<S: Seller> Judge<S> {
         if self.edited_until_ms.is_some_and(|end| end <= self.seller.now_ms()) {
             let book = self.shop.book();
             before.left = before.left.min(book.terms.amount + book.granted + before.balance + book.terms.overage);
+        }
+        // Level 20 can offer credit for the excess of a quota that was a shadow. The upgrade withholds that excess.
+        if self.was_shadow && !self.shop.offer.is_shadow && before.balance > 0 {
+            let least = before.left.saturating_sub(before.overage);
+            before.left = self.seller.settle(&|_| Ok(()))?.left.clamp(least, before.left);
         }
         // Level 20 shows room that a shadow quota has counted as used.
         let least = if self.shop.offer.is_shadow { before.left } else { 0 };

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::trio::{SECOND_US, Trio, bucket, first_entry, name};
 use machine::{
-    Command, FEATURE_LEVEL_MAX, Name, State,
+    Command, FEATURE_LEVEL_MAX, Name, State, Wall,
     adjustment::AdjustmentAction,
     bucket::Bucket,
     command::{Initialize, Restore},
@@ -32,8 +32,10 @@ pub struct TrioSeller {
     /// No call begins earlier, because the nodes may not know yet how the last ones have ended.
     pub calm_us: u64,
     enforced_entries: u64,
-    attributes: BTreeMap<Name, String>,
+    pub attributes: BTreeMap<Name, String>,
     backup: State,
+    /// When the backup's consumer was deleted.
+    deleted: BTreeMap<Name, Wall>,
 }
 
 /// An admitted call. Under a shadow quota, it may have no tokens.
@@ -47,7 +49,14 @@ impl TrioSeller {
     pub fn new(mut trio: Trio) -> Self {
         let bytes = br#"{"per":"consumer"}"#.as_slice().into();
         trio.apply(vec![Change::PutLimit { name: name("side"), bytes, rule: quota(SIDE_CALLS, Cycle::Day) }]);
-        Self { trio, calm_us: 0, enforced_entries: 0, attributes: BTreeMap::new(), backup: State::default() }
+        Self {
+            trio,
+            calm_us: 0,
+            enforced_entries: 0,
+            attributes: BTreeMap::new(),
+            backup: State::default(),
+            deleted: BTreeMap::new(),
+        }
     }
 
     pub fn wait(&mut self, us: u64) {
@@ -228,7 +237,10 @@ impl Seller for TrioSeller {
                 let given = [("plan", if is_pro { "pro" } else { "free" }), ("day", &day.to_string()), ("org", "acme")];
                 self.put_consumer(given.map(|(key, value)| (name(key), value.to_owned())).into());
             }
-            Write::DeleteConsumer => self.trio.apply(vec![Change::DeleteConsumer { name: name("acme") }]),
+            Write::DeleteConsumer => {
+                self.trio.apply(vec![Change::DeleteConsumer { name: name("acme") }]);
+                self.deleted.insert(name("acme"), self.trio.at().wall);
+            }
             Write::Override(None, _) => self.adjust(AdjustmentAction::RemoveOverride),
             Write::Override(Some(amount), cycle) => {
                 self.adjust(AdjustmentAction::Override {
@@ -301,17 +313,20 @@ impl Seller for TrioSeller {
     }
 
     fn back_up(&mut self) {
-        self.backup = self.trio.state.clone();
+        (self.backup, self.deleted) = (self.trio.state.clone(), BTreeMap::new());
     }
 
     /// The steps of `quorate snapshot restore`.
     fn restore(&mut self) {
         self.stop();
-        let meters = ["bill", "side"].map(|limit| (bucket(limit, "acme"), self.meter(limit)));
+        let limits = ["bill", "side"].into_iter().filter(|it| self.trio.state.registry.limits.contains_key(&name(it)));
+        let meters = Vec::from_iter(limits.map(|limit| (bucket(limit, "acme"), self.meter(limit))));
         let survivor = std::mem::replace(&mut self.trio.state, self.backup.clone());
-        assert!(self.trio.state.take_ledger(&survivor, &BTreeMap::new()));
+        assert!(self.trio.state.take_ledger(&survivor, &self.deleted));
         let (level, at) = (survivor.registry.feature_level, self.trio.at());
-        let first = Initialize { cluster: u128::from(self.trio.entries).to_be_bytes(), ..first_entry(level, at.wall) };
+        // Cursors name a cluster by the first half of its id.
+        let cluster = (u128::from(self.trio.entries) << 64).to_be_bytes();
+        let first = Initialize { cluster, ..first_entry(level, at.wall) };
         self.trio.found(Command::Restore(Box::new(Restore { first, quotas_are_spent: false })));
         let state = &mut self.trio.state;
         for (id, meter) in meters {

@@ -120,7 +120,9 @@ impl BillingRun {
         run.trio.lossy_us = if run.has_faults { BUSY_US } else { 0 };
         run.trio.retires = bug != Some(BillingBug::TokensOutliveEdits);
         run.trio.omits = match bug {
-            Some(BillingBug::ShadowStopsCounting) => |it| matches!(it, BucketReport::Use(UseReport::Uncovered { .. })),
+            Some(BillingBug::ShadowStopsCounting) => {
+                |it| matches!(it, BucketReport::Use(UseReport::Uncovered { .. } | UseReport::UncoveredAt { .. }))
+            }
             Some(BillingBug::NotItemized) => |it| matches!(it, BucketReport::Use(_)),
             Some(BillingBug::StopIsNotReported) => |it| matches!(it, BucketReport::Stopped { .. }),
             _ => |_| false,

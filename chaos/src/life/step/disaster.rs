@@ -6,7 +6,7 @@ use crate::life::{
     operator::{Life, output, string},
     probe::{self, Promise},
     programs::Need,
-    site::{self, COMMAND_LIMIT},
+    site::{self, COMMAND_LIMIT, MEMBERS_MAX},
     traffic::{self, Credential},
 };
 use serde_json::Value;
@@ -66,16 +66,70 @@ pub fn serve_isolated(life: &mut Life) -> anyhow::Result<()> {
 pub fn recover(life: &mut Life) -> anyhow::Result<()> {
     let Some(survivor) = lose_majority(life)? else { return Ok(()) };
     billing::note_disaster(life);
+    continue_alone(life, survivor)?;
+    resume(life)
+}
+
+/// The survivor is a voter that was down while the last usage record was written and billed.
+pub fn recover_lagging_voter(life: &mut Life) -> anyhow::Result<()> {
+    faults::heal(life)?;
+    members::tend(life)?;
+    let voters = members::voters(life)?;
+    life.pick(&voters).map_or(Ok(()), |survivor| recover_behind(life, survivor))
+}
+
+/// The same with a node that has no vote, and so usually lacks the CA key.
+pub fn recover_spare(life: &mut Life) -> anyhow::Result<()> {
+    faults::heal(life)?;
+    members::tend(life)?;
+    let (members, voters) = (life.site.members(), members::voters(life)?);
+    let options = if life.random.chance(300) { "--learner" } else { "" };
+    let survivor = match members.iter().find(|place| !voters.contains(place)) {
+        Some(spare) => *spare,
+        None if members.len() < MEMBERS_MAX => members::add(life, options)?,
+        None => return Ok(()),
+    };
+    recover_behind(life, survivor)
+}
+
+/// A billing job that has read the lost record must be told, and must then get every later one.
+fn recover_behind(life: &mut Life, survivor: usize) -> anyhow::Result<()> {
+    let has_ledger = life.site.meets(LEDGER);
+    if has_ledger {
+        life.quietly(invoices::leave)?;
+    }
+    // Every node has a fenced write on its disk, and so all earlier ones.
+    probe::can_revoke(life)?;
+    billing::note_disaster(life);
+    life.journal.note(format!("{} stops", life.name(survivor)));
+    life.stop(survivor)?;
+    let ahead = if has_ledger { billing::read_a_doomed_record(life)? } else { None };
+    continue_alone(life, survivor)?;
+    if let Some(ahead) = ahead {
+        let (before, context) = (std::mem::replace(&mut life.billing.cursor, ahead), life.context.clone());
+        billing::check_restored(life, &context, true)?;
+        life.billing.cursor = before;
+    }
+    resume(life)
+}
+
+fn continue_alone(life: &mut Life, survivor: usize) -> anyhow::Result<()> {
     for place in life.site.members().into_iter().filter(|place| *place != survivor) {
         life.site.vacate(place)?;
     }
     life.stop(survivor)?;
     life.site.machines[survivor].has_copy = false;
+    // An interrupted command prints nothing, so the preview says whether the CA is replaced.
+    let preview = life.quietly(|life| life.offline(survivor, "recover -o json"))?;
     life.offline(survivor, "recover --force-new-cluster")?;
+    if output(&preview).map_err(|why| Promise::NoDeadEnd.broken(why))?["new_ca"] == true {
+        life.journal.note("the context gets the new CA");
+        let authorities = life.site.machines[survivor].data().join("pki/authorities.pem");
+        fs::copy(authorities, life.site.folder.join(&life.context).with_file_name("ca.pem"))?;
+    }
     life.site.start(survivor, "");
     life.wait_serving(survivor)?;
-    life.until("the context trusts the survivor", |life| members::trust(life, &[survivor]))?;
-    resume(life)
+    life.until("the context trusts the survivor", |life| members::trust(life, &[survivor]))
 }
 
 /// All nodes are replaced from a backup. A key that was revoked after it stays revoked, by a surviving directory.
@@ -88,6 +142,11 @@ pub fn restore(life: &mut Life) -> anyhow::Result<()> {
         life.quietly(invoices::leave)?;
         traffic::spend(life, 5);
     }
+    replace_all(life, &revision)
+}
+
+/// Restores the saved backup in the place of all nodes, with one of their directories.
+pub(super) fn replace_all(life: &mut Life, revision: &Value) -> anyhow::Result<()> {
     probe::can_revoke(life)?;
     billing::note_disaster(life);
     let survivor = life.any_healthy()?;
@@ -98,7 +157,7 @@ pub fn restore(life: &mut Life) -> anyhow::Result<()> {
     }
     let place = life.site.provision()?;
     life.site.machines[place].changes = life.changes.clone();
-    life.context = restore_on(life, place, &revision, "--surviving surviving")?;
+    life.context = restore_on(life, place, revision, "--surviving surviving")?;
     life.site.machines[place].is_member = true;
     // Its programs are the newer ones, and the backup may have an older feature level.
     life.write("cluster finalize-upgrade")?;
@@ -150,7 +209,7 @@ pub fn rehearse(life: &mut Life) -> anyhow::Result<()> {
 }
 
 /// Saves and inspects `backup.quorate`, and returns its revision.
-fn save(life: &mut Life) -> anyhow::Result<Value> {
+pub(super) fn save(life: &mut Life) -> anyhow::Result<Value> {
     let _ = fs::remove_file(life.site.folder.join("backup.quorate"));
     life.write("snapshot save backup.quorate")?;
     let place = life.any_healthy()?;

@@ -10,7 +10,7 @@ description:
   - Run it on one host that has a context, such as the first node.
 options:
   resources:
-    description: The resources, as a resource file has them.
+    description: The resources, as a resource file has them. A file that they name needs its absolute path on the host.
     type: dict
   files:
     description: Resource files and folders on the host.

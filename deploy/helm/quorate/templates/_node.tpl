@@ -28,7 +28,16 @@ What the pods of the StatefulSet and of the pool share.
 {{- if .Values.backups.claim }}
 {{- $_ := set $all "backup_folder" "/var/backups/quorate" }}
 {{- end }}
+{{- if (.Values.encryption).secretName }}
+{{- if (.Values.settings).encryption_key_file }}
+{{- fail "set either encryption.secretName or settings.encryption_key_file: a node reads one file of keys" }}
+{{- end }}
+{{- $_ := set $all "encryption_key_file" "/etc/quorate/encryption/keys" }}
+{{- end }}
 {{- range $name, $value := .Values.settings }}
+{{- if not (or (kindIs "invalid" $value) (has $name ($.Files.Lines "files/settings.txt"))) }}
+{{- fail (printf "settings.%s is not a node setting: see docs/settings.md. To remove it from a release, upgrade with --reset-then-reuse-values --set settings.%s=null" $name $name) }}
+{{- end }}
 {{- if kindIs "slice" $value }}
 {{- $items := list }}
 {{- range $value }}
@@ -72,12 +81,6 @@ envFrom: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{- define "pod-annotations" -}}
-{{- with .Values.podAnnotations }}
-annotations: {{- toYaml . | nindent 2 }}
-{{- end }}
-{{- end }}
-
 {{- /* The port of the HTTPS listener, or nothing if the nodes have none. */}}
 {{- define "https-port" -}}
 {{- $bind := (include "settings" . | fromJson).gateway_tls_bind | default (empty .Values.tls.secretName | ternary "off" ":8443") }}
@@ -100,14 +103,32 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 
 {{- /* The whole drain, and 20 s to hand over leadership and stop. The fallbacks are the node's defaults. */}}
-{{- define "grace-period" -}}
+{{- define "stop-seconds" -}}
 {{- $settings := include "settings" . | fromJson }}
 {{- $delay := include "milliseconds" ($settings.drain_delay | default "5s") }}
 {{- $timeout := include "milliseconds" ($settings.drain_timeout | default "30s") }}
-{{- .Values.terminationGracePeriodSeconds | default (max 60 (add 20 (div (add $delay $timeout 999) 1000))) | int64 }}
+{{- max 60 (add 20 (div (add $delay $timeout 999) 1000)) }}
+{{- end }}
+
+{{- /* For a node that is not held: one of the pool, or one that has failed a probe. */}}
+{{- define "grace-period" -}}
+{{- .Values.terminationGracePeriodSeconds | default (include "stop-seconds" .) | int64 }}
+{{- end }}
+
+{{- define "pod-annotations" -}}
+{{- with .Values.podAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- define "pod-metadata" -}}
+{{- include "pod-annotations" . }}
+labels: {{- include "chart-labels" . | nindent 2 }}
+  {{- include "pod-labels" . | nindent 2 }}
 {{- end }}
 
 {{- define "node-pod" -}}
+serviceAccountName: {{ include "account" . }}
 automountServiceAccountToken: false
 # Kubernetes would put variables like QUORATE_PORT into the environment.
 enableServiceLinks: false
@@ -115,17 +136,21 @@ securityContext: {{- include "pod-security" . | nindent 2 }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end }}
-terminationGracePeriodSeconds: {{ include "grace-period" . }}
-{{- include "placement" . }}
+{{- include "pod-fields" . }}
+{{- include "fields" (list .Values "affinity" "topologySpreadConstraints") }}
 {{- end }}
 
+{{- /* For pods without a node. Anti-affinity that keeps the nodes apart could leave no host for them. */}}
 {{- define "placement" -}}
-{{- with .Values.nodeSelector }}
-nodeSelector: {{- toYaml . | nindent 2 }}
+{{- include "pod-fields" . }}
+{{- with (.Values.affinity).nodeAffinity }}
+affinity:
+  nodeAffinity: {{- toYaml . | nindent 4 }}
 {{- end }}
-{{- with .Values.tolerations }}
-tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
+
+{{- define "pod-fields" -}}
+{{- include "fields" (list .Values "nodeSelector" "tolerations" "priorityClassName" "runtimeClassName" "schedulerName" "dnsConfig" "hostAliases") }}
 {{- end }}
 
 {{- define "node-container" -}}
@@ -145,29 +170,34 @@ startupProbe:
   httpGet: { path: /livez, port: ops }
   periodSeconds: 2
   failureThreshold: 300
+  terminationGracePeriodSeconds: {{ include "grace-period" . }}
 livenessProbe:
   httpGet: { path: /livez, port: ops }
   periodSeconds: 10
   timeoutSeconds: 5
   failureThreshold: 6
+  terminationGracePeriodSeconds: {{ include "grace-period" . }}
 readinessProbe:
   httpGet: { path: {{ .Values.readiness }}, port: ops }
   periodSeconds: 2
   failureThreshold: 2
 securityContext: {{- include "container-security" . | nindent 2 }}
 resources: {{- toYaml .Values.resources | nindent 2 }}
-volumeMounts:
-  {{- include "node-mounts" . | nindent 2 }}
-  {{- if .Values.backups.claim }}
-  - { name: backups, mountPath: /var/backups/quorate }
-  {{- end }}
+volumeMounts: {{- include "node-mounts" . | nindent 2 }}
 {{- end }}
 
 {{- /* The init container has these too: it runs the node's program with the same settings. */}}
 {{- define "node-mounts" -}}
 - { name: data, mountPath: /var/lib/quorate }
+{{- if .Values.backups.claim }}
+- { name: backups, mountPath: /var/backups/quorate }
+{{- end }}
 {{- if .Values.tls.secretName }}
 - { name: tls, mountPath: /etc/quorate/tls, readOnly: true }
+{{- end }}
+{{- if (.Values.encryption).secretName }}
+{{- /* Without `subPath`, which would keep the keys of the pod's start. */}}
+- { name: encryption-keys, mountPath: /etc/quorate/encryption, readOnly: true }
 {{- end }}
 {{- with .Values.extraVolumeMounts }}
 {{ toYaml . }}
@@ -182,6 +212,11 @@ volumeMounts:
 {{- if .Values.tls.secretName }}
 - name: tls
   secret: { secretName: {{ .Values.tls.secretName }} }
+{{- end }}
+{{- with (.Values.encryption).secretName }}
+- name: encryption-keys
+  {{- /* The mode is 0440: the node reads it as a member of `fsGroup`. */}}
+  secret: { secretName: {{ quote . }}, defaultMode: 288, items: [{ key: keys, path: keys }] }
 {{- end }}
 {{- with .Values.extraVolumes }}
 {{ toYaml . }}

@@ -18,10 +18,38 @@ matchExpressions:
 app.kubernetes.io/component: pool
 {{- end }}
 
-{{- define "labels" -}}
+{{- define "chart-labels" -}}
 {{ include "selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | replace "+" "_" | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{- define "labels" -}}
+{{ include "chart-labels" . }}
+{{- include "common-labels" . | nindent 0 }}
+{{- end }}
+
+{{- define "common-labels" -}}
+{{- with .Values.commonLabels }}{{ toYaml . }}{{ end }}
+{{- end }}
+
+{{- /* The user's labels for every pod. */}}
+{{- define "pod-labels" -}}
+{{- with merge dict (.Values.podLabels | default dict) (.Values.commonLabels | default dict) }}{{ toYaml . }}{{ end }}
+{{- end }}
+
+{{- define "account" -}}
+{{ (.Values.serviceAccount).name | default .Release.Name }}
+{{- end }}
+
+{{- /* Given (list VALUES NAME...), those of the values that are set. Each has the name of its field in Kubernetes. */}}
+{{- define "fields" -}}
+{{- $values := first . }}
+{{- range $name := rest . }}
+{{- with get $values $name }}
+{{ dict $name . | toYaml }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- /*
@@ -55,6 +83,7 @@ replicas: {{ . }}
 {{- end }}
 
 {{- define "pod-security" -}}
+{{- with .Values.podSecurityContext }}{{ toYaml . }}{{ else -}}
 runAsNonRoot: true
 runAsUser: 65532
 runAsGroup: 65532
@@ -63,17 +92,45 @@ fsGroup: 65532
 fsGroupChangePolicy: OnRootMismatch
 seccompProfile: { type: RuntimeDefault }
 {{- end }}
+{{- end }}
 
 {{- define "container-security" -}}
+{{- with .Values.securityContext }}{{ toYaml . }}{{ else -}}
 allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
 capabilities: { drop: [ALL] }
+{{- end }}
+{{- end }}
+
+{{- define "helper-resources" -}}
+{{- with .Values.helperResources }}{{ toYaml . }}{{ else -}}
+requests: { cpu: 10m, memory: 16Mi }
+limits: { memory: 256Mi }
+{{- end }}
+{{- end }}
+
+{{- /* The domain of the pods' names. */}}
+{{- define "domain" -}}
+{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- /* The value `restore` as JSON, with its defaults and a `name` by which the Secret remembers it. */}}
+{{- define "restore" -}}
+{{- $restore := .Values.restore | default dict }}
+{{- $wish := dict }}
+{{- if $restore.backup }}
+{{- $revision := kindIs "invalid" $restore.acceptLossAfter | ternary "" (include "scalar" $restore.acceptLossAfter) }}
+{{- $wish = dict "backup" $restore.backup "acceptLossAfter" $revision "quotas" ($restore.quotas | default "continue") }}
+{{- $_ := set $wish "name" (printf "%s@%s" $restore.backup $revision) }}
+{{- end }}
+{{- toJson $wish }}
 {{- end }}
 
 {{- /* What files/join.sh needs. The node itself sees neither the account nor the Secret. */}}
 {{- define "join-environment" -}}
 - { name: CLUSTER_SECRET, value: {{ .Release.Name }}-cluster }
 - { name: VOTERS, value: {{ include "voters" . | quote }} }
+- { name: DOMAIN, value: {{ include "domain" . }} }
 - { name: ELIGIBLE, value: {{ include "eligible" . | quote }} }
 - name: POD_NAMESPACE
   valueFrom: { fieldRef: { fieldPath: metadata.namespace } }

@@ -6,13 +6,16 @@ metadata:
   labels: {{- include "labels" . | nindent 4 }}
   annotations:
     helm.sh/resource-policy: keep
+{{- if ne (toString (.Values.serviceAccount).create) "false" }}
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "account" . }}
   labels: {{- include "labels" . | nindent 4 }}
+  {{- include "fields" (list (.Values.serviceAccount | default dict) "annotations") | nindent 2 }}
 automountServiceAccountToken: false
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -24,6 +27,14 @@ rules:
     resources: [secrets]
     resourceNames: [{{ .Release.Name }}-cluster]
     verbs: [get, patch]
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [{{ .Release.Name }}]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [namespaces]
+    resourceNames: [{{ .Release.Namespace | quote }}]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -32,7 +43,7 @@ metadata:
   labels: {{- include "labels" . | nindent 4 }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .Release.Name }} }
 subjects:
-  - { kind: ServiceAccount, name: {{ .Release.Name }}, namespace: {{ .Release.Namespace }} }
+  - { kind: ServiceAccount, name: {{ include "account" . }}, namespace: {{ .Release.Namespace }} }
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -42,6 +53,7 @@ metadata:
 data:
   join.sh: |
     {{- .Files.Get "files/join.sh" | nindent 4 }}
+  restore.json: {{ include "restore" . | quote }}
 ---
 # The admin's certificate lasts 90 days and renews itself while it is used.
 apiVersion: batch/v1
@@ -60,9 +72,10 @@ spec:
           labels:
             app.kubernetes.io/name: quorate-renew
             app.kubernetes.io/instance: {{ .Release.Name }}
+            {{- include "pod-labels" . | nindent 12 }}
         spec:
           restartPolicy: Never
-          serviceAccountName: {{ .Release.Name }}
+          serviceAccountName: {{ include "account" . }}
           automountServiceAccountToken: false
           enableServiceLinks: false
           securityContext: {{- include "pod-security" . | nindent 12 }}
@@ -77,8 +90,6 @@ spec:
               command: [/bin/sh, /join/join.sh, renew]
               env: {{- include "join-environment" . | nindent 16 }}
               securityContext: {{- include "container-security" . | nindent 16 }}
-              resources:
-                requests: { cpu: 50m, memory: 64Mi }
-                limits: { memory: 256Mi }
+              resources: {{- include "helper-resources" . | nindent 16 }}
               volumeMounts: {{- include "join-mounts" . | nindent 16 }}
           volumes: {{- include "join-volumes" . | nindent 12 }}

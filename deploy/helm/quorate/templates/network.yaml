@@ -2,7 +2,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ .Release.Name }}
-  labels: {{- include "labels" . | nindent 4 }}
+  labels: {{- merge dict (.Values.service.labels | default dict) (include "labels" . | fromYaml) | toYaml | nindent 4 }}
   {{- with .Values.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
@@ -13,6 +13,12 @@ spec:
   {{- fail "service.externalTrafficPolicy needs service.type LoadBalancer or NodePort" }}
   {{- end }}
   externalTrafficPolicy: {{ . }}
+  {{- end }}
+  {{- with include "fields" (list .Values.service "loadBalancerClass" "loadBalancerSourceRanges") }}
+  {{- if ne $.Values.service.type "LoadBalancer" }}
+  {{- fail "service.loadBalancerClass and service.loadBalancerSourceRanges need service.type LoadBalancer" }}
+  {{- end }}
+  {{- . | nindent 2 }}
   {{- end }}
   selector: {{- include "selector" . | nindent 4 }}
   ports:
@@ -63,6 +69,16 @@ spec:
   ingress:
     - ports: [ { port: http }, { port: https } ]
       from: {{- toYaml .gateway | nindent 8 }}
+    {{- if ($.Values.controller).enabled }}
+    # The listeners of Gateways.
+    - ports: [ { port: 10000, endPort: 19999 } ]
+      from: {{- toYaml .gateway | nindent 8 }}
+    {{- end }}
+    # A pod asks the others before it stops, and before a restore.
+    - ports: [ { port: ops }, { port: 9401 } ]
+      from:
+        - podSelector:
+            matchLabels: {{- include "selector" $ | nindent 14 }}
     - ports: [ { port: ops } ]
       from: {{- toYaml .ops | nindent 8 }}
     {{- if include "decisions-port" $ }}
@@ -77,6 +93,12 @@ spec:
             matchLabels:
               app.kubernetes.io/name: quorate-renew
               app.kubernetes.io/instance: {{ $.Release.Name }}
+        {{- if ($.Values.controller).enabled }}
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: quorate-controller
+              app.kubernetes.io/instance: {{ $.Release.Name }}
+        {{- end }}
         {{- with .admin }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -88,10 +110,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ .Release.Name }}
-  labels: {{- include "labels" . | nindent 4 }}
-    {{- with .Values.serviceMonitor.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  labels: {{- merge dict (.Values.serviceMonitor.labels | default dict) (include "labels" . | fromYaml) | toYaml | nindent 4 }}
 spec:
   # Alerts and dashboards look for the job `quorate`. Without this the job has the name of the Service.
   jobLabel: app.kubernetes.io/name

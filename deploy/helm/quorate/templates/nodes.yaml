@@ -1,6 +1,4 @@
-{{- if and .Values.spares (not .Values.autoscaling.enabled) (lt (int .Values.replicas) (int (include "eligible" .))) }}
-{{- fail (printf "replicas must be at least %s, the number of voters and spares" (include "eligible" .)) }}
-{{- end }}
+{{- include "checks" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -14,16 +12,16 @@ spec:
   {{- end }}
   serviceName: {{ .Release.Name }}-nodes
   # One after the other, the first pod would wait for a majority that is not started.
+  # Kubernetes then replaces a pod even while another is down, which the container `hold` makes safe.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "selector" . | nindent 6 }}
   template:
-    metadata:
-      {{- include "pod-annotations" . | nindent 6 }}
-      labels: {{- include "labels" . | nindent 8 }}
+    metadata: {{- include "pod-metadata" . | nindent 6 }}
     spec:
-      serviceAccountName: {{ .Release.Name }}
       {{- include "node-pod" . | nindent 6 }}
+      terminationGracePeriodSeconds: {{ include "held-grace-period" . }}
+      {{- if not .Values.topologySpreadConstraints }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -40,7 +38,11 @@ spec:
           whenUnsatisfiable: {{ .Values.spread.zones }}
           nodeTaintsPolicy: Honor
           labelSelector: {{- include "stateful-selector" . | nindent 12 }}
+      {{- end }}
       initContainers:
+        {{- with .Values.extraInitContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         - name: join
           image: {{ include "image" . }}-join
           imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -53,17 +55,28 @@ spec:
             {{- include "join-environment" . | nindent 12 }}
           {{- include "environment-sources" . | nindent 10 }}
           securityContext: {{- include "container-security" . | nindent 12 }}
-          resources:
-            requests: { cpu: 50m, memory: 64Mi }
-            limits: { memory: 256Mi }
+          # A restore loads the whole state. These resources do not add to the node's, which starts later.
+          resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             {{- include "node-mounts" . | nindent 12 }}
             {{- include "join-mounts" . | nindent 12 }}
+        {{- include "leave-container" . | nindent 8 }}
       containers:
         - name: quorate
           env: *environment
           {{- include "node-container" . | nindent 10 }}
+          {{- if include "hold-seconds" . }}
+          lifecycle:
+            preStop:
+              httpGet: { path: /cgi-bin/release, port: 9401 }
+        {{- include "hold-container" . | nindent 8 }}
+          {{- end }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
+        - name: hold
+          emptyDir: { medium: Memory, sizeLimit: 1Mi }
         {{- include "join-volumes" . | nindent 8 }}
         {{- include "node-volumes" . | nindent 8 }}
   volumeClaimTemplates:

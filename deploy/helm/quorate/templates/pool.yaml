@@ -19,12 +19,14 @@ spec:
   selector:
     matchLabels: {{- include "pool-selector" . | nindent 6 }}
   template:
-    metadata:
-      {{- include "pod-annotations" . | nindent 6 }}
-      labels: {{- include "labels" . | nindent 8 }}
+    metadata: {{- include "pod-metadata" . | nindent 6 }}
         app.kubernetes.io/component: pool
     spec:
       {{- include "node-pod" . | nindent 6 }}
+      terminationGracePeriodSeconds: {{ include "grace-period" . }}
+      {{- with .Values.extraInitContainers }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: quorate
           env:
@@ -38,6 +40,9 @@ spec:
               valueFrom: { secretKeyRef: { name: {{ .Values.pool.tokenSecret | default (printf "%s-pool" .Release.Name) | quote }}, key: token } }
             {{- include "settings-environment" . | nindent 12 }}
           {{- include "node-container" . | nindent 10 }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         - name: data
           emptyDir: {}

@@ -44,6 +44,8 @@ pub struct AssumedRequest {
     pub headers: Vec<String>,
     /// The MCP tool that the request calls.
     pub tool: Option<String>,
+    /// The listener on which the request arrives. Defaults to the ports of the settings.
+    pub listener: Option<String>,
 }
 
 /// Explains many requests against the same state, which is compiled once.
@@ -83,7 +85,7 @@ impl Explainer {
     }
 
     fn explained(&self, request: &AssumedRequest) -> Result<Explanation, String> {
-        let AssumedRequest { caller, method, url, client, headers, tool } = request;
+        let AssumedRequest { caller, method, url, client, headers, tool, listener } = request;
         if caller.consumer.is_none() && !caller.scopes.is_empty() {
             return Err("`scopes` are those of a consumer's key: add `consumer`, or use the token's claims".to_owned());
         }
@@ -125,7 +127,7 @@ impl Explainer {
                 self.now,
                 &request,
                 headers,
-                (self.team.as_ref(), tool.as_deref()),
+                (self.team.as_ref(), tool.as_deref(), listener.as_deref()),
             )
         };
         let explanation = explain(&credentials)?;
@@ -237,6 +239,7 @@ policies:
                 client,
                 headers: Vec::new(),
                 tool: None,
+                listener: None,
             };
             let explained = explainer.explain(&request);
             assert_eq!(explained.allowed, allowed, "{request:?}: {explained:?}");

@@ -34,6 +34,7 @@ fn request(case: &Value) -> AssumedRequest {
         url: text("url").unwrap(),
         headers: Vec::new(),
         tool: text("tool"),
+        listener: text("listener"),
         client: text("ip").map(|address| address.parse().unwrap()),
     }
 }

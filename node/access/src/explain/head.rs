@@ -9,7 +9,7 @@ use crate::{
 };
 use http::{Method, Request, Uri, Version, header, request::Parts};
 use machine::Name;
-use resources::{compile::Compiled, table::RouteMatch};
+use resources::{compile::Compiled, document::ListenerName, table::RouteMatch};
 
 /// Each node has its own bounds, and the size of a hypothetical request is bounded where it is read.
 const ANY_SIZE: HeadLimits = HeadLimits { fields_max: usize::MAX, bytes_max: usize::MAX };
@@ -39,18 +39,31 @@ pub(super) fn written(request: &HypotheticalRequest<'_>, headers: &[String]) -> 
     Ok(parts)
 }
 
+/// The listener of this name, and whether it has TLS. The ports of a node's settings take either scheme.
+///
+/// # Errors
+/// There is no such listener.
+pub(super) fn listener(compiled: &Compiled, name: Option<&str>) -> Result<(ListenerName, Option<bool>), String> {
+    let Some(name) = name else { return Ok((ListenerName::default(), None)) };
+    let unknown = || format!("there is no listener {name:?}: `quoratectl listeners list` lists them");
+    let listener = ListenerName::new(Name::new(name).map_err(|_| unknown())?);
+    let Some(name) = listener.document() else { return Ok((listener, None)) };
+    let (_, document) = compiled.listeners.iter().find(|(own, _)| own == name).ok_or_else(unknown)?;
+    Ok((listener, Some(document.tls)))
+}
+
 /// The host and path. A request without a host matches the routes that have no `hosts`.
 ///
 /// # Errors
 /// The gateway rejects the head.
-pub(super) fn target(parts: &Parts) -> Result<RequestTarget<'_>, Rejection> {
+pub(super) fn target<'r>(listener: &ListenerName, parts: &'r Parts) -> Result<RequestTarget<'r>, Rejection> {
     let seen = FieldsSeen::of(&parts.headers);
     if parts.uri.authority().is_some() || parts.headers.contains_key(header::HOST) {
-        return target::read(parts, seen, ANY_SIZE);
+        return target::read(listener, parts, seen, ANY_SIZE);
     }
     let mut with_host = parts.clone();
     with_host.headers.insert(header::HOST, http::HeaderValue::from_static("localhost"));
-    let target = target::read(&with_host, seen, ANY_SIZE)?.detached(&parts.uri);
+    let target = target::read(listener, &with_host, seen, ANY_SIZE)?.detached(&parts.uri);
     Ok(RequestTarget { authority: http::HeaderValue::from_static(""), host: "".into(), ..target })
 }
 

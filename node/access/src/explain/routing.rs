@@ -30,7 +30,7 @@ pub(super) fn header_map(lines: &[String]) -> Result<HeaderMap, String> {
 pub(super) fn skipped_routes(lookup: RouteLookup<'_, '_>) -> Vec<String> {
     let (compiled, request, mut trials) = (lookup.rules.compiled, lookup.request, CallerTrials::default());
     let (target, inputs, mut skipped) = (request.target, request.inputs(), Vec::new());
-    compiled.table.find_by(&target.host, &target.path, request.method, |tried| {
+    compiled.table.find_by(target.route_host(), &target.path, request.method, |tried| {
         let outcome = trials.check(lookup, tried, &target.path, &inputs);
         if let ConditionOutcome::Unmet(condition) = outcome {
             skipped.extend(compiled.routes.get(tried.route).map(|route| (&route.name, condition)));

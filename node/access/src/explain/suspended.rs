@@ -2,7 +2,10 @@
 
 use super::{Explanation, ExplanationBasis, team::FOREIGN_RULE};
 use crate::{decide::Stage, identify::Identity, manual_suspension, problem::ProblemType};
-use machine::{Name, Registry, Wall, suspension::Suspended};
+use machine::{
+    Name, Registry, Wall,
+    suspension::{Suspended, Suspension},
+};
 use resources::compile::{Compiled, suspended_address};
 use std::net::IpAddr;
 
@@ -40,7 +43,12 @@ impl ExplainedCaller<'_> {
         let found = self.by_operator(registry, now).into_iter().chain(self.by_rule(registry, compiled, now));
         // The gateway checks the address first.
         let found = found.min_by_key(|suspension| suspension.kind != "ip");
-        let Some(ExplainedSuspension { kind, who, by, until, id }) = found else { return explanation };
+        let Some(ExplainedSuspension { kind, who, by, until, id }) = found else {
+            return Explanation {
+                reason: explanation.reason + &self.shadow_notes(registry, compiled, now),
+                ..explanation
+            };
+        };
         let problem = ProblemType::Suspended;
         let stage = if kind == "ip" { Stage::Route } else { Stage::Authorize };
         let seconds = until.0.saturating_sub(now.0).div_ceil(1_000);
@@ -67,21 +75,41 @@ impl ExplainedCaller<'_> {
     }
 
     fn by_rule<'r>(&self, registry: &'r Registry, compiled: &Compiled, now: Wall) -> Option<ExplainedSuspension<'r>> {
+        self.callers().find_map(|who| {
+            let suspension = registry.suspension(&who).filter(|one| self.is_bound_by(one, compiled, now))?;
+            let by = if self.team.is_some() { FOREIGN_RULE } else { suspension.rule.as_str() };
+            let (until, id) = (suspension.until, suspension.id);
+            Some(ExplainedSuspension { kind: who.kind(), who: who.to_string(), by, until, id })
+        })
+    }
+
+    /// Names the shadow rules that would reject the request. They belong to no team, so a team is not told.
+    fn shadow_notes(&self, registry: &Registry, compiled: &Compiled, now: Wall) -> String {
+        let callers = Vec::from_iter(self.callers().filter(|_| self.team.is_none()));
+        let listed = registry.shadow_suspensions.iter();
+        let listed = listed.filter(|((_, who), one)| callers.contains(who) && self.is_bound_by(one, compiled, now));
+        let notes =
+            listed.map(|((rule, who), _)| format!("; the shadow rule {rule} would suspend the {} {who}", who.kind()));
+        Vec::from_iter(notes).concat()
+    }
+
+    /// Whether a suspension has not expired, and its rule does not exempt the route.
+    fn is_bound_by(&self, suspension: &Suspension, compiled: &Compiled, now: Wall) -> bool {
+        let rule = compiled.suspensions.rules.iter().find(|rule| rule.name == suspension.rule);
+        let is_exempt = rule.zip(self.route).is_some_and(|(rule, route)| {
+            let except = &rule.document.except.routes;
+            except.contains(route) && self.base.is_none_or(|base| except.contains(base))
+        });
+        suspension.until > now && !is_exempt
+    }
+
+    /// Everything that a rule can suspend to reject this caller.
+    fn callers(&self) -> impl Iterator<Item = Suspended> {
         let address = self.client.map(suspended_address);
         let key = self.identity.and_then(Identity::key_id).map(Suspended::Key);
         let consumer = self.identity.and_then(Identity::counted_consumer).cloned().map(Suspended::Consumer);
         let subject =
             self.identity.and_then(|identity| identity.token()?.counted_subject().cloned()).map(Suspended::Subject);
-        [address, key, consumer, subject].into_iter().flatten().find_map(|who| {
-            let suspension = registry.suspension(&who).filter(|one| one.until > now)?;
-            let rule = compiled.suspensions.rules.iter().find(|rule| rule.name == suspension.rule);
-            let is_left_out = rule.zip(self.route).is_some_and(|(rule, route)| {
-                let except = &rule.document.except.routes;
-                except.contains(route) && self.base.is_none_or(|base| except.contains(base))
-            });
-            let by = if self.team.is_some() { FOREIGN_RULE } else { suspension.rule.as_str() };
-            let (until, id) = (suspension.until, suspension.id);
-            (!is_left_out).then(|| ExplainedSuspension { kind: who.kind(), who: who.to_string(), by, until, id })
-        })
+        [address, key, consumer, subject].into_iter().flatten()
     }
 }

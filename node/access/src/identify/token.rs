@@ -367,6 +367,11 @@ fn named(token: &VerifiedToken) -> Fingerprint {
 }
 
 impl TokenCache {
+    /// Evicts the tokens that were not used since the last call, and returns them, if any, for the caller to drop.
+    pub fn age(&mut self) -> Option<impl Send + use<>> {
+        self.tokens.age()
+    }
+
     /// Creates a cache that holds one unsigned token, for explaining hypothetical requests.
     pub(crate) fn assuming(text: &str, compiled: &Compiled, issuer: &Arc<TrustedIssuer>, token: VerifiedToken) -> Self {
         let mut cache = Self::default();

@@ -29,6 +29,9 @@ pub(super) fn notes(old: &CompiledRoute, new: &CompiledRoute, policies: &BTreeSe
             "callers may gain paths of the route {name} that its policies deny in another letter case or with another ending"
         ));
     }
+    if old.requires_log && !new.requires_log {
+        notes.push(format!("the route {name} may now serve requests that are not logged"));
+    }
     let fields = uncompared(old, new).join("`, `");
     notes
         .extend((!fields.is_empty()).then(|| format!("the change of `{fields}` on the route {name} was not compared")));
@@ -158,6 +161,7 @@ fn uncompared(before: &CompiledRoute, after: &CompiledRoute) -> Vec<&'static str
         // Read below in its compiled form, which includes the default.
         key_headers: _,
         // Compared, but for groups of tools, conditions on parameters and routes without an upstream.
+        listeners,
         hosts,
         paths,
         conditions,
@@ -172,10 +176,12 @@ fn uncompared(before: &CompiledRoute, after: &CompiledRoute) -> Vec<&'static str
         attributes: _,
         forward_auth: _,
         mask: _,
+        log: _,
         // They decide how much, how long and in which form, and not who reaches what.
         limits: _,
         anonymous_limits: _,
         cost: _,
+        limit_headers: _,
         limit_messages: _,
         body_bytes_max: _,
         priority: _,
@@ -206,6 +212,7 @@ fn uncompared(before: &CompiledRoute, after: &CompiledRoute) -> Vec<&'static str
         ("cache", cache.is_some() && *cache != old.cache),
         ("mirror", mirror.is_some() && *mirror != old.mirror),
         ("translate", *translate != old.translate),
+        ("listeners", is_group && *listeners != old.listeners),
         ("hosts", is_group && *hosts != old.hosts),
         ("paths", (is_group || may_test_parameters) && *paths != old.paths),
         ("match", is_group && *conditions != old.conditions),

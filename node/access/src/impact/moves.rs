@@ -18,7 +18,7 @@ use resources::{
     compile::{Compiled, CompiledRoute},
     document::Route,
     route::{conditions::ConditionOutcome, guards::RouteGuard, spellings::Respelling},
-    table::RouteMatch,
+    table::{RouteHost, RouteMatch},
 };
 use std::{
     cell::{LazyCell, RefCell},
@@ -53,7 +53,7 @@ pub(super) struct MoveSearch<'c> {
 
 #[derive(Clone, Copy)]
 struct RoutedSample<'s> {
-    host: &'s str,
+    host: RouteHost<'s>,
     path: &'s str,
     method: &'s Method,
     /// Whether it is derived from a route that the operator may not see.
@@ -133,14 +133,19 @@ impl<'c> MoveSearch<'c> {
         let [before, after] = [self.states[0].0, self.states[1].0];
         let is_in_place = old.zip(new).is_some_and(|(old, new)| {
             let (was, is) = (old.written(), new.written());
-            (&was.hosts, &was.paths, &was.methods) == (&is.hosts, &is.paths, &is.methods)
+            (&was.listeners, &was.hosts, &was.paths, &was.methods) == (&is.listeners, &is.hosts, &is.paths, &is.methods)
         });
         for (route, other_side) in [(old, after), (new.filter(|_| !is_in_place), before)] {
             let Some(route) = route else { continue };
             let (own, mut neighbours) = (route.written(), Vec::new());
             for other in other_side.routes.iter() {
                 let theirs = other.written();
-                self.spend(own.paths.len() * theirs.paths.len() + own.hosts.len() * theirs.hosts.len())?;
+                self.spend(
+                    own.paths.len() * theirs.paths.len()
+                        + own.hosts.len() * theirs.hosts.len()
+                        + own.listeners.all().len() * theirs.listeners.all().len()
+                        - 1,
+                )?;
                 neighbours.extend((samples::may_overlap(own, theirs) && other.name != route.name).then_some(other));
             }
             // Indexes differ between nodes, and the examples must not.
@@ -164,11 +169,14 @@ impl<'c> MoveSearch<'c> {
     fn sample_pair(&mut self, filler: &SampleFiller, pair: [&CompiledRoute; 2], is_hidden: bool) -> Option<()> {
         let [one, other] = pair.map(CompiledRoute::written);
         let (hosts, methods) = (filler.hosts(one, other), samples::methods(one, other));
+        let listeners = one.listeners.shared_with(&other.listeners);
+        let hosts =
+            Vec::from_iter(listeners.flat_map(|listener| hosts.iter().map(move |name| RouteHost { listener, name })));
         let shapes = one.paths.iter().flat_map(|own| other.paths.iter().map(move |it| (own.shape(), it.shape())));
         for (own, theirs) in shapes.filter(|(own, theirs)| samples::may_share_path(own, theirs)) {
             self.spend(SAMPLE_STEPS)?;
             for path in &filler.paths(own, theirs) {
-                for (host, method) in hosts.iter().flat_map(|host| methods.iter().map(move |it| (host, it))) {
+                for (host, method) in hosts.iter().flat_map(|host| methods.iter().map(move |it| (*host, it))) {
                     self.decide(RoutedSample { host, path, method, is_hidden })?;
                 }
             }
@@ -241,7 +249,7 @@ impl<'c> MoveSearch<'c> {
             (moved.is_unguarded, moved.is_assumed, moved.example) = (is_unguarded, is_assumed, None);
         }
         if moved.example.is_none() && !is_hidden && is_unguarded == moved.is_unguarded {
-            moved.example = Some(format!("{method} {host}{path}"));
+            moved.example = Some(format!("{method} {}{path}{}", host.name, host.listener.suffix()));
         }
     }
 
@@ -413,7 +421,8 @@ fn guards<'c>((state, view): &(&'c Compiled, View), own: &CompiledRoute, sample:
     let compiled: &'c Compiled = state;
     let target = RequestTarget {
         authority: HeaderValue::from_static(""),
-        host: sample.host.into(),
+        listener: sample.host.listener.clone(),
+        host: sample.host.name.into(),
         path: sample.path.into(),
         query: None,
         holds: Default::default(),

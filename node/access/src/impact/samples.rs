@@ -122,7 +122,9 @@ pub(super) fn may_overlap(one: &Route, other: &Route) -> bool {
     let shares_host = one.hosts.is_empty()
         || other.hosts.is_empty()
         || one.hosts.iter().any(|own| other.hosts.iter().any(|it| own.covers(it) || it.covers(own)));
-    shares_host && one.paths.iter().any(|own| other.paths.iter().any(|it| may_share_path(own.shape(), it.shape())))
+    shares_host
+        && one.listeners.shared_with(&other.listeners).next().is_some()
+        && one.paths.iter().any(|own| other.paths.iter().any(|it| may_share_path(own.shape(), it.shape())))
 }
 
 /// The same for two shapes. It compares them up to the first wildcard.

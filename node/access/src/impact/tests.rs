@@ -272,6 +272,14 @@ fn a_change_that_gains_nothing_gets_no_note() {
 }
 
 #[test]
+fn only_the_removal_of_a_required_log_gets_a_note() {
+    let (usual, required) = ("[/health], upstream: v", "[/health], upstream: v, log: required");
+    assert_eq!(impact_of(NEIGHBOURS, usual, required).notes, [""; 0]);
+    let notes = impact_of(&NEIGHBOURS.replace(usual, required), required, usual).notes;
+    assert_eq!(notes, ["the route health may now serve requests that are not logged"]);
+}
+
+#[test]
 fn other_weights_get_a_note() {
     let text = NEIGHBOURS.replace("[/health], upstream: v", "[/health], split: { u: 99, v: 1 }");
     let notes = impact_of(&text, "u: 99, v: 1", "u: 1, v: 99").notes;

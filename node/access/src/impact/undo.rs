@@ -243,7 +243,7 @@ fn only_rejects(route: &CompiledRoute) -> bool {
 fn has_shrunk(old: &Arc<CompiledRoute>, new: &Arc<CompiledRoute>) -> bool {
     let [was, is] = [old, new]
         .map(|route| route.written())
-        .map(|it| (it.hosts.len(), it.paths.len(), it.tools().len(), &it.methods));
+        .map(|it| (&it.listeners, it.hosts.len(), it.paths.len(), it.tools().len(), &it.methods));
     has_more_requests(old, Some(new)) && (was != is || !has_more_requests(new, Some(old)))
 }
 

@@ -48,8 +48,8 @@ impl ShownTools {
     #[must_use]
     pub fn of(lookup: RouteLookup<'_, '_>, base: &CompiledRoute, caller: Option<&Identity>) -> Self {
         let (compiled, target) = (lookup.rules.compiled, lookup.request.target);
-        let groups =
-            compiled.table.tool_groups(&target.host, &target.path, base.index).filter_map(|(index, conditional)| {
+        let groups = compiled.table.tool_groups(target.route_host(), &target.path, base.index).filter_map(
+            |(index, conditional)| {
                 let route = compiled.routes.get(index)?;
                 let mut request = AccessRequest { method: &Method::POST, ..*lookup.request };
                 if caller.is_some() && route.identifies_like(base) {
@@ -64,7 +64,8 @@ impl ShownTools {
                     route,
                     conditional,
                 ))
-            });
+            },
+        );
         Self(groups.collect())
     }
 

@@ -104,14 +104,14 @@ impl<'a, 's> ReadingSearch<'a, 's> {
     fn unlisted(&self, stem: PathStem<'_>) -> Result<Vec<PathReading>, PathError> {
         let (compiled, AccessRequest { target, method, .. }) = (self.lookup.rules.compiled, *self.lookup.request);
         let folded = (self.own.respelling != Respelling::None).then(|| spelling::folded(stem.text));
-        let matched = |route: &CompiledRoute| route.matches_stem(&target.host, stem, folded.as_deref());
+        let matched = |route: &CompiledRoute| route.matches_stem(target.route_host(), stem, folded.as_deref());
         // A route that matches every reading has lost to the own one.
         let is_settled = matched(self.own) == StemMatch::Always
             || (compiled.has_lenient_paths && self.spelled().is_none() && self.own.conditions().is_none());
         let least = if is_settled { StemMatch::Depends } else { StemMatch::Always };
         let mut readings = Vec::new();
         let is_reached = |route: &CompiledRoute| matched(route) >= least && self.counts(route);
-        let mut candidates = compiled.table.routes_from(&target.host, stem).ok_or(PathError::TooLong)?;
+        let mut candidates = compiled.table.routes_from(target.route_host(), stem).ok_or(PathError::TooLong)?;
         candidates.insert(self.own.index);
         let routes = candidates.into_iter().filter_map(|index| compiled.routes.get(index));
         for route in routes.filter(|route| route.index == self.own.index || is_reached(route)) {
@@ -156,7 +156,7 @@ impl<'a, 's> ReadingSearch<'a, 's> {
         if !compiled.table.may_respell(read) {
             return Ok(());
         }
-        for path in compiled.spellings(&target.host, read) {
+        for path in compiled.spellings(target.route_host(), read) {
             self.count_spelling()?;
             let Some((found, place)) = self.find(&path, &|route| !route.corrects_spelling(&path))? else { continue };
             let route = if let RouteMatch::Route(index) = found { Some(index) } else { None };
@@ -221,7 +221,7 @@ impl<'a, 's> ReadingSearch<'a, 's> {
     ) -> Result<Option<(RouteMatch<'s>, PatternPlace<'s>)>, ReadingError> {
         let (lookup, mut trials) = (self.lookup, std::mem::take(&mut self.trials));
         let found = lookup.rules.compiled.find_among(
-            (&lookup.request.target.host, path, lookup.request.method),
+            (lookup.request.target.route_host(), path, lookup.request.method),
             &|route| self.counts(route) && also(route),
             &mut |tried| trials.check(lookup, tried, path, &self.inputs),
         );
@@ -246,7 +246,7 @@ impl<'a, 's> ReadingSearch<'a, 's> {
     fn own_place(&self) -> Option<PatternPlace<'s>> {
         let AccessRequest { target, method, .. } = *self.lookup.request;
         let found = self.lookup.rules.compiled.find_among(
-            (&target.host, &target.path, method),
+            (target.route_host(), &target.path, method),
             &|route| route.index == self.found,
             &mut |tried| tried.check_params(&target.path),
         );

@@ -48,8 +48,10 @@ pub(super) struct HealthFacts {
     pub certificate_without_listener: Option<String>,
     /// The certificates whose last order failed, with the error.
     pub failed_orders: Vec<(String, String)>,
-    /// When the oldest undelivered notice of a quota was queued.
+    /// When the oldest undelivered notice of a quota or a suspension was queued.
     pub oldest_notice_ms: Option<u64>,
+    /// The suspension rules that have reached their `suspended_max`, each with that number.
+    pub capped_rules: Vec<(String, u32)>,
     /// The size of a forward step of the date that the cluster has not accepted yet.
     pub date_step_ms: Option<u64>,
     /// The names of the members whose vote has moved to a spare, and which are still down.
@@ -133,7 +135,9 @@ impl HealthFacts {
         let has_sign_on = operators().any(|operator| operator.logs_in && operator.role == Role::Admin);
         let with_certificate = operators().filter(|operator| !operator.logs_in && operator.is_in_force(now));
         let has_listener = registry.members.values().any(|member| !member.gateway_tls_address.is_empty());
-        let certificate = registry.documents_of(Kind::Certificate).next().filter(|_| !has_listener);
+        let certificate = registry.documents_of(Kind::Certificate).take_while(|_| !has_listener).find(|(name, it)| {
+            crate::certificates::read(name, it).is_none_or(|certificate| certificate.listeners().is_default())
+        });
         // A former voter that has been repaired may restart like any node.
         let timeout_ms = Some(registry.takeover.voter_timeout_ms).filter(|ms| *ms > 0).unwrap_or(VOTER_TIMEOUT_MS_MIN);
         let is_gone = |id: &NodeId| {
@@ -171,7 +175,12 @@ impl HealthFacts {
                 .collect(),
             certificate_without_listener: certificate.map(|(name, _)| name.to_string()),
             failed_orders: failed_orders.into_iter().map(|(name, order)| (name.to_string(), order.error)).collect(),
-            oldest_notice_ms: raft.state().buckets.usage.notices.get_min().map(|(_, notice)| notice.at.0),
+            oldest_notice_ms: raft.state().oldest_notice().map(|at| at.0),
+            capped_rules: registry
+                .capped_suspension_rules(now)
+                .iter()
+                .map(|(name, most)| (name.to_string(), *most))
+                .collect(),
             date_step_ms: raft.pending_date().map(|step| step.ahead_ms),
             former_voters: former_voters.map(|member| member.name.to_string()).collect(),
         }

@@ -42,6 +42,7 @@ pub(super) fn problems(facts: &HealthFacts) -> Vec<HealthProblem> {
     {
         rule(facts, &mut found);
     }
+    encryption(facts, &mut found);
     found.0.into_values().flatten().collect()
 }
 
@@ -174,6 +175,11 @@ fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
             }
             continue;
         };
+        for fault in node.report.iter().flat_map(|report| &report.outside) {
+            if let Some(code) = Code::named(&fault.code) {
+                found.add(code, name, format!("{name}: {}", fault.message));
+            }
+        }
         if secrets > 0 {
             found.add(Code::SecretsUnreadable, name, format!("{name} cannot decrypt {secrets} of the secrets"));
         }
@@ -235,6 +241,28 @@ fn settings(facts: &HealthFacts, found: &mut FoundProblems) {
                 let message = format!("`{setting}` is {value} on {name}, but {common} on {}", other.name);
                 found.add(Code::SettingsDiffer, name, message);
             }
+        }
+    }
+}
+
+/// Names the plain nodes beside encrypted ones, and those whose keys differ from the most common ones.
+fn encryption(facts: &HealthFacts, found: &mut FoundProblems) {
+    let mut by_keys: BTreeMap<String, Vec<&NodeFacts>> = BTreeMap::new();
+    for (node, report) in facts.reports() {
+        by_keys.entry(report.encryption_key_ids.join(", ")).or_default().push(node);
+    }
+    let plain = by_keys.remove("").unwrap_or_default();
+    let common = by_keys.iter().max_by_key(|(_, nodes)| (nodes.len(), nodes.iter().map(|node| node.role).max()));
+    let Some((common, Some(other))) = common.map(|(keys, nodes)| (keys, nodes.first())) else { return };
+    for NodeFacts { name, .. } in plain {
+        let message =
+            format!("{name} encrypts neither its data nor the backups that it makes, but {} does", other.name);
+        found.add(Code::EncryptionMixed, name, message);
+    }
+    for (keys, nodes) in by_keys.iter().filter(|(keys, _)| *keys != common) {
+        for NodeFacts { name, .. } in nodes {
+            let message = format!("the key ids are {keys} on {name}, but {common} on {}", other.name);
+            found.add(Code::EncryptionKeysDiffer, name, message);
         }
     }
 }
@@ -314,7 +342,7 @@ fn jobs(facts: &HealthFacts, found: &mut FoundProblems) {
     let mut notices = facts
         .oldest_notice_ms
         .filter(|at_ms| facts.age_ms(*at_ms) > MINUTE_MS)
-        .map(|at_ms| ("", format!("a notice of a quota has been waiting for {}", span(facts.age_ms(at_ms)))));
+        .map(|at_ms| ("", format!("a notice has been waiting for {}", span(facts.age_ms(at_ms)))));
     for (node, jobs) in facts.reports().filter_map(|(node, report)| Some((node, report.jobs.as_ref()?))) {
         let name = &node.name;
         if node.role >= NodeRole::Eligible && !jobs.backup_error.is_empty() {
@@ -353,6 +381,11 @@ fn traffic(facts: &HealthFacts, found: &mut FoundProblems) {
              route in the last minute"
         );
         found.add(Code::RouteLost, "", message);
+    }
+    for (rule, most) in &facts.capped_rules {
+        let message =
+            format!("the rule {rule} has reached its `suspended_max` of {most}, and suspends no more callers");
+        found.add(Code::SuspensionsCapped, "", message);
     }
 }
 

@@ -97,9 +97,9 @@ fn words(name: &str) -> String {
     words
 }
 
-/// Whether messages of this type are chunks of one file.
+/// Whether messages of this type are chunks of one file. Only gRPC clients get their further fields.
 pub(super) fn is_octets(message: &MessageDescription) -> bool {
-    matches!(message.fields, [FieldDescription { kind: FieldKind::Bytes, .. }])
+    matches!(message.fields, [FieldDescription { name: "data", kind: FieldKind::Bytes, .. }, ..])
 }
 
 fn content(method: &MethodDescription, schemas: &mut BTreeMap<String, Value>) -> Value {

@@ -1,8 +1,8 @@
 //! The problems at the top of the overview, ranked by their harm to traffic, and the badge that sums them up on every
 //! page. The problems of the cluster are those of `quoratectl cluster health`. The console adds only what it sees in its
-//! graphs: failing routes and upstreams.
+//! graphs, and what the nodes report with them: failing and slow routes, and upstreams.
 
-use super::{Visit, resource, route, traffic, upstreams};
+use super::{Visit, resource, route, slow, traffic, upstreams};
 use crate::{
     api::{ReadAt, read, sentence},
     graph::{percent, rate},
@@ -27,6 +27,8 @@ pub(super) enum Urgency {
     Cluster,
     /// Requests fail now.
     Requests,
+    /// Requests take much longer than usual.
+    Slow,
     /// The next requests will fail.
     Imminent,
     /// Requests are served, and an operator must act.
@@ -59,6 +61,9 @@ pub(crate) fn state(visit: &Visit, health: Option<&HealthReply>) -> (&'static st
     }
     let harmed = harmed(visit);
     let Some(worst) = harmed.iter().map(|harm| harm.kind).min().filter(|kind| *kind != HarmKind::Rejecting) else {
+        if let Some(slow) = slow::summary(visit) {
+            return ("warn", slow);
+        }
         return match (health, problem) {
             (None, _) if visit.team().is_none() => ("idle", "Querying the other nodes".to_owned()),
             (_, Some(problem)) => ("warn", title(problem).to_owned()),
@@ -102,8 +107,10 @@ pub(super) async fn notices(
         concerns.push(Concern::new(Urgency::Cluster, "bad", CUT_OFF, &cut_off(visit)));
     }
     concerns.extend(routes);
+    let slow = slow::notices(&slow::findings(visit, |_| true), false);
+    concerns.extend(slow.into_iter().map(|notice| Concern { urgency: Urgency::Slow, notice }));
     concerns.extend(targets.into_iter().flat_map(upstreams::concerns));
-    let suspended = suspended.map_or(0, |reply| reply.suspensions.len() as u64);
+    let suspended = suspended.map_or(0, |reply| reply.suspensions.iter().filter(|one| !one.shadow).count() as u64);
     if suspended > 0 {
         let (title, more) =
             (format!("{} suspended", count(suspended, "caller")), link("/suspensions", &[], "See who, and why"));
@@ -113,8 +120,8 @@ pub(super) async fn notices(
     let mut shown = Html::default();
     if state(visit, health).0 == "good" && concerns.iter().all(|concern| concern.urgency == Urgency::Harmless) {
         let text = match visit.team() {
-            Some(team) => format!("No route of {team} is failing."),
-            None => "The cluster is healthy, and no route is failing.".to_owned(),
+            Some(team) => format!("No route of {team} is failing or slower than usual."),
+            None => "The cluster is healthy, and no route is failing or slower than usual.".to_owned(),
         };
         shown.push(&notice("good", "Nothing needs attention", &text));
     }

@@ -92,6 +92,9 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
             let one = found.ok_or_else(|| ApiFailure::not_found("such suspension any more"))?;
             let (by, consequence) = match one.rule.as_str() {
                 "" => (one.by.as_str(), "Every node admits the caller again once this is applied."),
+                rule if one.shadow => {
+                    (rule, "The rule is in shadow mode, so this only removes the caller from the list.")
+                }
                 rule => (rule, "Every node admits the caller again once this is applied. The rule keeps counting."),
             };
             Proposed {

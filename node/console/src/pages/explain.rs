@@ -38,12 +38,13 @@ pub(super) fn form(visit: &Visit) -> Html {
     let id = visit.fields.get("credential");
     let id = if kind(id) == CredentialKind::KeyId { id } else { "" };
     html!(
-        "<form class=\"filter\" method=\"post\" action=\"/explain\">{}{}{}{}{}<button class=\"primary\">Explain</button></form>",
+        "<form class=\"filter\" method=\"post\" action=\"/explain\">{}{}{}{}{}{}<button class=\"primary\">Explain</button></form>",
         input("Key or token", "credential", id, "the id of a key, a whole key, or a token"),
         choice("Method", "method", visit.fields.get("method"), &METHODS),
         input("URL or path", "url", visit.fields.get("url"), "/orders/42"),
         input("Client address", "client", visit.fields.get("client"), "127.0.0.1"),
         input("Headers", "headers", visit.fields.get("headers"), "X-Version: 2 | X-Env: test"),
+        input("Listener", "listener", visit.fields.get("listener"), "default"),
     )
 }
 
@@ -79,6 +80,7 @@ async fn answer(visit: &Visit, url: &str) -> Result<Html, ApiFailure> {
         method: method.to_owned(),
         url: url.to_owned(),
         client: visit.fields.get("client").to_owned(),
+        listener: visit.fields.get("listener").to_owned(),
         ..ExplainRequest::default()
     };
     let reply = read(visit.admin.resources(ReadAt::Here).explain(request)).await?;

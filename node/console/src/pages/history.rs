@@ -19,7 +19,7 @@ const RECENT: u32 = 5;
 /// Maximum resources named in a row; the rest are only counted.
 const NAMED_MAX: usize = 5;
 /// The kinds to choose from: value and label.
-const KINDS: [(&str, &str); 13] = [
+const KINDS: [(&str, &str); 14] = [
     ("", "all kinds"),
     ("route", "routes"),
     ("upstream", "upstreams"),
@@ -28,6 +28,7 @@ const KINDS: [(&str, &str); 13] = [
     ("consumer", "consumers"),
     ("issuer", "issuers"),
     ("certificate", "certificates"),
+    ("listener", "listeners"),
     ("schema", "schemas"),
     ("api", "APIs"),
     ("suspension", "suspension rules"),
@@ -103,7 +104,7 @@ fn listing(kind: &str, name: &str, limit: u32) -> ListHistoryRequest {
         before: 0,
         limit,
         brief: true,
-        without_consumers: false,
+        ..ListHistoryRequest::default()
     }
 }
 

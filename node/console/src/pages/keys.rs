@@ -8,7 +8,7 @@ use crate::{
         ago, badge, button, choice, code, day, empty, facts, input, link, search, section, span, still, table, url,
     },
 };
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use http::StatusCode;
 use proto::admin::{KeyInfo, KeyPageRequest, KeyUsesRequest, ListKeysRequest, NodeKeyUses, ShowKeyRequest};
 
@@ -65,7 +65,8 @@ async fn list(visit: &Visit) -> Result<Html, ApiFailure> {
         row.insert(1, link("/consumers", &[("name", &key.consumer)], &key.consumer));
         row
     };
-    let rows: Vec<Vec<Html>> = reply.keys.iter().map(row).collect();
+    let (valid, invalid): (Vec<_>, Vec<_>) = reply.keys.iter().partition(|key| is_valid(key));
+    let [valid, invalid] = [valid, invalid].map(|keys| keys.into_iter().map(row).collect::<Vec<_>>());
     let more = html!(
         "{}{}{}",
         input("Consumer", "consumer", &asked("consumer"), "any"),
@@ -75,19 +76,29 @@ async fn list(visit: &Visit) -> Result<Html, ApiFailure> {
     let first = input("Search", "search", &asked("search"), "the start of an id, a name or a consumer");
     let form = search("/keys", &first, &more, visit.fields.count(&["consumer", "state", "sort"]));
     let columns = ["Key", "Consumer", "Name", "State", "Created", "Expires"];
-    Ok(html!("{}{}{}", create(visit), form, section("keys", "Keys", &paged.table(&page, &columns, &rows))))
+    let keys = paged.around(&page, reply.keys.len(), |caption| {
+        html!("<p class=\"quiet note\">{}</p>{}", caption, tables(&columns, &valid, &invalid))
+    });
+    Ok(html!("{}{}{}", create(visit), form, section("keys", "Keys", &keys)))
 }
 
 /// Renders a consumer's keys with their last use.
 pub(super) async fn of_consumer(visit: &Visit, consumer: &str) -> Html {
-    let request =
-        ListKeysRequest { consumer: consumer.to_owned(), limit: OF_CONSUMER_MAX, ..ListKeysRequest::default() };
-    let reply = match read(visit.admin.keys(ReadAt::Here).list(request)).await {
-        Ok(reply) => reply,
+    // One list for each state, so that old keys cannot displace the valid ones.
+    let of_state = |state: &str| {
+        let (consumer, state) = (consumer.to_owned(), state.to_owned());
+        let request = ListKeysRequest { consumer, state, limit: OF_CONSUMER_MAX, ..ListKeysRequest::default() };
+        async move { read(visit.admin.keys(ReadAt::Here).list(request)).await }
+    };
+    let replies = match try_join_all(["active", "rotating", "expired", "revoked"].map(of_state)).await {
+        Ok(replies) => replies,
         Err(trouble) => return section("keys", "Keys", &trouble.to_html()),
     };
-    let uses: Vec<_> = reply.keys.iter().map(|key| last_use(visit, key)).collect();
-    let rows = reply.keys.iter().zip(join_all(uses).await).map(|(key, used)| {
+    let mut shown: Vec<&KeyInfo> = replies.iter().flat_map(|reply| &reply.keys).collect();
+    let has_more = shown.len() > OF_CONSUMER_MAX as usize || replies.iter().any(|reply| reply.more);
+    shown.truncate(OF_CONSUMER_MAX as usize);
+    let uses: Vec<_> = shown.iter().map(|key| last_use(visit, key)).collect();
+    let rows = shown.iter().zip(join_all(uses).await).map(|(key, used)| {
         let mut row = row(visit, key);
         row.insert(3, used);
         if visit.operator.may_write {
@@ -99,10 +110,23 @@ pub(super) async fn of_consumer(visit: &Visit, consumer: &str) -> Html {
     let rows: Vec<Vec<Html>> = rows.collect();
     let mut columns = vec!["Key", "Name", "State", "Last used", "Created", "Expires"];
     columns.extend(visit.operator.may_write.then_some("Change"));
-    let keys = table("Keys", &columns, &rows, &none());
+    let (valid, invalid) = rows.split_at(shown.iter().filter(|key| is_valid(key)).count());
+    let keys = if rows.is_empty() { none() } else { tables(&columns, valid, invalid) };
     let all = link("/keys", &[("consumer", consumer)], "Show all its keys");
-    let more = reply.more.then(|| html!("<p>These are the first {}. {}</p>", rows.len(), all));
+    let more = has_more.then(|| html!("<p>These are the first {}. {}</p>", rows.len(), all));
     section("keys", "Keys", &html!("{}{}", keys, more))
+}
+
+fn is_valid(key: &KeyInfo) -> bool {
+    !["expired", "revoked"].contains(&key.state.as_str())
+}
+
+/// The valid keys, and below them those that are no longer accepted.
+fn tables(columns: &[&'static str], valid: &[Vec<Html>], invalid: &[Vec<Html>]) -> Html {
+    let (title, none) = ("Revoked and expired keys", Html::default());
+    let invalid = (!invalid.is_empty())
+        .then(|| html!("<div class=\"invalid\"><h3>{}</h3>{}</div>", title, table(title, columns, invalid, &none)));
+    html!("{}{}", table("Valid keys", columns, valid, &none), invalid)
 }
 
 fn none() -> Html {

@@ -53,7 +53,12 @@ pub(super) async fn recent(visit: &Visit, route: &str, consumer: &str) -> Html {
 }
 
 async fn list(visit: &Visit, route: &str, consumer: &str, limit: u32) -> Result<FailuresReply, ApiFailure> {
-    let request = ListFailuresRequest { route: route.to_owned(), consumer: consumer.to_owned(), limit, slow: false };
+    let request = ListFailuresRequest {
+        route: route.to_owned(),
+        consumer: consumer.to_owned(),
+        limit,
+        ..ListFailuresRequest::default()
+    };
     // This service needs no majority.
     read(visit.admin.requests(ReadAt::Cluster).list(request)).await
 }

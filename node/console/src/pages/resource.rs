@@ -46,7 +46,7 @@ pub(super) struct ResourceView {
     none: &'static str,
 }
 
-const VIEWS: [ResourceView; 9] = [
+const VIEWS: [ResourceView; 10] = [
     ResourceView {
         kind: "route",
         plural: "routes",
@@ -54,6 +54,7 @@ const VIEWS: [ResourceView; 9] = [
         title: "Routes",
         columns: &[
             ("Paths", "paths"),
+            ("Listeners", "listeners"),
             ("Hosts", "hosts"),
             ("Methods", "methods"),
             ("Match", "match"),
@@ -107,8 +108,16 @@ const VIEWS: [ResourceView; 9] = [
         plural: "suspensions",
         path: "/suspensions",
         title: "Rules",
-        columns: &[("After", "after"), ("Of", "of"), ("Per", "per"), ("For", "for")],
-        none: "A rule suspends callers whose requests are rejected too often.",
+        columns: &[
+            ("After", "after"),
+            ("Of", "of"),
+            ("Statuses", "statuses"),
+            ("Routes", "routes"),
+            ("Per", "per"),
+            ("For", "for"),
+            ("Mode", "mode"),
+        ],
+        none: "A rule suspends callers whose requests are rejected, or fail, too often.",
     },
     ResourceView {
         kind: "issuer",
@@ -125,6 +134,14 @@ const VIEWS: [ResourceView; 9] = [
         title: "Certificates",
         columns: &[],
         none: "The HTTPS listener presents these certificates, in addition to the node's own files.",
+    },
+    ResourceView {
+        kind: "listener",
+        plural: "listeners",
+        path: "/listeners",
+        title: "Listeners",
+        columns: &[("Port", "port"), ("TLS", "tls")],
+        none: "A listener is a further port that every node opens, for the routes that name it.",
     },
     ResourceView {
         kind: "team",

@@ -2,7 +2,7 @@
 //! go, what limits and policies apply, and last its resource file.
 
 use super::{
-    PageContent, Visit, attention, history, requests, resource,
+    PageContent, Visit, attention, history, requests, resource, slow,
     traffic::{self, GraphOf},
     upstreams,
 };
@@ -25,6 +25,8 @@ const POLICIES_MAX: usize = 20;
 const POLICY_CHARS_MAX: usize = 400;
 /// Maximum rows of the latest changes, besides the route and its upstreams.
 const CHANGES_MAX: usize = 3;
+/// Maximum resources whose revisions the graphs mark: those that were changed last.
+const MARKED_MAX: usize = 10;
 
 /// A route's document.
 pub(super) struct RouteSpec(Value);
@@ -40,24 +42,28 @@ pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFa
     let info = resource::get(visit, ReadAt::Here, "route", name).await?;
     let route = RouteSpec::of(&info);
     let names = route.all_upstreams();
-    let (upstreams, limits, issuers, targets, policies, failures, revisions) = futures::join!(
+    let (upstreams, limits, issuers, targets, policies, failures) = futures::join!(
         each(visit, "upstream", names.clone()),
         each(visit, "limit", [route.texts("limits"), route.texts("anonymous_limits")].concat()),
         each(visit, "issuer", route.issuers()),
         upstreams::targets(visit, Some(&names)),
         applicable_policies(visit, name, &route),
         requests::recent(visit, name, ""),
-        traffic::revisions(visit),
     );
     let changed = |kind: &'static str| {
         move |info: &ResourceInfo| LatestChange { kind, name: info.name.clone(), revision: info.revision }
     };
-    let own = std::iter::once(&info).map(changed("route")).chain(upstreams.iter().map(changed("upstream"))).collect();
-    let others = (policies.iter())
+    let own: Vec<_> =
+        std::iter::once(&info).map(changed("route")).chain(upstreams.iter().map(changed("upstream"))).collect();
+    let others: Vec<_> = (policies.iter())
         .map(|policy| LatestChange { kind: "policy", name: policy.name.clone(), revision: policy.revision })
         .chain(limits.iter().map(changed("limit")))
         .chain(issuers.iter().map(changed("issuer")))
         .collect();
+    let mut used: Vec<&LatestChange> = own.iter().chain(&others).collect();
+    used.sort_by_key(|change| Reverse(change.revision));
+    let used: Vec<_> = used.iter().take(MARKED_MAX).map(|change| (change.kind, change.name.as_str())).collect();
+    let revisions = traffic::revisions_of(visit, &used).await;
     let (changes, policies) = futures::join!(changes(visit, own, others), policy_table(visit, &route, &policies));
     let targets = if names.is_empty() { Html::default() } else { section("health", "Targets", &targets) };
     let content = html!(
@@ -180,8 +186,9 @@ fn harm(visit: &Visit, name: &str) -> Html {
     let links =
         html!("<a href=\"#changes\">What was changed</a>{}", link("/requests", &[("route", name)], "Recent errors"));
     let notice = harm.map(|harm| attention::harm_notice(visit, &harm, &links));
+    let slow: Html = slow::notices(&slow::findings(visit, |found| found.route == name), true).into_iter().collect();
     // The element is there even if it is empty, so that the script can fill it.
-    html!("<div id=\"harm\" data-live>{}</div>", notice)
+    html!("<div id=\"harm\" data-live>{}{}</div>", notice, slow)
 }
 
 fn about(info: &ResourceInfo, route: &RouteSpec) -> Html {
@@ -192,6 +199,7 @@ fn about(info: &ResourceInfo, route: &RouteSpec) -> Html {
     };
     facts(&[
         ("Paths", route.texts("paths").into_iter().map(|path| html!("{} ", code(path))).collect()),
+        ("Listeners", html!("{}", route.texts("listeners").join(", "))),
         ("Hosts", html!("{}", route.texts("hosts").join(", "))),
         ("Methods", html!("{}", route.texts("methods").join(", "))),
         ("Conditions", html!("{}", resource::field(info, "match"))),

@@ -32,7 +32,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 pub(super) fn cells(visit: &Visit, info: &ResourceInfo) -> [Html; 2] {
     let counted = visit.traffic();
     let counts = counted.routes.get(&info.name).map(|series| series.lately()).unwrap_or_default();
-    let state = match traffic::harm_badge(&counted, &info.name) {
+    let state = match traffic::harm_badge(visit, &counted, &info.name) {
         harm if !harm.is_empty() => harm,
         _ if counts.requests() > 0 => badge("good", "Healthy"),
         _ => html!("<span class=\"quiet\">No requests</span>"),

@@ -8,7 +8,7 @@ use crate::{
 };
 use proto::admin::{ListSuspensionsRequest, Suspension};
 
-/// Suspensions on a page. The cluster has at most 10,000.
+/// Suspensions on a page. The cluster can have thousands.
 const PAGE_ROWS: usize = 50;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -64,6 +64,7 @@ fn row(visit: &Visit, one: &Suspension) -> Vec<Html> {
     };
     let by = match one.rule.as_str() {
         "" => audit::by(&one.by, &html!("by hand"), &one.reason),
+        rule if one.shadow => html!("not rejected: the shadow rule {}", link("/suspensions", &[("name", rule)], rule)),
         rule => html!("the rule {}", link("/suspensions", &[("name", rule)], rule)),
     };
     vec![caller, html!("{}", one.kind), by, ago(one.since_ms, now), ago(one.until_ms, now), lift]

@@ -1,19 +1,22 @@
 //! The traffic page: the cluster's requests, failures and latency, as graphs and by route and reason. The overview and
 //! a route's page show the same graphs.
 
-use super::{PageContent, Visit, history};
+use super::{PageContent, Visit, history, slow};
 use crate::{
     NoReport,
     api::ApiFailure,
-    graph::{GraphAxis, latency, latency_graph, percent, rate_graph},
-    history::{ClusterTraffic, INTERVAL, LONG_RANGES, PERCENTILES},
+    graph::{GraphAxis, clock, latency, latency_graph, percent, rate_graph},
+    history::{ClusterTraffic, INTERVAL, LONG_RANGES, PERCENTILES, SAMPLES_MAX},
     html::{Html, html},
     parts::{ago, badge, code, count, empty, link, list, section, span, table, table_with_caption, tabs, url},
     report::{CountedError, ErrorClass, RequestCounts},
 };
 use proto::admin::RevisionInfo;
 use reasons::Reason;
-use std::{cmp::Reverse, collections::VecDeque};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+};
 
 /// Maximum rows in a table. The rest is available in the metrics.
 const ROWS_MAX: usize = 50;
@@ -47,7 +50,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         "{}{}{}{}",
         tabs(&ranges),
         section("graphs", &title, &graphs),
-        section("routes", &format!("By route, last {since}"), &routes(&traffic)),
+        section("routes", &format!("By route, last {since}"), &routes(visit, &traffic)),
         section(
             "errors",
             &format!("Errors by reason, last {since}"),
@@ -60,6 +63,36 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 /// The newest revisions, for the marks in graphs.
 pub(super) async fn revisions(visit: &Visit) -> Vec<RevisionInfo> {
     history::newest_of_documents(visit, MARKS_MAX).await.unwrap_or_default()
+}
+
+/// The revisions in a route's graphs that changed one of these resources, each with only those changes. `resources` are
+/// kind and name, the last changed first.
+pub(super) async fn revisions_of(visit: &Visit, resources: &[(&str, &str)]) -> Vec<RevisionInfo> {
+    let mut found = recent_revisions(visit, "defaults", "").await;
+    for (kind, name) in resources {
+        let more = recent_revisions(visit, kind, name).await;
+        // The remaining resources were changed even earlier.
+        if more.is_empty() {
+            break;
+        }
+        found.extend(more);
+    }
+    let mut merged: BTreeMap<u64, RevisionInfo> = BTreeMap::new();
+    for mut info in found {
+        if let Some(known) = merged.remove(&info.revision) {
+            info.changes.splice(..0, known.changes);
+            info.changes_count += known.changes_count;
+        }
+        merged.insert(info.revision, info);
+    }
+    merged.into_values().rev().take(MARKS_MAX as usize).collect()
+}
+
+async fn recent_revisions(visit: &Visit, kind: &str, name: &str) -> Vec<RevisionInfo> {
+    let since_ms = visit.here.now_ms.saturating_sub(SAMPLES_MAX * INTERVAL.as_secs() * 1_000);
+    let mut all = history::newest(visit, kind, name, MARKS_MAX).await.unwrap_or_default();
+    all.retain(|info| info.at_ms >= since_ms);
+    all
 }
 
 /// The graphs, the revisions that they mark, and which nodes they cover. `revisions` are newest first.
@@ -82,7 +115,8 @@ pub(super) fn graphs(visit: &Visit, of: GraphOf<'_>, revisions: &[RevisionInfo])
     let marked: Vec<&RevisionInfo> =
         revisions.iter().take_while(|info| axis.mark(info.revision, info.at_ms, history::summary(info))).collect();
     html!(
-        "<div class=\"graphs\">{}{}{}{}</div>{}{}",
+        "<div class=\"graphs\" data-times=\"{}\">{}{}{}{}</div>{}{}",
+        axis.times(),
         rate_graph("Requests", "all", &axis, samples, |sample| sample.requests),
         rate_graph("Failed", "failed", &axis, samples, |sample| sample.failed),
         rate_graph("Rejected (4xx)", "refused", &axis, samples, |sample| sample.rejected),
@@ -96,7 +130,8 @@ pub(super) fn graphs(visit: &Visit, of: GraphOf<'_>, revisions: &[RevisionInfo])
 fn legend(visit: &Visit, marked: &[&RevisionInfo]) -> Html {
     let item = |info: &&RevisionInfo| {
         let to = link(&history::path(info.revision), &[], &format!("Revision {}", info.revision));
-        html!("<li>{}, {}: {}</li>", to, ago(info.at_ms, visit.here.now_ms), history::told(info))
+        let ago = ago(info.at_ms, visit.here.now_ms);
+        html!("<li>{} at {} UTC, {}: {}</li>", to, clock(info.at_ms, "%H:%M:%S"), ago, history::told(info))
     };
     let mut items: Html = marked.iter().take(DESCRIBED_MAX).map(item).collect();
     if marked.len() > DESCRIBED_MAX {
@@ -190,14 +225,15 @@ pub(super) fn in_words(error: &CountedError<'_>) -> &'static str {
     }
 }
 
-fn routes(traffic: &ClusterTraffic) -> Html {
+fn routes(visit: &Visit, traffic: &ClusterTraffic) -> Html {
     let lately = traffic.routes.iter().map(|(route, series)| (route, series.lately()));
     let mut routes: Vec<_> = lately.filter(|(_, counts)| counts.requests() > 0).collect();
-    routes.sort_by_cached_key(|(_, counts)| Reverse((counts.failed(), counts.requests())));
+    let slow: BTreeSet<String> = slow::findings(visit, |_| true).into_iter().map(|one| one.found.route).collect();
+    routes.sort_by_cached_key(|(route, counts)| Reverse((counts.failed(), slow.contains(*route), counts.requests())));
     let row = |(route, counts): &(&String, RequestCounts)| {
         let name = if route.is_empty() { html!("No route") } else { link("/routes", &[("name", route)], route) };
         let mut row = vec![
-            html!("{} {}", name, harm_badge(traffic, route)),
+            html!("{} {}", name, harm_badge(visit, traffic, route)),
             html!("{}", counts.requests()),
             html!("{}", counts.failed()),
             html!("{}", counts.count(ErrorClass::Rejected)),
@@ -207,15 +243,21 @@ fn routes(traffic: &ClusterTraffic) -> Html {
     };
     let rows: Vec<Vec<Html>> = routes.iter().take(ROWS_MAX).map(row).collect();
     let caption = match routes.len() {
-        found if found > ROWS_MAX => format!("{ROWS_MAX} of {found}: most failures first, then the busiest"),
-        _ => "Most failures first, then the busiest".to_owned(),
+        found if found > ROWS_MAX => {
+            format!("{ROWS_MAX} of {found}: most failures first, then slow routes, then the busiest")
+        }
+        _ => "Most failures first, then slow routes, then the busiest".to_owned(),
     };
     let none = empty("No requests", &"The busiest routes appear here.");
     table_with_caption(&caption, &["Route", "Requests", "Failed", "Rejected", "p50", "p95", "p99"], &rows, &none)
 }
 
-/// The label of a route that harms its clients now. Empty for other routes.
-pub(super) fn harm_badge(traffic: &ClusterTraffic, route: &str) -> Html {
+/// The labels of a route that harms its clients now, or is slow. Empty for other routes.
+pub(super) fn harm_badge(visit: &Visit, traffic: &ClusterTraffic, route: &str) -> Html {
     let harm = traffic.harmed.iter().find(|harm| harm.route == route);
-    harm.map(|harm| harm.kind.label()).map(|(kind, word)| badge(kind, word)).unwrap_or_default()
+    let slow = slow::route_badge(visit, route);
+    match harm.map(|harm| harm.kind.label()) {
+        Some((kind, word)) => html!("{} {}", badge(kind, word), slow),
+        None => slow,
+    }
 }

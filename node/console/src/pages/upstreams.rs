@@ -3,14 +3,14 @@
 use super::{
     PageContent, Visit,
     attention::{Concern, Urgency},
-    resource, routes,
+    resource, routes, slow,
 };
 use crate::{
     api::ApiFailure,
     html::{Html, html},
     parts::{badge, code, empty, link, list, section, span, table, table_with_caption},
 };
-use proto::admin::UpstreamHealthReply;
+use proto::{admin::UpstreamHealthReply, slowness::SharedSlowness};
 use reasons::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +25,8 @@ struct TargetReports {
     well: Vec<String>,
     /// The nodes that consider the target unhealthy: node name, reason, and duration in ms.
     away: Vec<(String, String, u64)>,
+    /// The exact causes that they know, each with its remedy.
+    causes: BTreeSet<String>,
 }
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -40,14 +42,20 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         resource::one(visit, "upstream", name)
     );
     let health = section("health", "Targets", &health);
-    let content = html!("{}{}{}", health, section("routes", "Routes that use it", &routes), text?);
+    let content = html!(
+        "{}{}{}{}",
+        slow::of_upstream(visit, name),
+        health,
+        section("routes", "Routes that use it", &routes),
+        text?
+    );
     Ok(PageContent::titled(format!("Upstream {name}"), content))
 }
 
 /// The health of the targets of these upstreams, or of all.
 pub(super) async fn targets(visit: &Visit, upstreams: Option<&[&str]>) -> Html {
     match visit.console.recent.targets(&visit.admin).await {
-        Some(targets) => health(&targets.answer, upstreams),
+        Some(targets) => health(&targets.answer, upstreams, &slow::findings(visit, |found| !found.target.is_empty())),
         None => html!("<p class=\"quiet\">The nodes have not responded yet.</p>"),
     }
 }
@@ -62,7 +70,7 @@ pub(super) fn concerns(reply: &UpstreamHealthReply) -> Vec<Concern> {
         let stranded: Vec<String> =
             first.away.iter().map(|(node, ..)| node.clone()).filter(|node| !has_healthy(node)).collect();
         let see = link("/upstreams", &[("name", upstream)], "See its upstream");
-        let text = html!("{} on {}. {}", code(target), reasons(first), see);
+        let text = html!("{} on {}.{} {}", code(target), reasons(first), causes(first), see);
         if stranded.is_empty() {
             let title = match ejected.len() {
                 1 => format!("A target of upstream {upstream} is ejected"),
@@ -91,24 +99,33 @@ fn seen(reply: &UpstreamHealthReply) -> BTreeMap<(&str, &str), TargetReports> {
                 "" => seen.well.push(node.name.clone()),
                 reason => seen.away.push((node.name.clone(), reason.to_owned(), target.away_ms)),
             }
+            seen.causes.extend((!target.cause.is_empty()).then(|| format!("{} {}", target.cause, target.remedy)));
         }
     }
     targets
 }
 
-fn health(reply: &UpstreamHealthReply, upstreams: Option<&[&str]>) -> Html {
+fn health(reply: &UpstreamHealthReply, upstreams: Option<&[&str]>, slow: &[SharedSlowness]) -> Html {
+    // Reversed, so that a target's entry is that of its worst route.
+    let slow: BTreeMap<_, _> =
+        slow.iter().rev().map(|it| ((&*it.found.upstream, &*it.found.target), &it.found)).collect();
     let mut targets: Vec<_> = seen(reply).into_iter().collect();
     targets.retain(|((upstream, _), _)| upstreams.is_none_or(|wanted| wanted.contains(upstream)));
     let serving: BTreeSet<&str> =
         targets.iter().filter(|(_, seen)| !seen.well.is_empty()).map(|((upstream, _), _)| *upstream).collect();
-    targets.sort_by_key(|((upstream, _), seen)| (serving.contains(upstream), seen.away.is_empty()));
+    targets.sort_by_key(|(key, seen)| (serving.contains(key.0), seen.away.is_empty(), !slow.contains_key(key)));
     let row = |((upstream, target), seen): &((&str, &str), TargetReports)| {
+        if let Some(found) = slow.get(&(*upstream, *target)).filter(|_| seen.away.is_empty()) {
+            let why = html!("{}, on route {}", slow::comparison(found), found.route);
+            return vec![code(target), link("/upstreams", &[("name", upstream)], upstream), badge("warn", "Slow"), why];
+        }
         let state = match (seen.well.len(), seen.away.len()) {
             (_, 0) => badge("good", "Healthy"),
             (0, _) => badge(if serving.contains(upstream) { "warn" } else { "bad" }, "Ejected"),
             (well, away) => badge("warn", &format!("Ejected by {away} of {}", well + away)),
         };
-        vec![code(target), link("/upstreams", &[("name", upstream)], upstream), state, html!("{}", reasons(seen))]
+        let reason = html!("{}{}{}", reasons(seen), if seen.causes.is_empty() { "" } else { "." }, causes(seen));
+        vec![code(target), link("/upstreams", &[("name", upstream)], upstream), state, reason]
     };
     let rows: Vec<Vec<Html>> = targets.iter().take(ROWS_MAX).map(row).collect();
     let none = empty(
@@ -146,10 +163,16 @@ fn reasons(seen: &TargetReports) -> String {
     each.collect::<Vec<_>>().join("; ")
 }
 
+/// The exact causes and their remedies, each after a space.
+fn causes(seen: &TargetReports) -> Html {
+    seen.causes.iter().map(|cause| html!(" {}", super::attention::with_code(cause))).collect()
+}
+
 /// Describes a reason in words. Logs and metrics use the reason code itself.
 fn in_words(reason: &str) -> &str {
     match Reason::find(reason, None) {
         Some(Reason::ConnectRefused) => "the connection is refused",
+        Some(Reason::NameUnresolved) => "its name does not resolve",
         Some(Reason::ConnectTimeout) => "the connection timed out",
         Some(Reason::CheckTimeout | Reason::CheckNotAnswered | Reason::CheckStatus | Reason::CheckRequest) => {
             "its health check fails"
@@ -172,7 +195,7 @@ mod tests {
                 upstream: "u".to_owned(),
                 target: target.to_owned(),
                 reason: reason.to_owned(),
-                away_ms: 0,
+                ..TargetHealth::default()
             };
             let targets = ["a", "b"].into_iter().zip(reasons).map(target).collect();
             NodeTargets { name: name.to_owned(), targets, ..NodeTargets::default() }

@@ -63,6 +63,10 @@ pub(crate) async fn ask(
     let (mut head, body) = request.into_parts();
     pooled.begin(&(&mut head).into(), body, Some(target));
     let sent = wait_for_answer(&mut pooled, &watch, None, upstream.response_timeout).await;
+    if matches!(sent, Err(SendFailure::TimedOut)) {
+        pooled.give_up();
+        pooled.condemn_idle(now_us);
+    }
     // A fast failure must not make the upstream look idle.
     let tells = match &sent {
         Ok(answer) => !answer.status().is_server_error(),

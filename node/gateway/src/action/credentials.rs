@@ -41,10 +41,10 @@ pub(crate) fn take<'s>(
     target: &RequestTarget<'_>,
     parts: &mut Parts,
 ) -> Option<TakenCredentials<'s>> {
-    let mut other_routes = compiled.caller_routes(&target.host, &target.path);
+    let mut other_routes = compiled.caller_routes(target.route_host(), &target.path);
     // An MCP client sends its credential with every message.
     if let Some(base) = context.facts.mcp.as_ref().and_then(|mcp| compiled.route_named(&mcp.base_name)) {
-        let groups = compiled.table.tool_groups(&target.host, &target.path, base.index);
+        let groups = compiled.table.tool_groups(target.route_host(), &target.path, base.index);
         other_routes.extend(groups.filter_map(|(index, _)| Some(&**compiled.routes.get(index)?)));
     }
     other_routes.dedup_by(|one, other| one.identifies_like(other));

@@ -3,7 +3,9 @@
 
 use crate::{
     action::{mirror::MirroredRequest, routed::RoutedRequest},
-    admission::{clearance::Clearance, limit::LimitsPassed, standing::OUTDATED, trace_notes::TracedStage},
+    admission::{
+        clearance::Clearance, limit::LimitsPassed, standing::OUTDATED, timing::Awaited, trace_notes::TracedStage,
+    },
     forward::{
         NO_ANSWER_IN_TIME, UpstreamHead, UpstreamResponse, Watch,
         body::UploadBody,
@@ -25,9 +27,12 @@ use crate::{
 use access::problem::{ProblemType, Rejection};
 use http::{Response, StatusCode, header};
 use reasons::Reason;
-use std::{sync::Arc, time::Duration};
+use std::{cell::OnceCell, sync::Arc, time::Duration};
 use strict_http::http1::response::FieldLines;
 use tokio::time::Instant;
+
+/// The media type of server-sent events.
+const EVENTS: &[u8] = b"text/event-stream";
 
 /// A request to send to an upstream.
 pub(crate) struct UpstreamRequest<'r> {
@@ -80,13 +85,15 @@ pub(crate) async fn forward(
     _: LimitsPassed,
 ) -> Result<UpstreamResponse, Rejection> {
     let worker = Arc::clone(&context.connection.worker);
-    let found = if pool.upstream().targets.is_empty() {
+    // A request moves to other targets of its upstream at most once.
+    let (successor, mut pool) = (OnceCell::new(), pool);
+    if pool.upstream().targets.is_empty() {
         // Boxed because it is rare: the upstream's names were applied only a moment ago.
-        Box::pin(found(&worker, Arc::clone(&context.record.snapshot), context.record.route, pool)).await
-    } else {
-        None
-    };
-    let pool = found.as_ref().unwrap_or(pool);
+        let (before, patience) = (Arc::clone(&context.record.snapshot), pool.upstream().connect_timeout);
+        if let Some(found) = Box::pin(found(&worker, before, context.record.route, pool, patience)).await {
+            pool = successor.get_or_init(|| found);
+        }
+    }
     overload::shed_for_upstream(&worker, || pool.busy())?;
     let mut forwarding = Forwarding::new(&worker, pool, request, context.record.decided_us);
     if context.upload.is_some() || pool.targets().throttle().is_some() || request.mirrored.is_some() {
@@ -95,11 +102,20 @@ pub(crate) async fn forward(
     while forwarding.retry.begin_attempt(pool) {
         context.enter(TracedStage::Upstream);
         let (taken, is_pinned) = forwarding.check_out(context, request.affinity);
+        forwarding.time_attempt(context, &taken, request);
         let mut pooled = match taken {
             PoolCheckout::Idle(pooled) if forwarding.retry.may_repeat() => pooled,
             other => match forwarding.make_ready(context, other, request.response_timeout).await {
                 Ok(Some(pooled)) => pooled,
-                Ok(None) => continue,
+                Ok(None) if pool.upstream().names.is_empty() || successor.get().is_some() => continue,
+                Ok(None) => {
+                    let before = Arc::clone(&context.record.snapshot);
+                    if let Some(next) = Box::pin(forwarding.next_pool(before, context.record.route)).await {
+                        pool = successor.get_or_init(|| next);
+                        forwarding.move_to(pool, request);
+                    }
+                    continue;
+                }
                 Err(rejection) => return forwarding.give_up(context, rejection),
             },
         };
@@ -129,7 +145,7 @@ pub(crate) async fn forward(
                 let body = UpstreamBody::new(pooled, forwarding.watch, idle_timeout, context.record.answered_us);
                 return Ok(UpstreamResponse::new(response, body));
             }
-            Err(failure) => match forwarding.classify(context, request, &pooled, failure, was_sent) {
+            Err(failure) => match forwarding.classify(context, request, &pooled, failure, was_sent, is_pinned) {
                 Err(rejection) if matches!(rejection.problem, ProblemType::UpstreamUnavailable { .. }) => {
                     return forwarding.give_up(context, rejection);
                 }
@@ -186,8 +202,10 @@ impl<'f> Forwarding<'f> {
             self.now_us = clock.boot_us();
         }
         if let Some(throttle) = self.pool.targets().throttle() {
+            context.record.timing.begin_wait(Awaited::Limit, clock.boot_us());
             // Boxed so that the future stays small for upstreams without a throttle.
             self.place = Some(Box::pin(throttle.enter((context.priority(), context.queued_caller()), clock)).await?);
+            context.record.timing.end_wait(clock.boot_us());
         }
         if request.clearance(context).is_none() {
             request.confirm(context).await?;
@@ -216,6 +234,20 @@ impl<'f> Forwarding<'f> {
         (self.pool.take(self.now_us, wanted), self.logs_in)
     }
 
+    /// Begins to time the wait for the target.
+    fn time_attempt(&self, context: &mut RequestContext, taken: &PoolCheckout, request: &UpstreamRequest<'_>) {
+        let target = match taken {
+            PoolCheckout::Idle(pooled) => pooled.target(),
+            PoolCheckout::Connect(permit) => permit.target(),
+            PoolCheckout::Full(_) | PoolCheckout::NoTarget => return,
+        };
+        let accepted = request.head.headers.get(header::ACCEPT).map_or(&[][..], http::HeaderValue::as_bytes);
+        let may_stream = context.facts.is_grpc || accepted.starts_with(EVENTS) || accepted.ends_with(EVENTS);
+        // `now_us` can be older than the gateway's last checks and waits, which are not the target's time.
+        let now_us = self.worker.shared.clock.boot_us();
+        context.record.begin_attempt(self.worker, (self.pool, target), context.upload.as_ref(), may_stream, now_us);
+    }
+
     /// Waits until the connection can take the request. `None` if this attempt has failed.
     async fn make_ready(
         &mut self,
@@ -234,6 +266,10 @@ impl<'f> Forwarding<'f> {
                     Ok(pooled) => {
                         pool.connected.increment(u64::from(!pooled.is_reused()));
                         pooled
+                    }
+                    Err(ConnectError { reason: Reason::OpenFiles, .. }) => {
+                        self.worker.shared.connections.note_lack_of_files();
+                        return Err(Rejection::new(ProblemType::Overloaded, Reason::OpenFiles));
                     }
                     Err(error) => {
                         not_connected(context, pool, &error);
@@ -261,8 +297,28 @@ impl<'f> Forwarding<'f> {
         Ok(Some(pooled))
     }
 
-    /// Whether the request goes to another target after this status. An MCP session or a connection's login exists on
-    /// one target only.
+    /// The pool in which to go on after a failed connection to a discovered target, which has started a lookup. If no
+    /// healthy target is left, waits briefly for that lookup, and returns the same pool if it changes nothing.
+    async fn next_pool(&mut self, before: Arc<Snapshot>, route: Option<usize>) -> Option<Arc<UpstreamPool>> {
+        let is_last = !self.pool.has_healthy_besides(self.retry.tried());
+        let patience = if is_last { resolver::DOUBT_WAIT } else { Duration::ZERO };
+        let found = found(self.worker, before, route, self.pool, patience).await;
+        found.or_else(|| is_last.then(|| Arc::clone(self.pool)))
+    }
+
+    /// Goes on in a pool of the same upstream. If its targets are others, the attempts start over.
+    #[cold]
+    fn move_to(&mut self, pool: &'f Arc<UpstreamPool>, request: &UpstreamRequest<'_>) {
+        if !Arc::ptr_eq(pool, self.pool) {
+            self.pool = pool;
+            self.retry = RetryState::new(request.head.method, !request.body.is_empty());
+            // The attempt that has just failed counts as the first.
+            self.retry.begin_attempt(pool);
+        }
+        self.watch.rearm(request.response_timeout);
+    }
+
+    /// Whether the request goes to another target after this status.
     #[inline]
     fn tries_another(
         &mut self,
@@ -273,9 +329,13 @@ impl<'f> Forwarding<'f> {
     ) -> bool {
         status.as_u16() >= 400
             && self.pool.upstream().retry_on.contains(&status.as_u16())
-            && context.facts.mcp.is_none()
-            && (!is_pinned || self.pool.upstream().proxy_protocol.is_some())
+            && self.may_move(context, is_pinned)
             && self.retry.declined(self.pool, pooled.target())
+    }
+
+    /// Whether another target can serve the request. An MCP session or a connection's login exists on one target only.
+    fn may_move(&self, context: &RequestContext, is_pinned: bool) -> bool {
+        context.facts.mcp.is_none() && (!is_pinned || self.pool.upstream().proxy_protocol.is_some())
     }
 
     /// Keeps a response while another target is tried. The request keeps its place at the upstream.
@@ -293,6 +353,11 @@ impl<'f> Forwarding<'f> {
         let body = UpstreamBody::new(pooled, self.worker.deadlines.watch(idle_timeout), idle_timeout, answered_us);
         let (response, target) = (UpstreamResponse::new(response, body), context.record.upstream.clone());
         self.declined = Some(Box::new(DeclinedAttempt { response, target, answered_us }));
+        self.begin_again(context, timeout);
+    }
+
+    /// Prepares the next attempt after a response that is not passed on, or a timeout.
+    fn begin_again(&self, context: &RequestContext, timeout: Duration) {
         if self.pool.upstream().proxy_protocol.is_some() {
             // The next attempt would take the client's own connection again, whatever its target.
             while context.connection.pinned.take(self.pool).is_some() {}
@@ -318,6 +383,7 @@ impl<'f> Forwarding<'f> {
         pooled: &PooledConnection,
         failure: SendFailure,
         was_sent: bool,
+        is_pinned: bool,
     ) -> Result<(), Rejection> {
         let (worker, pool, target) = (self.worker, self.pool, pooled.target());
         match failure {
@@ -328,9 +394,7 @@ impl<'f> Forwarding<'f> {
                 }
                 Ok(())
             }
-            SendFailure::TimedOut => {
-                Err(timed_out(worker, pool, pooled, &mut self.place, request.is_timeout_shortened))
-            }
+            SendFailure::TimedOut => self.timed_out(context, request, pooled, is_pinned),
             SendFailure::Malformed(reason) => {
                 pool.note_failure(target);
                 Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason))
@@ -351,6 +415,47 @@ impl<'f> Forwarding<'f> {
                 Ok(())
             }
         }
+    }
+
+    /// Records that no response began in time, and rejects the request unless it may be sent again.
+    #[cold]
+    fn timed_out(
+        &mut self,
+        context: &mut RequestContext,
+        request: &UpstreamRequest<'_>,
+        pooled: &PooledConnection,
+        is_pinned: bool,
+    ) -> Result<(), Rejection> {
+        let (pool, target) = (self.pool, pooled.target());
+        let rejection = Rejection::new(ProblemType::UpstreamTimeout, NO_ANSWER_IN_TIME);
+        pooled.give_up();
+        if request.is_timeout_shortened {
+            // A caller can choose a deadline that no upstream meets, so this says nothing about the target.
+            pool.meter.unanswered();
+            return Err(rejection);
+        }
+        pooled.condemn_idle(self.now_us);
+        if pool.has_answered_since(target, self.now_us) {
+            // The target serves other requests, so a slow route must not eject it.
+            pool.meter.unanswered();
+            pool.note_failure(target);
+        } else {
+            no_answer(self.worker, pool, target, NO_ANSWER_IN_TIME);
+        }
+        let (may_move, was_forgotten) = (self.may_move(context, is_pinned), pooled.is_reused() && pooled.is_silent());
+        if was_forgotten {
+            // Targets usually share a firewall, so the retry would wait on the next target's forgotten connection.
+            pool.close_unused(self.now_us);
+        }
+        if self.retry.timed_out(pool, target, may_move, was_forgotten) {
+            context.leave_failed(NO_ANSWER_IN_TIME);
+            self.begin_again(context, request.response_timeout);
+            return Ok(());
+        }
+        if let Some(place) = self.place.take() {
+            place.answered(&*self.worker.shared.clock);
+        }
+        Err(rejection)
     }
 }
 
@@ -399,35 +504,15 @@ fn record_answer(
 ) {
     let status = response.status();
     context.record.answered_us = context.connection.worker.shared.clock.boot_us();
+    let (worker, upload) = (&context.connection.worker, context.upload.as_deref());
+    context.record.timing.end_attempt(worker, upload, status.as_u16(), context.record.answered_us);
     context.trace_answer(status);
     // A fast error must not make the upstream look idle.
     if let Some(place) = place.take().filter(|_| !status.is_server_error()) {
         place.answered(&*context.connection.worker.shared.clock);
     }
     pool.targets().answered(pooled.target(), began_us);
-    pool.note_answer(pooled, response, context.record.answered_us.saturating_sub(began_us));
-}
-
-/// Records that no response began in time, and returns the rejection.
-#[cold]
-fn timed_out(
-    worker: &Worker,
-    pool: &UpstreamPool,
-    pooled: &PooledConnection,
-    place: &mut Option<ThrottlePermit>,
-    is_timeout_shortened: bool,
-) -> Rejection {
-    pooled.give_up();
-    if is_timeout_shortened {
-        // A caller can choose a deadline that no upstream meets, so this says nothing about the target.
-        pool.meter.unanswered();
-    } else {
-        if let Some(place) = place.take() {
-            place.answered(&*worker.shared.clock);
-        }
-        no_answer(worker, pool, pooled.target(), NO_ANSWER_IN_TIME);
-    }
-    Rejection::new(ProblemType::UpstreamTimeout, NO_ANSWER_IN_TIME)
+    pool.note_answer(pooled, response, began_us, context.record.answered_us);
 }
 
 /// Rejects a request whose attempt broke because of the caller: its upload failed, or its own `deadline` passed.
@@ -472,15 +557,16 @@ fn no_answer(worker: &Worker, pool: &UpstreamPool, target: usize, reason: Reason
     }
 }
 
-/// Waits until an upstream's names are resolved, and returns its pool with those targets. `None` if that takes longer
-/// than the connect timeout.
+/// Waits until an upstream's names resolve to other targets than `pool` has, and returns its pool with those. `None` if
+/// that takes longer than `patience`.
 async fn found(
     worker: &Worker,
     before: Arc<Snapshot>,
     route: Option<usize>,
     pool: &UpstreamPool,
+    patience: Duration,
 ) -> Option<Arc<UpstreamPool>> {
-    let until = Instant::now() + pool.upstream().connect_timeout;
+    let until = Instant::now() + patience;
     loop {
         let changed = worker.shared.discovery.found.notified();
         let snapshot = worker.snapshot();
@@ -489,7 +575,7 @@ async fn found(
         let route = snapshot.plan.route_states.get(route.filter(|_| is_same)?)?;
         let of_document = |of: &&Arc<UpstreamPool>| Arc::ptr_eq(of.targets().document(), pool.targets().document());
         let found = route.pools().find(of_document)?;
-        if !found.upstream().targets.is_empty() {
+        if !Arc::ptr_eq(found.targets(), pool.targets()) && !found.upstream().targets.is_empty() {
             return Some(Arc::clone(found));
         }
         drop(snapshot);

@@ -15,7 +15,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use resources::{
     compile::{CompiledRoute, CompiledUpstream},
     route::conditions::ConditionInputs,
-    table::RouteMatch,
+    table::{RouteHost, RouteMatch},
 };
 use std::borrow::Cow;
 use strict_http::path;
@@ -271,10 +271,15 @@ impl UrlMapper<'_> {
         let inputs =
             ConditionInputs { is_tls: self.context.facts.client_scheme == "https", ..ConditionInputs::default() };
         let found = [&Method::GET, &self.context.facts.method].map(|method| {
-            let found = compiled.table.find_by(&host, canonical, method, |other| {
-                let is_own = other.route == self.routed.access.route.index;
-                if is_own { other.check_params(canonical) } else { other.check(canonical, &inputs) }
-            });
+            let found = compiled.table.find_by(
+                RouteHost { listener: &self.context.facts.listener, name: &host },
+                canonical,
+                method,
+                |other| {
+                    let is_own = other.route == self.routed.access.route.index;
+                    if is_own { other.check_params(canonical) } else { other.check(canonical, &inputs) }
+                },
+            );
             let RouteMatch::Route(index) = found else { return None };
             compiled.routes.get(index).map(|route| &**route)
         });

@@ -219,6 +219,7 @@ impl<'s> RoutedRequest<'s> {
             // The filters must know whether there is a body, however it is framed.
             if read_whole(context, body, 0, self.access.guard.as_ref()).await?.is_ok() {
                 (*body, context.upload) = (UploadBody::empty(), None);
+                context.record.timing.restart(&context.connection.worker);
             }
         }
         {

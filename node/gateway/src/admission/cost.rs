@@ -282,13 +282,9 @@ impl MeteredCall {
         }
     }
 
-    /// Called when the limits have admitted the call. Settles the fixed costs immediately.
-    pub(crate) fn admitted(&mut self, worker: &Worker) {
-        for cost in self.costs.iter_mut().filter(|cost| cost.is_fixed) {
-            if let Some(held) = cost.held.take() {
-                held.settle(cost.tokens, worker, worker.shared.clock.boot_us());
-            }
-        }
+    /// Called when the limits have admitted the call. Hands over the reservations of fixed costs, with their tokens.
+    pub(crate) fn take_fixed(&mut self) -> impl Iterator<Item = (HeldCost, u64)> {
+        self.costs.iter_mut().filter(|cost| cost.is_fixed).filter_map(|cost| Some((cost.held.take()?, cost.tokens)))
     }
 
     /// Called when a limit has rejected the call. Returns all that it has reserved.

@@ -37,6 +37,8 @@ pub(crate) struct AdmissionFacts {
     pub(crate) mcp: Option<Box<McpFacts>>,
     /// How a proxy or an application asked about this request. `None` unless it came to the decisions listener.
     pub(crate) asked: Option<super::asked::DecisionQuestion>,
+    /// Where the request has arrived.
+    pub(crate) listener: resources::document::ListenerName,
     /// `http` or `https`: that of the connection.
     pub(crate) scheme: &'static str,
     /// The scheme that the client used, to this gateway or to a trusted proxy.

@@ -11,7 +11,7 @@ use access::{
     target::{self, RequestTarget},
 };
 use allowances::inject_bug;
-use http::{HeaderMap, HeaderValue, Uri, header::HOST, uri::Authority};
+use http::{HeaderMap, HeaderValue, header::HOST, uri::Authority};
 use machine::View;
 use reasons::Reason;
 use resources::compile::CompiledRoute;
@@ -88,7 +88,7 @@ pub(crate) async fn wait_for_lease(
     if outage.patience_left(lease).is_zero() {
         return;
     }
-    let index = target_of(&facts.uri, headers.get(HOST))
+    let index = target_of(facts, headers.get(HOST))
         .and_then(|target| target::find(compiled, &facts.access_request(&target, headers)).ok());
     let until = match index.and_then(|index| compiled.routes.get(index)) {
         Some(route) if opt_out(shared, &snapshot.view, route).is_err() => lease_deadline(shared, route),
@@ -128,11 +128,13 @@ pub(crate) fn waives_lease(
 }
 
 /// The host and path that select the route, from the URI and the `Host` header. [`crate::pipeline::screen`] validates them.
-pub(super) fn target_of<'r>(uri: &'r Uri, field: Option<&'r HeaderValue>) -> Option<RequestTarget<'r>> {
+pub(super) fn target_of<'r>(facts: &'r AdmissionFacts, field: Option<&'r HeaderValue>) -> Option<RequestTarget<'r>> {
+    let uri = &facts.uri;
     // HTTP/1.0 may omit the host.
     let text = uri.authority().map(Authority::as_str).or_else(|| field?.to_str().ok()).unwrap_or_default();
     let authority = field.cloned().or_else(|| HeaderValue::from_str(text).ok())?;
     Some(RequestTarget::new(
+        &facts.listener,
         authority,
         target::host_of(text).unwrap_or_default(),
         uri,

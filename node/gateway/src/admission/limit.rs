@@ -5,12 +5,14 @@
 //! are charged together by [`allowances::admit`], from allowances that the node holds. A warm request (its worker has
 //! cached its slots, and they hold tokens) does not wait and shares no lock with another thread, because the slots are
 //! in a per-worker map (`state/limit/slots.rs`). If the node holds no tokens, the request waits for them ([`waiting`]).
+//! The light callers of a crowd need no slot ([`implicit`]).
 //! Limits on requests in flight have [`places`] instead. Shadow limits are counted afterwards and never reject.
 //!
 //! [`resources::compile`] compiles the limits of a route, [`resources::subject`] determines the subject that they
 //! count, and [`allowances::Allowances`] obtains tokens for the node.
 
 mod amounts;
+mod implicit;
 mod messages;
 mod metered;
 mod places;
@@ -22,7 +24,7 @@ mod waiting;
 pub(crate) use amounts::{CallerAmounts, amount_of};
 pub(crate) use messages::MessageLimits;
 pub(crate) use metered::HeldCost;
-pub(crate) use quotas::QuotaCharges;
+pub(crate) use quotas::{HeldRates, QuotaCharges};
 
 use crate::{
     admission::{authorize::AuthorizedRequest, cost::MeteredCall, facts::AdmissionFacts, record::AccessRecord},
@@ -41,6 +43,7 @@ use access::{
     problem::{ProblemType, Rejection},
 };
 use allowances::{NO_RETRY_US, NoPlace, TokenResult};
+use implicit::ImplicitCharges;
 use machine::Name;
 use metered::ReserveAttempt;
 use places::{HeldPlaces, PlaceClaim};
@@ -155,19 +158,15 @@ pub(crate) async fn limit(
     }
     let mut attempt = Attempt::new(worker, limits, traits, &record.limited);
     let spent = match attempt.spend(&mut record.limited, must_wait) {
-        ChargeResult::Dry(parts) => {
-            // Boxed so that the future stays small for requests that do not wait.
-            let waited = Box::pin(waiting::wait(worker, facts, record, access, traits, &parts)).await;
-            let obtained = waited.inspect_err(|_| record.limited.statuses.clear())?;
-            let now_us = worker.shared.clock.boot_us();
-            let spent = attempt.judge_obtained(&obtained, &parts, now_us, &mut record.limited.statuses);
-            attempt.keep_quotas(obtained.into_iter().flatten(), &mut record.limited.quotas, now_us);
-            spent
-        }
+        // Boxed so that the future stays small for requests that do not wait.
+        ChargeResult::Dry(parts) => Box::pin(attempt.wait(facts, record, access, parts)).await?,
         spent => spent,
     };
     let limited = &mut record.limited;
     if matches!(spent, ChargeResult::Admitted) {
+        if limits.holds_rates {
+            attempt.keep_locals(&mut limited.quotas);
+        }
         attempt.settle(true);
         limited.admitted_us = attempt.admitted_us.get().max(limited.admitted_us);
         if !limits.shadow.is_empty() {
@@ -204,7 +203,7 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
             (place, rejected::mark_spent_quota(attempt, place, retry_us, rejection))
         }
         ChargeResult::Dry(parts) => {
-            let place = limits.dry(&parts, worker.shared.clock.boot_us());
+            let place = attempt.dry(&parts, worker.shared.clock.boot_us());
             limits.meter(place, |meter| &meter.unavailable);
             (place, Rejection::new(ProblemType::LimitUnavailable, Reason::NoAllowance))
         }
@@ -241,13 +240,15 @@ struct Attempt<'a> {
     admitted_us: Cell<u64>,
     /// The node limits with reserved tokens: the index of each, and whether the overflow bucket was used.
     pub(crate) held: SmallVec<[(usize, bool); 2]>,
+    implicit: ImplicitCharges,
 }
 
 impl<'a> Attempt<'a> {
     #[inline]
     fn new(worker: &'a Worker, limits: &'a RouteLimits, traits: &'a SubjectInputs<'a>, limited: &LimitState) -> Self {
         let amounts = limited.amounts.clone();
-        Self { worker, limits, traits, amounts, held: SmallVec::new(), admitted_us: Cell::new(0) }
+        let (held, implicit) = (SmallVec::new(), ImplicitCharges::default());
+        Self { worker, limits, traits, amounts, held, implicit, admitted_us: Cell::new(0) }
     }
 
     /// Charges the rates and quotas. If the request `must_wait` for a place, no token of the cluster is taken yet.
@@ -270,13 +271,15 @@ impl<'a> Attempt<'a> {
             };
             if limits.shared.len() == 1
                 && !must_wait
+                && !limits.holds_rates
                 && let Some(Some(verdict)) = limit.slots.with(&subject, single)
             {
                 return verdict;
             }
-            match limit.slots.find(&subject).or_else(|| limit.fetch(self.worker, &subject)) {
-                Some(slot) => parts.push((slot, limits.cost)),
-                None => return ChargeResult::Crowded { place: *place },
+            if let Some(slot) = limit.slots.find(&subject) {
+                parts.push((slot, limits.cost));
+            } else if !self.charge_uncached((*place, limit), &subject, &mut parts, &mut limited.statuses) {
+                return ChargeResult::Crowded { place: *place };
             }
         }
         drop(subject);
@@ -288,7 +291,7 @@ impl<'a> Attempt<'a> {
         }
         // Read the clock only now: an older reading could let an expired allowance be spent.
         let now_us = self.worker.shared.clock.boot_us();
-        if limits.has_cluster_quota {
+        if limits.has_cluster_quota || limits.holds_rates {
             return self.reserve_all(&parts, now_us, limited);
         }
         let verdict = allowances::admit(&parts, now_us);
@@ -323,15 +326,15 @@ impl<'a> Attempt<'a> {
         now_us: u64,
         statuses: &mut RateLimitStatuses,
     ) -> ChargeResult {
-        for (place, (slot, _)) in self.limits.shared.iter().zip(parts) {
-            if let Some(status) = statuses.get_mut(*place) {
+        for (place, (slot, _)) in self.slotted().zip(parts) {
+            if let Some(status) = statuses.get_mut(place) {
                 *status = RateLimitStatus::of_cluster(slot.outlook(now_us));
             }
         }
         match verdict {
             TokenResult::Admitted { .. } => ChargeResult::Admitted,
             TokenResult::Refused { retry_us } => {
-                let place = self.limits.dry(parts, now_us);
+                let place = self.dry(parts, now_us);
                 let limit = self.limits.enforced.get(place);
                 let retry_us = limit.map_or(retry_us, |limit| fields::wait_us(&limit.node.compiled.rule, retry_us));
                 if let Some(status) = statuses.get_mut(place) {
@@ -351,7 +354,7 @@ impl<'a> Attempt<'a> {
     ) -> Result<(), ChargeResult> {
         let limits = self.limits;
         // With a single limit nothing else can reject the request, so the tokens are spent immediately.
-        let without_retry = limits.enforced.len() == 1;
+        let without_retry = limits.enforced.len() == 1 && !limits.holds_rates;
         for place in &limits.locals {
             let Some((limit, locals)) = limits.local(*place) else { continue };
             subject::encode(&limit.compiled.per, self.traits, subject);
@@ -381,6 +384,9 @@ impl<'a> Attempt<'a> {
 
     /// Settles the reservations: spends the tokens if the request was admitted, otherwise returns them.
     pub(crate) fn settle(&mut self, admitted: bool) {
+        if !self.implicit.is_empty() {
+            self.implicit.settle(admitted);
+        }
         if self.held.is_empty() {
             return;
         }
@@ -418,7 +424,10 @@ impl<'a> Attempt<'a> {
                     let known = limit.slots.find(&subject);
                     // Create no bucket for a request that another limit rejected: a flood would create many.
                     let fetch = || stopped_by.is_none().then(|| limit.fetch(self.worker, &subject)).flatten();
-                    RateLimitStatus::of_cluster(known.or_else(fetch).map_or(0, |slot| slot.outlook(now.us)))
+                    match self.worker.shared.settings.allowances.implicit_use(limit.name(), &subject) {
+                        Some(used) if known.is_none() => self.implicit_status(place, limit, used),
+                        _ => RateLimitStatus::of_cluster(known.or_else(fetch).map_or(0, |slot| slot.outlook(now.us))),
+                    }
                 }
             };
         }
@@ -442,6 +451,9 @@ impl<'a> Attempt<'a> {
                 Some((_, call)) => charge.reserve(self.worker, |held| call.hold(place, tokens, held)),
                 None if limit.is_cluster_quota() => {
                     charge.reserve(self.worker, |held| limited.quotas.keep(held, tokens))
+                }
+                None if self.limits.holds_rates => {
+                    charge.reserve(self.worker, |held| limited.quotas.keep_rate(held, tokens))
                 }
                 None => charge.spend(self.worker),
             };

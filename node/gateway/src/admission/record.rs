@@ -6,6 +6,7 @@ use super::{
     cost::{self, MeteredCall, Metering},
     isolation::OptOuts,
     limit::{LimitState, MessageLimits},
+    timing::RequestTiming,
 };
 use crate::{
     admission::trace_notes::TraceNotes,
@@ -69,8 +70,9 @@ pub(crate) struct AccessRecord {
     pub(crate) reported: Option<Reason>,
     /// How the cache was used, if the route has one.
     pub(crate) cached: Option<CacheUse>,
-    /// The firewall's findings as JSON for the access log, or `None` if no rule matched.
-    pub(crate) firewall: Option<Box<str>>,
+    pub(crate) notes: Option<Box<LogNotes>>,
+    /// Whether the access log has got the line of a route with `log: required`.
+    pub(crate) has_required_line: bool,
     /// The route's masks that apply to the caller.
     pub(crate) masks: ActiveMasks,
     /// The metering state, if the route has metered costs. Not boxed: allocating would cost more than settling.
@@ -88,6 +90,18 @@ pub(crate) struct AccessRecord {
     pub(crate) began_us: u64,
     pub(crate) decided_us: u64,
     pub(crate) answered_us: u64,
+    pub(crate) timing: RequestTiming,
+}
+
+/// What few requests have for the access log. It is one field of the record, so that the others test only once.
+#[derive(Default)]
+pub(crate) struct LogNotes {
+    /// The firewall's findings as JSON, or `None` if no rule matched.
+    pub(crate) firewall: Option<Box<str>>,
+    /// The host as it arrived, if it is logged.
+    pub(crate) host: Option<String>,
+    /// The values of each logged header, as they arrived.
+    pub(crate) headers: Vec<Vec<String>>,
 }
 
 /// Whether the gateway admits a request. Only `Admitted` counts as admitted when the request ends.
@@ -129,7 +143,8 @@ impl AccessRecord {
             limited: LimitState::default(),
             reported: None,
             cached: None,
-            firewall: None,
+            notes: None,
+            has_required_line: false,
             masks: ActiveMasks::default(),
             call: None,
             messages: None,
@@ -140,6 +155,7 @@ impl AccessRecord {
             began_us: current.now_us,
             decided_us: 0,
             answered_us: 0,
+            timing: RequestTiming::default(),
         }
     }
 

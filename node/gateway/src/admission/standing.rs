@@ -148,10 +148,13 @@ impl<'r> Recheck<'r> {
             Some(first) => Some(first.confirmed(view, compiled, resolved, now).ok_or(CREDENTIAL_ENDED)?),
             None => None,
         };
-        let target = isolation::target_of(&facts.uri, waiting.host).ok_or(OUTDATED)?;
+        let target = isolation::target_of(facts, waiting.host).ok_or(OUTDATED)?;
         let (first, arrived) = (waiting.access.route, waiting.access.arrived.as_deref());
         let headers = arrived.unwrap_or(waiting.headers);
-        if waiting.are_headers_changed && arrived.is_none() && compiled.vary(&target.host, &target.path).is_some() {
+        if waiting.are_headers_changed
+            && arrived.is_none()
+            && compiled.vary(target.route_host(), &target.path).is_some()
+        {
             return Err(OUTDATED.into());
         }
         suspension::check_client(worker, facts, &again, &target, headers)?;
@@ -236,7 +239,10 @@ fn can_stand_for(
             && current.authenticate.may_lack_caller() <= first.authenticate.may_lack_caller()
             && current.policies.is_some() >= first.policies.is_some();
         (has_same_destination || (is_as_strict && first.has_guards_of(current, &[RouteGuard::Blocking])))
-            && first.has_guards_of(current, &[RouteGuard::Message, RouteGuard::Service, RouteGuard::Revocation])
+            && first.has_guards_of(
+                current,
+                &[RouteGuard::Message, RouteGuard::Service, RouteGuard::Revocation, RouteGuard::Log],
+            )
     } else {
         has_same_destination && first.has_guards_of(current, RouteGuard::OF_CONTENT)
     };

@@ -1,9 +1,9 @@
 //! Rejects suspended callers before other checks, and counts the rejections that lead to a suspension.
 //!
 //! Each request is looked up in the map of suspensions, which is usually empty ([`check_client`], then [`check_caller`]
-//! once the caller is identified). A rejection is counted if a rule covers its kind ([`count`]): first by this node
-//! alone (`state/rejections.rs`), then by the cluster, as tokens of a limit. The core suspends a caller when its bucket is empty:
-//! see [`machine::suspension`].
+//! once the caller is identified). A rejection, or a status from the upstream, is counted if a rule covers it: first by
+//! this node alone (`state/rejections.rs`), then by the cluster, as tokens of a limit. The core suspends a caller when its
+//! bucket is empty: see [`machine::suspension`].
 //!
 //! An operator's suspensions are in a second map. They exempt no route, and hold without a lease, like a revocation.
 
@@ -18,7 +18,7 @@ use access::{
     target::{self, RequestTarget},
 };
 use allowances::TokenResult;
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use machine::{
     Name, Registry, Wall,
     allowance::BucketId,
@@ -210,13 +210,33 @@ pub(crate) fn count_rejection(
         ProblemType::Unauthenticated | ProblemType::Forbidden if record.selected_limits.is_some() => return,
         ProblemType::Unauthenticated => RejectionKind::Unauthenticated,
         ProblemType::Forbidden => RejectionKind::Forbidden,
+        ProblemType::RateLimited => RejectionKind::RateLimited,
         _ => return,
     };
     count(worker, facts, record, headers, kind, rejection);
 }
 
+/// Counts a response from the upstream or the cache under every rule that lists its status. Never waits.
+///
+/// A credential does not count only once here. The upstream may have rejected a password in the body, and all guesses
+/// can carry the same key.
+#[cold]
+pub(crate) fn count_status(worker: &Worker, facts: &AdmissionFacts, record: &AccessRecord, status: StatusCode) {
+    let suspensions = &record.snapshot.plan.compiled.suspensions;
+    if !route_names(facts, record).any(|route| suspensions.counts_statuses(route)) {
+        return;
+    }
+    for rule in suspensions.rules.iter().filter(|rule| rule.document.statuses.contains(&status.as_u16())) {
+        if covers(rule, facts, record)
+            && let Some(who) = caller(worker, facts, record, rule).filter(|who| may_count(record, who, false))
+        {
+            tell(worker, record, rule, RejectedRequest { who, once_per: None });
+        }
+    }
+}
+
 /// Counts a rejection of the given kind. `headers` are the client's original headers.
-pub(crate) fn count(
+fn count(
     worker: &Worker,
     facts: &AdmissionFacts,
     record: &AccessRecord,
@@ -224,54 +244,67 @@ pub(crate) fn count(
     kind: RejectionKind,
     rejection: &Rejection,
 ) {
-    let compiled = &record.snapshot.plan.compiled;
-    let route = record.route.and_then(|route| compiled.routes.get(route)).map(|route| &route.name);
+    let suspensions = &record.snapshot.plan.compiled.suspensions;
     let is_unknown = kind == RejectionKind::Unauthenticated;
     if is_unknown && !rejection.is_credential_rejected() {
         return;
     }
-    let credential = compiled.suspensions.credential(facts.uri.query(), headers);
-    for rule in &compiled.suspensions.rules {
-        let except = &rule.document.except;
-        let is_left_out = !rule.document.of.contains(&kind)
-            || route.is_some_and(|route| except.routes.contains(route))
-            || record.consumer.as_ref().is_some_and(|consumer| except.consumers.contains(consumer));
-        if is_left_out {
-            continue;
-        }
-        let who = match rule.document.per {
-            SuspendedBy::Ip => {
-                let client = facts.client.to_canonical();
-                let is_left_out = worker.trusts(facts.client)
-                    || facts.is_proxy
-                    || except.networks.iter().any(|network| network.contains(&client))
-                    || (is_unknown && !rejection.may_be_guessed());
-                (!is_left_out).then(|| suspended_address(client))
-            }
-            SuspendedBy::Key => record
-                .key
-                .map(Suspended::Key)
-                .or_else(|| record.subject.clone().map(Suspended::Subject))
-                .or_else(|| credential.filter(|_| is_unknown).map(Suspended::Credential)),
-            SuspendedBy::Consumer => record
-                .consumer
-                .clone()
-                .map(Suspended::Consumer)
-                .or_else(|| record.subject.clone().map(Suspended::Subject)),
+    // One bad key that is sent repeatedly must not get other clients at the same address suspended.
+    // That holds only if the credential is the cause: an attacker can add a constant header to any request.
+    let is_identified = record.consumer.is_some() || record.subject.is_some();
+    let is_cause = is_unknown || (kind == RejectionKind::Forbidden && is_identified);
+    let credential = is_cause.then(|| suspensions.credential(facts.uri.query(), headers)).flatten();
+    for rule in suspensions.rules.iter().filter(|rule| rule.document.of.contains(&kind) && covers(rule, facts, record))
+    {
+        let who = caller(worker, facts, record, rule);
+        let (who, once_per) = match rule.document.per {
+            SuspendedBy::Ip => (who.filter(|_| !is_unknown || rejection.may_be_guessed()), credential),
+            SuspendedBy::Key => (who.or_else(|| credential.filter(|_| is_unknown).map(Suspended::Credential)), None),
+            SuspendedBy::Consumer => (who, None),
         };
-        let Some(who) = who.filter(|who| may_count(record, who, rejection)) else { continue };
-        // One bad key that is sent repeatedly must not get other clients at the same address suspended.
-        // That holds only if the credential is the cause: an attacker can add a constant header to any request.
-        let is_identified = record.consumer.is_some() || record.subject.is_some();
-        let is_cause = is_unknown || (kind == RejectionKind::Forbidden && is_identified);
-        let once_per = credential.filter(|_| is_cause && rule.document.per == SuspendedBy::Ip);
-        tell(worker, rule, RejectedRequest { who, once_per });
+        if let Some(who) = who.filter(|who| may_count(record, who, rejection.reason == Reason::WrongSecret)) {
+            tell(worker, record, rule, RejectedRequest { who, once_per });
+        }
+    }
+}
+
+/// The request's route, and for an MCP message also its base route.
+fn route_names<'r>(facts: &'r AdmissionFacts, record: &'r AccessRecord) -> impl Iterator<Item = &'r Name> {
+    record.route().map(|route| &route.name).into_iter().chain(facts.mcp.as_ref().map(|mcp| &mcp.base_name))
+}
+
+/// Whether a rule counts on the request's route, and for its consumer.
+fn covers(rule: &CompiledSuspension, facts: &AdmissionFacts, record: &AccessRecord) -> bool {
+    let (routes, except) = (&rule.document.routes, &rule.document.except);
+    (routes.is_empty() || route_names(facts, record).any(|route| routes.contains(route)))
+        && record.route().is_none_or(|route| !except.routes.contains(&route.name))
+        && record.consumer.as_ref().is_none_or(|consumer| !except.consumers.contains(consumer))
+}
+
+/// The caller that a rule would suspend. `None` if the request has no such caller, or its address is exempt.
+fn caller(
+    worker: &Worker,
+    facts: &AdmissionFacts,
+    record: &AccessRecord,
+    rule: &CompiledSuspension,
+) -> Option<Suspended> {
+    let subject = || record.subject.clone().map(Suspended::Subject);
+    match rule.document.per {
+        SuspendedBy::Ip => {
+            let client = facts.client.to_canonical();
+            let is_exempt = worker.trusts(facts.client)
+                || facts.is_proxy
+                || rule.document.except.networks.iter().any(|network| network.contains(&client));
+            (!is_exempt).then(|| suspended_address(client))
+        }
+        SuspendedBy::Key => record.key.map(Suspended::Key).or_else(subject),
+        SuspendedBy::Consumer => record.consumer.clone().map(Suspended::Consumer).or_else(subject),
     }
 }
 
 /// Whether a rejection counts against `who`. A suspension applies on every route, and a team decides what its routes
 /// reject. So they count only against the team's own callers, except for a wrong secret, which only the client causes.
-fn may_count(record: &AccessRecord, who: &Suspended, rejection: &Rejection) -> bool {
+fn may_count(record: &AccessRecord, who: &Suspended, is_wrong_secret: bool) -> bool {
     let Some(team) = record.route().and_then(|route| route.team.as_ref()) else { return true };
     let registry = &record.snapshot.view.registry;
     let of_caller = match who {
@@ -281,17 +314,16 @@ fn may_count(record: &AccessRecord, who: &Suspended, rejection: &Rejection) -> b
             let issuer = subject.split_once('/').and_then(|(issuer, _)| Name::new(issuer).ok());
             issuer.and_then(|issuer| registry.team_of_document(Kind::Issuer, &issuer))
         }
-        Suspended::Ipv4(_) | Suspended::Ipv6Network(_) | Suspended::Credential(_) => {
-            return rejection.reason == Reason::WrongSecret;
-        }
+        Suspended::Ipv4(_) | Suspended::Ipv6Network(_) | Suspended::Credential(_) => return is_wrong_secret,
     };
     of_caller == Some(team)
 }
 
 /// Counts a rejection on this node, and reports to the cluster once a full batch has accumulated.
-fn tell(worker: &Worker, rule: &Arc<CompiledSuspension>, refused: RejectedRequest) {
+fn tell(worker: &Worker, record: &AccessRecord, rule: &Arc<CompiledSuspension>, refused: RejectedRequest) {
     let now_us = worker.shared.clock.boot_us();
-    let subject = refused.who.bucket_subject();
+    let who = refused.who.clone();
+    let subject = who.bucket_subject();
     let cost = match worker.shared.rejections.lock().count(rule, refused, now_us) {
         Ok(0) => return,
         Ok(cost) if subject.len() <= SUBJECT_BYTES_MAX => cost,
@@ -299,6 +331,12 @@ fn tell(worker: &Worker, rule: &Arc<CompiledSuspension>, refused: RejectedReques
     };
     let id = BucketId { limit: rule.name.clone(), subject };
     let Some(slot) = worker.shared.settings.allowances.slot(&id, rule.document.after.0) else { return uncounted() };
+    // Only a denial by the cluster suspends. A cached one lasts until the next token, which can be hours after a
+    // suspension has ended, and would hide every rejection until then.
+    let listed = record.snapshot.view.registry.shadow_suspensions.get(&(id.limit, who));
+    if listed.is_none_or(|entry| entry.until <= worker.shared.clock.time().wall) {
+        slot.forget_denial();
+    }
     let parts = [(slot, cost)];
     if !matches!(allowances::admit(&parts, now_us), TokenResult::Dry) {
         return;

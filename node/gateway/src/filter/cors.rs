@@ -125,7 +125,7 @@ pub(crate) fn write(context: &RequestContext, parts: &Parts, seen: FieldsSeen, a
         // The request was rejected before routing, for example because the node is overloaded.
         None if context.facts.origin.is_some() => {
             let limits = context.connection.worker.shared.settings.caps.head_limits();
-            let target = target::read(parts, seen, limits).ok();
+            let target = target::read(&context.facts.listener, parts, seen, limits).ok();
             let found = target
                 .map(|target| context.facts.access_request(&target, &parts.headers).route_at(compiled, &target.path));
             found.and_then(|found| policy(compiled, found)).map(|(_, cors)| cors)

@@ -23,9 +23,10 @@ use std::{
     pin::Pin,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU8, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     },
     task::{Context, Poll, ready},
+    time::{Duration, Instant},
 };
 use strict_http::http1::Fault;
 
@@ -36,7 +37,15 @@ pub(crate) struct Upload {
     state: AtomicU8,
     /// The protocol error, if the body broke off because it was malformed.
     fault: OnceLock<Fault>,
+    /// When the gateway first had to wait for the client.
+    first_wait: OnceLock<Instant>,
+    /// Whether a part arrived more than [`PROMPT`] after that.
+    is_slow: AtomicBool,
 }
+
+/// A body that arrives within this time and size adds little to the latency of its request.
+const PROMPT: Duration = Duration::from_millis(50);
+const PROMPT_BYTES: u64 = 1 << 20;
 
 /// Upload states. The initial state is 0: in progress.
 const RECEIVED: u8 = 1;
@@ -52,6 +61,19 @@ impl Upload {
     /// Whether the client has sent the last byte.
     pub(crate) fn is_received(&self) -> bool {
         matches!(self.state.load(Ordering::Relaxed), RECEIVED | DONE)
+    }
+
+    /// Whether the whole body has arrived, and was neither slow nor long.
+    pub(crate) fn was_prompt(&self) -> bool {
+        self.is_received() && !self.is_slow.load(Ordering::Relaxed) && self.bytes() <= PROMPT_BYTES
+    }
+
+    fn note_poll(&self, waits: bool) {
+        if waits {
+            self.first_wait.get_or_init(Instant::now);
+        } else if self.first_wait.get().is_some_and(|began| began.elapsed() > PROMPT) {
+            self.is_slow.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Whether the last byte has been passed on to the upstream.
@@ -381,6 +403,7 @@ impl StreamingUpload {
         let Some(incoming) = &mut self.incoming else { return Poll::Ready(None) };
         let polled = Pin::new(incoming).poll_frame(cx);
         self.set_waits(polled.is_pending());
+        self.upload.note_poll(polled.is_pending());
         let mut frame = match ready!(polled) {
             Some(Ok(frame)) => frame,
             Some(Err(_)) => {

@@ -1,18 +1,24 @@
-//! Opens a connection to a target: TCP (`addresses` picks the address), TLS if the target uses it, then HTTP.
+//! Opens a connection to a target: TCP (`resolver` picks the address), TLS if the target uses it, then HTTP.
 
 use super::{
-    addresses::ResolvedAddresses,
+    discovery,
+    health::UpstreamTargets,
     http1::{Http1Connection, UpstreamStream},
     http2,
     pool::{Permit, PooledConnection},
     proxy_protocol,
 };
-use crate::io::coalesced_writer::CoalescedWriter;
+use crate::io::{coalesced_writer::CoalescedWriter, silence, upstream_socket};
 use futures::future::BoxFuture;
 use reasons::Reason;
-use resources::{compile::CompiledTarget, document::UpstreamProtocol, link_local::is_link_local};
+use resolver::RemoteHost;
+use resources::{
+    compile::{CompiledTarget, CompiledUpstream, HandshakeFailure},
+    document::UpstreamProtocol,
+    link_local::is_link_local,
+};
 use rustls::ClientConfig;
-use std::{io, net::IpAddr, sync::Arc, time::Duration};
+use std::{io, net::IpAddr, os::fd::AsRawFd, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -24,6 +30,8 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 /// The pause between probes. With Linux's default of nine probes, a vanished target is noticed after 75 s.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a WebSocket or an HTTP/2 connection waits at most for a target that accepts nothing.
+const SILENCE_MAX: Duration = Duration::from_secs(75);
 
 /// A target that could not be reached.
 pub(crate) struct ConnectError {
@@ -65,6 +73,10 @@ async fn connect_within(
 ) -> Result<PooledConnection, ConnectError> {
     let index = permit.target();
     let error = |timed_out, reason| ConnectError { target: index, timed_out, reason };
+    if let Some(host) = permit.pool().targets().addresses(index) {
+        let resolved = discovery::resolve(host, permit.pool().upstream()).await;
+        resolved.map_err(|reason| error(reason == Reason::ConnectTimeout, reason))?;
+    }
     match timeout(at_most, establish(permit, options)).await {
         Ok(Ok(pooled)) => Ok(pooled),
         Ok(Err(reason)) => Err(error(false, reason)),
@@ -92,20 +104,22 @@ async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConn
     let Some(tls) = &target.tls else {
         let is_http2 = may_share && pool.upstream().protocol == UpstreamProtocol::Http2;
         return if is_http2 {
-            share(permit, stream, options).await
+            share(permit, stream, |plain| &plain.0, options).await
         } else {
             Ok(alone(permit, UpstreamStream::Plain(stream), ends_us))
         };
     };
     // As with other credentials: if the certificate is missing, nothing is sent.
-    if pool.upstream().client_identity.as_ref().is_some_and(|identity| !identity.is_known()) {
+    let certificate = pool.targets().certificate.as_deref();
+    if certificate.is_some_and(|certificate| !certificate.is_known()) {
         return Err(Reason::NoClientCertificate);
     }
-    let stream = secure(target, if may_share { &tls.http2_config } else { &tls.config }, stream).await?;
+    let config = if may_share { &tls.http2_config } else { &tls.config };
+    let stream = secure(pool.targets(), permit.target(), config, stream).await?;
     match stream.get_ref().1.alpn_protocol() {
-        Some(b"h2") => share(permit, stream, options).await,
+        Some(b"h2") => share(permit, stream, |tls| &tls.get_ref().0.0, options).await,
         None if may_share && pool.upstream().protocol == UpstreamProtocol::Http2 => {
-            share(permit, stream, options).await
+            share(permit, stream, |tls| &tls.get_ref().0.0, options).await
         }
         _ => {
             // If HTTP/2 was not offered, this says nothing about the target.
@@ -118,13 +132,28 @@ async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConn
 }
 
 /// Starts HTTP/2 on a connection, and makes it available to other requests.
-async fn share<S>(permit: Permit, stream: S, options: ConnectOptions) -> Result<PooledConnection, Reason>
+async fn share<S>(
+    permit: Permit,
+    stream: S,
+    socket: fn(&S) -> &TcpStream,
+    options: ConnectOptions,
+) -> Result<PooledConnection, Reason>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let sender = http2::handshake(stream, permit.pool().upstream().connect_timeout / 4).await?;
+    let upstream = permit.pool().upstream();
+    end_when_silent(socket(&stream), upstream);
+    let descriptor = socket(&stream).as_raw_fd();
+    let sender = http2::handshake(stream, Some(descriptor), upstream.connect_timeout / 4).await?;
     permit.pool().share(permit.target(), &sender, options.now_us, options.ends_us);
     Ok(PooledConnection::sharing(permit, sender, false))
+}
+
+/// For a connection on which a client can keep sending to a target that has vanished. Other connections must not have
+/// this: a target may leave a large request unread for as long as its route's `response_timeout` allows.
+pub(super) fn end_when_silent(socket: &TcpStream, upstream: &CompiledUpstream) {
+    let patience = upstream.call_idle_timeout.max(upstream.response_timeout).min(SILENCE_MAX);
+    silence::end_after(&socket.into(), patience);
 }
 
 /// Starts HTTP/1.1 on a connection, which carries one request at a time.
@@ -133,17 +162,17 @@ fn alone(permit: Permit, stream: UpstreamStream, ends_us: u64) -> PooledConnecti
     PooledConnection::new(permit, Http1Connection::new(stream, title_case), ends_us)
 }
 
-/// Opens a TCP connection to a target.
+/// Opens a TCP connection to a target, after [`discovery::resolve`].
 pub(super) async fn reach(
     target: &CompiledTarget,
-    addresses: &ResolvedAddresses,
+    addresses: &RemoteHost,
     may_be_link_local: bool,
 ) -> Result<CoalescedWriter<TcpStream>, Reason> {
     let refused = |error: io::Error| {
         tracing::debug!(target = %target.text, %error, "cannot connect");
-        Reason::ConnectRefused
+        if upstream_socket::is_out_of_files(&error) { Reason::OpenFiles } else { Reason::ConnectRefused }
     };
-    let mut found = addresses.look_up(&target.host, target.port).await.map_err(refused)?;
+    let mut found = addresses.addresses(target.port);
     if let Some(boundary) = &target.boundary {
         let mut outside = None;
         found.retain(|address| boundary.check(address.ip()).map_err(|error| outside = Some(error)).is_ok());
@@ -160,7 +189,11 @@ pub(super) async fn reach(
             return Err(Reason::LinkLocalTarget);
         }
     }
-    let stream = addresses.connect(found).await.map_err(refused)?;
+    let is_allowed = |address| {
+        (may_be_link_local || !is_link_local(address))
+            && target.boundary.as_ref().is_none_or(|boundary| boundary.check(address).is_ok())
+    };
+    let stream = addresses.connect_by(target.port, is_allowed, upstream_socket::connect).await.map_err(refused)?;
     // Requests are written whole: waiting for more to send would only delay them.
     let _ = stream.set_nodelay(true);
     // A gRPC call may be silent for an hour, so the kernel must notice a target that has vanished.
@@ -169,19 +202,23 @@ pub(super) async fn reach(
     Ok(CoalescedWriter(stream))
 }
 
-/// Performs the TLS handshake with a target.
+/// Performs the TLS handshake with a target. The cause of a failure is kept with the target's health.
 pub(super) async fn secure<S>(
-    target: &CompiledTarget,
+    of: &UpstreamTargets,
+    index: usize,
     config: &Arc<ClientConfig>,
     stream: S,
 ) -> Result<TlsStream<S>, Reason>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let tls = target.tls.as_ref().ok_or(Reason::NoTls)?;
-    let connector = TlsConnector::from(Arc::clone(config));
+    let target = of.upstream.targets.get(index).ok_or(Reason::NoTarget)?;
+    let (tls, certificate) = (target.tls.as_ref().ok_or(Reason::NoTls)?, of.certificate.as_deref());
+    let connector = TlsConnector::from(certificate.map_or_else(|| Arc::clone(config), |it| it.present(config)));
     connector.connect(tls.name.clone(), stream).await.map_err(|error| {
+        let error = HandshakeFailure::of(&error);
         tracing::warn!(target = %target.text, %error, "the TLS handshake with the target failed");
+        of.note_handshake(index, error);
         Reason::TlsNotAccepted
     })
 }

@@ -10,6 +10,7 @@ use machine::{Name, Registry};
 use parking_lot::Mutex;
 use reasons::Reason;
 use resources::{compile::ClientIdentity, document::Credentials};
+use rustls::{ClientConfig, client::ResolvesClientCert, sign::SingleCertAndKey};
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -70,25 +71,54 @@ impl UpstreamCredential {
     }
 }
 
-/// Resolves the client certificate presented to an upstream. If that fails, the previous certificate is dropped.
-pub(super) fn find_certificate(
-    upstream: &Name,
-    identity: &ClientIdentity,
-    registry: &Registry,
-    source: &dyn SecretSource,
-) {
-    let reference = &identity.reference;
-    let found = source.value(registry, reference);
-    match identity.set(found.as_ref().map(|secret| secret.as_slice()).map_err(Clone::clone)) {
-        None => {}
-        Some(Ok(())) => tracing::info!(%upstream, %reference, "the client certificate for an upstream is available"),
-        Some(Err(reason)) => {
-            tracing::error!(
-                %upstream,
-                %reference,
-                %reason,
-                "cannot load the client certificate for an upstream: no connections to it are opened"
-            );
+/// The client certificate that the gateway presents to one upstream.
+pub(crate) struct UpstreamCertificate {
+    identity: Arc<ClientIdentity>,
+    /// Replaced when the certificate changes, and only then. A resumed TLS session keeps the certificate that began it,
+    /// and rustls resumes a session only with the resolver that began it.
+    resolver: ArcSwapOption<SingleCertAndKey>,
+}
+
+impl UpstreamCertificate {
+    pub(super) fn new(identity: &Arc<ClientIdentity>) -> Self {
+        Self { identity: Arc::clone(identity), resolver: ArcSwapOption::empty() }
+    }
+
+    /// Whether a certificate is available.
+    pub(super) fn is_known(&self) -> bool {
+        self.resolver.load().is_some()
+    }
+
+    /// The configuration for a connection that presents the current certificate.
+    pub(super) fn present(&self, config: &Arc<ClientConfig>) -> Arc<ClientConfig> {
+        let Some(resolver) = self.resolver.load_full() else { return Arc::clone(config) };
+        let mut config = ClientConfig::clone(config);
+        config.client_auth_cert_resolver = resolver;
+        Arc::new(config)
+    }
+
+    /// Resolves the certificate. If that fails, the previous one is dropped.
+    pub(super) fn find(&self, upstream: &Name, registry: &Registry, source: &dyn SecretSource) {
+        let reference = &self.identity.reference;
+        let found = source.value(registry, reference);
+        match self.identity.set(found.as_ref().map(|secret| secret.as_slice()).map_err(Clone::clone)) {
+            None => {}
+            Some(Ok(())) => {
+                tracing::info!(%upstream, %reference, "the client certificate for an upstream is available");
+            }
+            Some(Err(reason)) => {
+                tracing::error!(
+                    %upstream,
+                    %reference,
+                    %reason,
+                    "cannot load the client certificate for an upstream: no connections to it are opened"
+                );
+            }
+        }
+        let now = self.identity.resolve(&[], &[]);
+        let before = self.resolver.load().as_ref().and_then(|resolver| resolver.resolve(&[], &[]));
+        if now.as_ref().map(|key| &key.cert) != before.as_ref().map(|key| &key.cert) {
+            self.resolver.store(now.map(|key| Arc::new(SingleCertAndKey::from(key))));
         }
     }
 }

@@ -1,85 +1,51 @@
-//! DNS discovery for `dns://` and `srv://` targets. One task of the node re-resolves each name when its TTL expires.
-//! The last good answer is kept until there is a new one, so a DNS outage takes no upstream away.
+//! The names in an upstream's targets. The crate `resolver` looks them up, and keeps their last results.
 //!
-//! Discovered servers become targets like those listed in documents, with their own health and share of the requests.
+//! The servers of `dns://` and `srv://` names become targets like those listed in documents, with their own health and
+//! share of the requests. Any other name is one target with several addresses.
 
-mod services;
-
-use hickory_resolver::{
-    Resolver, TokioResolver,
-    config::{NameServerConfig, ResolverConfig},
-    net::{NetError, runtime::TokioRuntimeProvider},
-};
-use parking_lot::Mutex;
+use reasons::Reason;
+use resolver::{FollowedName, NameKind, RemoteHost, ResolvedServer, WEIGHT_MAX};
 use resources::{
     compile::{CompiledName, CompiledTarget, CompiledUpstream},
     document::TargetLookup,
 };
-use std::{
-    collections::{HashMap, HashSet},
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashSet, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::timeout};
 
-/// Maximum interval between lookups: TTLs of days are mostly mistakes.
-pub(crate) const TTL_MAX: Duration = Duration::from_secs(300);
-/// Timeout for one lookup, including retries and other DNS servers. The hosts of SRV records get as long again.
-const TIMEOUT: Duration = Duration::from_secs(10);
-const TIMED_OUT: &str = "no answer in time";
 /// Maximum servers per upstream, including those in its document. This is the capacity of a target set.
 const TARGETS_MAX: usize = 256;
-/// The largest target weight. SRV weights are scaled to it.
-const WEIGHT_MAX: u32 = 100;
 
-/// A lookup type and the name to look up.
-pub(crate) type DnsQuery = (TargetLookup, String);
-
-/// This node's current DNS results.
-#[derive(Default)]
+/// How this node finds the servers of upstreams.
 pub(crate) struct Discovery {
-    /// `None` until the name has had a good answer.
-    pub(crate) answers: Mutex<HashMap<DnsQuery, Option<Arc<[DiscoveredServer]>>>>,
-    /// Notified when the set of names in use may have changed.
+    /// The setting `dns_servers`.
+    servers: Vec<SocketAddr>,
+    /// Notified when the published targets may lack a result of a lookup.
     pub(crate) names: Notify,
     /// Notified when the targets of an upstream have changed.
     pub(crate) found: Notify,
 }
 
-/// A server that a name resolved to.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DiscoveredServer {
-    /// See [`CompiledTarget::tier`].
-    tier: usize,
-    address: IpAddr,
-    /// The host name from its DNS records.
-    host: String,
-    /// `None` means the port from the document.
-    port: Option<u16>,
-    weight: u32,
-}
-
-/// The result of resolving a name.
-pub(crate) struct DiscoveredServers {
-    pub(crate) servers: Vec<DiscoveredServer>,
-    /// When the first of the records expires.
-    pub(crate) valid_until: std::time::Instant,
-    /// Why the lookup of a host in an SRV record failed. `servers` has the last addresses of such a host.
-    pub(crate) failure: Option<String>,
+/// The hosts of an upstream's targets. Their names are followed for as long as this exists.
+pub(super) struct UpstreamHosts {
+    /// In the order of `upstream.names`. `None` if it has none.
+    names: Option<Arc<[FollowedName]>>,
+    /// In the order of `upstream.targets`.
+    hosts: Vec<RemoteHost>,
 }
 
 impl Discovery {
+    pub(crate) fn new(servers: Vec<SocketAddr>) -> Self {
+        Self { servers, names: Notify::new(), found: Notify::new() }
+    }
+
     /// Returns the upstream with its discovered servers added. `None` if it has no names to resolve.
     pub(super) fn complete(&self, upstream: &CompiledUpstream) -> Option<CompiledUpstream> {
         if upstream.names.is_empty() {
             return None;
         }
-        let answers = self.answers.lock();
         let mut complete = upstream.clone();
         for name in &upstream.names {
-            let servers = answers.get(&question(name)).and_then(Option::as_ref);
-            complete.targets.extend(servers.into_iter().flat_map(|all| all.iter()).filter_map(|one| target(name, one)));
+            complete.targets.extend(self.follow(name).servers().iter().filter_map(|one| target(name, one)));
         }
         // Standbys come last, so that they are the first to be left out.
         complete.targets.sort_by_key(|target| target.tier);
@@ -89,62 +55,71 @@ impl Discovery {
         Some(complete)
     }
 
-    /// Triggers a new check of which names are in use.
+    /// Starts to look up the upstream's `dns://` and `srv://` names. Other names are looked up when they are first used.
+    pub(super) fn hosts(&self, upstream: &CompiledUpstream) -> UpstreamHosts {
+        let names = upstream.names.iter().map(|name| self.follow(name)).inspect(FollowedName::want);
+        let names: Option<Arc<[FollowedName]>> = (!upstream.names.is_empty()).then(|| names.collect());
+        let host = |target: &CompiledTarget| RemoteHost::target(&target.host, &self.servers, names.clone());
+        UpstreamHosts { hosts: upstream.targets.iter().map(host).collect(), names }
+    }
+
+    /// Has the published targets compared with the results of the lookups.
     pub(crate) fn check(&self) {
         self.names.notify_one();
     }
+
+    fn follow(&self, name: &CompiledName) -> FollowedName {
+        let kind = match name.lookup {
+            TargetLookup::Addresses => NameKind::Addresses,
+            TargetLookup::Services => NameKind::Services,
+        };
+        FollowedName::new(kind, &name.name, &self.servers)
+    }
 }
 
-pub(crate) fn question(name: &CompiledName) -> DnsQuery {
-    (name.lookup, name.name.clone())
+impl UpstreamHosts {
+    pub(super) fn get(&self, target: usize) -> Option<&RemoteHost> {
+        self.hosts.get(target)
+    }
+
+    /// The reason to show to operators for an ejected target. Requests keep the reason that they failed with.
+    pub(super) fn explain(&self, target: usize, reason: Reason) -> Reason {
+        let name = self.get(target).and_then(RemoteHost::name);
+        if name.and_then(FollowedName::unresolved_for).is_some() { Reason::NameUnresolved } else { reason }
+    }
+
+    /// The `dns://` and `srv://` names whose lookups have all failed, and for how long. They have no target to show that.
+    pub(super) fn unresolved(&self, upstream: &CompiledUpstream) -> Vec<(Arc<str>, Duration)> {
+        let names = upstream.names.iter().zip(self.names.iter().flat_map(|names| names.iter()));
+        let describe = |(written, name): (&CompiledName, &FollowedName)| {
+            let lasted = name.unresolved_for().filter(|lasted| !lasted.is_zero())?;
+            let text = match written.lookup {
+                TargetLookup::Addresses => format!("dns://{}:{}", written.name, written.port),
+                TargetLookup::Services => format!("srv://{}", written.name),
+            };
+            Some((text.into(), lasted))
+        };
+        names.filter_map(describe).collect()
+    }
+}
+
+/// Waits until a target has addresses. This comes before the timeout of a connection or a check begins, so that a slow
+/// name server does not use it up. Only the first lookup of a name can take as long as the upstream's `connect_timeout`.
+pub(super) async fn resolve(host: &RemoteHost, upstream: &CompiledUpstream) -> Result<(), Reason> {
+    let Some(name) = host.name() else { return Ok(()) };
+    match timeout(upstream.connect_timeout, host.resolve()).await {
+        Ok(resolved) => resolved.map_err(|_| Reason::ConnectRefused),
+        Err(_) if name.unresolved_for().is_some() => Err(Reason::ConnectTimeout),
+        Err(_) => Ok(()),
+    }
 }
 
 fn target(
     name: &CompiledName,
-    DiscoveredServer { tier, address, host, port, weight }: &DiscoveredServer,
+    ResolvedServer { tier, address, host, weight }: &ResolvedServer,
 ) -> Option<CompiledTarget> {
     let weight = (name.weight * weight).clamp(1, WEIGHT_MAX);
-    let server = name.server(*address, host, port.unwrap_or(name.port), weight).ok()?;
+    let port = if name.lookup == TargetLookup::Services { address.port() } else { name.port };
+    let server = name.server(address.ip(), host, port, weight).ok()?;
     Some(CompiledTarget { tier: *tier, ..server })
-}
-
-pub(crate) fn resolver(servers: &[SocketAddr]) -> Result<TokioResolver, NetError> {
-    let mut builder = if servers.is_empty() {
-        Resolver::builder_tokio()?
-    } else {
-        let mut config = ResolverConfig::default();
-        for server in servers {
-            let mut of = NameServerConfig::udp_and_tcp(server.ip());
-            of.connections.iter_mut().for_each(|connection| connection.port = server.port());
-            config.add_name_server(of);
-        }
-        Resolver::builder_with_config(config, TokioRuntimeProvider::default())
-    };
-    // Disable the resolver's cache: a name is only looked up once its last answer has expired.
-    builder.options_mut().cache_size = 0;
-    builder.build()
-}
-
-/// Resolves a name. Returns its servers in a stable order. `known` is the last result.
-pub(crate) async fn ask(
-    resolver: &TokioResolver,
-    (lookup, name): &DnsQuery,
-    known: &[DiscoveredServer],
-) -> Result<DiscoveredServers, String> {
-    let mut found = match lookup {
-        TargetLookup::Addresses => {
-            let found = timeout(TIMEOUT, resolver.lookup_ip(name.as_str())).await.map_err(|_| TIMED_OUT)?;
-            let found = found.map_err(|error| error.to_string())?;
-            let server = |address| DiscoveredServer { tier: 0, address, host: name.clone(), port: None, weight: 1 };
-            let servers = found.iter().map(server).collect();
-            DiscoveredServers { servers, valid_until: found.valid_until(), failure: None }
-        }
-        TargetLookup::Services => services::resolve(resolver, name, known).await?,
-    };
-    if found.servers.is_empty() {
-        return Err(found.failure.unwrap_or_else(|| "the name has no address".to_owned()));
-    }
-    found.servers.sort_unstable();
-    found.servers.dedup();
-    Ok(found)
 }

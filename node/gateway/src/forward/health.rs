@@ -5,10 +5,10 @@
 //! start. If no target is healthy, requests try them anyway, since the check itself may be at fault.
 
 use super::{
-    addresses::ResolvedAddresses,
     connect,
-    credential::{UpstreamCredential, find_certificate},
-    discovery::Discovery,
+    connect_cause::ConnectCause,
+    credential::{UpstreamCertificate, UpstreamCredential},
+    discovery::{self, Discovery, UpstreamHosts},
     proxy_protocol,
     throttle::{Throttle, UpstreamLoad},
 };
@@ -25,8 +25,9 @@ use machine::Registry;
 use metrics::gauge;
 use parking_lot::Mutex;
 use reasons::Reason;
+use resolver::RemoteHost;
 use resources::{
-    compile::{CompiledProbe, CompiledTarget, CompiledUpstream},
+    compile::{CompiledProbe, CompiledTarget, CompiledUpstream, HandshakeFailure},
     document::UpstreamProtocol,
 };
 use std::{
@@ -79,8 +80,10 @@ pub(crate) struct UpstreamTargets {
     /// The upstream including the servers discovered through DNS.
     pub(crate) upstream: Arc<CompiledUpstream>,
     credential: Option<Arc<UpstreamCredential>>,
+    pub(super) certificate: Option<Arc<UpstreamCertificate>>,
     /// `None` if the upstream has no concurrency limit.
     throttle: Option<Arc<Throttle>>,
+    pub(super) hosts: UpstreamHosts,
     /// In the order of `upstream.targets`.
     pub(crate) targets: Vec<Arc<TargetHealth>>,
 }
@@ -88,7 +91,6 @@ pub(crate) struct UpstreamTargets {
 /// The node's health state for one target.
 #[derive(Default)]
 pub(crate) struct TargetHealth {
-    addresses: ResolvedAddresses,
     /// Whether the upstream's check fails.
     fails_checks: AtomicBool,
     /// Whether requests have failed and the target has not been seen to recover since.
@@ -102,7 +104,9 @@ pub(crate) struct TargetHealth {
     /// When the target last recovered; 0 if it has never been skipped.
     back_since_us: AtomicU64,
     /// Why the target is skipped, and since when on the boot clock.
-    away: Mutex<Option<(Reason, u64)>>,
+    pub(super) away: Mutex<Option<(Reason, u64)>>,
+    /// The last TLS handshake that failed. It is read only for a failure with that reason, so it is never cleared.
+    pub(super) handshake: Mutex<Option<Arc<HandshakeFailure>>>,
 }
 
 /// A target as this node sees it.
@@ -114,11 +118,13 @@ pub struct TargetStatus {
     pub target: Arc<str>,
     /// If the target is skipped: a one-word reason, and how long it has been skipped.
     pub away: Option<(Reason, Duration)>,
+    /// What else is known about the reason.
+    pub cause: Option<ConnectCause>,
 }
 
 impl NodeTargets {
     /// Builds the targets of these upstreams. A target keeps its health state when its upstream's document is edited,
-    /// unless a health check is added or removed.
+    /// unless a health check is added, removed or moved to another port.
     pub(crate) fn of(upstreams: &[Arc<CompiledUpstream>], before: &Self, discovery: &Discovery) -> Self {
         let known = |name: &str| {
             before.0.binary_search_by(|of| of.upstream.name.as_str().cmp(name)).ok().and_then(|at| before.0.get(at))
@@ -129,7 +135,7 @@ impl NodeTargets {
                 let complete = discovery.complete(upstream);
                 match known(upstream.name.as_str()) {
                     Some(of) if of.is_of(upstream, complete.as_ref()) => Arc::clone(of),
-                    of => Arc::new(UpstreamTargets::new(Arc::clone(upstream), complete, of.map(|of| &**of))),
+                    of => Arc::new(UpstreamTargets::new(Arc::clone(upstream), complete, of.map(|of| &**of), discovery)),
                 }
             })
             .collect();
@@ -161,8 +167,8 @@ impl NodeTargets {
             if let Some(credential) = &of.credential {
                 credential.find(&of.upstream.name, registry, source);
             }
-            if let Some(identity) = &of.upstream.client_identity {
-                find_certificate(&of.upstream.name, identity, registry, source);
+            if let Some(certificate) = &of.certificate {
+                certificate.find(&of.upstream.name, registry, source);
             }
         }
     }
@@ -173,12 +179,21 @@ impl NodeTargets {
     }
 
     pub(crate) fn status(&self, now_us: u64) -> Vec<TargetStatus> {
-        let each = |of: &UpstreamTargets, target: &CompiledTarget, health: &TargetHealth| TargetStatus {
-            upstream: of.upstream.name.as_str().into(),
-            target: Arc::clone(&target.text),
-            away: health.away.lock().map(|(why, since)| (why, Duration::from_micros(now_us.saturating_sub(since)))),
-        };
-        self.0.iter().flat_map(|of| of.each().map(move |(target, health)| each(of, target, health))).collect()
+        let mut all = Vec::new();
+        for of in &self.0 {
+            let status =
+                |target, away, cause| TargetStatus { upstream: of.upstream.name.as_str().into(), target, away, cause };
+            for (index, (target, health)) in of.each().enumerate() {
+                let lasted = |since| Duration::from_micros(now_us.saturating_sub(since));
+                let away = health.away.lock().map(|(why, since)| (of.hosts.explain(index, why), lasted(since)));
+                all.push(status(Arc::clone(&target.text), away, away.and_then(|(why, _)| of.cause(index, why))));
+            }
+            for (name, lasted) in of.hosts.unresolved(&of.upstream) {
+                let cause = ConnectCause::Unresolved(Arc::clone(&name));
+                all.push(status(name, Some((Reason::NameUnresolved, lasted)), Some(cause)));
+            }
+        }
+        all
     }
 }
 
@@ -187,11 +202,13 @@ impl UpstreamTargets {
         document: Arc<CompiledUpstream>,
         complete: Option<CompiledUpstream>,
         before: Option<&Self>,
+        discovery: &Discovery,
     ) -> Self {
         let upstream = complete.map_or_else(|| Arc::clone(&document), Arc::new);
-        // Targets start over when a health check is added or removed. A recovered target has no check scheduled, and
-        // nothing would undo the verdict of a removed check, which may still be running.
-        let alike = before.filter(|before| before.upstream.health.is_some() == upstream.health.is_some());
+        // Targets start over when a health check is added, removed or moved to another port. A recovered target has no
+        // check scheduled, and nothing would undo the verdict of a removed check, which may still be running.
+        let checked_port = |of: &CompiledUpstream| of.health.as_ref().map(|check| check.port);
+        let alike = before.filter(|before| checked_port(&before.upstream) == checked_port(&upstream));
         let known = |text: &str| {
             let mut all = alike.into_iter().flat_map(Self::each);
             all.find(|(target, _)| *target.text == *text).map(|(_, health)| Arc::clone(health))
@@ -203,8 +220,12 @@ impl UpstreamTargets {
             Some(before) => before.credential.clone(),
             None => document.credentials.as_ref().map(|credentials| Arc::new(UpstreamCredential::new(credentials))),
         };
+        let certificate = match before.filter(|before| Arc::ptr_eq(&before.document, &document)) {
+            Some(before) => before.certificate.clone(),
+            None => document.client_identity.as_ref().map(|identity| Arc::new(UpstreamCertificate::new(identity))),
+        };
         let throttle = Throttle::of(&upstream, before.and_then(Self::throttle));
-        Self { document, upstream, credential, throttle, targets }
+        Self { hosts: discovery.hosts(&upstream), document, upstream, credential, certificate, throttle, targets }
     }
 
     /// Whether this was built from this document, with these servers.
@@ -239,8 +260,8 @@ impl UpstreamTargets {
         self.throttle.as_ref()
     }
 
-    pub(super) fn addresses(&self, target: usize) -> Option<&ResolvedAddresses> {
-        self.targets.get(target).map(|health| &health.addresses)
+    pub(super) fn addresses(&self, target: usize) -> Option<&RemoteHost> {
+        self.hosts.get(target)
     }
 
     pub(super) fn is_well(&self, target: usize) -> bool {
@@ -310,7 +331,15 @@ impl UpstreamTargets {
                     self.note_return(health, target, now_us);
                 }
             }
+            // The check did not leave this node.
+            Err(Reason::OpenFiles) => {}
             Err(reason) => {
+                // A server that was down may return with a bad certificate, and one that had it may go down.
+                if let Some((shown, _)) = &mut *health.away.lock()
+                    && (*shown == Reason::TlsNotAccepted || reason == Reason::TlsNotAccepted)
+                {
+                    *shown = reason;
+                }
                 let failed = health.failed_checks.fetch_add(1, Relaxed).saturating_add(1);
                 let is_enough = interval.is_some() && failed >= FAILED_CHECKS_MAX;
                 if is_enough && !health.fails_checks.swap(true, Relaxed) {
@@ -323,6 +352,7 @@ impl UpstreamTargets {
     fn note_failure(&self, health: &TargetHealth, target: usize, reason: Reason, now_us: u64) {
         health.away.lock().get_or_insert((reason, now_us));
         self.count();
+        let reason = self.hosts.explain(target, reason);
         tracing::warn!(upstream = %self.upstream.name, target = self.text(target), reason = reason.code(), "a target is ejected");
     }
 
@@ -367,6 +397,8 @@ fn return_delay_us(failures: u32) -> u64 {
 pub(crate) async fn check(of: &UpstreamTargets, index: usize, may_be_link_local: bool) -> Result<(), Reason> {
     let settings = of.upstream.health.as_ref();
     let (target, addresses) = of.upstream.targets.get(index).zip(of.addresses(index)).ok_or(Reason::NoTarget)?;
+    let moved = settings.and_then(|check| check.port).map(|port| CompiledTarget { port, ..target.clone() });
+    let target = moved.as_ref().unwrap_or(target);
     let probe = settings.map_or(&CompiledProbe::Tcp, |check| &check.probe);
     let protocol = of.upstream.protocol;
     let mut headers = HeaderMap::new();
@@ -375,6 +407,7 @@ pub(crate) async fn check(of: &UpstreamTargets, index: usize, may_be_link_local:
     if let (Some(credential), CompiledProbe::Get(_) | CompiledProbe::Grpc) = (&of.credential, probe) {
         credential.write(&mut headers).map_err(|_| Reason::NoUpstreamCredential)?;
     }
+    discovery::resolve(addresses, &of.upstream).await?;
     let asking = async {
         let mut stream = connect::reach(target, addresses, may_be_link_local).await?;
         if let Some(version) = of.upstream.proxy_protocol {
@@ -383,7 +416,7 @@ pub(crate) async fn check(of: &UpstreamTargets, index: usize, may_be_link_local:
         let Some(tls) = &target.tls else {
             return ask(stream, target, probe, headers, protocol == UpstreamProtocol::Http2).await;
         };
-        let stream = connect::secure(target, &tls.http2_config, stream).await?;
+        let stream = connect::secure(of, index, &tls.http2_config, stream).await?;
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
         ask(stream, target, probe, headers, is_http2 || protocol == UpstreamProtocol::Http2).await
     };

@@ -29,7 +29,7 @@ use inbox::Inbox;
 use overtaken::OvertakenStream;
 use request_writer::{RequestWriter, SendError};
 use std::{
-    os::fd::AsFd,
+    os::fd::{AsFd, AsRawFd},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -79,6 +79,11 @@ impl Http1Connection {
     /// Like the opposite of [`Self::is_closed`], but always makes a system call, and so misses no recent close.
     pub(crate) fn is_open_now(&self) -> bool {
         self.stream.is_quiet_now()
+    }
+
+    /// See [`crate::io::silence::is_silent`].
+    pub(super) fn is_silent(&self) -> bool {
+        self.stream.socket().is_some_and(|socket| crate::io::silence::is_silent(socket.as_raw_fd()))
     }
 
     /// Ready when the upstream closes the idle connection, or sends unsolicited data.
@@ -215,6 +220,9 @@ impl Http1Connection {
 
     /// Takes the connection after a response that switched protocols.
     pub(super) fn into_upgraded(self, permit: Permit) -> UpgradedConnection {
+        if let Some(socket) = self.stream.socket() {
+            super::connect::end_when_silent(socket, permit.pool().upstream());
+        }
         UpgradedConnection::new(self.stream, self.inbox.come, permit)
     }
 }

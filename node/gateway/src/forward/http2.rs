@@ -10,6 +10,7 @@ use super::{UpstreamHead, body::UploadBody, http1::BrokenResponse, pool::SendFai
 use crate::io::{
     gathered_writer::GatheredWriter,
     http2_stream::{Http2Receiver, Http2Sender, prepare_headers},
+    silence,
 };
 use bytes::Bytes;
 use h2::client::{Builder, Connection, ResponseFuture, SendRequest};
@@ -18,6 +19,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use reasons::Reason;
 use resources::compile::CompiledTarget;
 use std::{
+    os::fd::RawFd,
     pin::{Pin, pin},
     sync::{
         Arc, Weak,
@@ -70,6 +72,14 @@ struct Http2Link {
     writes: AtomicU64,
     /// Whether a request has begun.
     is_used: AtomicBool,
+    /// The TCP socket. The connection's task owns it, so it is valid only until `is_closed` is set.
+    socket: Option<RawFd>,
+}
+
+impl Http2Link {
+    fn is_silent(&self) -> bool {
+        !self.is_closed.load(Relaxed) && self.socket.is_some_and(silence::is_silent)
+    }
 }
 
 /// A handle to a shared connection, not yet paired with a pool permit.
@@ -114,6 +124,16 @@ impl SharedConnections {
             let is_old = is_idle && now_us.saturating_sub(shared.used_us) > idle_max_us;
             !shared.link.is_closed.load(Relaxed) && shared.ends_us > now_us && !is_old
         });
+    }
+
+    /// Drops the idle connections that have taken no request since `since_us`.
+    pub(super) fn close_unused(&mut self, since_us: u64) {
+        self.0.retain(|shared| Arc::strong_count(&shared.link) > 1 || shared.used_us > since_us);
+    }
+
+    /// Gives the connections that have gone silent no new requests. Returns whether there were any.
+    pub(super) fn retire_silent(&mut self) -> bool {
+        self.0.extract_if(.., |shared| shared.link.is_silent()).count() > 0
     }
 
     pub(super) fn add(&mut self, sender: &SharedSender, now_us: u64, ends_us: u64) {
@@ -164,6 +184,10 @@ impl StreamSender {
 
     pub(super) fn is_closed(&self) -> bool {
         self.link.is_closed.load(Relaxed)
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        self.link.is_silent()
     }
 
     /// Queues the request head. [`Self::poll_answer`] sends the body.
@@ -280,7 +304,7 @@ impl Drop for StreamSender {
 
 /// Starts HTTP/2 on a connection, and waits up to `patience` for the upstream's stream limit. The connection closes when
 /// its last sender is dropped.
-pub(super) async fn handshake<S>(stream: S, patience: Duration) -> Result<SharedSender, Reason>
+pub(super) async fn handshake<S>(stream: S, socket: Option<RawFd>, patience: Duration) -> Result<SharedSender, Reason>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -297,7 +321,7 @@ where
         .await
         .map_err(|_| Reason::ClosedAtOnce)?;
     let (streams, is_closed, writes) = (AtomicUsize::new(STREAMS_MAX), AtomicBool::new(false), AtomicU64::new(0));
-    let link = Arc::new(Http2Link { requests, streams, is_closed, writes, is_used: AtomicBool::new(false) });
+    let link = Arc::new(Http2Link { requests, streams, is_closed, writes, is_used: AtomicBool::new(false), socket });
     let (tell, told) = oneshot::channel();
     tokio::spawn(drive(Box::new(connection), stream, Arc::downgrade(&link), tell));
     // A server that is slow to accept the connection has not failed: requests wait for it under their own timeout.
@@ -409,7 +433,7 @@ mod tests {
     async fn connected() -> (StreamSender, DuplexStream) {
         let (ours, mut upstream) = duplex(4096);
         upstream.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
-        let sender = StreamSender::new(handshake(ours, Duration::from_secs(30)).await.unwrap());
+        let sender = StreamSender::new(handshake(ours, None, Duration::from_secs(30)).await.unwrap());
         assert!(upstream.read(&mut [0; 4096]).await.unwrap() > 0);
         (sender, upstream)
     }

@@ -73,6 +73,8 @@ struct PooledTarget {
     turn: u64,
     latency_us: u64,
     errors: ErrorRate,
+    /// When the last response began. Recorded only if the upstream has several targets.
+    answered_us: u64,
     /// Whether the target has been seen to keep an HTTP/1 connection open after a response.
     keeps_connections: bool,
 }
@@ -212,7 +214,9 @@ impl UpstreamPool {
             }
             busy_tier = self.tier(index);
             let earliest = state.turn;
-            let Some(cost) = self.cost(&state, index, now_us) else { break };
+            // Turns only choose among several targets.
+            let cost = if state.targets.len() == 1 { Some(0) } else { self.cost(&state, index, now_us) };
+            let Some(cost) = cost else { break };
             let Some(target) = state.targets.get_mut(index) else { break };
             let free = target.free(connections_max);
             if free == 0 {
@@ -253,9 +257,23 @@ impl UpstreamPool {
         full.map_or(PoolCheckout::NoTarget, PoolCheckout::Full)
     }
 
-    /// Closes idle connections that their upstreams have closed, or that are too old.
+    /// Closes idle connections that their upstreams have closed or that are too old, and retires silent shared ones.
     pub(crate) fn close_idle(&self, now_us: u64) {
         self.state.lock().targets.iter_mut().for_each(|target| target.close_idle(now_us));
+    }
+
+    /// Closes the idle connections to all targets that have not been used since `since_us`.
+    #[cold]
+    pub(crate) fn close_unused(&self, since_us: u64) {
+        self.state.lock().targets.iter_mut().for_each(|target| target.close_unused(since_us));
+    }
+
+    /// Closes all idle connections, to free their descriptors.
+    pub(crate) fn close_all_idle(&self, now_us: u64) {
+        for target in &mut self.state.lock().targets {
+            std::mem::take(&mut target.idle).iter().for_each(|idle| target.release(idle.place));
+            target.shared.close_idle(now_us, 0);
+        }
     }
 
     /// Picks the next target that is not in `passed`, preferring healthy ones, and then primaries.
@@ -307,7 +325,7 @@ impl UpstreamPool {
     }
 
     /// Whether a healthy target is left for a request that has `tried` these.
-    pub(super) fn has_healthy_besides(&self, tried: TargetSet) -> bool {
+    pub(crate) fn has_healthy_besides(&self, tried: TargetSet) -> bool {
         (0..self.upstream().targets.len()).any(|index| !tried.holds(index) && self.targets.is_well(index))
     }
 
@@ -316,8 +334,15 @@ impl UpstreamPool {
         self.state.lock().retry_budget.spend()
     }
 
+    /// Whether a target that is one of several has responded to a request of this worker since `since_us`.
+    pub(crate) fn has_answered_since(&self, target: usize, since_us: u64) -> bool {
+        let targets = &self.state.lock().targets;
+        targets.len() > 1 && targets.get(target).is_some_and(|target| target.answered_us > since_us)
+    }
+
     /// Records a response and the time to its head. Slow and failing targets get fewer requests.
-    pub(crate) fn note_answer<B>(&self, pooled: &PooledConnection, response: &Response<B>, latency_us: u64) {
+    pub(crate) fn note_answer<B>(&self, pooled: &PooledConnection, response: &Response<B>, began_us: u64, now_us: u64) {
+        let latency_us = now_us.saturating_sub(began_us);
         self.meter.answered(response.status().as_u16(), latency_us);
         let has_proved_reuse = pooled.doubt_us().is_some();
         if (self.upstream().targets.len() > 1 || has_proved_reuse)
@@ -326,6 +351,7 @@ impl UpstreamPool {
             let has_failed = balance::is_error(response);
             target.latency_us = balance::average_latency(target.latency_us, latency_us, has_failed);
             target.errors.note(has_failed);
+            target.answered_us = now_us;
             target.keeps_connections |= has_proved_reuse;
         }
     }
@@ -424,6 +450,17 @@ impl PooledTarget {
         let closed: Vec<Idle> = self.idle.extract_if(.., |idle| !idle.is_good(now_us)).collect();
         closed.iter().for_each(|idle| self.release(idle.place));
         self.shared.close_idle(now_us, IDLE_MAX_US);
+        // Otherwise a shared connection would take new requests until the first of them times out.
+        if self.shared.retire_silent() {
+            self.close_unused(u64::MAX);
+        }
+    }
+
+    /// Closes the idle connections that have not been used since `since_us`.
+    fn close_unused(&mut self, since_us: u64) {
+        let closed: Vec<Idle> = self.idle.extract_if(.., |idle| idle.since_us <= since_us).collect();
+        closed.iter().for_each(|idle| self.release(idle.place));
+        self.shared.close_unused(since_us);
     }
 }
 

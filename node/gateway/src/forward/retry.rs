@@ -4,9 +4,11 @@
 //! A request is resent if none of it was sent, if an HTTP/2 upstream refused it unprocessed, or if it is idempotent, has
 //! no body and got no response or a status in `retry_on`. It is charged to its limits once, however often it is sent. A
 //! missing response on an idle connection that the upstream has just closed is not a failure. Any other resend of a request
-//! that may have arrived counts against the [`RetryBudget`].
+//! that may have arrived counts against the [`RetryBudget`]. After a timeout, the request goes to the same target only if
+//! its connection was at fault.
 
 use super::{
+    NO_ANSWER_IN_TIME,
     connect::ConnectError,
     pool::{TargetSet, UpstreamPool},
 };
@@ -136,6 +138,30 @@ impl RetryState {
             u32::from(self.failures) <= upstream.retries && pool.spend_retry()
         };
         if may_go_on { Ok(()) } else { Err(Rejection::new(problem, CLOSED_WITHOUT_ANSWER)) }
+    }
+
+    /// Decides whether to resend a request that got no response in time. `may_move` says whether another target can serve
+    /// it, and `was_forgotten` whether its connection had worked before and has gone silent.
+    #[cold]
+    pub(crate) fn timed_out(
+        &mut self,
+        pool: &UpstreamPool,
+        target: usize,
+        may_move: bool,
+        was_forgotten: bool,
+    ) -> bool {
+        (self.problem, self.reason) = (ProblemType::UpstreamTimeout, NO_ANSWER_IN_TIME);
+        self.failures += 1;
+        let mut tried = self.tried();
+        tried.insert(target);
+        let moves = may_move && pool.has_healthy_besides(tried);
+        if moves {
+            self.tried = Some(Box::new(tried));
+        }
+        self.may_repeat
+            && (moves || was_forgotten)
+            && u32::from(self.failures) <= pool.upstream().retries
+            && pool.spend_retry()
     }
 
     /// Decides whether to try another target after this one responded with a status in `retry_on`.

@@ -11,7 +11,7 @@ use std::{
     io::{self, ErrorKind, IoSlice},
     mem::MaybeUninit,
     net::{self, Shutdown, SocketAddr},
-    os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
+    os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd},
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -107,6 +107,11 @@ impl ClientSocket {
     /// the connection has ended, which the next read reports.
     pub(crate) fn read_arrived<'r>(&self, room: &'r mut [MaybeUninit<u8>]) -> &'r [u8] {
         self.unregistered.as_ref().and_then(|stream| uapi::recv(stream.as_raw_fd(), room, 0).ok()).unwrap_or_default()
+    }
+
+    /// The number of a socket that has just been accepted.
+    pub(crate) fn descriptor(&self) -> RawFd {
+        self.unregistered.as_ref().map_or(0, AsRawFd::as_raw_fd)
     }
 
     pub(crate) const fn is_registered(&self) -> bool {

@@ -7,7 +7,8 @@ use zeroize::Zeroizing;
 
 /// The node's source of secrets.
 pub trait SecretSource: Debug + Send + Sync + 'static {
-    /// Resolves a secret. May read files.
+    /// Resolves a secret. May block for a second the first time. Each reload of the credentials asks for every secret
+    /// that is in use.
     ///
     /// # Errors
     /// Why the secret is unavailable, for the node's log. Never contains any part of the secret.

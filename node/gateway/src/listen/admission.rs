@@ -7,12 +7,12 @@ use super::{
 };
 use crate::{
     io::client_socket::{ClientListener, ClientSocket},
-    state::worker::Worker,
+    state::{draining::Draining, listener::NamedListener, worker::Worker},
     tls::WorkerTls,
 };
 use arc_swap::ArcSwap;
-use connections::{ClientKey, ConnectionMeter, ConnectionPermit, ConnectionState, refused};
-use metrics::{Counter, Gauge, gauge};
+use connections::{ClientKey, ConnectionMeter, ConnectionPermit, ConnectionState, FileBudget, refused};
+use metrics::{Counter, Gauge, counter, gauge};
 use reasons::Reason;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -22,6 +22,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Admission control for the connections of one listener.
 pub(super) struct ConnectionAdmission {
     pub(crate) worker: Arc<Worker>,
+    /// The listener's label in the metrics.
+    listener: &'static str,
     /// The TLS configuration, and the metrics for the handshake limit.
     tls: Option<(Arc<ArcSwap<WorkerTls>>, ConnectionMeter)>,
     pub(crate) open: Gauge,
@@ -32,6 +34,8 @@ pub(super) struct ConnectionAdmission {
     unproxied: Counter,
     /// On the decisions listener: connections rejected because their peer is not one of its clients.
     strangers: Option<Counter>,
+    /// `None` on the ports of the settings.
+    named: Option<Arc<NamedListener>>,
 }
 
 /// A connection that counts against the limits.
@@ -40,6 +44,7 @@ pub(super) struct AdmittedConnection {
     /// Whether a PROXY header says that the client used TLS to the load balancer.
     pub(crate) used_tls: bool,
     pub(crate) is_for_decisions: bool,
+    pub(crate) named: Option<Arc<NamedListener>>,
     // Must be dropped before `shown`, whose drop checks whether any connection is left.
     _permit: ConnectionPermit,
     shown: ConnectionGauge,
@@ -65,14 +70,28 @@ impl ConnectionAdmission {
             unproxied: refused(listener, Reason::NoProxyHeader),
             strangers: is_for_decisions.then(|| refused(listener, Reason::NotADecisionClient)),
             worker,
+            listener,
+            named: None,
             tls: tls.map(|tls| (tls, ConnectionMeter::new(listener, Reason::Handshakes))),
         }
     }
 
+    /// For a listener of the resources. It shares the limits and the metrics of the node's own ports.
+    pub(super) fn of_named(worker: Arc<Worker>, named: Arc<NamedListener>) -> Self {
+        let admission = Self::new(worker, named.tls.clone(), false);
+        Self { named: Some(named), ..admission }
+    }
+
     pub(super) async fn admit_all(self: &Arc<Self>, listener: &ClientListener) {
+        let files = FileBudget::current();
         loop {
             match listener.accept().await {
-                Ok((stream, peer)) => self.admit(stream, peer),
+                Ok((stream, peer)) if stream.descriptor() < files.clients_below => self.admit(stream, peer),
+                Ok((stream, peer)) => {
+                    self.admit_in_place_of_idle(stream, peer, files);
+                    // Evicted connections free their descriptors when their tasks run.
+                    tokio::task::yield_now().await;
+                }
                 Err(error) => {
                     tracing::warn!(%error, "a connection could not be accepted");
                     // Most likely the process is out of file descriptors.
@@ -81,6 +100,20 @@ impl ConnectionAdmission {
                 }
             }
         }
+    }
+
+    /// Serves a connection beyond the clients' file descriptors only if idle ones can be evicted for it.
+    #[cold]
+    fn admit_in_place_of_idle(self: &Arc<Self>, stream: ClientSocket, peer: SocketAddr, files: FileBudget) {
+        let (connections, reason) = (&self.worker.shared.connections, Reason::OpenFiles);
+        let evicted = connections.open.make_room(None);
+        counter!(metric_names::CONNECTIONS_EVICTED_TOTAL, "listener" => self.listener, "reason" => reason.code())
+            .increment(evicted as u64);
+        if evicted > 0 && stream.descriptor() < files.all_below {
+            return self.admit(stream, peer);
+        }
+        refused(self.listener, reason).increment(1);
+        connections.note_lack_of_files();
     }
 
     /// Serves a connection if there is capacity, evicting others if necessary.
@@ -115,7 +148,7 @@ impl ConnectionAdmission {
             Some(Err(ProxyProtocolError::Broken(_))) => {}
             Some(Err(error)) => {
                 self.unproxied.increment(1);
-                tracing::warn!(%proxy, %error, "rejected a connection from a trusted proxy");
+                tracing::warn!(proxy = %proxy.ip(), %error, "rejected a connection from a trusted proxy");
             }
             Some(Ok(None)) => self.serve(place, None, stream, proxy),
             Some(Ok(Some(ProxiedClient { address: peer, used_tls }))) => {
@@ -146,6 +179,7 @@ impl ConnectionAdmission {
             state,
             used_tls: false,
             is_for_decisions: self.strangers.is_some(),
+            named: self.named.clone(),
             _permit: permit,
             shown,
         })
@@ -167,6 +201,11 @@ impl ConnectionAdmission {
 impl AdmittedConnection {
     pub(crate) const fn worker(&self) -> &Arc<Worker> {
         &self.shown.worker
+    }
+
+    /// The stages in which its listener closes.
+    pub(super) fn draining(&self) -> &Draining {
+        self.named.as_ref().map_or(&self.shown.worker.shared.draining, |named| &named.draining)
     }
 }
 

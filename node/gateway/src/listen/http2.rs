@@ -102,7 +102,7 @@ async fn accept_streams<S>(
     });
     // The end of a response may still be in the kernel, which discards it if a frame reaches a closed socket. A client
     // closes when it has read everything. `attend` and the drain's timeout bound the wait.
-    if accepting.await && connection.worker.shared.draining.is_closing() {
+    if accepting.await && connection.draining().is_closing() {
         let _ = tokio::io::copy(&mut stream.share().take(DISCARDED_BYTES_MAX), &mut tokio::io::sink()).await;
     }
 }

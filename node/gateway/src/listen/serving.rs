@@ -49,6 +49,7 @@ where
         (tls, place.used_tls),
         protocol,
         place.is_for_decisions,
+        place.named.clone(),
     ));
     worker.connections.lock().insert(connection.id, Arc::clone(&place.state));
     let known = KnownConnection(Arc::clone(&connection));
@@ -109,7 +110,7 @@ pub(super) async fn attend<F: Future>(
                     _ => return Poll::Ready(()),
                 }
             }
-            let draining = &connection.worker.shared.draining;
+            let draining = connection.draining();
             if !is_closing && draining.is_closing() {
                 is_closing = true;
                 match protocol {

@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 #[inline]
 pub(super) fn has_work(access: &AuthorizedRequest<'_>, compiled: &Compiled, target: &RequestTarget<'_>) -> bool {
     access.state.changes_on_arrival
-        || (compiled.table.reads_callers() && !compiled.caller_routes(&target.host, &target.path).is_empty())
+        || (compiled.table.reads_callers() && !compiled.caller_routes(target.route_host(), &target.path).is_empty())
 }
 
 /// Like [`RoutedRequest::new`]. `target` keeps the query as it arrived, because conditions of routes may test it.

@@ -84,6 +84,7 @@ pub(super) async fn wait(
     parts: &mut Parts,
     incoming: &mut Option<ClientBody>,
 ) -> Result<(), Rejection> {
+    let is_for_client = !matches!(missing, MissingInput::Check(_));
     match missing {
         MissingInput::Check(pending) => {
             credential::resolve(&context.connection.worker, &context.facts, &mut context.record, *pending, checks)
@@ -91,6 +92,9 @@ pub(super) async fn wait(
         }
         MissingInput::Form => token_exchange::read(context, parts, incoming).await?,
         MissingInput::Message(base) => mcp::read(context, *base, parts, incoming).await?,
+    }
+    if is_for_client {
+        context.record.timing.restart(&context.connection.worker);
     }
     context.record.renew(&context.connection.worker);
     Ok(())

@@ -125,6 +125,8 @@ pub(super) async fn check(
     passed: LimitsPassed,
 ) -> Result<Option<Box<Response<ResponseBody>>>, Rejection> {
     context.record.withhold_admission(Stage::ForwardAuth);
+    // The rates protect the service, so a required log line that fails later does not return their tokens.
+    context.record.limited.quotas.take_rates(&context.connection.worker).spend();
     let (Some(settings), Some(pool), Some(uri)) = (routed.access.route.forward_auth(), &service.pool, &service.uri)
     else {
         return Err(UNREADABLE);
@@ -258,7 +260,7 @@ fn unavailable(reason: Reason) -> Rejection {
 
 /// Counts the wait as part of the decision, and not as the upstream's time. The tick stays that of the gateway's own
 /// decision.
-fn end_wait(context: &mut RequestContext) {
+pub(super) fn end_wait(context: &mut RequestContext) {
     let (record, now_us) = (&mut context.record, context.connection.worker.shared.clock.boot_us());
     if let Some(decided) = &mut record.decided {
         decided.wall.0 = decided.wall.0.saturating_add(now_us.saturating_sub(record.decided_us) / 1000);

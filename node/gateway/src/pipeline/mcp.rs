@@ -138,7 +138,7 @@ pub(super) fn note_caller(
     // No cache keeps the result of a call.
     facts.is_personal = facts.message.tool.is_none()
         && (base.state.filters.varies()
-            || context.record.snapshot.plan.compiled.vary(&target.host, &target.path).is_some());
+            || context.record.snapshot.plan.compiled.vary(target.route_host(), &target.path).is_some());
     let method = facts.message.method.as_deref();
     if !method.map_or_else(|| headers.contains_key("last-event-id"), |method| method == "tools/list") {
         return;
@@ -230,7 +230,11 @@ pub(super) fn metadata(context: &mut RequestContext, target: &RequestTarget<'_>)
     let plan = Arc::clone(&context.record.snapshot.plan);
     let find = |path: &str, is_wanted: &dyn Fn(&CompiledRoute) -> bool| {
         let route = |index: usize| plan.compiled.routes.get(index);
-        route(plan.compiled.table.find_any(&target.host, path, |index| route(index).is_some_and(|it| is_wanted(it)))?)
+        route(
+            plan.compiled
+                .table
+                .find_any(target.route_host(), path, |index| route(index).is_some_and(|it| is_wanted(it)))?,
+        )
     };
     let base = find(path, &|route| route.mcp().and_then(|it| it.resource.as_ref()).is_some_and(|it| it.path == path))?;
     let is_taken = find(&target.path, &|route| route.matches_by(&target.path, "/.well-known")).is_some();
@@ -352,7 +356,7 @@ fn error_of(context: &RequestContext, parts: &Parts, rejection: &Rejection) -> O
     }
     let usual = rejection.clone().response(context.facts.request_id(), custom);
     let problem: Map<String, Value> = serde_json::from_slice(usual.body()).ok()?;
-    let message = match (rejection.problem.title(), rejection.detail()) {
+    let message = match (rejection.title(), rejection.detail()) {
         (title, "") => title.to_owned(),
         (title, detail) => format!("{title}: {detail}"),
     };

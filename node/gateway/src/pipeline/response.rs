@@ -198,6 +198,17 @@ pub(crate) fn passed(
     response
 }
 
+/// Counts a client error from the upstream or the cache for the suspension rules. A request has one such response,
+/// however many attempts it took.
+#[inline]
+pub(crate) fn count_failure(context: &RequestContext, response: &Response<ResponseBody>) {
+    if response.status().is_client_error()
+        && matches!(response.body().content.origin, ResponseOrigin::Upstream | ResponseOrigin::Cache)
+    {
+        suspension::count_status(&context.connection.worker, &context.facts, &context.record, response.status());
+    }
+}
+
 /// Builds the response to a request that was rejected or could not be forwarded.
 #[cold]
 pub(crate) fn of_rejection(
@@ -287,7 +298,8 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
         ours.add(header::VARY, vary);
     }
     if let Some(limits) = context.record.limits() {
-        limits.fields().write(&mut ours, context.record.limited.statuses(), context.record.limited.amounts.all());
+        let limited = &context.record.limited;
+        limits.fields().write(&mut ours, limited.statuses(), limited.amounts.all(), || shared.clock.time().wall);
     }
     response.body_mut().lines = lines;
     if let Some(end) = context.record.key_end {

@@ -43,11 +43,11 @@ pub(crate) fn screen<'r>(
     if is_first {
         shed(worker, facts, record)?;
     }
-    let target = target::read(parts, seen, shared.settings.caps.head_limits())?;
+    let target = target::read(&facts.listener, parts, seen, shared.settings.caps.head_limits())?;
     if target.path != parts.uri.path() {
         facts.canonical = Some(target.path.clone().into());
     }
-    facts.vary = record.snapshot.plan.compiled.vary(&target.host, &target.path);
+    facts.vary = record.snapshot.plan.compiled.vary(target.route_host(), &target.path);
     if facts.asked.is_some() {
         // INVARIANT: a decision gets none of the responses below, because a proxy takes any 2xx for an admission:
         // `only_an_admission_is_a_success`. The connection is the proxy's, so only its certificate is checked.
@@ -71,6 +71,7 @@ pub(crate) fn screen<'r>(
         loops::check(&parts.headers, record.snapshot.plan.compiled.cdn_name.as_ref())?;
     }
     if let Some(port) = shared.settings.https_redirect
+        && facts.listener.document().is_none()
         && respond::is_plaintext(connection, &parts.headers)
     {
         return Ok(Screened::Answered(Box::new(respond::to_https(&target, &parts.uri, port)?)));

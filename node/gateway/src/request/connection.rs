@@ -5,13 +5,18 @@ use crate::{
     client::uploads::ConnectionUploads,
     forward::PinnedConnections,
     request::{context::RequestContext, tunnel::NegotiatedUpgrade},
-    state::{draining::DrainStage, worker::Worker},
+    state::{
+        draining::{DrainStage, Draining},
+        listener::NamedListener,
+        worker::Worker,
+    },
     tls::PresentedCertificate,
 };
 use connections::{ConnectionPhase, ConnectionState};
 use http::HeaderValue;
 use metrics::counter;
 use parking_lot::Mutex;
+use resources::document::ListenerName;
 use std::{
     net::{IpAddr, SocketAddr},
     sync::{
@@ -32,6 +37,12 @@ pub(crate) struct Connection {
     pub(crate) is_trusted: bool,
     /// Whether the connection is one of the decisions listener. Its peer is trusted.
     pub(crate) is_for_decisions: bool,
+    /// The listener whose routes serve its requests.
+    pub(crate) listener: ListenerName,
+    /// That listener, unless it is a port of the settings.
+    named: Option<Arc<NamedListener>>,
+    /// Whether it is for decisions, or the access log has optional fields. Other requests test only this.
+    pub(crate) reads_head_first: bool,
     /// The certificate presented to the client, or `None` without TLS.
     pub(crate) tls: Option<PresentedCertificate>,
     /// Whether the client used TLS, to this node or to a load balancer that says so in its PROXY header.
@@ -71,7 +82,10 @@ impl Connection {
         (tls, used_tls): (Option<PresentedCertificate>, bool),
         protocol: Protocol,
         is_for_decisions: bool,
+        named: Option<Arc<NamedListener>>,
     ) -> Self {
+        // A copy, because each request clones it, and workers must not share its counter.
+        let name = named.as_ref().and_then(|named| machine::Name::new(named.name.as_str()).ok());
         let peer = peer.ip().to_canonical();
         Self {
             id: worker.next_connection(),
@@ -79,7 +93,10 @@ impl Connection {
             peer_header: headers_of(peer),
             is_trusted: is_for_decisions || worker.trusts(peer),
             is_for_decisions,
-            born: worker.shared.draining.stage(),
+            reads_head_first: is_for_decisions || !worker.shared.settings.access_log_fields.is_empty(),
+            born: named.as_ref().map_or(&worker.shared.draining, |named| &named.draining).stage(),
+            listener: name.map(ListenerName::new).unwrap_or_default(),
+            named,
             uploads: Arc::new(ConnectionUploads::new(Arc::clone(&worker.buffered_bytes))),
             worker,
             peer,
@@ -99,6 +116,12 @@ impl Connection {
             is_abandoned: AtomicBool::new(false),
             protocol,
         }
+    }
+
+    /// The stages in which its listener closes.
+    #[inline]
+    pub(crate) fn draining(&self) -> &Draining {
+        self.named.as_ref().map_or(&self.worker.shared.draining, |named| &named.draining)
     }
 
     /// Records that bytes were received (`came`) or sent.
@@ -168,7 +191,7 @@ impl Connection {
     /// Whether the current response is the last one. The client must be told, or it could send its next request on a
     /// closing connection. HTTP/2 signals this separately, with GOAWAY.
     pub(crate) fn is_ending(&self) -> bool {
-        let stage = self.worker.shared.draining.stage();
+        let stage = self.draining().stage();
         self.protocol == Protocol::Http1 && (stage >= DrainStage::Parting || stage > self.born)
     }
 

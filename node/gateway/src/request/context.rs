@@ -95,6 +95,7 @@ impl RequestContext {
                 exchange: None,
                 mcp: None,
                 asked: None,
+                listener: connection.listener.clone(),
                 scheme: connection.scheme(),
                 client_scheme: connection
                     .is_trusted

@@ -77,10 +77,15 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
         problem: record.problem.map_or("", ProblemType::name),
         reason,
         clue,
+        connect_cause: pool.and_then(|pool| pool.targets().cause_of_request(record.upstream.as_deref(), reason)),
         upstream,
         target: record.upstream.clone(),
         limit,
-        firewall_rules: record.firewall.as_deref().and_then(firewall_rules).unwrap_or_default(),
+        firewall_rules: record
+            .notes
+            .as_ref()
+            .and_then(|notes| firewall_rules(notes.firewall.as_deref()?))
+            .unwrap_or_default(),
     });
 }
 

@@ -101,8 +101,8 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
 pub(crate) fn reject(rejection: Rejection, request_id: &str) -> Response<ResponseBody> {
     let problem = rejection.problem;
     let message = match rejection.detail() {
-        "" => problem.title().to_owned(),
-        detail => format!("{}: {detail}", problem.title()),
+        "" => rejection.title().to_owned(),
+        detail => format!("{}: {detail}", rejection.title()),
     };
     let mut response = rejection.response(request_id, None).map(|_| ResponseBody::text(Bytes::new()));
     *response.status_mut() = StatusCode::OK;
@@ -143,6 +143,7 @@ const fn status(problem: ProblemType) -> u16 {
         | ProblemType::RouteUnavailable
         | ProblemType::Isolated
         | ProblemType::LimitUnavailable
+        | ProblemType::LogUnavailable
         | ProblemType::IdentityUnavailable
         | ProblemType::Overloaded
         | ProblemType::UpstreamUnavailable { .. } => UNAVAILABLE,

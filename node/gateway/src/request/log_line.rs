@@ -5,24 +5,35 @@ use crate::{
     state::{log::Lines, meter::decision},
 };
 use access::{Stage, credential, mcp::McpMessage};
+use masking::MaskRules;
 use percent_encoding::percent_decode_str;
 use std::{borrow::Cow, io::Write, net::IpAddr};
 
 /// Longer paths are truncated in the log.
 const PATH_BYTES_MAX: usize = 2048;
 
-/// Appends the log line of a request.
-pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
-    let Lines { text: line, date } = lines;
+/// Appends the line that a route with `log: required` writes before it serves a request.
+pub(crate) fn write_admitted(lines: &mut Lines, context: &RequestContext) {
+    write_request(lines, context, context.record.decided_us);
+    let line = &mut lines.text;
+    if let Some(notes) = &context.record.notes {
+        super::log_fields::write(line, context, notes.host.as_deref(), &notes.headers);
+    }
+    opt_outs(line, context);
+    line.extend_from_slice(b",\"event\":\"admitted\"}\n");
+}
+
+/// Begins a line with what is known before a request is served: its time, its ids, its caller and what it asks for.
+#[inline(always)]
+fn write_request(lines: &mut Lines, context: &RequestContext, now_us: u64) {
+    let Lines { text: line, date, .. } = lines;
     let shared = &context.connection.worker.shared;
-    let total_us = now_us.saturating_sub(context.record.began_us);
     let (at, at_us) = match context.record.decided {
         Some(decided) => (decided, context.record.decided_us),
         None => (shared.clock.time(), now_us),
     };
     // The line is dated at the start of the request.
     let wall_ms = at.wall.0.saturating_sub(at_us.saturating_sub(context.record.began_us) / 1000);
-    let since = |from: u64, to: u64| if to > 0 { to.saturating_sub(from) } else { 0 };
     let route = context.record.route.and_then(|route| context.record.snapshot.plan.compiled.routes.get(route));
 
     line.extend_from_slice(br#"{"time":""#);
@@ -33,7 +44,8 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     line.extend_from_slice(br#"","trace_id":""#);
     line.extend_from_slice(context.facts.trace_parent.id());
     count(line, r#"","node":"#, shared.node);
-    let connection = &context.connection;
+    lines.write_position();
+    let (line, connection) = (&mut lines.text, &context.connection);
     line.extend_from_slice(br#","client":""#);
     if context.facts.client == connection.peer {
         line.extend_from_slice(connection.peer_header.as_bytes());
@@ -65,6 +77,13 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     if let Some(facts) = &context.facts.mcp {
         mcp_message(line, context, &facts.message);
     }
+}
+
+/// Appends the log line of a request that has ended.
+pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
+    write_request(lines, context, now_us);
+    let (line, total_us) = (&mut lines.text, now_us.saturating_sub(context.record.began_us));
+    let since = |from: u64, to: u64| if to > 0 { to.saturating_sub(from) } else { 0 };
     count(line, r#","status":"#, u64::from(context.record.status));
     word(line, r#","decision":"#, Some(decision(context.record.is_admitted())));
     word(line, r#","stage":"#, Some(context.record.stage.name()));
@@ -78,17 +97,15 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     if let Some(reported) = context.record.reported {
         text(line, r#","invalid_request":"#, reported.code());
     }
-    if let Some(found) = &context.record.firewall {
-        line.extend_from_slice(br#","firewall":"#);
-        line.extend_from_slice(found.as_bytes());
+    if let Some(notes) = &context.record.notes {
+        if let Some(found) = &notes.firewall {
+            line.extend_from_slice(br#","firewall":"#);
+            line.extend_from_slice(found.as_bytes());
+        }
+        super::log_fields::write(line, context, notes.host.as_deref(), &notes.headers);
     }
     limits(line, context);
-    let mut opt_outs = context.record.opt_outs.names();
-    if let Some(first) = opt_outs.next() {
-        text(line, r#","opt_outs":["#, first);
-        opt_outs.for_each(|name| text(line, ",", name));
-        line.push(b']');
-    }
+    opt_outs(line, context);
     if let Some(call) = &context.record.call
         && let Some(told) = context.record.limits().and_then(|limits| limits.told.as_deref())
     {
@@ -121,7 +138,7 @@ pub(crate) fn scrubbed_path(context: &RequestContext) -> Cow<'_, str> {
 
 /// Cuts each segment at its first semicolon. Like a query, what follows may hold anything, such as a `jsessionid`.
 #[cold]
-fn without_parameters(path: &str) -> String {
+pub(super) fn without_parameters(path: &str) -> String {
     let cut = |segment: &str| match segment.split_once(';') {
         Some((name, parameters)) if !parameters.is_empty() => format!("{name};…"),
         _ => segment.to_owned(),
@@ -141,14 +158,18 @@ fn redacted<'p>(context: &RequestContext, whole: &'p str) -> Cow<'p, str> {
     let masks =
         context.record.route().map_or(&context.record.snapshot.plan.compiled.unrouted_masks, |route| &route.masks);
     let Some(masks) = masks else { return path };
+    masked(masks, &path).map_or(path, Cow::Owned)
+}
+
+/// The path with the values that the masks find covered; `None` if it has none.
+pub(super) fn masked(masks: &MaskRules, path: &str) -> Option<String> {
     // A normalized path keeps escapes such as `%40` and `%20`, which would hide a value from the masks.
-    let decoded = path.contains('%').then(|| percent_decode_str(&path).decode_utf8_lossy().into_owned());
-    let masked = decoded.and_then(|decoded| masks.logged(&decoded)).or_else(|| masks.logged(&path));
-    masked.map_or(path, Cow::Owned)
+    let decoded = path.contains('%').then(|| percent_decode_str(path).decode_utf8_lossy().into_owned());
+    decoded.and_then(|decoded| masks.logged(&decoded)).or_else(|| masks.logged(path))
 }
 
 /// The decoded path without its secrets; `None` if it has none.
-fn without_escaped_secrets(path: &str) -> Option<String> {
+pub(super) fn without_escaped_secrets(path: &str) -> Option<String> {
     let once = percent_decode_str(path).decode_utf8_lossy();
     let twice = percent_decode_str(&once).decode_utf8_lossy();
     let cut = credential::without_secrets(&twice);
@@ -181,6 +202,16 @@ fn mcp_message(line: &mut Vec<u8>, context: &RequestContext, message: &McpMessag
         if let Some(name) = name {
             text(line, before, &redacted(context, name));
         }
+    }
+}
+
+#[inline(always)]
+fn opt_outs(line: &mut Vec<u8>, context: &RequestContext) {
+    let mut opt_outs = context.record.opt_outs.names();
+    if let Some(first) = opt_outs.next() {
+        text(line, r#","opt_outs":["#, first);
+        opt_outs.for_each(|name| text(line, ",", name));
+        line.push(b']');
     }
 }
 

@@ -1,5 +1,5 @@
 //! Records each request as one access log line and a few metrics, including rejected requests and those whose client
-//! disconnected. A record contains no secret, no query and no client header.
+//! disconnected. A record contains no secret, no query, and only the headers that the node's settings name.
 
 use super::{context::RequestContext, failure, log_line, traces};
 use crate::{
@@ -17,6 +17,7 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
     if context.record.status == 0 {
         context.record.status = CLIENT_CLOSED;
     }
+    context.record.record_latency(worker, context.upload.as_deref(), now_us);
     let plan = &context.record.snapshot.plan;
     let meter = context
         .record
@@ -27,7 +28,8 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
         let route_state = context.record.route.and_then(|route| plan.route_states.get(route));
         route_state.and_then(|state| state.cache_meter.as_ref()).into_iter().for_each(|meter| meter.count(cached));
     }
-    meter.count(context.record.status, context.record.is_admitted(), now_us.saturating_sub(context.record.began_us));
+    let latency_us = context.record.head_us(now_us).saturating_sub(context.record.began_us);
+    meter.count(context.record.status, context.record.is_admitted(), latency_us);
     // An upstream's body can also fail after a good status was sent.
     if context.record.status >= 400 || context.record.reason.is_some_and(Reason::is_of_response) {
         meter.count_error(context.record.status, context.record.reason);
@@ -38,7 +40,7 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
     for name in context.record.opt_outs.names().filter(|_| context.record.is_admitted()) {
         metrics::counter!(metric_names::OPT_OUT_REQUESTS_TOTAL, "opt_out" => name).increment(1);
     }
-    if let Some(mut lines) = worker.log.lines() {
+    if let Some(mut lines) = worker.log.lines(context.record.has_required_line) {
         log_line::write(&mut lines, context, now_us);
     }
     if failure::is_suspect(&context.record, now_us) {

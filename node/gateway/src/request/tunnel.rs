@@ -133,7 +133,7 @@ impl Tunnel {
             self.context.record.finished = true;
             return Poll::Ready(());
         }
-        if self.context.connection.worker.shared.draining.is_closing() && self.to_client.is_between_frames() {
+        if self.context.connection.draining().is_closing() && self.to_client.is_between_frames() {
             self.close_gracefully(client, GOING_AWAY, cx);
             self.context.record.finished = true;
             return Poll::Ready(());

@@ -3,7 +3,10 @@
 
 use crate::io::secret::{SecretSource, one_line};
 use machine::Registry;
-use resources::{compile::Compiled, document::SecretReference};
+use resources::{
+    compile::{ClaimSource, Compiled},
+    document::SecretReference,
+};
 use zeroize::Zeroizing;
 
 /// Compiles the resources and loads their shared secrets. May read files.
@@ -18,6 +21,16 @@ pub(super) fn compile(registry: &Registry, before: &Compiled, source: &dyn Secre
 /// Whether a shared secret has changed since it was loaded. May read files.
 pub(super) fn are_stale(compiled: &Compiled, registry: &Registry, source: &dyn SecretSource) -> bool {
     compiled.are_shared_secrets_stale(&|reference| value(source, registry, reference))
+}
+
+/// Asks for the client secrets of introspection, so that the source has them ready, and can report a missing one before
+/// a token arrives.
+pub(super) fn prepare_client_secrets(compiled: &Compiled, registry: &Registry, source: &dyn SecretSource) {
+    for introspection in &compiled.introspections {
+        if let ClaimSource::Server(server) = &introspection.source {
+            drop(source.value(registry, &server.client_secret));
+        }
+    }
 }
 
 fn value(

@@ -26,6 +26,8 @@ use tokio::{
 
 /// Checks between evictions of unused slots. A slot is evicted five to ten seconds after its last use.
 const CHECKS_PER_AGE: u64 = 5;
+/// Checks between evictions of unused tokens. A verified token is evicted five to ten minutes after its last use.
+const CHECKS_PER_TOKEN_AGE: u64 = 300;
 /// Checks between recording in-flight requests as key uses again, because a WebSocket can last for days.
 const CHECKS_PER_USE: u64 = 30;
 /// Maximum entries that are dropped on the worker thread. Dropping more there would delay requests.
@@ -88,6 +90,9 @@ fn let_go(worker: &Worker, count: u64) {
     let now_us = worker.shared.clock.boot_us();
     let plan = &worker.snapshot().plan;
     plan.limits.flush_costs();
+    if worker.shared.connections.lacks_files() {
+        plan.pools.iter().for_each(|pool| pool.close_all_idle(now_us));
+    }
     for pool in plan.pools.iter() {
         pool.show_in_flight();
         pool.close_idle(now_us);
@@ -111,6 +116,12 @@ fn let_go(worker: &Worker, count: u64) {
         let dropped = worker.snapshot().plan.limits.age();
         if dropped.iter().map(HashMap::len).sum::<usize>() > DROPPED_MAX {
             drop(tokio::task::spawn_blocking(move || drop(dropped)));
+        }
+    }
+    if count.is_multiple_of(CHECKS_PER_TOKEN_AGE) {
+        let unused = worker.tokens.lock().age();
+        if unused.is_some() {
+            drop(tokio::task::spawn_blocking(move || drop(unused)));
         }
     }
 }

@@ -1,8 +1,13 @@
 //! The running data plane: its threads and listeners, the publication of views, and shutdown.
 
+mod access_log;
+mod latencies;
 mod namesakes;
 
-use super::{health_checks, maintenance, name_lookups};
+use super::{
+    health_checks, maintenance, name_lookups,
+    ports::{LAST_CALL, ListenerPorts, PortStatus},
+};
 use crate::{
     action::token_exchange,
     admission::suspension,
@@ -56,10 +61,6 @@ use tokio_util::sync::CancellationToken;
 /// Capacity of a worker's queue of revocation checks. Views are published one at a time, so at most one is queued.
 const REVOCATION_CHECKS_MAX: usize = 4;
 
-/// How long after the listeners close an idle connection may still send a request, if the close could not be announced
-/// to its client. Longer than a TLS handshake takes across the world.
-const LAST_CALL: Duration = Duration::from_secs(2);
-
 /// A handle to the running data plane. Clones share it, and it stops when the last one is dropped.
 #[derive(Clone)]
 pub struct GatewayHandle(
@@ -72,7 +73,8 @@ struct RunningGateway {
     shared: Arc<Shared>,
     addresses: ListenerAddresses,
     deferral: AcceptDeferral,
-    certificates: Option<Arc<ListenerCertificates>>,
+    certificates: Arc<ListenerCertificates>,
+    ports: Arc<ListenerPorts>,
     workers: Vec<Arc<Worker>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     log: LogWriter,
@@ -124,8 +126,8 @@ pub fn start(
     let count = settings.workers.max(1);
     let decisions = settings.decisions.as_ref();
     let files = settings.tls.as_ref().map(|(_, files)| files).or_else(|| decisions?.tls.as_ref());
-    let certificates = files.map(|files| ListenerCertificates::new(files.clone()).map(Arc::new)).transpose()?;
-    let tls = certificates.as_ref().map(|certificates| Arc::clone(&certificates.tls));
+    let certificates = Arc::new(ListenerCertificates::new(files.cloned())?);
+    let tls = certificates.of_settings.clone();
     let mut addresses = ListenerAddresses::default();
     let mut listeners: Vec<Vec<Listener>> = Vec::new();
     listeners.resize_with(count, Vec::new);
@@ -139,6 +141,7 @@ pub fn start(
         let (bound, opened) = listen::open(address, count)?;
         *chosen = Some(bound);
         for (of_worker, socket) in listeners.iter_mut().zip(opened) {
+            listen::end_vanished_clients(&socket, settings.caps.idle_timeout);
             of_worker.push(Listener { socket, tls: tls.clone(), is_for_decisions });
         }
     }
@@ -147,12 +150,12 @@ pub fn start(
     if let Some(rules) = &settings.firewall {
         filter::export_rules_metric(rules, None);
     }
-    let (log, buffers) = LogWriter::start(&settings.access_log, count)?;
+    let (log, buffers) = LogWriter::start(&settings.access_log, &settings.access_log_writer, count)?;
     let compiled = Arc::new(super::issuer_secrets::compile(&first.registry, &Compiled::default(), &*settings.secrets));
     note(&compiled);
     splits::export_returns_metric(&first.registry);
     let limits = Arc::new(NodeLimits::of(&compiled.limits, &NodeLimits::default()));
-    let discovery = Discovery::default();
+    let discovery = Discovery::new(settings.dns_servers.clone());
     let targets = Arc::new(NodeTargets::of(&compiled.upstreams, &NodeTargets::default(), &discovery));
     let challenges = AcmeChallenges::of(&first.registry);
     let shared = Arc::new(Shared {
@@ -181,6 +184,7 @@ pub fn start(
         key_uses: KeyUses::new(clock.boot_us()),
         habits: Mutex::default(),
         in_flight: AtomicUsize::new(0),
+        withheld_headers: settings.access_log_fields.headers.iter().map(|_| false.into()).collect(),
         invalid_response_logged_us: AtomicU64::new(0),
         target_checks: Notify::new(),
         discovery,
@@ -192,30 +196,35 @@ pub fn start(
     let first = shared.published.load_full();
     first.targets.find_credentials(&first.view.registry, &*shared.settings.secrets);
     filter::find_mask_keys(&first.compiled, &first.view.registry, &*shared.settings.secrets);
+    super::issuer_secrets::prepare_client_secrets(&first.compiled, &first.view.registry, &*shared.settings.secrets);
     if first.compiled.signs_tokens() {
         token_exchange::find_keys(&shared, &first.view.registry);
     }
-    if let Some(certificates) = &certificates {
-        let now = shared.clock.presumed();
-        certificates.find(&first.compiled.certificates, &first.view.registry, &*shared.settings.secrets, now);
+    if certificates.is_used_by(&first.compiled) {
+        certificates.find(&first.compiled, &first.view.registry, &*shared.settings.secrets, shared.clock.presumed());
     }
     let mut running = RunningGateway {
         shared: Arc::clone(&shared),
         addresses,
         deferral,
-        certificates,
+        ports: ListenerPorts::new(Arc::clone(&shared), Arc::clone(&certificates), Vec::new()),
+        certificates: Arc::clone(&certificates),
         workers: Vec::new(),
         threads: Mutex::default(),
         log,
         turn: tokio::sync::Mutex::default(),
     };
+    let mut runtimes = Vec::new();
     for (index, (buffer, listeners)) in buffers.into_iter().zip(listeners).enumerate() {
         let (checks, asked) = mpsc::channel(REVOCATION_CHECKS_MAX);
         let worker = Arc::new(Worker::new(index, Arc::clone(&shared), buffer, checks));
-        let thread = run(Arc::clone(&worker), listeners, asked).map_err(GatewayStartError::Worker)?;
+        let (thread, runtime) = run(Arc::clone(&worker), listeners, asked).map_err(GatewayStartError::Worker)?;
+        runtimes.push((Arc::clone(&worker), runtime));
         running.workers.push(worker);
         running.threads.lock().push(thread);
     }
+    running.ports = ListenerPorts::new(shared, certificates, runtimes);
+    drop(running.ports.follow(&first.compiled.listeners));
     Ok(GatewayHandle(Arc::new(Arc::new(running))))
 }
 
@@ -224,13 +233,14 @@ fn run(
     worker: Arc<Worker>,
     listeners: Vec<Listener>,
     asked: mpsc::Receiver<RevocationCheck>,
-) -> std::io::Result<JoinHandle<()>> {
+) -> std::io::Result<(JoinHandle<()>, tokio::runtime::Handle)> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .event_interval(crate::io::batch::TASKS_PER_POLL)
         .enable_all()
         .build()?;
     let thread = thread::Builder::new().name(format!("worker-{}", worker.index)).stack_size(policy::STACK_BYTES);
-    thread.spawn(move || {
+    let handle = runtime.handle().clone();
+    let thread = thread.spawn(move || {
         #[cfg(target_os = "linux")]
         crate::runtime::time_slice::shorten();
         runtime.block_on(async {
@@ -249,7 +259,8 @@ fn run(
         });
         // Drops the requests still in flight, each of which records itself.
         drop(runtime);
-    })
+    })?;
+    Ok((thread, handle))
 }
 
 impl GatewayHandle {
@@ -302,14 +313,16 @@ impl GatewayHandle {
             let deleted = running.forget_replaced(&before, registry);
             // A request loads this after it has begun, so every request that begins after the store is decided by the
             // new view. Only earlier requests whose credential is no longer valid have to be waited for.
-            let firewall = before.firewall.clone();
+            let (firewall, listeners) = (before.firewall.clone(), Arc::clone(&compiled.listeners));
             running.shared.published.store(Arc::new(Published { view, compiled, limits, targets, firewall }));
+            let released = running.ports.follow(&listeners);
             running.shared.target_checks.notify_one();
             running.shared.discovery.check();
             if may_end {
                 running.cancel_revoked().await;
             }
             running.forget_consumers(&before.limits, of_before, &deleted);
+            released.await;
         })
     }
 
@@ -352,6 +365,7 @@ impl GatewayHandle {
                 targets: Arc::clone(&before.targets),
                 firewall: Some(Arc::new(rules)),
             }));
+            shared.discovery.check();
         })
     }
 
@@ -401,7 +415,13 @@ impl GatewayHandle {
     /// Whether any listener uses TLS.
     #[must_use]
     pub fn uses_tls(&self) -> bool {
-        self.running().certificates.is_some()
+        self.running().certificates.is_in_use()
+    }
+
+    /// The listeners of the resources that this node has tried to open. `None` if its settings let it open none.
+    #[must_use]
+    pub fn listeners(&self) -> Option<Vec<PortStatus>> {
+        self.running().shared.settings.listeners.as_ref().map(|_| self.running().ports.status())
     }
 
     /// Asks clients to move to other nodes while still serving everything, including new connections. Resolves after
@@ -410,9 +430,9 @@ impl GatewayHandle {
         let running = Arc::clone(self.running());
         Box::pin(async move {
             running.deferral.end();
-            running.shared.draining.reach(DrainStage::Leaving);
+            running.ports.drain(|stages| stages.reach(DrainStage::Leaving));
             tokio::time::sleep(delay / 2).await;
-            running.shared.draining.reach(DrainStage::Parting);
+            running.ports.drain(|stages| stages.reach(DrainStage::Parting));
             tokio::time::sleep(delay / 2).await;
         })
     }
@@ -426,11 +446,12 @@ impl GatewayHandle {
             let shared = &running.shared;
             running.deferral.end();
             let announced = shared.draining.stage() > DrainStage::Serving;
-            shared.draining.close(if announced { LAST_CALL.min(at_most / 2) } else { Duration::ZERO });
-            running.each_connection(ConnectionState::wake);
+            let last_call = if announced { LAST_CALL.min(at_most / 2) } else { Duration::ZERO };
+            running.ports.drain(|stages| stages.close(last_call));
+            running.ports.each_connection(ConnectionState::wake);
             let emptied = shared.draining.emptied(&shared.connections);
             if tokio::time::timeout(at_most, emptied).await.is_err() {
-                running.each_connection(ConnectionState::end);
+                running.ports.each_connection(ConnectionState::end);
             }
             // Join the threads off the runtime, because one of them may be polling this future.
             let _ = tokio::task::spawn_blocking(move || running.stop()).await;
@@ -442,23 +463,20 @@ impl GatewayHandle {
     /// # Errors
     /// If the certificates cannot be used. The previous ones stay.
     pub fn reload_certificates(&self, certificates: Certificates) -> Result<(), CertificateError> {
-        match &self.running().certificates {
-            Some(shown) => shown.reload(certificates, self.running().shared.clock.presumed()),
-            None => Ok(()),
-        }
+        self.running().certificates.reload(certificates, self.running().shared.clock.presumed())
     }
 
     /// When the listener's certificates expire.
     #[must_use]
     pub fn expiries(&self) -> Vec<Expiry> {
-        self.running().certificates.as_ref().map(|shown| shown.tls.load().expiries()).unwrap_or_default()
+        self.running().certificates.expiries()
     }
 
     /// Each certificate that the cluster stores: its name, when the version that is served expires, and why the current
     /// version cannot be used. May block.
     #[must_use]
     pub fn stored_certificates(&self) -> Vec<(machine::Name, Option<u64>, Option<String>)> {
-        self.running().certificates.as_ref().map(|shown| shown.stored()).unwrap_or_default()
+        self.running().certificates.stored()
     }
 
     /// The view that the workers decide by, and its compiled resources.
@@ -466,11 +484,6 @@ impl GatewayHandle {
     pub fn published(&self) -> (Arc<View>, Arc<Compiled>) {
         let published = self.running().shared.published.load();
         (Arc::clone(&published.view), Arc::clone(&published.compiled))
-    }
-
-    /// Reopens the file of the access log, after a rotation has renamed it.
-    pub fn reopen_access_log(&self) {
-        self.running().log.reopen();
     }
 
     /// Every target of every upstream, as this node sees it.
@@ -583,25 +596,28 @@ impl RunningGateway {
         self.find_credentials(&view, &compiled, &targets).await;
         let firewall = before.firewall.clone();
         self.shared.published.store(Arc::new(Published { view, compiled, limits, targets, firewall }));
+        self.shared.discovery.check();
         self.cancel_revoked().await;
     }
 
     async fn find_credentials(&self, view: &Arc<View>, compiled: &Arc<Compiled>, targets: &Arc<NodeTargets>) {
         let signs = compiled.signs_tokens();
         let masks = compiled.features.masked().any(|route| route.mask_keys().next().is_some());
-        let certificates = self.certificates.clone().filter(|shown| shown.follows_cluster(&compiled.certificates));
-        if signs || masks || targets.have_credentials() || certificates.is_some() {
+        let certificates = self.certificates.is_used_by(compiled).then(|| Arc::clone(&self.certificates));
+        if signs || masks || targets.have_credentials() || certificates.is_some() || !compiled.introspections.is_empty()
+        {
             let (view, compiled) = (Arc::clone(view), Arc::clone(compiled));
             let (targets, shared) = (Arc::clone(targets), Arc::clone(&self.shared));
             let finding = move || {
                 targets.find_credentials(&view.registry, &*shared.settings.secrets);
                 filter::find_mask_keys(&compiled, &view.registry, &*shared.settings.secrets);
+                super::issuer_secrets::prepare_client_secrets(&compiled, &view.registry, &*shared.settings.secrets);
                 if signs {
                     token_exchange::find_keys(&shared, &view.registry);
                 }
                 if let Some(certificates) = certificates {
                     let now = shared.clock.presumed();
-                    certificates.find(&compiled.certificates, &view.registry, &*shared.settings.secrets, now);
+                    certificates.find(&compiled, &view.registry, &*shared.settings.secrets, now);
                 }
             };
             // If this fails, the previous values stay, and new upstreams have no credential.
@@ -609,14 +625,7 @@ impl RunningGateway {
         }
     }
 
-    fn each_connection(&self, act: impl Fn(&ConnectionState)) {
-        for worker in &self.workers {
-            let connections: Vec<Arc<ConnectionState>> = worker.connections.lock().values().cloned().collect();
-            connections.iter().for_each(|connection| act(connection));
-        }
-    }
-
-    /// Stops the threads. Blocks until they have exited and the log is written.
+    /// Stops the threads. Blocks until they have exited, and a bounded time for the access log.
     fn stop(&self) {
         self.signal_stop();
         let threads = std::mem::take(&mut *self.threads.lock());

@@ -4,7 +4,8 @@
 //! Each worker has its own record, so a flood of rejections shares no lock between workers. Entries carry the boot clock
 //! for the same reason: reading the cluster's time takes a lock. Identified callers and anonymous clients have separate
 //! lists, each of which is [`fair`]. Request ids are never keys, because a trusted proxy's clients can choose them.
-//! Slow requests have their own lists, and so have the routes of each team, so that none displaces another's entries.
+//! Server errors and slow requests have their own lists, and so have the routes of each team, so that none displaces
+//! another's entries.
 
 mod clue;
 mod erased;
@@ -13,6 +14,7 @@ mod fair;
 pub use clue::FailureClue;
 pub use erased::erased_consumer;
 
+use crate::forward::connect_cause::ConnectCause;
 use access::Stage;
 use connections::client_network::client_network;
 use erased::SeenErasures;
@@ -25,6 +27,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     hash::{BuildHasher, RandomState},
     net::IpAddr,
+    ops::RangeInclusive,
     sync::Arc,
 };
 
@@ -86,6 +89,8 @@ pub struct RequestFailure {
     pub reason: Reason,
     /// What else is known about the cause.
     pub clue: Option<FailureClue>,
+    /// Why its last target could not be reached.
+    pub connect_cause: Option<ConnectCause>,
     /// The upstream that the request was meant for, if it got that far.
     pub upstream: Option<Name>,
     /// The target that was tried last.
@@ -126,6 +131,8 @@ pub struct FailureFilter<'q> {
     pub team: &'q str,
     /// Whether to search the slow requests in place of the failed ones. A search by id covers both.
     pub slow: bool,
+    /// The statuses. None means all.
+    pub statuses: &'q [RangeInclusive<u16>],
     /// Maximum requests to return.
     pub count_max: usize,
 }
@@ -165,6 +172,8 @@ struct FailureShelves {
 struct FailureShelf {
     team: Option<Name>,
     is_slow: bool,
+    /// Routine rejections come from the same clients as the few server errors of an incident, and would displace them.
+    is_server_error: bool,
 }
 
 struct FailureLists {
@@ -206,7 +215,8 @@ impl WorkerFailures {
         if shelves.erasures.covers(&failure) {
             return;
         }
-        let shelf = FailureShelf { team: failure.team.clone(), is_slow: failure.reason == Reason::Slow };
+        let (is_slow, is_server_error) = (failure.reason == Reason::Slow, failure.status >= 500);
+        let shelf = FailureShelf { team: failure.team.clone(), is_slow, is_server_error };
         let room = if shelf.team.is_some() || shelf.is_slow { self.slots / SMALL_LIST_DIVISOR } else { self.slots };
         let lists = shelves.lists.entry(shelf).or_insert_with(|| FailureLists::new(room));
         lists.expire(failure.ended_us);
@@ -261,9 +271,12 @@ impl RequestFailure {
 }
 
 impl FailureFilter<'_> {
-    fn searches(&self, FailureShelf { team, is_slow }: &FailureShelf) -> bool {
+    fn searches(&self, FailureShelf { team, is_slow, is_server_error }: &FailureShelf) -> bool {
+        let may_hold =
+            |range: &RangeInclusive<u16>| if *is_server_error { *range.end() >= 500 } else { *range.start() < 500 };
         (self.team.is_empty() || team.as_ref().map(Name::as_str) == Some(self.team))
             && (!self.request_id.is_empty() || *is_slow == self.slow)
+            && (self.statuses.is_empty() || self.statuses.iter().any(may_hold))
     }
 
     fn matches(&self, failure: &RequestFailure) -> bool {
@@ -272,6 +285,7 @@ impl FailureFilter<'_> {
         (self.request_id.is_empty() || *failure.request_id == *self.request_id)
             && is(self.route, &failure.route)
             && is(self.consumer, &failure.consumer)
+            && (self.statuses.is_empty() || self.statuses.iter().any(|range| range.contains(&failure.status)))
     }
 }
 
@@ -366,6 +380,7 @@ mod tests {
             problem: "",
             reason: Reason::UpstreamError,
             clue: None,
+            connect_cause: None,
             upstream: None,
             target: None,
             limit: None,
@@ -436,6 +451,19 @@ mod tests {
         let found = FailureReport::search([&record].into_iter(), filter, (2, Wall(0)));
         assert_eq!((found.failures.len(), found.omitted, found.complete_since_us), (1, 0, 0));
         assert_eq!(search(&record, "slow", 2).omitted + 5, WORKER_SLOTS_MIN / SMALL_LIST_DIVISOR);
+    }
+
+    #[test]
+    fn a_clients_rejections_neither_displace_nor_hide_its_server_errors() {
+        for consumer in [None, Some("acme")] {
+            let (record, one) = (record(), |at_us| failure("a", consumer, ip("192.0.2.1"), at_us));
+            [504, 502].into_iter().for_each(|status| record.add(RequestFailure { status, ..one(1) }));
+            (2..2000).for_each(|at_us| record.add(one(at_us)));
+            let statuses = [504..=504, 590..=599];
+            let filter = FailureFilter { statuses: &statuses, count_max: 5, ..FailureFilter::default() };
+            let found = FailureReport::search([&record].into_iter(), filter, (2000, Wall(0)));
+            assert_eq!((found.failures.len(), found.omitted, found.complete_since_us), (1, 0, 0));
+        }
     }
 
     #[test]

@@ -6,5 +6,6 @@ pub(crate) mod kept;
 pub(crate) mod local;
 pub(crate) mod locals;
 pub(crate) mod places;
+mod short_months;
 pub(crate) mod slots;
 mod subjects;

@@ -1,20 +1,28 @@
-//! The access log. Each worker formats lines into its own buffer and a dedicated thread writes them, so no request ever
-//! waits for a disk. The buffer is bounded. Lines that do not fit are dropped and always counted
-//! (`quorate_access_log_dropped_total`).
+//! The access log. Each worker formats lines into its own buffer and a dedicated thread writes them, so no worker ever
+//! waits for a disk. The buffer is bounded. Lines that do not fit are dropped, counted
+//! (`quorate_access_log_dropped_total`), and leave a gap in the worker's `sequence`.
+//!
+//! The lines that requests wait for ([`required`]) share the buffer, so that each worker's lines stay in order.
 
-use crate::options::{AccessLogTarget, GatewayStartError};
-use metrics::{Counter, counter};
+mod required;
+mod sink;
+
+use crate::{
+    io::output::{LogFlush, LogProgress},
+    options::{AccessLogTarget, GatewayStartError, log_writer::LogWriterOptions},
+};
 use parking_lot::{Mutex, MutexGuard};
+use required::{SyncStatus, SyncWaiter};
+use sink::Sink;
 use std::{
-    fs::{File, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::{Path, PathBuf},
+    io,
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
+        mpsc,
     },
-    thread::{self, JoinHandle},
+    thread::{self, JoinHandle, Thread},
     time::Duration,
 };
 
@@ -24,18 +32,29 @@ const BUFFER_BYTES_MAX: usize = 16 * 1024 * 1024;
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the buffers are checked while they are empty.
 const REST_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the start waits to learn whether the log can be opened. A named pipe opens only when it has a reader.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The lines of one worker that are not written yet.
 pub(crate) struct LogBuffer {
     /// `None` if the access log is off.
-    pub(crate) lines: Option<Mutex<Lines>>,
-    dropped: Counter,
+    lines: Option<Mutex<Lines>>,
+    progress: Arc<LogProgress>,
+    status: Arc<SyncStatus>,
+    /// Woken when a request begins to wait.
+    writer: Option<Thread>,
 }
 
-#[derive(Default)]
 pub(crate) struct Lines {
     pub(crate) text: Vec<u8>,
     pub(crate) date: Date,
+    /// The fields `process` and `worker`, and the name of `sequence`.
+    origin: Box<[u8]>,
+    /// The number of the last line, whether it was kept or dropped.
+    sequence: u64,
+    /// The requests that wait for lines in `text`, and the bytes of those lines.
+    waiters: Vec<SyncWaiter>,
+    required_bytes: usize,
 }
 
 /// Caches the last formatted second, which many lines share.
@@ -47,6 +66,10 @@ pub(crate) struct Date {
 /// The thread that writes the access log.
 pub(crate) struct LogWriter {
     order: Arc<Order>,
+    pub(crate) progress: Arc<LogProgress>,
+    status: Arc<SyncStatus>,
+    process: &'static str,
+    buffers: Vec<Arc<LogBuffer>>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -56,11 +79,6 @@ struct Order {
     reopen: AtomicBool,
 }
 
-enum Sink {
-    Stdout,
-    File(PathBuf, File),
-}
-
 impl LogBuffer {
     /// Whether the access log is on.
     pub(crate) const fn is_kept(&self) -> bool {
@@ -68,13 +86,39 @@ impl LogBuffer {
     }
 
     /// Locks the buffer to append a line. Returns `None` if the access log is off or the buffer is full.
-    pub(crate) fn lines(&self) -> Option<MutexGuard<'_, Lines>> {
-        let lines = self.lines.as_ref()?.lock();
-        if lines.text.len() >= BUFFER_BYTES_MAX {
-            self.dropped.increment(1);
+    ///
+    /// The line that `follows_required` one always fits. Such lines are bounded too, because no further request gets a
+    /// required line while their part of the buffer is full.
+    pub(crate) fn lines(&self, follows_required: bool) -> Option<MutexGuard<'_, Lines>> {
+        let mut lines = self.lines.as_ref()?.lock();
+        if lines.text.len() >= BUFFER_BYTES_MAX && !follows_required {
+            lines.sequence += 1;
+            self.progress.count_dropped(1);
             return None;
         }
         Some(lines)
+    }
+}
+
+impl Lines {
+    fn new(process: &str, worker: usize) -> Self {
+        let origin = format!(r#","process":"{process}","worker":{worker},"sequence":"#).into_bytes().into();
+        Self { text: Vec::new(), date: Date::default(), origin, sequence: 0, waiters: Vec::new(), required_bytes: 0 }
+    }
+
+    /// Gives the current line the next number, and appends `process`, `worker` and `sequence`.
+    #[inline]
+    pub(crate) fn write_position(&mut self) {
+        self.sequence += 1;
+        self.text.extend_from_slice(&self.origin);
+        self.text.extend_from_slice(itoa::Buffer::new().format(self.sequence).as_bytes());
+    }
+
+    /// Exchanges the lines for the empty `text`, and hands over the requests that wait for them.
+    fn take(&mut self, text: &mut Vec<u8>, waiters: &mut Vec<SyncWaiter>) {
+        std::mem::swap(&mut self.text, text);
+        waiters.append(&mut self.waiters);
+        self.required_bytes = 0;
     }
 }
 
@@ -85,44 +129,85 @@ impl LogWriter {
     /// If the file cannot be opened or the thread cannot be started.
     pub(crate) fn start(
         log: &AccessLogTarget,
+        options: &LogWriterOptions,
         workers: usize,
     ) -> Result<(Self, Vec<Arc<LogBuffer>>), GatewayStartError> {
-        let sink = match log {
-            AccessLogTarget::Off => None,
-            AccessLogTarget::Stdout => Some(Sink::Stdout),
-            AccessLogTarget::File(path) => Some(
-                Sink::open(path.clone())
-                    .map_err(|source| GatewayStartError::AccessLog { path: path.clone(), source })?,
-            ),
+        let mut writer = Self {
+            order: Arc::default(),
+            progress: Arc::new(LogProgress::new(metric_names::ACCESS_LOG_DROPPED_TOTAL)),
+            status: Arc::new(SyncStatus::new(options.sync_timeout)),
+            process: options.process,
+            buffers: Vec::new(),
+            thread: Mutex::default(),
         };
-        let dropped = counter!(metric_names::ACCESS_LOG_DROPPED_TOTAL);
-        let buffers: Vec<Arc<LogBuffer>> = (0..workers)
-            .map(|_| Arc::new(LogBuffer { lines: sink.is_some().then(Mutex::default), dropped: dropped.clone() }))
-            .collect();
-        let order = Arc::new(Order::default());
-        let thread = match sink {
-            None => None,
-            Some(sink) => {
-                let (order, buffers) = (order.clone(), buffers.clone());
-                let name = "access-log".to_owned();
-                let run = move || write_out(sink, &order, &buffers, &dropped);
-                Some(thread::Builder::new().name(name).spawn(run).map_err(GatewayStartError::Worker)?)
+        let hand_over = match log {
+            AccessLogTarget::Off => None,
+            AccessLogTarget::Stdout => Some(writer.spawn(None, options)?),
+            AccessLogTarget::File(path) => Some(writer.spawn(Some(path.clone()), options)?),
+        };
+        let thread = writer.thread.get_mut().as_ref().map(|handle| handle.thread().clone());
+        let buffer = |worker| LogBuffer {
+            lines: thread.is_some().then(|| Mutex::new(Lines::new(options.process, worker))),
+            progress: Arc::clone(&writer.progress),
+            status: Arc::clone(&writer.status),
+            writer: thread.clone(),
+        };
+        let buffers: Vec<Arc<LogBuffer>> = (0..workers).map(buffer).map(Arc::new).collect();
+        if let Some(hand_over) = hand_over {
+            let _ = hand_over.send(buffers.clone());
+            tracing::info!(access_log_process = options.process, workers, "the access log begins");
+        }
+        writer.buffers.clone_from(&buffers);
+        Ok((writer, buffers))
+    }
+
+    /// Starts the thread, which opens the log and then waits for the buffers.
+    fn spawn(
+        &self,
+        path: Option<PathBuf>,
+        options: &LogWriterOptions,
+    ) -> Result<mpsc::SyncSender<Vec<Arc<LogBuffer>>>, GatewayStartError> {
+        let (order, progress, status) = (Arc::clone(&self.order), Arc::clone(&self.progress), Arc::clone(&self.status));
+        let (shown, disk) = (path.clone().unwrap_or_else(|| "stdout".into()), Arc::clone(&options.disk));
+        let ((tell, told), (hand_over, handed)) = (mpsc::sync_channel(1), mpsc::sync_channel::<Vec<_>>(1));
+        status.set_obstacle(Some("is not open yet"));
+        let run = move || {
+            let sink = Sink::open(path, disk, progress, status);
+            let _ = tell.send(sink.error().map(|error| io::Error::new(error.kind(), error.to_string())));
+            if let Ok(buffers) = handed.recv() {
+                write_out(sink, &order, &buffers);
             }
         };
-        Ok((Self { order, thread: Mutex::new(thread) }, buffers))
+        let thread = thread::Builder::new().name("access-log".to_owned()).spawn(run);
+        *self.thread.lock() = Some(thread.map_err(GatewayStartError::Worker)?);
+        match told.recv_timeout(OPEN_TIMEOUT) {
+            Ok(Some(source)) => Err(GatewayStartError::AccessLog { path: shown, source }),
+            Ok(None) | Err(_) => Ok(hand_over),
+        }
     }
 
     pub(crate) fn reopen(&self) {
         self.order.reopen.store(true, Ordering::Relaxed);
     }
 
-    /// Writes the remaining lines and stops the thread. Blocks as long as the disk does.
+    /// Why required lines cannot be synced, in words that follow the log's name.
+    pub(crate) fn required_fault(&self) -> Option<String> {
+        self.status.fault(&self.progress)
+    }
+
+    /// Writes the remaining lines and stops the thread. Blocks for a bounded time, and then leaves the thread behind.
     pub(crate) fn stop(&self) {
         self.order.stop.store(true, Ordering::Release);
-        let thread = self.thread.lock().take();
-        if let Some(thread) = thread {
-            thread.thread().unpark();
-            let _ = thread.join();
+        let Some(thread) = self.thread.lock().take() else { return };
+        thread.thread().unpark();
+        if self.progress.flush(|| thread.is_finished()) != LogFlush::Done {
+            tracing::error!("the last lines of the access log are dropped: the destination is too slow");
+        }
+        report_dropped(&self.progress, true);
+        // These go to the node's log, because programs that read the access log take each line for a request.
+        for (worker, lines) in self.buffers.iter().filter_map(|buffer| buffer.lines.as_ref()).enumerate() {
+            let next_sequence = lines.lock().sequence + 1;
+            tracing::info!(access_log_process = self.process, worker, next_sequence, "the access log ends");
         }
     }
 }
@@ -133,73 +218,50 @@ impl Drop for LogWriter {
     }
 }
 
-fn write_out(mut sink: Sink, order: &Order, buffers: &[Arc<LogBuffer>], dropped: &Counter) {
-    let mut spare = Vec::new();
-    let mut failing = false;
+/// Writes in rounds. All requests that wait for lines of one round share its sync.
+fn write_out(mut sink: Sink, order: &Order, buffers: &[Arc<LogBuffer>]) {
+    let (mut spare, mut waiters) = (Vec::new(), Vec::new());
     loop {
         // Read the flag before the buffers, so that every line recorded before `stop` is written.
         let stop = order.stop.load(Ordering::Acquire);
         if order.reopen.swap(false, Ordering::Relaxed) {
             sink.reopen();
         }
-        let mut interval = REST_INTERVAL;
+        let (mut interval, mut required) = (REST_INTERVAL, Ok(()));
         for buffer in buffers {
             let Some(lines) = &buffer.lines else { continue };
-            std::mem::swap(&mut lines.lock().text, &mut spare);
+            let earlier = waiters.len();
+            lines.lock().take(&mut spare, &mut waiters);
             if spare.is_empty() {
                 continue;
             }
             interval = WRITE_INTERVAL;
-            match sink.write(&spare) {
-                Ok(()) => failing = false,
-                Err(error) => {
-                    let count = spare.iter().filter(|byte| **byte == b'\n').count();
-                    dropped.increment(count as u64);
-                    if !failing {
-                        tracing::error!(%error, "cannot write the access log: lines are dropped until a write succeeds");
-                    }
-                    failing = true;
-                }
+            let has_required = waiters.len() > earlier;
+            // INVARIANT: the file is not replaced between the write of a required line and its sync.
+            if has_required && earlier == 0 {
+                required = sink.replace_if_deleted();
+            }
+            let written = sink.write(&spare);
+            if has_required {
+                required = required.and(written);
             }
             spare.clear();
+        }
+        if !waiters.is_empty() {
+            sink.sync(required, &mut waiters);
         }
         if stop {
             return;
         }
+        report_dropped(&sink.progress, false);
         thread::park_timeout(interval);
     }
 }
 
-impl Sink {
-    fn open(path: PathBuf) -> io::Result<Self> {
-        let file = open(&path)?;
-        Ok(Self::File(path, file))
+fn report_dropped(progress: &LogProgress, is_last: bool) {
+    if let Some((total, cause)) = progress.report_dropped(is_last) {
+        tracing::error!(total, %cause, "lines of the access log were dropped");
     }
-
-    fn reopen(&mut self) {
-        if let Self::File(path, file) = self {
-            match open(path) {
-                Ok(new) => *file = new,
-                Err(error) => tracing::error!(%error, path = %path.display(), "the access log cannot be reopened"),
-            }
-        }
-    }
-
-    pub(crate) fn write(&mut self, lines: &[u8]) -> io::Result<()> {
-        match self {
-            Self::Stdout => {
-                let mut out = io::stdout().lock();
-                out.write_all(lines)?;
-                out.flush()
-            }
-            Self::File(_, file) => file.write_all(lines),
-        }
-    }
-}
-
-/// Opens the file for appending. Only its owner and group may read it, because it reveals which caller calls what.
-fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).mode(0o640).open(path)
 }
 
 impl Default for Date {
@@ -226,6 +288,33 @@ impl Date {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn buffer() -> LogBuffer {
+        let (progress, status) = (Arc::new(LogProgress::new("test")), Arc::new(SyncStatus::new(Duration::MAX)));
+        LogBuffer { lines: Some(Mutex::new(Lines::new("p", 3))), progress, status, writer: None }
+    }
+
+    #[test]
+    fn a_full_buffer_drops_and_counts_further_lines() {
+        let buffer = buffer();
+        buffer.lines(false).unwrap().text.resize(BUFFER_BYTES_MAX, b'x');
+        assert!(buffer.lines(false).is_none() && buffer.lines(false).is_none());
+        assert_eq!(buffer.progress.fault().as_deref(), Some("has dropped 2 lines"));
+        let mut lines = buffer.lines(true).unwrap();
+        lines.text.clear();
+        lines.write_position();
+        assert_eq!(lines.text, br#","process":"p","worker":3,"sequence":3"#, "the dropped lines leave a gap");
+    }
+
+    #[test]
+    fn only_required_lines_fill_their_part_of_the_buffer() {
+        let buffer = buffer();
+        buffer.lines(false).unwrap().text.resize(BUFFER_BYTES_MAX, b'x');
+        let add = || buffer.require(|lines| lines.text.extend(vec![b'x'; required::BYTES_MAX / 2])).err();
+        assert_eq!([add(), add(), add()], [None, None, Some(reasons::Reason::LogBufferFull)]);
+        buffer.lines(true).unwrap().take(&mut Vec::new(), &mut Vec::new());
+        assert_eq!(add(), None);
+    }
 
     #[test]
     fn timestamps_are_formatted_in_any_order() {

@@ -189,6 +189,8 @@ fn register_zero_counters() {
     for signal in ["traces", "metrics", "logs"] {
         counter!(metric_names::TELEMETRY_DROPPED_TOTAL, "signal" => signal).increment(0);
     }
+    counter!(metric_names::ACCESS_LOG_DROPPED_TOTAL).increment(0);
+    counter!(metric_names::LOG_DROPPED_TOTAL).increment(0);
     counter!(metric_names::REQUESTS_CUT_TOTAL).increment(0);
     counter!(metric_names::HTTP2_FLOODS_TOTAL).increment(0);
     counter!(metric_names::SUSPENSION_UNCOUNTED_TOTAL).increment(0);

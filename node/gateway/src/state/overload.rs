@@ -3,15 +3,12 @@
 //! threads and are not shed.
 
 mod clients;
-mod memory;
 
 pub(crate) use clients::ClientRequests;
-pub use memory::memory_default;
 
 use super::worker::{Shared, Worker};
-use crate::options::ClientCaps;
+use crate::io::process_memory::{MemoryMeter, memory_default};
 use access::problem::{ProblemType, Rejection};
-use memory::MemoryMeter;
 use metrics::{gauge, histogram};
 use reasons::Reason;
 use std::{
@@ -29,6 +26,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 const PROBES_LATE: u32 = 4;
 /// How often worker 0 checks the node's memory use, and how often a worker without connections wakes for a probe.
 const SLOW_INTERVAL: Duration = Duration::from_millis(250);
+/// How often worker 0 reads the cgroup's limits. A pod can be resized, and a unit reconfigured, without a restart.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The node-wide overload state.
 #[derive(Default)]
@@ -68,17 +67,24 @@ pub(crate) async fn probe(worker: Arc<Worker>) {
     let lag_max = shared.settings.caps.lag_max;
     let mut lateness = Lateness::default();
     let memory = (worker.index == 0).then(MemoryMeter::open).flatten();
-    let mut memory_due = Instant::now();
+    let (mut memory_due, mut limit_due) = (Instant::now(), Instant::now() + LIMIT_INTERVAL);
+    let mut memory_max = shared.settings.caps.memory_bytes_max;
     loop {
         let now = Instant::now();
         if let Some(memory) = memory.as_ref().filter(|_| now >= memory_due) {
-            check_memory(memory, shared, &shared.settings.caps);
+            if shared.settings.caps.follows_memory_limit && now >= limit_due {
+                (memory_max, limit_due) = (memory_default(), now + LIMIT_INTERVAL);
+            }
+            check_memory(memory, shared, memory_max);
             memory_due = now + SLOW_INTERVAL;
         }
         let is_idle = worker.connections.lock().is_empty() && !lateness.has_begun();
-        let due = now + if is_idle { SLOW_INTERVAL } else { PROBE_INTERVAL };
+        let pause = if is_idle { SLOW_INTERVAL } else { PROBE_INTERVAL };
+        let due = now + pause;
+        worker.lag.expect(shared.clock.boot_us(), pause);
         sleep_until(due).await;
         let lag = due.elapsed();
+        worker.lag.note(lag);
         meter.record(lag);
         let is_late = lateness.note(lag, lag_max);
         if is_late != worker.is_late.swap(is_late, Ordering::Relaxed) {
@@ -87,13 +93,13 @@ pub(crate) async fn probe(worker: Arc<Worker>) {
     }
 }
 
-fn check_memory(memory: &MemoryMeter, shared: &Shared, caps: &ClientCaps) {
+fn check_memory(memory: &MemoryMeter, shared: &Shared, memory_max: u64) {
     let Some(used) = memory.used() else { return };
-    let is_short = used > caps.memory_bytes_max;
+    let is_short = used > memory_max;
     gauge!(metric_names::MEMORY_BYTES).set(whole(used));
-    gauge!(metric_names::MEMORY_MAX_BYTES).set(whole(caps.memory_bytes_max));
+    gauge!(metric_names::MEMORY_MAX_BYTES).set(whole(memory_max));
     if is_short != shared.overload.memory.swap(is_short, Ordering::Relaxed) {
-        tracing::warn!(used, memory_max = caps.memory_bytes_max, shedding = is_short, "overload");
+        tracing::warn!(used, memory_max, shedding = is_short, "overload");
     }
 }
 

@@ -109,15 +109,20 @@ impl RejectionCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use resources::document::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions};
+    use resources::document::{LimitMode, RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions};
     use units::Span;
 
     fn rule(lot: u64) -> CompiledSuspension {
         let document = SuspensionDocument {
             after: (20, MINUTE_US),
             of: vec![RejectionKind::Unauthenticated],
+            statuses: Vec::new(),
+            routes: Vec::new(),
             per: SuspendedBy::Ip,
             lasts: Span::from_ms(1),
+            suspended_max: None,
+            mode: LimitMode::Enforce,
+            notify: false,
             except: SuspensionExceptions::default(),
         };
         CompiledSuspension { name: Name::new("r").unwrap(), revision: 1, document, lot }

@@ -36,9 +36,9 @@ use zeroize::Zeroizing;
 
 /// Maximum pending password checks. With one CPU for hashing, the last one waits about 2 s.
 const PASSWORDS_MAX: usize = 64;
-/// Maximum pending token introspections.
+/// Maximum pending token introspections of one issuer.
 const TOKENS_MAX: usize = 1_024;
-/// Maximum concurrent requests to issuers, each on its own connection.
+/// Maximum concurrent requests to one issuer, each on its own connection.
 const QUESTIONS_MAX: usize = 32;
 /// One client may start a quarter of the pending checks, which leaves room for other clients.
 const CLIENT_SHARE: usize = 4;
@@ -54,8 +54,11 @@ const KEYS_POLL: Duration = Duration::from_millis(20);
 pub(crate) struct CredentialResolver {
     /// The results of completed checks.
     pub(crate) known: ResolvedCredentials,
-    passwords: ResolverQueue,
-    tokens: ResolverQueue,
+    passwords: Arc<ResolverQueue>,
+    /// Checks of tokens that ask no issuer.
+    tokens: Arc<ResolverQueue>,
+    /// Each issuer has its own queue, which it fills when it is silent.
+    introspections: Mutex<HashMap<Name, Arc<ResolverQueue>>>,
     /// Issuers whose last introspection request failed.
     silent: Mutex<HashSet<Name>>,
 }
@@ -91,6 +94,7 @@ pub(crate) type ResolverResult = watch::Receiver<Option<Result<(), Rejection>>>;
 
 /// A check's entry in its queue, which is removed on drop.
 struct ResolverPermit {
+    queue: Arc<ResolverQueue>,
     shared: Arc<Shared>,
     view: Arc<View>,
     pending: Arc<PendingCredential>,
@@ -137,17 +141,30 @@ impl CredentialResolver {
     pub(crate) fn new(workers: usize) -> Self {
         Self {
             known: ResolvedCredentials::default(),
-            passwords: ResolverQueue::new(PASSWORDS_MAX, (workers / 2).max(1)),
-            tokens: ResolverQueue::new(TOKENS_MAX, QUESTIONS_MAX),
+            passwords: Arc::new(ResolverQueue::new(PASSWORDS_MAX, (workers / 2).max(1))),
+            tokens: Arc::new(ResolverQueue::new(TOKENS_MAX, QUESTIONS_MAX)),
+            introspections: Mutex::default(),
             silent: Mutex::default(),
         }
     }
 
-    const fn queue(&self, pending: &PendingCredential) -> &ResolverQueue {
-        match pending {
-            PendingCredential::Password(_) => &self.passwords,
-            PendingCredential::Token(_) | PendingCredential::SigningKeys => &self.tokens,
+    fn queue(&self, pending: &PendingCredential) -> Arc<ResolverQueue> {
+        let issuer = match pending {
+            PendingCredential::Password(_) => return Arc::clone(&self.passwords),
+            PendingCredential::Token(question) if matches!(question.introspection.source, ClaimSource::Server(_)) => {
+                &question.introspection.issuer.settings.name
+            }
+            PendingCredential::Token(_) | PendingCredential::SigningKeys => return Arc::clone(&self.tokens),
+        };
+        let mut queues = self.introspections.lock();
+        if let Some(queue) = queues.get(issuer) {
+            return Arc::clone(queue);
         }
+        // Drop the idle queues, so that those of deleted issuers do not add up.
+        queues.retain(|_, queue| Arc::strong_count(queue) > 1);
+        let queue = Arc::new(ResolverQueue::new(TOKENS_MAX, QUESTIONS_MAX));
+        queues.insert(issuer.clone(), Arc::clone(&queue));
+        queue
     }
 }
 
@@ -158,10 +175,11 @@ pub(crate) fn begin(
     client: Option<IpAddr>,
     pending: PendingCredential,
 ) -> Result<ResolverResult, Rejection> {
-    let (settled, new) = shared.resolver.queue(&pending).enter(*pending.digest(), client)?;
+    let queue = shared.resolver.queue(&pending);
+    let (settled, new) = queue.enter(*pending.digest(), client)?;
     let Some(NewCheck { settle, turn }) = new else { return Ok(settled) };
     let (shared, view) = (Arc::clone(shared), Arc::clone(view));
-    let place = ResolverPermit { shared, view, pending: Arc::new(pending), client, turn };
+    let place = ResolverPermit { queue, shared, view, pending: Arc::new(pending), client, turn };
     tokio::spawn(async move {
         let outcome = place.find_out().await;
         // Store the result, remove the pending entry, then wake the waiters, so that none of them restarts the check.
@@ -173,19 +191,17 @@ pub(crate) fn begin(
 
 impl Drop for ResolverPermit {
     fn drop(&mut self) {
-        let queue = self.shared.resolver.queue(&self.pending);
-        queue.under_way.lock().remove(self.pending.digest());
+        self.queue.under_way.lock().remove(self.pending.digest());
         if let Some(client) = self.client {
-            queue.clients.leave(client);
+            self.queue.clients.leave(client);
         }
     }
 }
 
 impl ResolverPermit {
     async fn find_out(&self) -> Result<(), Rejection> {
-        let queue = self.shared.resolver.queue(&self.pending);
         let stopping = |_| overloaded(Reason::Stopping);
-        let permit = queue.start(&self.turn).await.map_err(stopping)?;
+        let permit = self.queue.start(&self.turn).await.map_err(stopping)?;
         match &*self.pending {
             PendingCredential::SigningKeys => {
                 drop(permit);

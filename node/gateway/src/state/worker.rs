@@ -11,6 +11,7 @@ use super::{
     challenges::AcmeChallenges,
     draining::Draining,
     failures::WorkerFailures,
+    latency::{RouteLatencies, WorkerLag},
     limit::kept::{NodeLimits, RouteLimits, WorkerLimits},
     log::LogBuffer,
     meter::{CacheMeter, RouteMeter, StageMeters},
@@ -45,7 +46,7 @@ use std::{
     hash::RandomState,
     net::IpAddr,
     sync::{
-        Arc,
+        Arc, Once,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
@@ -88,13 +89,15 @@ pub(crate) struct Shared {
     /// The baselines of caller behaviour.
     pub(crate) habits: Mutex<Habits>,
     pub(crate) in_flight: AtomicUsize,
+    /// For each header of the access log, whether a route has accepted credentials in it.
+    pub(crate) withheld_headers: Box<[AtomicBool]>,
     /// Why the last reload of the firewall rules failed, or empty if it succeeded.
     pub(crate) firewall_problem: Mutex<String>,
     /// When an invalid upstream response was last logged, by the boot clock. 0 means never.
     pub(crate) invalid_response_logged_us: AtomicU64,
     /// Notified when the health of a target needs checking.
     pub(crate) target_checks: Notify,
-    /// The servers that upstream names resolve to.
+    /// Finds the servers that upstream names resolve to.
     pub(crate) discovery: Discovery,
     pub(crate) draining: Draining,
     /// Cancelled to stop the workers.
@@ -134,6 +137,7 @@ pub(crate) struct Worker {
     pub(crate) mirrored: Arc<AtomicUsize>,
     /// Whether the worker lags so much that it rejects new requests.
     pub(crate) is_late: AtomicBool,
+    pub(crate) lag: WorkerLag,
     next_connection: AtomicU64,
     pub(crate) date: DateField,
     pub(crate) random: Random,
@@ -184,6 +188,8 @@ pub(crate) struct RoutingPlan {
     pub(crate) has_cors: bool,
     /// Whether any route caches responses.
     pub(crate) has_cache: bool,
+    /// Whether the routes were searched for [`Shared::withheld_headers`].
+    pub(crate) credentials_searched: Once,
     pub(crate) decisions: Arc<Mutex<DecisionCache>>,
     pub(crate) limits: Arc<WorkerLimits>,
     /// One pool for each upstream, however many routes share it. Sorted by the upstream's name.
@@ -210,6 +216,8 @@ pub(crate) struct RouteState {
     pub(crate) changes_on_arrival: bool,
     pub(crate) caller_headers: CallerHeaders,
     pub(crate) meter: RouteMeter,
+    /// Kept when the route changes, because requests may be waiting.
+    pub(crate) latencies: Arc<RouteLatencies>,
     /// `None` if the route has no cache.
     pub(crate) cache_meter: Option<CacheMeter>,
     /// Indexed by [`LimitSelection`].
@@ -297,6 +305,7 @@ impl Worker {
             shadows: Arc::default(),
             mirrored: Arc::default(),
             is_late: AtomicBool::new(false),
+            lag: WorkerLag::default(),
             next_connection: AtomicU64::new(0),
             date: DateField::default(),
             random,

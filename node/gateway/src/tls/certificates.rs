@@ -1,7 +1,7 @@
-//! The sources of the HTTPS listener's certificates: the node's own files, and the cluster, which stores uploaded and
+//! The sources of the listeners' certificates: the node's own files, and the cluster, which stores uploaded and
 //! ordered certificates. `shown.rs` selects the one to present to a client.
 
-use super::{ServerCertificate, WorkerTls, shown::CertificatesByName};
+use super::{Expiry, ServerCertificate, WorkerTls, shown::CertificatesByName};
 use crate::{
     io::secret::SecretSource,
     tls::{CertificateError, Certificates},
@@ -13,15 +13,21 @@ use metrics::gauge;
 use parking_lot::Mutex;
 use resources::{
     acme::IssuedCertificate,
-    document::{CertificateDocument, SecretReference},
+    compile::Compiled,
+    document::{CertificateDocument, ListenerList, ListenerName, SecretReference},
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-/// The listener's current certificates, and their sources.
+/// The listeners' current certificates, and their sources.
 pub(crate) struct ListenerCertificates {
-    /// The configuration for new connections.
-    pub(crate) tls: Arc<ArcSwap<WorkerTls>>,
+    /// The configuration for new connections to the ports of the node's settings, if one has TLS.
+    pub(crate) of_settings: Option<Arc<ArcSwap<WorkerTls>>>,
+    /// Those of the listeners of the resources that have TLS. Outside the lock, which is held while secrets are read.
+    further: ArcSwap<BTreeMap<Name, Arc<ArcSwap<WorkerTls>>>>,
     sources: Mutex<Sources>,
 }
 
@@ -42,51 +48,76 @@ struct LastGoodCertificate {
     problem: Option<String>,
     /// Whether a team has it. It is then never the default.
     is_of_team: bool,
+    /// The listeners that present it.
+    listeners: ListenerList,
     /// The cluster revision at the last check.
     revision: u64,
 }
 
 impl ListenerCertificates {
-    pub(crate) fn new(files: Certificates) -> Result<Self, CertificateError> {
+    /// `files` is `None` if no port of the node's settings has TLS.
+    pub(crate) fn new(files: Option<Certificates>) -> Result<Self, CertificateError> {
+        let has_tls = files.is_some();
+        let files = files.unwrap_or(Certificates { shown: Vec::new(), clients: None });
         let sources = Sources { files, kept: BTreeMap::new() };
-        let tls = WorkerTls::new(sources.chosen(Wall(0)), sources.files.clients.as_ref(), None)?;
-        Ok(Self { tls: Arc::new(ArcSwap::from_pointee(tls)), sources: Mutex::new(sources) })
+        let of_settings = has_tls.then(|| sources.new_tls(ListenerName::of_settings(), Wall(0))).transpose()?;
+        let certificates = Self { of_settings, further: ArcSwap::default(), sources: Mutex::new(sources) };
+        super::measure(&[], &certificates.expiries());
+        Ok(certificates)
+    }
+
+    /// The configuration of a listener of the resources, if it had TLS at the last [`Self::find`].
+    pub(crate) fn of_listener(&self, name: &Name) -> Option<Arc<ArcSwap<WorkerTls>>> {
+        self.further.load().get(name).cloned()
+    }
+
+    /// Whether any port has TLS.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.of_settings.is_some() || !self.further.load().is_empty()
     }
 
     /// Switches to new certificate files. Keeps the previous ones if the new ones are unusable.
     pub(crate) fn reload(&self, files: Certificates, now: Wall) -> Result<(), CertificateError> {
         let mut sources = self.sources.lock();
+        if self.of_settings.is_none() {
+            return Ok(());
+        }
         if files.shown.is_empty() && !sources.files.shown.is_empty() {
             return Err(CertificateError::None);
         }
+        let expiries = self.expiries();
         let before = std::mem::replace(&mut sources.files, files);
-        let taken = self.show(&sources, now);
+        let taken = self.show(&sources, now, true);
         if taken.is_err() {
             sources.files = before;
         }
+        super::measure(&expiries, &self.expiries());
         taken
     }
 
-    /// Whether there are cluster certificates to load or to drop.
-    pub(crate) fn follows_cluster(&self, documents: &[(Name, CertificateDocument)]) -> bool {
-        !documents.is_empty() || !self.sources.lock().kept.is_empty()
+    /// Whether there are cluster certificates, or listeners with TLS, to load or to drop.
+    pub(crate) fn is_used_by(&self, compiled: &Compiled) -> bool {
+        (self.of_settings.is_some() && !compiled.certificates.is_empty())
+            || compiled.listeners.iter().any(|(_, listener)| listener.tls)
+            || !self.further.load().is_empty()
+            || !self.sources.lock().kept.is_empty()
     }
 
-    /// Loads the cluster's certificates. If one is unusable, its last working version is still presented.
-    pub(crate) fn find(
-        &self,
-        documents: &[(Name, CertificateDocument)],
-        registry: &Registry,
-        source: &dyn SecretSource,
-        now: Wall,
-    ) {
+    /// Loads the cluster's certificates, and gives each listener its own. If one is unusable, its last working version
+    /// is still presented.
+    pub(crate) fn find(&self, compiled: &Compiled, registry: &Registry, source: &dyn SecretSource, now: Wall) {
         let mut sources = self.sources.lock();
+        let expiries = self.expiries();
         let mut before = std::mem::take(&mut sources.kept);
-        for (name, document) in documents {
+        for (name, document) in compiled.certificates.iter() {
+            if self.of_settings.is_none() && document.listeners().is_default() {
+                continue;
+            }
             let own =
                 before.remove(name).filter(|it| !registry.was_created_after(Kind::Certificate, name, it.revision));
             let mut kept = LastGoodCertificate { revision: registry.revision, ..own.unwrap_or_default() };
             kept.check(name, document, registry, source, now);
+            kept.listeners.clone_from(document.listeners());
             kept.is_of_team = registry.team_of_document(Kind::Certificate, name).is_some();
             if kept.is_of_team {
                 kept.confine(document);
@@ -95,13 +126,23 @@ impl ListenerCertificates {
         }
         let unusable = sources.kept.values().filter(|kept| kept.problem.is_some()).count();
         gauge!(metric_names::CLUSTER_CERTIFICATES_UNUSABLE).set(u32::try_from(unusable).unwrap_or(u32::MAX));
-        if !self.tls.load().shows(&sources.chosen(now))
-            && let Err(error) = self.show(&sources, now)
-        {
+        let (known, mut further) = (self.further.load_full(), BTreeMap::new());
+        for (name, _) in compiled.listeners.iter().filter(|(_, listener)| listener.tls) {
+            match known.get(name).cloned().map_or_else(|| sources.new_tls(&ListenerName::new(name.clone()), now), Ok) {
+                Ok(tls) => drop(further.insert(name.clone(), tls)),
+                Err(error) => tracing::error!(listener = %name, %error, "cannot set up TLS for a listener"),
+            }
+        }
+        self.further.store(Arc::new(further));
+        if let Err(error) = self.show(&sources, now, false) {
             tracing::error!(
                 %error,
                 "cannot update the certificates of the HTTPS listener: the previous ones stay in use"
             );
+        }
+        let current = self.expiries();
+        if current != expiries {
+            super::measure(&expiries, &current);
         }
     }
 
@@ -113,24 +154,58 @@ impl ListenerCertificates {
         self.sources.lock().kept.iter().map(status).collect()
     }
 
-    fn show(&self, sources: &Sources, now: Wall) -> Result<(), CertificateError> {
-        let (before, chosen) = (self.tls.load_full(), sources.chosen(now));
-        self.tls.store(Arc::new(WorkerTls::new(chosen, sources.files.clients.as_ref(), Some(&before))?));
+    /// When the certificates expire. Among those with the same first name, the first is the one that counts.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        let further = self.further.load_full();
+        if further.is_empty() {
+            return self.of_settings.as_ref().map(|tls| tls.load().expiries()).unwrap_or_default();
+        }
+        // Listeners may present different certificates for one name. The one that expires first counts.
+        let mut presented = Vec::new();
+        for tls in self.of_settings.iter().chain(further.values()) {
+            let mut names = BTreeSet::new();
+            presented.extend(tls.load().expiries().into_iter().filter(|one| names.insert(one.certificate.clone())));
+        }
+        presented
+            .sort_by(|one, other| (one.not_after_ms, &one.certificate).cmp(&(other.not_after_ms, &other.certificate)));
+        presented.dedup();
+        presented
+    }
+
+    /// Updates the listeners whose certificates have changed, or all if the files have. A failure changes none.
+    fn show(&self, sources: &Sources, now: Wall, has_new_files: bool) -> Result<(), CertificateError> {
+        let further = self.further.load_full();
+        let further = further.iter().map(|(name, tls)| (ListenerName::new(name.clone()), tls));
+        let mut updates = Vec::new();
+        for (listener, tls) in self.of_settings.iter().map(|tls| (ListenerName::default(), tls)).chain(further) {
+            let (before, chosen) = (tls.load_full(), sources.chosen(&listener, now));
+            if has_new_files || !before.shows(&chosen) {
+                updates.push((tls, WorkerTls::new(chosen, sources.files.clients.as_ref(), Some(&before))?));
+            }
+        }
+        updates.into_iter().for_each(|(tls, new)| tls.store(Arc::new(new)));
         Ok(())
     }
 }
 
 impl Sources {
-    /// Orders the certificates: the cluster's come before the node's own, unless they have expired. The default for
-    /// unmatched names is the first of the node's own, or else the first that no team has.
-    fn chosen(&self, now: Wall) -> CertificatesByName {
-        let kept = self.kept.values().filter_map(|kept| kept.certificate.clone());
+    /// Each listener has its own keys for session tickets, so a session resumes only where it began.
+    fn new_tls(&self, listener: &ListenerName, now: Wall) -> Result<Arc<ArcSwap<WorkerTls>>, CertificateError> {
+        let tls = WorkerTls::new(self.chosen(listener, now), self.files.clients.as_ref(), None)?;
+        Ok(Arc::new(ArcSwap::from_pointee(tls)))
+    }
+
+    /// Orders a listener's certificates: the cluster's come before the node's own, unless they have expired. The default
+    /// for unmatched names is the first that no team has, except that the ports of the settings prefer the node's own.
+    fn chosen(&self, listener: &ListenerName, now: Wall) -> CertificatesByName {
+        let bound = || self.kept.values().filter(|kept| kept.listeners.has(listener));
+        let kept = bound().filter_map(|kept| kept.certificate.clone());
         let (mut entries, ended): (Vec<_>, Vec<_>) = kept.partition(|certificate| certificate.is_valid_at(now.0));
-        let first_file = (!self.files.shown.is_empty()).then_some(entries.len());
+        let first_file = (!self.files.shown.is_empty() && listener.document().is_none()).then_some(entries.len());
         entries.extend(self.files.shown.iter().cloned());
         let valid = entries.len();
         entries.extend(ended);
-        let of_teams = || self.kept.values().filter(|kept| kept.is_of_team).flat_map(|kept| &kept.certificate);
+        let of_teams = || bound().filter(|kept| kept.is_of_team).flat_map(|kept| &kept.certificate);
         let first_general = || entries.iter().position(|entry| !of_teams().any(|other| Arc::ptr_eq(entry, other)));
         let otherwise = first_file.or_else(first_general).unwrap_or(entries.len());
         CertificatesByName::new(entries, otherwise).preferring(valid)

@@ -375,7 +375,12 @@ async fn a_lagging_worker_rejects_requests() {
 async fn a_node_short_of_memory_rejects_requests_and_connections() {
     let upstream = Upstream::echo().await;
     // The header timeout is long. Otherwise a wrongly accepted connection would be closed too, for its silence.
-    let caps = ClientCaps { memory_bytes_max: 1, header_read_timeout: 20 * PATIENCE, ..ClientCaps::default() };
+    let caps = ClientCaps {
+        memory_bytes_max: 1,
+        follows_memory_limit: false,
+        header_read_timeout: 20 * PATIENCE,
+        ..ClientCaps::default()
+    };
     let cluster = Cluster::start_with(with(caps), &resources(&upstream.url())).await;
     // A client that connected before the node noticed that it is short of memory.
     let mut early = None;

@@ -8,6 +8,7 @@ mod options;
 use crate::{
     filters::{FORM, JSON, NOW_DATE, compressed, with_rules},
     harness::*,
+    log_disk::{InstantDisk, logging_to},
     tokens::shared_secrets::{SECRET, signed},
 };
 use bytes::Bytes;
@@ -123,11 +124,13 @@ struct CombinationRig {
     key: String,
     seed: u64,
     state: u64,
+    _logs: tempfile::TempDir,
 }
 
 impl CombinationRig {
     async fn start() -> Self {
-        let upstream = json!({ "targets": [Upstream::start(respond).await.url()] });
+        let server = Upstream::start(respond).await;
+        let upstream = json!({ "targets": [server.url()] });
         let content = json!({ "content": { JSON: { "schema": { "required": ["id"] } }, FORM: {} } });
         let operation = json!({
             "parameters": [
@@ -140,6 +143,8 @@ impl CombinationRig {
         let resources = json!({
             "upstreams": { "u": upstream, "v": upstream, "w": upstream },
             "consumers": { "acme": {} },
+            // Its port is taken, so it stays closed.
+            "listeners": { "side": { "port": server.address.port() } },
             "schemas": { "s": { "required": ["id"] } },
             "apis": { "a": { "openapi": "3.1.0", "paths": { "/{name}": { "get": operation, "post": operation } } } },
             "issuers": {
@@ -156,10 +161,12 @@ impl CombinationRig {
             "policies": { "p": r#"permit(principal, action, resource) unless { context.path == "/private" };
                 permit(principal is Anonymous, action, resource);"# },
         });
-        let mut cluster = Cluster::start_with(with_rules(), &resources.to_string()).await;
+        let logs = tempfile::tempdir().unwrap();
+        let options = logging_to(logs.path(), std::sync::Arc::new(InstantDisk), with_rules());
+        let mut cluster = Cluster::start_with(options, &resources.to_string()).await;
         let key = cluster.create_key("acme", None, &[]).await.text().to_string();
         let seed = std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap());
-        Self { cluster, key, seed, state: seed }
+        Self { cluster, key, seed, state: seed, _logs: logs }
     }
 
     fn random(&mut self, below: usize) -> usize {

@@ -154,6 +154,22 @@ async fn rules_add_rename_and_replace_forwarded_headers() {
 }
 
 #[tokio::test]
+async fn append_adds_a_line_after_those_of_the_message() {
+    let upstream = Upstream::echo().await;
+    let rules = "authenticate: [none], headers: {
+      request: { append: { X-Tag: b, X-New: { from: ip }, X-Kept: { from: 'header:X-None' }, Cookie: b=2 } },
+      response: { append: { Content-Type: a/b, Set-Cookie: a=1 } }, always: { append: { Set-Cookie: b=2 } } }";
+    let cluster = Cluster::start(&file(&upstream.url(), &rules.replace('\n', " "))).await;
+    let sent = [("x-tag", "a"), ("x-kept", "own"), ("cookie", "a=1")];
+    let reply = ask(cluster.address(), with_headers("/a/1", "", &sent)).await;
+    let received = ["x-tag", "x-new", "x-kept", "cookie"].map(|name| reply.received(name).unwrap());
+    assert_eq!(received, ["a | b", "127.0.0.1", "own", "a=1; b=2"]);
+    let lines = |name| Vec::from_iter(reply.headers.get_all(name));
+    assert_eq!(lines("content-type"), ["application/json", "a/b"]);
+    assert_eq!(lines("set-cookie"), ["a=1", "b=2"]);
+}
+
+#[tokio::test]
 async fn values_that_are_too_long_reject_the_request() {
     let upstream = Upstream::echo().await;
     let template = "{header:X-In}".repeat(16);
@@ -247,6 +263,7 @@ fn mistakes_are_reported_with_their_remedy() {
         (set("{ template: plain }"), "write the value as a plain string"),
         (set("{ template: \"{ip}\\n\" }"), "must be printable ASCII"),
         ("headers: { request: { set: { X-A: a }, set_if_absent: { x-a: b } } }".into(), "duplicate header"),
+        ("headers: { request: { set: { X-A: a }, append: { x-a: b } } }".into(), "duplicate header"),
         ("headers: { response: { set: { X-Forwarded-For: a } } }".into(), "reserved header"),
         ("forward_auth: { upstream: u, copy_headers: [X-Quorate-Consumer] }".into(), "reserved header"),
         ("forward_auth: { upstream: u, path: check }".into(), "is not a path"),

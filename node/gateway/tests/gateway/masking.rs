@@ -61,11 +61,14 @@ routes:
     // A response that cannot be parsed is rejected. Some keep their status and lose only their body.
     for path in [
         "/x?text/html,identity,200",
+        "/x?text/csv,identity,200",
         "/x?,identity,200",
         "/x?application/json,compress,200",
         "/x?application/json,identity,206",
     ] {
-        assert_eq!(ask(path, &clerk).await.problem(), "502 upstream-unavailable", "{path}");
+        let reply = ask(path, &clerk).await;
+        assert_eq!(reply.problem(), "502 upstream-unavailable", "{path}");
+        assert!(String::from_utf8_lossy(&reply.body).contains("The upstream responded, but"), "{path}");
     }
     for status in [201, 302, 404] {
         let reply = ask(&format!("/x?text/html,identity,{status}"), &clerk).await;

@@ -76,7 +76,8 @@ async fn no_spelling_bypasses_a_more_specific_route() {
     before_upgrade.feature_level = Feature::LenientPaths.level() - 1;
     for (registry, is_allowed) in [(&before_upgrade, true), (&scene.cluster.state.registry, false)] {
         let (caller, method, url) = (AssumedCaller::default(), "GET".into(), "/Admin/users".into());
-        let request = AssumedRequest { caller, method, url, client: None, headers: Vec::new(), tool: None };
+        let request =
+            AssumedRequest { caller, method, url, client: None, headers: Vec::new(), tool: None, listener: None };
         assert_eq!(Explainer::new(registry, Wall(NOW_MS)).explain(&request).allowed, is_allowed);
     }
     scene.declare_exact().await;

@@ -1,6 +1,8 @@
 //! Which callers are suspended, by which rules, and what happens to their requests. As in a real cluster, the state
 //! machine suspends them: the tests apply the node's allowance requests to it.
 
+mod responses;
+
 use crate::harness::*;
 use allowances::{AllowanceCaps, Allowances};
 use clock::SystemClock;
@@ -75,15 +77,21 @@ suspensions: {{ {suspensions} }}
         .await;
     }
 
-    /// Sends a request as a client behind the trusted proxy. Returns "200" or the problem.
+    /// Like `send`. Returns "200" or the problem.
     async fn ask(&mut self, client: &str, method: &str, path: &str, key: &str) -> String {
+        let reply = self.send(client, method, path, key).await;
+        if reply.status == 200 { "200".to_owned() } else { reply.problem() }
+    }
+
+    /// Sends a request as a client behind the trusted proxy, and waits until it is counted.
+    async fn send(&mut self, client: &str, method: &str, path: &str, key: &str) -> Reply {
         let request = Request::builder().method(method).uri(path).header("x-forwarded-for", client);
         let request = if key.is_empty() { request } else { request.header("x-api-key", key) };
         let reply = ask(self.cluster.address(), request.body(full("")).unwrap()).await;
         // Once the worker has served another request, it has started to count the rejection.
         ask(self.cluster.address(), Request::get("/status").body(full("")).unwrap()).await;
         self.settle().await;
-        if reply.status == 200 { "200".to_owned() } else { reply.problem() }
+        reply
     }
 
     fn suspended(&self) -> Vec<(String, Suspension)> {

@@ -1,4 +1,4 @@
-//! `retry_on` and affinity by cookie: which target serves a request.
+//! Retries, backup targets, the port of health checks and affinity by cookie: which target serves a request.
 
 use crate::harness::*;
 use gateway::GatewayOptions;
@@ -7,7 +7,7 @@ use std::{
     collections::BTreeSet,
     sync::{
         Arc,
-        atomic::{AtomicUsize, Ordering},
+        atomic::{AtomicU16, AtomicUsize, Ordering},
     },
 };
 
@@ -86,6 +86,155 @@ async fn retries_after_a_status_keep_to_the_budget() {
     }
     // 100 saved retries, and one for every five requests.
     assert!((200..=220).contains(&count.load(Ordering::SeqCst)), "{count:?}");
+}
+
+/// A gateway whose upstream has these fields.
+async fn gateway_for(upstream: &str) -> Cluster {
+    let text = format!(
+        "upstreams: {{ u: {{ connect_timeout: 30s, {upstream} }} }}
+routes:
+  all: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [none] }}
+  slow: {{ paths: [/slow], upstream: u, authenticate: [none], response_timeout: 4s }}"
+    );
+    Cluster::start_with(GatewayOptions { workers: 1, ..settings() }, &text).await
+}
+
+/// A target whose body is its name, and whose status the test can change.
+async fn named_target(name: &'static str) -> (Upstream, Arc<AtomicU16>) {
+    let status = Arc::new(AtomicU16::new(200));
+    let current = Arc::clone(&status);
+    let respond = move |_| {
+        std::future::ready(Response::builder().status(current.load(Ordering::SeqCst)).body(full(name)).unwrap())
+    };
+    (Upstream::start(respond).await, status)
+}
+
+/// A target that never responds to `/slow`, and the count of those requests.
+async fn hanging_target() -> (Upstream, Arc<AtomicUsize>) {
+    let count = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&count);
+    let upstream = Upstream::start(move |request| {
+        let counter = Arc::clone(&counter);
+        async move {
+            if request.uri() == "/slow" {
+                counter.fetch_add(1, Ordering::SeqCst);
+                std::future::pending::<()>().await;
+            }
+            Response::new(full("main"))
+        }
+    });
+    (upstream.await, count)
+}
+
+async fn is_served_by(cluster: &Cluster, name: &str) -> bool {
+    ask(cluster.address(), get("/", "")).await.body == name
+}
+
+#[tokio::test]
+async fn a_backup_target_serves_only_while_the_check_on_another_port_fails() {
+    let ((main, _), (backup, _)) = (named_target("main").await, named_target("backup").await);
+    let (management, verdict) = named_target("management").await;
+    // The backup target is checked at the same port, so it needs another address.
+    let checked = tokio::net::TcpListener::bind(("127.0.0.2", management.address.port())).await.unwrap();
+    let relay = tokio::net::TcpListener::bind("127.0.0.2:0").await.unwrap();
+    let relayed = relay.local_addr().unwrap();
+    for listener in [checked, relay] {
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let mut other = tokio::net::TcpStream::connect(backup.address).await.unwrap();
+                tokio::spawn(async move { tokio::io::copy_bidirectional(&mut stream, &mut other).await });
+            }
+        });
+    }
+    let cluster = gateway_for(&format!(
+        "targets: ['{}'], backup_targets: ['http://{relayed}'], health: {{ path: /, port: {}, interval: 100ms, timeout: 30s }}",
+        main.url(),
+        management.address.port()
+    ))
+    .await;
+    for (status, name) in [(200, "main"), (503, "backup"), (200, "main")] {
+        verdict.store(status, Ordering::SeqCst);
+        soon(name, async { while !is_served_by(&cluster, name).await {} }).await;
+        for _ in 0..10 {
+            assert!(is_served_by(&cluster, name).await, "{name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_backup_target_takes_the_requests_that_no_target_accepts() {
+    let ((main, _), (backup, _)) = (named_target("main").await, named_target("backup").await);
+    let refusing = format!("http://{}", refusing_address());
+    for balance in ["least-busy", "round-robin", "'hash:ip'"] {
+        for (targets, name) in [(vec![refusing.clone()], "backup"), (vec![refusing.clone(), main.url()], "main")] {
+            let fields = format!("targets: {targets:?}, backup_targets: ['{}'], balance: {balance}", backup.url());
+            let cluster = gateway_for(&fields).await;
+            for _ in 0..4 {
+                assert_eq!(ask(cluster.address(), Request::post("/").body(full("a")).unwrap()).await.body, name);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn after_a_timeout_only_a_repeatable_request_goes_to_another_target() {
+    let (other, _) = named_target("other").await;
+    let backup = format!("backup_targets: ['{}']", other.url());
+    let cases = [
+        ("GET", backup.clone(), 200),
+        ("GET", format!("{backup}, requests_max: 1"), 200),
+        ("POST", backup.clone(), 504),
+        ("GET", format!("{backup}, retries: 0"), 504),
+        ("GET", String::new(), 504),
+    ];
+    let runs = cases.map(async |(method, fields, status)| {
+        let (hanging, count) = hanging_target().await;
+        let cluster = gateway_for(&format!("targets: ['{}'], {fields}", hanging.url())).await;
+        assert!(is_served_by(&cluster, "main").await);
+        let reply =
+            ask(cluster.address(), Request::builder().method(method).uri("/slow").body(full("")).unwrap()).await;
+        assert_eq!((reply.status.as_u16(), count.load(Ordering::SeqCst)), (status, 1), "{method} {fields}");
+    });
+    futures::future::join_all(runs).await;
+}
+
+#[tokio::test]
+async fn a_slow_route_costs_its_neighbours_neither_their_target_nor_their_connection() {
+    let ((main, count), (backup, _)) = (hanging_target().await, named_target("backup").await);
+    let cluster =
+        gateway_for(&format!("targets: ['{}'], backup_targets: ['{}'], retries: 0", main.url(), backup.url())).await;
+    // More timeouts than eject a target that responds to nothing.
+    let slow = futures::future::join_all((0..6).map(|_| ask(cluster.address(), get("/slow", ""))));
+    let neighbour = async {
+        until("the slow requests have arrived", || count.load(Ordering::SeqCst) == 6).await;
+        assert!(is_served_by(&cluster, "main").await);
+    };
+    let (replies, ()) = tokio::join!(slow, neighbour);
+    assert!(replies.iter().all(|reply| reply.status == 504));
+    assert!(is_served_by(&cluster, "main").await);
+    assert_eq!(main.accepted.load(Ordering::SeqCst), 7);
+}
+
+#[tokio::test]
+async fn a_timeout_closes_the_connections_that_were_idle_meanwhile() {
+    let barrier = Arc::new(tokio::sync::Barrier::new(3));
+    let upstream = Upstream::start(move |request| {
+        let barrier = Arc::clone(&barrier);
+        async move {
+            match request.uri().path() {
+                "/together" => _ = barrier.wait().await,
+                "/slow" => std::future::pending().await,
+                _ => {}
+            }
+            Response::new(full("main"))
+        }
+    })
+    .await;
+    let cluster = gateway_for(&format!("targets: ['{}']", upstream.url())).await;
+    futures::future::join_all((0..3).map(|_| ask(cluster.address(), get("/together", "")))).await;
+    assert_eq!(ask(cluster.address(), get("/slow", "")).await.status, 504);
+    assert!(is_served_by(&cluster, "main").await);
+    assert_eq!(upstream.accepted.load(Ordering::SeqCst), 4);
 }
 
 #[tokio::test]

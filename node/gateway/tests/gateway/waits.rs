@@ -6,6 +6,7 @@ use crate::{
     harness::*,
     introspection::{Asked, Issuer},
     isolated::set_lease,
+    log_disk::{TestDisk, logging_to},
     passwords,
 };
 use allowances::{AllowanceCaps, Lease};
@@ -29,6 +30,7 @@ enum Wait {
     FreePlace,
     BodyForCost,
     BodyForValidation,
+    RequiredLog,
     CacheFill,
     UpstreamQueue,
     SecondAttempt,
@@ -83,6 +85,7 @@ fn configuration(wait: Wait, url: &str, patience: &str) -> String {
         Wait::FreePlace => ("", "limits: [parallel]"),
         Wait::BodyForCost => ("", "limits: [own], cost: { reserve: n }"),
         Wait::BodyForValidation => ("", "validate: { body: any }"),
+        Wait::RequiredLog => ("", "log: required"),
         Wait::SecondAttempt => ("retries: 1", ""),
         Wait::CacheFill => ("", "cache: { ttl: 30s }"),
         Wait::UpstreamQueue => ("requests_max: 1, connect_timeout: 30s", ""),
@@ -213,6 +216,10 @@ async fn outcome(wait: Wait, loss: Loss) -> (String, bool) {
         allowances: Arc::new(ledger.with_lease(Arc::clone(&lease))),
         ..settings()
     };
+    let (folder, disk) = (tempfile::tempdir().unwrap(), Arc::new(TestDisk::default()));
+    disk.state().is_held = true;
+    let options =
+        if wait == Wait::RequiredLog { logging_to(folder.path(), Arc::clone(&disk), options) } else { options };
     let allowances = Arc::clone(&options.allowances);
     // The first target of a second attempt closes its connection without a response.
     let dead = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -253,6 +260,7 @@ async fn outcome(wait: Wait, loss: Loss) -> (String, bool) {
     bank.follow(&cluster.state);
     let _refresher = bank.serve(allowances);
     turns.add_permits(1);
+    disk.release();
     drop(first_attempt);
     let address = upstream.address;
     let _relay = AbortOnDropHandle::new(tokio::spawn(async move {
@@ -297,6 +305,11 @@ async fn a_request_is_decided_again_after_the_body_that_states_its_cost() {
 #[tokio::test]
 async fn a_request_is_decided_again_after_its_body_is_validated() {
     assert_decided_again(Wait::BodyForValidation).await;
+}
+
+#[tokio::test]
+async fn a_request_is_decided_again_after_its_required_line_is_synced() {
+    assert_decided_again(Wait::RequiredLog).await;
 }
 
 #[tokio::test]

@@ -191,13 +191,12 @@ const UPSTREAM: KnownOptions = KnownOptions::plain(
      checks.active.timeout checks.active.host checks.active.http_path checks.active.healthy.interval \
      checks.active.healthy.http_statuses checks.active.healthy.successes checks.active.unhealthy.interval \
      checks.active.unhealthy.http_statuses checks.active.unhealthy.http_failures \
-     checks.active.unhealthy.tcp_failures checks.active.unhealthy.timeouts",
+     checks.active.unhealthy.tcp_failures checks.active.unhealthy.timeouts checks.active.port",
     "tls.verify keepalive_pool checks.passive checks.active.concurrency \
      checks.active.https_verify_certificate",
     &[
         ("timeout.send", "60", Changed, "is not imported, so the other timeouts bound an upload"),
         ("retry_timeout", "0", Changed, "is not imported, so only `retries` bounds the attempts"),
-        ("checks.active.port", "", Missing, "is not imported, so checks go to each target's own port and may eject it"),
         ("checks.active.http_method", r#""GET""#, Missing, "is not imported, so checks use GET"),
         ("checks.active.http_req_body", r#""""#, Missing, "is not imported, so checks have no body"),
     ],

@@ -5,9 +5,10 @@ use crate::{
     lookup::Lookup,
     plugin::HEALTH_STATUSES,
     remark::RemarkKind,
-    weight,
+    weight::{self, WeightedServer},
 };
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 
 /// APISIX's default read timeout.
 const READ_TIMEOUT: &str = "60s";
@@ -34,26 +35,22 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
     if nodes.is_empty() {
         return Err("the upstream has no nodes: add an upstream with at least one target");
     }
-    if nodes.iter().any(|(address, _)| crate::variables::has_placeholder(address)) {
+    if nodes.iter().any(|(address, ..)| crate::variables::has_placeholder(address)) {
         return Err("the address of a node has a variable: replace any placeholders in it, or import again with --env");
     }
     let mut remarks = Vec::new();
-    let priorities =
-        node.get("nodes").lenient().maps().into_iter().map(|one| one.get("priority").integer().unwrap_or(0));
-    if priorities.collect::<std::collections::BTreeSet<_>>().len() > 1 {
-        let message = format!(
-            "upstream {name}: node priorities are not supported, so backup nodes get requests too: remove them from `targets`"
-        );
-        remarks.push(draft.remark(RemarkKind::Missing, node.get("nodes").line(), message));
+    let priorities: BTreeSet<i64> = nodes.iter().map(|(.., priority)| *priority).collect();
+    if priorities.len() > 2 {
+        let message = format!("upstream {name}: all nodes below the highest priority now share `backup_targets`");
+        remarks.push(draft.remark(RemarkKind::Changed, node.get("nodes").line(), message));
     }
-    let weights = weight::scaled(&nodes.iter().map(|(_, weight)| *weight).collect::<Vec<_>>());
-    let targets = nodes.iter().zip(weights).map(|((address, _), weight)| {
-        let url = format!("{scheme}://{address}");
-        if weight == 1 { json!(url) } else { json!({ "url": url, "weight": weight }) }
+    let servers = nodes.iter().map(|(address, weight, priority)| WeightedServer {
+        url: format!("{scheme}://{address}"),
+        weight: *weight,
+        is_backup: priorities.last() != Some(priority),
     });
-    let mut fields = Map::new();
+    let mut fields = weight::target_fields(&servers.collect::<Vec<_>>());
     let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));
-    put("targets", targets.collect());
     if node.get("type").text().as_deref() == Some("chash") {
         let key = node.get("key").text().unwrap_or_default();
         let hash_on = node.get("hash_on").text();
@@ -85,7 +82,7 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
     }
     let default_port = if scheme == "https" { ":443" } else { ":80" };
     let is_target = |host: &str| {
-        nodes.iter().all(|(address, _)| address == host || address.strip_suffix(default_port) == Some(host))
+        nodes.iter().all(|(address, ..)| address == host || address.strip_suffix(default_port) == Some(host))
     };
     let mode = node.get("pass_host").text().unwrap_or_else(|| "pass".to_owned());
     // The upstream's own setting wins over the plugin's.
@@ -124,16 +121,17 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str, host: Option<Strin
     Ok(draft.shared(Section::Upstreams, &name, Value::Object(fields), remarks))
 }
 
-/// Parses `{ "10.0.0.5:80": 1 }` or `[{ host: 10.0.0.5, port: 80, weight: 1 }]`. Drops nodes with weight 0.
-fn nodes(node: Lookup<'_>) -> Vec<(String, u64)> {
+/// Parses `{ "10.0.0.5:80": 1 }` or `[{ host: 10.0.0.5, port: 80, weight: 1 }]` into addresses, weights and
+/// priorities. Drops nodes with weight 0.
+fn nodes(node: Lookup<'_>) -> Vec<(String, u64, i64)> {
     let (list, map) = if node.is_map() { (Lookup::default(), node) } else { (node, Lookup::default()) };
     let listed = list.maps().into_iter().filter_map(|one| {
         let host = one.get("host").text()?;
         let address = one.get("port").text().map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
-        Some((address, one.get("weight").number().unwrap_or(1)))
+        Some((address, one.get("weight").number().unwrap_or(1), one.get("priority").integer().unwrap_or(0)))
     });
-    let mapped = map.entries().map(|(address, weight)| (address.to_owned(), weight.number().unwrap_or(1)));
-    listed.chain(mapped).filter(|(_, weight)| *weight > 0).collect()
+    let mapped = map.entries().map(|(address, weight)| (address.to_owned(), weight.number().unwrap_or(1), 0));
+    listed.chain(mapped).filter(|(_, weight, _)| *weight > 0).collect()
 }
 
 fn health(active: Lookup<'_>) -> Option<Value> {
@@ -149,6 +147,7 @@ fn health(active: Lookup<'_>) -> Option<Value> {
             fields.insert("host".to_owned(), json!(host));
         }
     }
+    fields.extend(active.get("port").number().map(|port| ("port".to_owned(), json!(port))));
     let time = |node: Lookup<'_>| node.text().and_then(|text| seconds(&text));
     if let Some(interval) = time(active.get("healthy").get("interval")) {
         fields.insert("interval".to_owned(), json!(interval));

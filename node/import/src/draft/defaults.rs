@@ -22,8 +22,8 @@ const OVERRIDES: &str = "a POST with X-HTTP-Method-Override now gets 400: if the
                          `method_override: true` on its routes";
 const BODIES: &str = "bodies above 64 MiB now get 413: raise `body_bytes_max` on the routes that need more";
 const FAILOVER: &str = "among several targets, the least busy is now the default, an unreachable one is always skipped, \
-                        and only idempotent requests without a body are sent twice, within a budget and not after a \
-                        timeout (docs/upstreams.md)";
+                        and only idempotent requests without a body are sent twice, also after a timeout, within a \
+                        budget (docs/upstreams.md)";
 const TEMPLATES: &str = "a header that joins several values is no longer sent if the request lacks one of them, such as \
                          its query: give each optional value its own header";
 const PAUSES: &str = "routes with different read timeouts share an upstream, so the longest bounds all pauses within a \
@@ -52,8 +52,9 @@ impl Draft {
                 route.insert("allow_in_path".to_owned(), json!(forms));
             }
         }
-        let has_several =
-            self.fields_in(Section::Upstreams).any(|(_, one)| one.get("targets").and_then(|all| all.get(1)).is_some());
+        let has_several = self.fields_in(Section::Upstreams).any(|(_, one)| {
+            one.contains_key("backup_targets") || one.get("targets").and_then(|all| all.get(1)).is_some()
+        });
         self.report_if(route_count > 0, PATHS);
         self.report_if(has_upstream && route_count > 1, SPELLINGS);
         self.report_if(route_count > 0, OVERRIDES);

@@ -22,7 +22,11 @@ impl Draft {
             // It adds X-Real-IP only when it forwards the request.
             ImportSource::Apisix => is_identity(name) || (name != "x-real-ip" && route.replaces_header(name)),
             // nginx's variables hold the client's headers. Traefik's limits are checked at their place in the chain.
-            ImportSource::Nginx | ImportSource::Traefik | ImportSource::Openapi | ImportSource::Htpasswd => false,
+            ImportSource::Nginx
+            | ImportSource::Traefik
+            | ImportSource::Openapi
+            | ImportSource::Htpasswd
+            | ImportSource::GatewayApi => false,
         };
         for limit in &route.limits {
             self.report_replaced_key(route, limit, is_replaced);

@@ -40,6 +40,12 @@ impl HeaderEdits {
         self.1.insert(name.to_owned(), ("set_if_absent", value));
     }
 
+    /// Adds a value after those that the message has.
+    pub fn append(&mut self, name: &str, value: HeaderDraft) {
+        self.forget(name);
+        self.1.insert(name.to_owned(), ("append", value));
+    }
+
     pub fn remove(&mut self, name: &str) {
         self.forget(name);
         self.0.insert(name.to_owned(), None);
@@ -93,10 +99,10 @@ impl HeaderEdits {
         self.0.iter().any(|(other, value)| value.is_none() && other.eq_ignore_ascii_case(name))
     }
 
-    /// The fields `set`, `set_if_absent` and `remove`; `None` if there are no rules.
+    /// The fields `set`, `set_if_absent`, `append` and `remove`; `None` if there are no rules.
     pub fn fields(&self) -> Option<Value> {
         let mut fields = Map::new();
-        for rule in ["set", "set_if_absent"] {
+        for rule in ["set", "set_if_absent", "append"] {
             let literals = self.0.iter().filter(|_| rule == "set");
             let literals = literals.filter_map(|(name, value)| Some((name.clone(), json!(value.as_ref()?))));
             let others = self.1.iter().filter(|(_, (own, _))| *own == rule);

@@ -31,6 +31,8 @@ pub struct RouteDraft {
     pub line: u32,
     /// The included file that defines the route; `None` for the main file.
     pub file: Option<Arc<str>>,
+    /// The only listener that serves the route. `None` means the ports of the node's settings.
+    pub listener: Option<String>,
     /// Empty means any host.
     pub hosts: Vec<String>,
     /// Empty means any method.
@@ -75,6 +77,8 @@ pub struct RouteDraft {
     /// What the old gateway rejected: the entry of `errors`, its status, and a description of the requests.
     pub rejections: BTreeSet<(&'static str, u64, String)>,
     pub limits: Vec<String>,
+    /// The entry of `limit_headers` for the headers that the old gateway sent.
+    pub limit_headers: Option<&'static str>,
     /// The value of nginx's `$server_name`, by which a limit may have counted.
     pub server_name: String,
     pub request_headers: HeaderEdits,
@@ -365,6 +369,9 @@ impl RouteDraft {
     ) -> Map<String, Value> {
         let mut fields = Map::new();
         let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));
+        if let Some(listener) = &self.listener {
+            put("listeners", json!([listener]));
+        }
         if !self.hosts.is_empty() {
             put("hosts", json!(self.hosts));
         }
@@ -415,6 +422,7 @@ impl RouteDraft {
         }
         if !self.limits.is_empty() {
             fields.insert("limits".to_owned(), json!(self.limits));
+            fields.extend(self.limit_headers.map(|form| ("limit_headers".to_owned(), json!([form]))));
         }
         if let Some(limits) = self.anonymous_limits.as_ref().filter(|_| self.guard.admits_guests()) {
             fields.insert("anonymous_limits".to_owned(), json!(limits));

@@ -176,7 +176,7 @@ const SECTIONS: [(&str, KnownOptions); 12] = [
     ("consumers", CONSUMER),
     ("consumer_groups", KnownOptions::protective("name consumers plugins", "", &[])),
     ("upstreams", UPSTREAM),
-    ("targets", KnownOptions::plain("upstream target weight", "", &[])),
+    ("targets", KnownOptions::plain("upstream target weight failover", "", &[])),
     ("acls", KnownOptions::protective("consumer group", "", &[])),
     ("keyauth_credentials", KnownOptions::protective("consumer key ttl", "", &[])),
     ("basicauth_credentials", KnownOptions::protective("consumer username password", "", &[])),

@@ -110,6 +110,7 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
                 contact: config.get("account_email").text(),
                 directory: config.get("api_uri").text(),
                 terms_agreed: config.get("tos_accepted").truth() == Some(true),
+                listeners: Vec::new(),
             };
             acme.apply(draft, plugin.line);
         }

@@ -9,7 +9,7 @@ use crate::{
     lookup::Lookup,
     plugin::HEALTH_STATUSES,
     remark::RemarkKind,
-    weight,
+    weight::{self, WeightedServer},
 };
 use serde_json::{Map, Value, json};
 use url::Url;
@@ -61,7 +61,8 @@ pub fn read(
     let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));
     let mut fixed_host = None;
     if let Some(upstream) = config.upstream(&server.host) {
-        put("targets", json!(targets(config, upstream, scheme, &name, &mut say)));
+        let targets = targets(config, upstream, scheme, &name, &mut say);
+        weight::target_fields(&targets).into_iter().for_each(|(key, value)| put(&key, value));
         if let Some(balance) = by_cookie.or_else(|| balance(upstream, &name, &mut say)) {
             put("balance", json!(balance));
         }
@@ -158,8 +159,8 @@ fn targets(
     scheme: &str,
     name: &str,
     say: &mut impl FnMut(RemarkKind, u32, String),
-) -> Vec<Value> {
-    let listed: Vec<(String, u64)> = config
+) -> Vec<WeightedServer> {
+    config
         .owned("targets", upstream)
         .into_iter()
         .filter_map(|target| {
@@ -173,16 +174,10 @@ fn targets(
             }
             // 8000 is Kong's default port for targets.
             let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-            Some((if has_port { address } else { format!("{address}:8000") }, weight))
+            let url = format!("{scheme}://{address}{}", if has_port { "" } else { ":8000" });
+            Some(WeightedServer { url, weight, is_backup: target.get("failover").truth() == Some(true) })
         })
-        .collect();
-    let weights = weight::scaled(&listed.iter().map(|(_, weight)| *weight).collect::<Vec<_>>());
-    let each = listed.into_iter().zip(weights);
-    each.map(|((address, _), weight)| {
-        let url = format!("{scheme}://{address}");
-        if weight == 1 { json!(url) } else { json!({ "url": url, "weight": weight }) }
-    })
-    .collect()
+        .collect()
 }
 
 fn balance(upstream: Lookup<'_>, name: &str, say: &mut impl FnMut(RemarkKind, u32, String)) -> Option<String> {

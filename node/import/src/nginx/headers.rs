@@ -211,9 +211,8 @@ pub fn of_response(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut
     }
     let name = |one: &Directive| if one.name == "expires" { "Cache-Control" } else { one.word(0) }.to_owned();
     for header in added {
-        if status.is_none() {
-            let message = "add_header: headers are now set on the upstream's error responses too, and replace its own \
-                           headers of the same name";
+        if status.is_none() && header.word(2) != "always" {
+            let message = "add_header: headers are now added to the upstream's error responses too";
             draft.remark_once(remark(RemarkKind::Changed, header, message));
         }
         let is_same = |(other, _): &&mut (&Directive, String)| name(other).eq_ignore_ascii_case(header.word(0));
@@ -234,7 +233,13 @@ pub fn of_response(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut
                     let message = "add_header: the gateway's own errors lack a header with variables, despite `always`";
                     draft.remark_once(remark(RemarkKind::Changed, header, message));
                 }
-                route.response_headers.set(&name(header), value);
+                // `expires` replaces the upstream's header, and `proxy_hide_header` has removed it.
+                let is_added = status.is_none() && header.name == "add_header";
+                if is_added && !route.response_headers.removes(&name(header)) {
+                    route.response_headers.append(&name(header), value);
+                } else {
+                    route.response_headers.set(&name(header), value);
+                }
                 if status.is_none() && header.word(2) == "always" {
                     route.response_headers.keep_on_rejections(&name(header));
                 }

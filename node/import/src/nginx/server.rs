@@ -1,5 +1,7 @@
-//! Finds the server that nginx chose for each host and scheme. Routes are served on all ports, so the servers of other
-//! ports come after those of the main one.
+//! Finds the server that nginx chose for each host and scheme. `ports.rs` decides which ports become listeners.
+//! The others are merged into the ports of the node's settings, with the servers of the main one first.
+
+mod ports;
 
 use super::{
     BlockScope, NginxGlobals,
@@ -14,7 +16,6 @@ use crate::{
     ordered::{OrderedRoutes, OrderedRule, RequestSet},
     remark::RemarkKind,
 };
-use std::net::IpAddr;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -71,20 +72,37 @@ pub fn read_all<'a>(draft: &mut Draft, shared: &NginxGlobals<'a>, blocks: &[(Blo
         }
         servers.push(NginxServer::read(draft, shared, scope.with(server.inside()), server));
     }
-    let listeners = listeners(&servers);
-    let groups = host_groups(draft, shared, &servers, &listeners);
-    report_ports(draft, &servers, &listeners);
-    report_unreached(draft, &servers, &groups);
+    let mut parts = Vec::new();
+    for part in ports::divide(draft, &servers, listeners(&servers)) {
+        parts.push((host_groups(draft, shared, &servers, &part.addresses), part));
+    }
+    report_unreached(draft, &servers, parts.iter().flat_map(|(groups, _)| groups));
+    let (mut routes, mut actions) = (OrderedRoutes::default(), ActionCache::new());
+    for (groups, part) in parts {
+        let first = part.addresses.values().flat_map(|address| &address.servers).min();
+        routes.listener = part.listener;
+        write_groups(draft, shared, (&servers, first.copied()), &groups, (&mut routes, &mut actions));
+    }
+    routes.finish(draft);
+}
+
+/// Writes the routes of one listener. `first` is the index of its first server.
+fn write_groups<'a>(
+    draft: &mut Draft,
+    shared: &NginxGlobals<'a>,
+    (servers, first): (&[NginxServer<'a>], Option<usize>),
+    groups: &[(Vec<String>, ServerChoice)],
+    (routes, actions): (&mut OrderedRoutes, &mut ActionCache),
+) {
     let default = groups.iter().find(|(hosts, _)| hosts.is_empty()).map(|(_, choice)| choice);
-    if let Some(first) = servers.first().filter(|_| default.is_none()) {
+    if let Some(first) = first.and_then(|index| servers.get(index)).filter(|_| default.is_none()) {
         let message = "hosts that match no server_name now get 404 instead of reaching the first server: to serve \
                        them, remove `hosts` from its routes";
         draft.remarks.push(remark(RemarkKind::Changed, first.directive, message));
     }
     let wildcards: BTreeSet<&String> =
         groups.iter().flat_map(|(hosts, _)| hosts).filter(|one| one.starts_with('*')).collect();
-    let (mut routes, mut actions) = (OrderedRoutes::default(), ActionCache::new());
-    for (hosts, [plain, secure]) in &groups {
+    for (hosts, [plain, secure]) in groups {
         let has_wider = hosts.iter().any(|host| wider_hosts(host).any(|one| wildcards.contains(&one)));
         // A proxy before a server without TLS may report HTTPS.
         let schemes = if plain == secure || secure.is_empty() {
@@ -111,7 +129,7 @@ pub fn read_all<'a>(draft: &mut Draft, shared: &NginxGlobals<'a>, blocks: &[(Blo
                                    (docs/certificates.md)";
                     draft.remark_once(remark(RemarkKind::Changed, server.directive, message));
                 }
-                let (routes, actions) = (&mut routes, &mut actions);
+                let (routes, actions) = (&mut *routes, &mut *actions);
                 let flow = ServerFlow { draft, shared, server, hosts, routes, actions, versions: Vec::new() };
                 flow.follow(requests.clone(), &mut rules);
             }
@@ -124,7 +142,6 @@ pub fn read_all<'a>(draft: &mut Draft, shared: &NginxGlobals<'a>, blocks: &[(Blo
         }
         routes.write(draft, hosts, rules);
     }
-    routes.finish(draft);
 }
 
 impl<'a> NginxServer<'a> {
@@ -285,8 +302,12 @@ fn host_groups(
 }
 
 /// Reports the servers that nginx chose for no host. One with names that are not imported has its own remark.
-fn report_unreached(draft: &mut Draft, servers: &[NginxServer<'_>], groups: &[(Vec<String>, ServerChoice)]) {
-    let reached: BTreeSet<&usize> = groups.iter().flat_map(|(_, choice)| choice).flatten().collect();
+fn report_unreached<'g>(
+    draft: &mut Draft,
+    servers: &[NginxServer<'_>],
+    groups: impl Iterator<Item = &'g (Vec<String>, ServerChoice)>,
+) {
+    let reached: BTreeSet<&usize> = groups.flat_map(|(_, choice)| choice).flatten().collect();
     for (_, server) in servers.iter().enumerate().filter(|(index, one)| !reached.contains(index) && !one.has_lost_names)
     {
         let message = if server.has_names {
@@ -297,34 +318,6 @@ fn report_unreached(draft: &mut Draft, servers: &[NginxServer<'_>], groups: &[(V
              serve its locations, name it and import again"
         };
         draft.remarks.push(remark(RemarkKind::Changed, server.directive, message));
-    }
-}
-
-/// Reports the servers that a port of their own may have protected.
-fn report_ports(draft: &mut Draft, servers: &[NginxServer<'_>], listeners: &BTreeMap<ListenAddress, NginxListener>) {
-    // A listener on all addresses is the most public one, and one on a private address the least.
-    let privacy = |address: &ListenAddress| match address.host.trim_matches(['[', ']']).parse() {
-        Ok(IpAddr::V4(ip)) if ip.is_private() || ip.is_loopback() => 2,
-        Ok(IpAddr::V6(ip)) if ip.is_unique_local() || ip.is_loopback() => 2,
-        _ => u8::from(!address.host.is_empty()),
-    };
-    let has_public = listeners.keys().any(|address| !address.is_local && privacy(address) < 2);
-    let reachable = || listeners.iter().filter(|(address, _)| !has_public || privacy(address) < 2);
-    let has_web_port = reachable().any(|(address, _)| !address.is_local && !address.is_other_port);
-    let candidates = || reachable().filter(|(address, _)| !has_web_port || !address.is_other_port);
-    let least = candidates().map(|(address, _)| privacy(address)).min();
-    let main =
-        |is_tls| candidates().find(|(address, listener)| listener.is_tls == is_tls && Some(privacy(address)) == least);
-    let mains = [false, true].into_iter().filter_map(main);
-    let public: BTreeSet<&usize> = mains.flat_map(|(_, listener)| &listener.servers).collect();
-    for (_, server) in servers.iter().enumerate().filter(|(index, server)| !public.contains(index) && !server.is_local)
-    {
-        let message = format!(
-            "server {}: it listened on a separate port or address, but routes are served on all gateway ports: if it \
-             was private, protect or delete its routes",
-            server.label
-        );
-        draft.remarks.push(remark(RemarkKind::Exposed, server.directive, message));
     }
 }
 

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     draft::{Draft, RETRIES_MAX, Section, UNVERIFIED},
     remark::{Remark, RemarkKind},
-    weight,
+    weight::{self, WeightedServer},
 };
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -133,7 +133,7 @@ pub fn upstream(
         Some(group) => {
             draft.budget.spend(1, group.cost());
             let targets = targets(group, scheme, &mut remarks);
-            put("targets", json!(targets));
+            weight::target_fields(&targets).into_iter().for_each(|(key, value)| put(&key, value));
             if targets.len() > 1 {
                 retries(scope, pass, targets.len() as u64 - 1, &mut put);
             }
@@ -225,8 +225,8 @@ pub fn fixed_host(scope: &BlockScope<'_>, header: &Directive) -> Option<Value> {
     crate::header::fixed_host(&scope.variables.expand(header.word(1))?)
 }
 
-fn targets(group: &Directive, scheme: &str, remarks: &mut Vec<Remark>) -> Vec<Value> {
-    let mut found: Vec<(String, u64)> = Vec::new();
+fn targets(group: &Directive, scheme: &str, remarks: &mut Vec<Remark>) -> Vec<WeightedServer> {
+    let mut found = Vec::new();
     for server in group.inside().iter().filter(|one| one.name == "server") {
         let has = |word: &str| server.words.iter().any(|other| other == word);
         let mut leave_out = |why: &str| {
@@ -235,25 +235,15 @@ fn targets(group: &Directive, scheme: &str, remarks: &mut Vec<Remark>) -> Vec<Va
         };
         if has("down") {
             leave_out("not imported, because it is marked `down`");
-        } else if has("backup") {
-            leave_out(
-                "not imported, because backup servers are not supported: add it to `targets` if it may receive \
-                       regular traffic",
-            );
         } else if server.word(0).starts_with("unix:") {
             leave_out("not imported, because Unix sockets are not supported: add a TCP address to `targets`");
         } else {
             let weight = server.words.iter().find_map(|word| word.strip_prefix("weight=")?.parse().ok());
-            found.push((server.word(0).to_owned(), weight.unwrap_or(1)));
+            let url = format!("{scheme}://{}", server.word(0));
+            found.push(WeightedServer { url, weight: weight.unwrap_or(1), is_backup: has("backup") });
         }
     }
-    let weights = weight::scaled(&found.iter().map(|(_, weight)| *weight).collect::<Vec<_>>());
-    let each = found.into_iter().zip(weights);
-    each.map(|((server, _), weight)| {
-        let url = format!("{scheme}://{server}");
-        if weight == 1 { json!(url) } else { json!({ "url": url, "weight": weight }) }
-    })
-    .collect()
+    found
 }
 
 fn balance(draft: &mut Draft, group: &Directive, remarks: &mut Vec<Remark>) -> Option<String> {

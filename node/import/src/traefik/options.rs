@@ -42,8 +42,15 @@ pub const TLS_OPTIONS: OptionTable = &[
 
 pub const SERVICE: OptionTable = &[
     // The route is closed if its service has one of these.
-    ("middlewares mirroring failover highestRandomWeight", Known),
+    ("middlewares mirroring highestRandomWeight", Known),
     ("loadBalancer", Nested(BALANCER)),
+    (
+        "failover",
+        Nested(&[
+            ("service fallback healthCheck", Known),
+            ("errors", Differs(Changed, "no status sends a request to the fallback: set `retry_on` on the upstream")),
+        ]),
+    ),
     (
         "weighted",
         Nested(&[
@@ -63,9 +70,9 @@ const BALANCER: OptionTable = &[
     (
         "healthCheck",
         Nested(&[
-            ("path hostname interval timeout", Known),
+            ("path hostname port interval timeout", Known),
             (
-                "scheme mode method status port unhealthyInterval followRedirects headers",
+                "scheme mode method status unhealthyInterval followRedirects headers",
                 Differs(Changed, "the check may give another result: review the upstream's `health`"),
             ),
         ]),

@@ -1,15 +1,23 @@
-//! Imports Traefik services as upstreams, and weighted services as splits.
+//! Imports Traefik services as upstreams, weighted services as splits, and fallbacks as backup targets.
 
 use super::{local_name, options};
 use crate::{
     answer::ResponseDraft,
     draft::{Draft, RouteDraft, Section, UNVERIFIED},
     lookup::Lookup,
-    remark::RemarkKind,
-    weight,
+    remark::{Remark, RemarkKind},
+    weight::{self, WeightedServer},
 };
 use serde_json::{Map, Value, json};
 use url::Url;
+
+/// A service of the type `loadBalancer`.
+struct LoadBalancerService {
+    servers: Vec<WeightedServer>,
+    /// The fields of its upstream, besides the targets.
+    fields: Map<String, Value>,
+    remarks: Vec<Remark>,
+}
 
 /// Sets a route's upstream or split.
 pub fn apply(draft: &mut Draft, http: Lookup<'_>, service: Lookup<'_>, route: &mut RouteDraft) {
@@ -58,7 +66,36 @@ fn checked<'a>(draft: &mut Draft, http: Lookup<'a>, name: &str) -> Lookup<'a> {
 }
 
 fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, String> {
-    let node = checked(draft, http, name);
+    let failover = checked(draft, http, name).any_case("failover");
+    let service =
+        if failover.is_there() { with_fallback(draft, http, failover)? } else { balanced(draft, http, name)? };
+    let mut fields = weight::target_fields(&service.servers);
+    fields.extend(service.fields);
+    Ok(draft.shared(Section::Upstreams, local_name(name), Value::Object(fields), service.remarks))
+}
+
+/// The main service of a `failover`, with the servers of its fallback as backups.
+fn with_fallback(draft: &mut Draft, http: Lookup<'_>, failover: Lookup<'_>) -> Result<LoadBalancerService, String> {
+    let mut part = |key: &str| {
+        let name = failover.any_case(key).text().unwrap_or_default();
+        if checked(draft, http, &name).any_case("middlewares").is_there() {
+            return Err(format!("the middlewares of {name} may have rejected requests: move them to its routers"));
+        }
+        balanced(draft, http, &name).map_err(|reason| format!("`failover.{key}`: {reason}"))
+    };
+    let (mut main, fallback) = (part("service")?, part("fallback")?);
+    if main.fields != fallback.fields {
+        let message = "the servers of a `fallback` now have the settings of the main service, such as its health check: \
+                       check that they fit";
+        main.remarks.push(draft.remark(RemarkKind::Changed, failover.line(), message));
+    }
+    main.servers.extend(fallback.servers.into_iter().map(|server| WeightedServer { is_backup: true, ..server }));
+    main.remarks.extend(fallback.remarks);
+    Ok(main)
+}
+
+fn balanced(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<LoadBalancerService, String> {
+    let node = http.any_case("services").get(local_name(name));
     let balancer = node.any_case("loadBalancer");
     if !balancer.is_there() {
         return Err(match node.entries().next() {
@@ -88,14 +125,14 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
     if found.is_empty() {
         return Err("no servers found: add an upstream with at least one target".to_owned());
     }
-    let weights = weight::scaled(&found.iter().map(|(_, weight)| *weight).collect::<Vec<_>>());
     let speaks_http2 = found.iter().any(|(url, _)| url.starts_with("h2c:"));
-    let targets = found.into_iter().zip(weights).map(|((url, _), weight)| {
-        let url = url.replacen("h2c:", "http:", 1);
-        if weight == 1 { json!(url) } else { json!({ "url": url, "weight": weight }) }
-    });
+    let server = |(url, weight): (String, u64)| WeightedServer {
+        url: url.replacen("h2c:", "http:", 1),
+        weight,
+        is_backup: false,
+    };
+    let servers = found.into_iter().map(server).collect();
     let mut fields = Map::new();
-    fields.insert("targets".to_owned(), targets.collect());
     if speaks_http2 {
         fields.insert("protocol".to_owned(), json!("http2"));
     }
@@ -109,6 +146,8 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
         if let Some(host) = health.any_case("hostname").text() {
             check.insert("host".to_owned(), json!(host));
         }
+        let port = health.any_case("port").number().filter(|port| *port > 0);
+        check.extend(port.map(|port| ("port".to_owned(), json!(port))));
         for key in ["interval", "timeout"] {
             if let Some(time) = health.any_case(key).text().and_then(|text| duration(&text)) {
                 check.insert(key.to_owned(), json!(time));
@@ -145,7 +184,7 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
             remarks.push(draft.remark(RemarkKind::Missing, named.line(), message));
         }
     }
-    Ok(draft.shared(Section::Upstreams, local_name(name), Value::Object(fields), remarks))
+    Ok(LoadBalancerService { servers, fields, remarks })
 }
 
 /// Parses `10s`, `1m30s`, or a number of seconds.

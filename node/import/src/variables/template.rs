@@ -35,6 +35,8 @@ pub fn evaluate(action: &str, values: &BTreeMap<String, String>) -> Option<Strin
         [Word("quote")] => serde_json::to_string(&value).ok(),
         [Word("lower")] => Some(value.to_lowercase()),
         [Word("upper")] => Some(value.to_uppercase()),
+        // decK indents all lines but the first.
+        [Word("indent"), Word(_)] if super::pem::is_pem(&value) => Some(value),
         [Word("trim")] => Some(value.trim().to_owned()),
         [Word("toBool")] => value.parse::<bool>().is_ok().then_some(value),
         [Word("toInt" | "toFloat")] => value.parse::<f64>().is_ok().then_some(value),

@@ -300,9 +300,10 @@ fn unknown_options_of_entities_are_reported() {
         let said = said(&imported(source, &text));
         assert!((0..count).all(|at| said.contains(&format!("novel{at}` is not supported"))), "{text}\n{said}");
     }
-    let checked = "routes: [{ uri: /a, upstream: { nodes: { 'a.test:80': 1 }, checks: { active: { port: 81 } } } }]";
+    let checked = "routes: [{ uri: /a, upstream: { nodes: { 'a.test:80': 1 }, \
+        checks: { active: { http_method: HEAD } } } }]";
     let said = said(&imported(Apisix, checked));
-    assert!(said.contains("`checks.active.port` is not imported") && said.contains("`http_statuses`"), "{said}");
+    assert!(said.contains("`checks.active.http_method` is not imported") && said.contains("`http_statuses`"), "{said}");
 }
 
 #[test]

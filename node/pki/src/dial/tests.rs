@@ -14,7 +14,7 @@ const CLUSTER: [u8; 16] = [5; 16];
 
 /// Creates the files of a node, and returns its `Trust` and public key.
 fn node(folder: &std::path::Path, id: NodeId, authority: &SigningAuthority) -> (Trust, Vec<u8>) {
-    let store = Store::open(folder.join(format!("pki-{id}"))).unwrap();
+    let store = Store::open(folder.join(format!("pki-{id}")), raft::DirectoryCipher::PLAIN).unwrap();
     let (key, request) = authority::request().unwrap();
     store.save_node(&key, &authority.sign_node(&request, CLUSTER, id, SystemClock.utc_ms()).unwrap().pem).unwrap();
     store.save_authorities(authority.certificates_pem()).unwrap();

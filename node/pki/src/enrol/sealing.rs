@@ -45,6 +45,19 @@ impl Registrar {
         &self.sealing
     }
 
+    /// A backup. If it is encrypted, it has the keys of its secrets. One that has not reached this node within
+    /// 5 s is left out: a backup without some secrets is better than none, and health reports the missing key.
+    ///
+    /// # Errors
+    /// [`raft::ReadError`].
+    pub async fn backup(&self) -> Result<raft::Backup, raft::ReadError> {
+        if self.raft.is_encrypted() {
+            let view = self.raft.read().await?;
+            let _ = tokio::time::timeout(PATIENCE, self.fetch_sealing_keys(&view)).await;
+        }
+        self.raft.snapshot(|registry| self.sealing.for_backup(registry)).await
+    }
+
     /// The key for sealing a secret: the key of the last reseal, or else that of the most recent secret, if it can be
     /// obtained. Otherwise the key that this node stored last, or a new one, which is first distributed to the other
     /// nodes.

@@ -36,7 +36,7 @@ fn trust_at(
     trusted: &[&SigningAuthority],
     at_ms: u64,
 ) -> Trust {
-    let store = Store::open(folder.join(format!("pki-{id}"))).unwrap();
+    let store = Store::open(folder.join(format!("pki-{id}")), raft::DirectoryCipher::PLAIN).unwrap();
     let (key, request) = authority::request().unwrap();
     let signed = signer.sign_node(&request, CLUSTER, id, at_ms).unwrap();
     store.save_node(&key, &signed.pem).unwrap();

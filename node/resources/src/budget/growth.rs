@@ -34,6 +34,9 @@ const DIMENSIONS: &[(&str, usize, &str)] = &[
     ("file.apis", 40, "{apis: {<<a#: {openapi: 3.1.0, paths: {/a: {get: {}}}},>>}}"),
     ("file.suspensions", 200, "{suspensions: {<<t#: {after: 9/min, of: [forbidden], per: ip, for: 1m},>>}}"),
     ("file.certificates", 200, "{certificates: {<<d#: {acme: {domains: [d#.test], terms_agreed: true}},>>}}"),
+    ("file.listeners", 200, "{listeners: {<<la#: {port: 1#},>>}}"),
+    ("listeners: route.listeners", 20, "{listeners: {<<lb#: {port: 2#},>>}, routes: {r@: {listeners: [<<lb#,>>]}}}"),
+    ("certificate.listeners", 20, "{listeners: {<<lc#: {port: 3#, tls: true},>>}, certificates: {l: {acme: {domains: [l.test], terms_agreed: true}, listeners: [<<lc#,>>]}}}"),
     ("file.owners", 200, "{consumers: {<<o#: {},>>}, owners: {<<team#: [consumer/o#],>>}}"),
     ("file.teams", 200, "{teams: {<<x#: {hosts: [x#.test]},>>}}"),
     ("team.hosts", 200, "{teams: {xa: {hosts: [<<xa#.test,>>]}}}"),
@@ -44,6 +47,7 @@ const DIMENSIONS: &[(&str, usize, &str)] = &[
     ("defaults.key_headers", 200, "{defaults: {key_headers: [<<'K#: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa',>>]}}"),
     ("defaults.errors", 10, "{defaults: {errors: {<<'^': {body: LONG},>>}}}"),
     ("upstream.targets", 200, "{upstreams: {u: {targets: [<<'http://t#',>>]}}}"),
+    ("upstream.backup_targets", 50, "{upstreams: {u: {backup_targets: [<<'http://b#',>>]}}}"),
     ("upstream.retry_on", 10, "{upstreams: {u: {retry_on: [<<^,>>]}}}"),
     ("upstream.remove_headers", 200, "{upstreams: {u: {remove_headers: [<<u#,>>]}}}"),
     ("consumer.roles", 30, "{consumers: {c: {roles: [<<a#,>>]}}}"),
@@ -53,6 +57,8 @@ const DIMENSIONS: &[(&str, usize, &str)] = &[
     ("limit.plans", 30, "{limits: {n: {rate: 9/s, per: consumer, plans: {<<a#: unlimited,>>}}}}"),
     ("limit.notify_at", 4, "{limits: {q: {quota: 900/day, per: consumer, notify_at: [<<1#%,>>]}}}"),
     ("issuer.audiences", 16, "{issuers: {i: {issuer: 'https://i', audiences: [<<a#,>>]}}}"),
+    ("suspension.statuses", 7, "{suspensions: {w: {after: 9/min, statuses: [<<^,>>], per: ip, for: 1m}}}"),
+    ("suspension.routes", 20, "{suspensions: {x: {after: 9/min, statuses: [401], per: ip, for: 1m, routes: [<<sr#,>>]}}, routes: {<<sr#: {paths: [/sr#], upstream: u},>>}}"),
     ("except.routes", 20, "{suspensions: {s: {after: 9/min, of: [forbidden], per: ip, for: 1m, except: {routes: [<<e#,>>]}}}, routes: {<<e#: {paths: [/e#], upstream: u},>>}}"),
     ("except.consumers", 20, "{suspensions: {t: {after: 9/min, of: [forbidden], per: consumer, for: 1m, except: {consumers: [<<e#,>>]}}}}"),
     ("except.networks", 20, "{suspensions: {v: {after: 9/min, of: [forbidden], per: ip, for: 1m, except: {networks: [<<10.0.#.0/24,>>]}}}}"),
@@ -81,6 +87,7 @@ const DIMENSIONS: &[(&str, usize, &str)] = &[
     ("params: match.params", 16, "{routes: {p@: {paths: ['/p@<</{p#}>>'], upstream: u, match: {params: {<<p#: a,>>}}}}}"),
     ("header_changes.set", 20, "headers: {request: {set: {<<s#: a,>>}}}"),
     ("header_changes.set_if_absent", 20, "headers: {request: {set_if_absent: {<<t#: a,>>}}}"),
+    ("header_changes.append", 20, "headers: {request: {append: {<<p#: a,>>}}}"),
     ("header_changes.remove", 60, "headers: {response: {remove: [<<u#,>>]}}"),
     ("mask.fields", 60, "mask: [{fields: [<<a.f#,>>]}]"),
     ("mask.headers", 60, "mask: [{headers: [<<m#,>>]}]"),
@@ -181,7 +188,7 @@ fn measure(sizes: &[(usize, usize)]) -> Result<[i64; 2], String> {
             for route in compiled.routes.iter().map(|route| &route.source.1) {
                 let expressions = route.conditions.iter().flat_map(|all| all.expressions());
                 estimate += expressions.map(|one| one.bytes()).sum::<usize>();
-                estimate += RouteTable::bytes_of(&route.hosts, &route.paths, &route.methods);
+                estimate += RouteTable::bytes_of(route);
             }
             Ok(())
         });

@@ -75,6 +75,7 @@ impl DocumentCost {
             // These compile to something in proportion to their length. Routes share them, and copy nothing.
             Resource::Defaults(_)
             | Resource::Team(_)
+            | Resource::Listener(_)
             | Resource::Issuer(_)
             | Resource::Upstream(_)
             | Resource::Consumer(_)
@@ -90,7 +91,7 @@ impl DocumentCost {
             (name.len() * HOST_BYTES_PER_BYTE).min(HOST_BYTES_MAX)
         };
         let allowance = ROUTE_BYTES + route.paths.len() * PATH_BYTES + route.hosts.iter().map(of_host).sum::<usize>();
-        let mut used = RouteTable::bytes_of(&route.hosts, &route.paths, &route.methods);
+        let mut used = RouteTable::bytes_of(route);
         let table_bytes = used.saturating_sub(allowance);
         let responses_of = match &route.validate {
             Some(RequestValidation { description, responses: Some(_), .. }) => Some(description.document().1.clone()),

@@ -57,7 +57,7 @@ fn the_estimate_of_a_table_is_close_to_its_memory() {
     let file = crate::parse("f", &json!({"routes": {"a": wide("a", 4)}}).to_string()).unwrap();
     let Some(Resource::Route(route)) = file.resources.values().next() else { panic!() };
     let used = allocation_counter::measure(|| drop(crate::table::RouteTable::build([&**route].into_iter()))).bytes_max;
-    let estimate = crate::table::RouteTable::bytes_of(&route.hosts, &route.paths, &route.methods) as u64;
+    let estimate = crate::table::RouteTable::bytes_of(route) as u64;
     assert!((used..2 * used).contains(&estimate), "{estimate} for {used}");
 }
 

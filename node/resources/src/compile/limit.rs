@@ -188,7 +188,8 @@ impl CompiledLimit {
         let shared_part =
             limit.consumer_part().filter(|part| reads_plans && matches!(part, ConsumerPart::Attribute(..)));
         let overage = limit.plans.overage;
-        let has_plans = reads_plans || overage.tokens() > 0;
+        // A change of the billing day gives one window a smaller amount.
+        let has_plans = reads_plans || overage.tokens() > 0 || limit.plans.window_start.is_some();
         Self {
             plans: has_plans
                 .then(|| Box::new(CompiledPlans { listed, overage, shared_part, attribute, claim, day_attribute })),

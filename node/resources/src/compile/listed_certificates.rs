@@ -1,9 +1,10 @@
-//! Verifies a server by the certificates in `ca`. Each is trusted as a CA, and as itself.
+//! Verifies a server by the system's CAs, or by the certificates in `ca`. Each of these is trusted as a CA, and as itself.
 //!
 //! `webpki` knows only the first use. It rejects what `openssl req -x509` makes by default, because that certificate is
 //! marked as a CA and has its name only in the subject. It cannot parse a certificate of version 1 at all, which
 //! `openssl x509 -req` makes before OpenSSL 3.2.
 
+use super::HandshakeFailure;
 use rustls::{
     CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
@@ -14,12 +15,13 @@ use rustls::{
     server::ParsedCertificate,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
+use std::sync::Arc;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 #[derive(Debug)]
 pub(super) struct ListedCertificates {
     listed: Vec<CertificateDer<'static>>,
-    roots: RootCertStore,
+    roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -30,17 +32,18 @@ impl ListedCertificates {
         for certificate in &listed {
             roots.add(certificate.clone()).map_err(|error| format!("ca: {error}"))?;
         }
-        Ok(Self { listed, roots, algorithms: aws_lc_rs::default_provider().signature_verification_algorithms })
+        Ok(Self { listed, ..Self::of_system(Arc::new(roots)) })
     }
-}
 
-impl ServerCertVerifier for ListedCertificates {
-    fn verify_server_cert(
+    pub(super) fn of_system(roots: Arc<RootCertStore>) -> Self {
+        Self { listed: Vec::new(), roots, algorithms: aws_lc_rs::default_provider().signature_verification_algorithms }
+    }
+
+    fn verify(
         &self,
         own: &CertificateDer<'_>,
         above: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if self.listed.iter().any(|listed| listed.as_ref() == own.as_ref()) {
@@ -57,6 +60,20 @@ impl ServerCertVerifier for ListedCertificates {
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, above, now, self.algorithms.all)?;
         }
         verify_server_name(&ParsedCertificate::try_from(own)?, name).map(|()| ServerCertVerified::assertion())
+    }
+}
+
+impl ServerCertVerifier for ListedCertificates {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        above: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let has_own_ca = !self.listed.is_empty();
+        self.verify(own, above, name, now).map_err(|error| HandshakeFailure::explain(error, own, name, has_own_ca))
     }
 
     fn verify_tls12_signature(

@@ -12,9 +12,19 @@ use proptest::{prelude::*, sample::select};
 
 const BASE: &str = "upstreams: {u0: {targets: [http://a]}, u1: {targets: [http://b]}}
 limits: {l0: {rate: 9/s, per: route}, l1: {rate: 9/s, per: route}}
+listeners: {n0: {port: 1}, n1: {port: 2, tls: true}}
 schemas: {s0: {type: object}}
 routes: {r0: {paths: [/first], upstream: u0}}";
-const HOSTS: &[&str] = &["", "", "hosts: [h.test],", "hosts: ['*.test'],", "hosts: [h.test, i.test],"];
+const HOSTS: &[&str] = &[
+    "",
+    "",
+    "listeners: [n0],",
+    "listeners: [default, n0, n2], hosts: [h.test],",
+    "listeners: [n1, n0], hosts: ['*.test'],",
+    "hosts: [h.test],",
+    "hosts: ['*.test'],",
+    "hosts: [h.test, i.test],",
+];
 const PATHS: &[&str] = &["/a", "/a", "/b, /a", "'/a/{x}'", "'/{x}/b'", "'/a/{*r}'", "'/a{*r}'", "'/{*r}'"];
 const MATCHES: &[&str] = &[
     "",
@@ -66,12 +76,16 @@ const OTHERS: &[&str] = &[
     "limits: {l#: {rate: 2/s, per: route}}",
     "limits: {l#: {rate: 9/s, per: key}}",
     "limits: {l#: {rate: 8/s, per: route}}",
+    "listeners: {n#: {port: 2}}",
+    "listeners: {n#: {port: 1#, tls: true}}",
+    "certificates: {k#: {acme: {domains: [k.test], terms_agreed: true}, listeners: [n#]}}",
     "schemas: {s0: {type: array}}",
     "schemas: {s0: {type: object}}",
     "defaults: {when_isolated: serve}",
     "defaults: {key_headers: [X-Other]}",
     "issuers: {i0: {issuer: 'https://id.test', audiences: [api]}}",
     "suspensions: {l#: {after: 10/min, of: [forbidden], for: 10min, per: ip, except: {routes: [r1]}}}",
+    "suspensions: {s#: {after: 10/min, statuses: [401], routes: [r#], for: 10min, per: key, mode: shadow}}",
     "consumers: {c#: {roles: [a], plan: free}}",
     "consumers: {c#: {certificates: ['dns:one']}}",
     "consumers: {c#: {certificates: ['dns:one', 'dns:two']}}",
@@ -188,16 +202,27 @@ fn observed(compiled: &Compiled) -> Vec<String> {
     };
     let mut lines: Vec<String> = compiled.routes.iter().map(route).collect();
     lines.sort();
-    for host in ["h.test", "i.test", "j.test", "other"] {
+    let listeners = ["default", "n0", "n1"].map(|name| crate::document::ListenerName::new(Name::new(name).unwrap()));
+    lines.push(format!("{:?}", compiled.listeners));
+    for (listener, host) in
+        listeners.iter().flat_map(|it| ["h.test", "i.test", "j.test", "other"].map(|host| (it, host)))
+    {
         for path in ["/a", "/b", "/ab", "/a/b", "/a/c", "/c/b", "/a/b/c"] {
             for (method, query) in [(Method::GET, None), (Method::PUT, None), (Method::GET, Some("v=1&w=1"))] {
                 let inputs = ConditionInputs { query, ..ConditionInputs::default() };
-                lines.push(match compiled.table.find_by(host, path, &method, |route| route.check(path, &inputs)) {
-                    RouteMatch::Route(index) => format!("{host}{path} {}", compiled.routes[index].name),
-                    other => format!("{host}{path} {other:?}"),
-                });
+                lines.push(
+                    match compiled.table.find_by(
+                        crate::table::RouteHost { listener, name: host },
+                        path,
+                        &method,
+                        |route| route.check(path, &inputs),
+                    ) {
+                        RouteMatch::Route(index) => format!("{host}{path} {}", compiled.routes[index].name),
+                        other => format!("{host}{path} {other:?}"),
+                    },
+                );
             }
-            lines.push(format!("{:?}", compiled.vary(host, path)));
+            lines.push(format!("{:?}", compiled.vary(crate::table::RouteHost { listener, name: host }, path)));
         }
     }
     let Compiled { features, unrouted_masks, unreadable, suspensions, limits, .. } = compiled;

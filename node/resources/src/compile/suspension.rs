@@ -8,7 +8,11 @@ use connections::client_network::client_network;
 use http::{HeaderMap, HeaderName};
 use machine::{Name, Registry, resource::Kind, suspension::Suspended};
 use sha2::{Digest, Sha256};
-use std::{collections::HashMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    net::IpAddr,
+    sync::Arc,
+};
 
 /// A node reports a caller's rejections to the cluster in batches of the rule's threshold divided by this number. A
 /// caller that is rejected once or twice then costs the cluster nothing.
@@ -32,6 +36,10 @@ pub struct CompiledSuspension {
 pub struct Suspensions {
     /// Sorted by name.
     pub rules: Vec<Arc<CompiledSuspension>>,
+    /// The routes that rules with `statuses` name.
+    status_routes: BTreeSet<Name>,
+    /// Whether a rule with `statuses` names no routes, and so counts on all.
+    has_statuses_everywhere: bool,
     /// The headers that can carry credentials. Empty if there are no rules.
     credential_headers: Vec<HeaderName>,
     /// The query parameters and cookies that can.
@@ -43,6 +51,12 @@ impl Suspensions {
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.rules.is_empty()
+    }
+
+    /// Whether any rule may count the statuses of a route's responses.
+    #[must_use]
+    pub fn counts_statuses(&self, route: &Name) -> bool {
+        self.has_statuses_everywhere || self.status_routes.contains(route)
     }
 
     /// Compiles all rules, reusing unchanged ones from `before`.
@@ -76,7 +90,10 @@ impl Suspensions {
             credential_headers.sort_by(|one, other| one.as_str().cmp(other.as_str()));
             credential_headers.dedup();
         }
-        Self { rules, credential_headers, credential_places }
+        let with_statuses = || rules.iter().map(|rule| &rule.document).filter(|rule| !rule.statuses.is_empty());
+        let status_routes = with_statuses().flat_map(|rule| &rule.routes).cloned().collect();
+        let has_statuses_everywhere = with_statuses().any(|rule| rule.routes.is_empty());
+        Self { rules, status_routes, has_statuses_everywhere, credential_headers, credential_places }
     }
 
     /// A digest of the credential that a request presents, of any kind, or `None` if it presents none. The digest is

@@ -33,6 +33,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Default maximum age of a connection. It matches common DNS caching times, so a changed name is followed as quickly.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(60);
+/// The tier of backup targets. They come after all standbys from SRV records.
+const BACKUP_TIER: usize = usize::MAX;
 
 /// A compiled upstream, ready for connecting.
 #[derive(Clone, Debug)]
@@ -41,7 +43,8 @@ pub struct CompiledUpstream {
     pub name: Name,
     /// The revision of the upstream's document.
     pub revision: u64,
-    /// The static servers, in document order. The node discovers the servers behind `names` separately.
+    /// The static servers, in document order, with the backup targets last. The node discovers the servers behind
+    /// `names` separately.
     pub targets: Vec<CompiledTarget>,
     /// DNS names that resolve to servers.
     pub names: Vec<CompiledName>,
@@ -100,6 +103,8 @@ pub struct CompiledHealthCheck {
     pub probe: CompiledProbe,
     /// The `Host` of the probe. With `None`, it is the target's.
     pub host: Option<HeaderValue>,
+    /// The port that the probe goes to. With `None`, it is the target's.
+    pub port: Option<u16>,
     /// The time between two checks.
     pub interval: Duration,
     /// How long a check may take.
@@ -149,8 +154,8 @@ pub struct CompiledTarget {
     pub authority: HeaderValue,
     /// The server's share of requests, relative to a server with weight 1.
     pub weight: u32,
-    /// 0 for a primary. A standby from an SRV record has a higher number, and gets requests only while no server with a
-    /// lower one is healthy.
+    /// 0 for a primary. A backup target or a standby from an SRV record has a higher number, and gets requests only
+    /// while no server with a lower one is healthy.
     pub tier: usize,
     /// The TLS settings, or `None` for plain text.
     pub tls: Option<TargetTls>,
@@ -181,7 +186,7 @@ impl CompiledUpstream {
     ) -> Result<Self, String> {
         let client_identity =
             upstream.client_certificate.clone().map(|reference| Arc::new(ClientIdentity::new(reference)));
-        let configs = if upstream.targets.iter().any(|one| one.target.tls) {
+        let configs = if upstream.all_targets().any(|one| one.target.tls) {
             Some(client_configs(upstream.ca.as_deref(), upstream.protocol, client_identity.clone())?)
         } else {
             None
@@ -192,13 +197,14 @@ impl CompiledUpstream {
             HostHeader::Preserve | HostHeader::Target => None,
         };
         let (mut targets, mut names) = (Vec::new(), Vec::new());
-        for UpstreamTarget { target, lookup, weight } in &upstream.targets {
+        for (index, UpstreamTarget { target, lookup, weight }) in upstream.all_targets().enumerate() {
+            let tier = if index < upstream.targets.len() { 0 } else { BACKUP_TIER };
             let boundary = team.map(|targets| Arc::new(TargetBoundary::new(targets, &target.host)));
             match lookup {
                 None => {
                     let target = CompiledTarget::new(target, *weight, server_name, configs.as_ref())?;
                     let authority = fixed_host.clone().unwrap_or(target.authority);
-                    targets.push(CompiledTarget { authority, boundary, ..target });
+                    targets.push(CompiledTarget { authority, tier, boundary, ..target });
                 }
                 Some(lookup) => names.push(CompiledName {
                     name: target.host.clone(),
@@ -224,7 +230,7 @@ impl CompiledUpstream {
             let (interval, timeout) = (or(check.interval, CHECK_INTERVAL), or(check.timeout, CHECK_TIMEOUT));
             let host = check.host.as_deref().map(HeaderValue::from_str).transpose();
             let host = host.map_err(|_| "health: the host is not a valid header value")?;
-            Ok::<_, String>(CompiledHealthCheck { probe, host, interval, timeout })
+            Ok::<_, String>(CompiledHealthCheck { probe, host, port: check.port, interval, timeout })
         });
         Ok(Self {
             name: name.clone(),
@@ -250,7 +256,7 @@ impl CompiledUpstream {
             requests_max: upstream.requests_max,
             keeps_host: upstream.host == HostHeader::Preserve,
             exact_paths: upstream.exact_paths,
-            servers: upstream.targets.iter().map(|one| server_of(&one.target)).collect(),
+            servers: upstream.all_targets().map(|one| server_of(&one.target)).collect(),
             forwards_token: upstream.forward_token,
             identity_token: upstream.identity_token.clone(),
             credentials: upstream.credentials.clone(),
@@ -364,12 +370,13 @@ fn client_config(ca: Option<&str>, identity: Option<Arc<ClientIdentity>>) -> Res
     let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&version::TLS13, &version::TLS12])
         .map_err(|error| error.to_string())?;
-    let config = match ca {
-        Some(pem) => builder.dangerous().with_custom_certificate_verifier(Arc::new(ListedCertificates::read(pem)?)),
-        None => builder.with_root_certificates(
+    let verifier = match ca {
+        Some(pem) => ListedCertificates::read(pem)?,
+        None => ListedCertificates::of_system(
             SYSTEM_ROOTS.clone().ok_or("the system has no CA certificates: name them in the upstream's ca")?,
         ),
     };
+    let config = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     Ok(match identity {
         Some(identity) => config.with_client_cert_resolver(identity),
         None => config.with_no_client_auth(),

@@ -7,6 +7,7 @@ const OPENING: &str = "\
 
 Every field of a [resource file](resources.md). Durations and sizes use the
 [usual format](settings.md#durations-and-sizes). A secret is a [reference](secrets.md).
+PEM is the text itself, or [a file](resources.md#pem-files): `{ file: ca.pem }`.
 During an upgrade, newer fields wait for their [feature level](upgrade.md#feature-levels).
 
 <!-- Generated from the field tables: UPDATE_EXPECTED=1 cargo test --workspace --test documents field_tables -->
@@ -42,6 +43,7 @@ fn describe(shape: &FieldShape) -> String {
         FieldShape::Text | FieldShape::Suggested(_) => "string".to_owned(),
         FieldShape::Name => "name".to_owned(),
         FieldShape::Secret => "secret".to_owned(),
+        FieldShape::Pem => "PEM".to_owned(),
         FieldShape::Switch => "boolean".to_owned(),
         FieldShape::Integer(min, max) => format!("{min} to {max}"),
         FieldShape::Duration => "duration".to_owned(),

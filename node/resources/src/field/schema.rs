@@ -58,6 +58,15 @@ fn of_shape(shape: &FieldShape) -> Value {
     match shape {
         FieldShape::Text | FieldShape::Name => json!({ "type": "string" }),
         FieldShape::Secret => json!({ "type": "string", "pattern": "^(secret|file|env):" }),
+        FieldShape::Pem => json!({ "anyOf": [
+            { "type": "string" },
+            {
+                "type": "object",
+                "properties": { "file": { "type": "string" } },
+                "required": ["file"],
+                "additionalProperties": false,
+            },
+        ] }),
         FieldShape::Switch => json!({ "type": "boolean" }),
         FieldShape::Integer(min, max) => json!({ "type": "integer", "minimum": min, "maximum": max }),
         FieldShape::Duration => json!({ "type": "string" }),

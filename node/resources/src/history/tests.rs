@@ -117,7 +117,7 @@ proptest! {
         };
         let [upstream, limit] = [Kind::Upstream, Kind::Limit].map(ResourceKind::Document);
         for (kind, wanted) in [(ResourceKind::Consumer, "acme"), (upstream, "shop"), (limit, "plan")] {
-            let one = HistoryFilter { resource_kind: Some(kind), name: Some(name(wanted)), without_consumers: false };
+            let one = HistoryFilter { resource_kind: Some(kind), name: Some(name(wanted)), ..HistoryFilter::default() };
             prop_assert_eq!(diffs(&one, wanted), diffs(&HistoryFilter::default(), wanted));
         }
         for (revision, before) in exports.keys().rev().zip(exports.values().rev().skip(1)) {
@@ -143,7 +143,7 @@ fn a_list_is_filtered_and_paged_and_has_the_diff_of_each_revision() {
     let acme = HistoryFilter {
         resource_kind: Some(ResourceKind::Consumer),
         name: Some(name("acme")),
-        without_consumers: false,
+        ..HistoryFilter::default()
     };
     let listed = |before, most| -> Vec<(u64, Action, String)> {
         let summary = |one: RevisionChanges| {

@@ -2,9 +2,8 @@
 //! RFC 8555). The results of orders are in [`crate::acme`].
 
 use crate::{
-    document::SecretReference,
+    document::{ListenerList, SecretReference},
     field::{FieldShape as Is, FieldSpec, FieldTable},
-    kind::schema::file_of,
     read::{DocumentReader, Path},
     tree::YamlNode,
 };
@@ -26,13 +25,10 @@ const IDENTIFIER_BYTES_MAX: usize = 256;
 pub(crate) const CERTIFICATE: FieldTable = FieldTable::new(
     "certificate",
     &[
-        FieldSpec::new(
-            "chain",
-            Is::Either(&[Is::Text, Is::Map(&Is::Text)]),
-            "An uploaded chain in PEM, or `{ file: chain.pem }`.",
-        ),
+        FieldSpec::new("chain", Is::Pem, "An uploaded chain in PEM, or `{ file: chain.pem }`."),
         FieldSpec::new("key", Is::Secret, "The private key of an uploaded chain."),
         FieldSpec::new("acme", Is::Table(&ACME), "Orders the certificate from a CA, instead of `chain` and `key`."),
+        super::listener::LISTENERS_FIELD,
     ],
 );
 
@@ -47,7 +43,7 @@ pub(crate) const ACME: FieldTable = FieldTable::new(
         FieldSpec::new("contact", Is::Text, "An e-mail address to give the CA."),
         FieldSpec::new("challenge", Is::Choice(&["http-01", "tls-alpn-01"]), "How the CA verifies the domains.")
             .or("`http-01`"),
-        FieldSpec::new("ca", Is::Text, "PEM certificates that a private CA's server must chain to."),
+        FieldSpec::new("ca", Is::Pem, "PEM certificates that a private CA's server must chain to."),
         FieldSpec::new("profile", Is::Text, "The kind of certificate, among those that the CA offers.")
             .or("the CA's choice")
             .since(Feature::AcmeAccounts),
@@ -77,6 +73,8 @@ pub enum CertificateDocument {
         chain: String,
         /// The private key in PEM.
         key: SecretReference,
+        /// The listeners that present it.
+        listeners: ListenerList,
     },
     /// Ordered from a CA by the cluster.
     Ordered(CertificateOrder),
@@ -99,6 +97,8 @@ pub struct CertificateOrder {
     pub profile: Option<String>,
     /// The customer account that the CA binds the cluster's ACME account to.
     pub external_account: Option<Box<ExternalAccount>>,
+    /// The listeners that present the certificate. It is written beside `acme`, because the CA never learns it.
+    pub listeners: ListenerList,
 }
 
 /// The credentials for external account binding (RFC 8555, section 7.3.4).
@@ -128,6 +128,14 @@ impl AcmeChallenge {
 }
 
 impl CertificateDocument {
+    /// The listeners that present it.
+    #[must_use]
+    pub const fn listeners(&self) -> &ListenerList {
+        match self {
+            Self::Uploaded { listeners, .. } | Self::Ordered(CertificateOrder { listeners, .. }) => listeners,
+        }
+    }
+
     /// The names and addresses that the certificate carries, as routes write hosts.
     pub(crate) fn names(&self) -> Vec<String> {
         match self {
@@ -168,11 +176,14 @@ impl Serialize for CertificateDocument {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         match self {
-            Self::Uploaded { chain, key } => {
+            Self::Uploaded { chain, key, .. } => {
                 map.serialize_entry("chain", chain)?;
                 map.serialize_entry("key", key)?;
             }
             Self::Ordered(order) => map.serialize_entry("acme", order)?,
+        }
+        if !self.listeners().is_default() {
+            map.serialize_entry("listeners", self.listeners())?;
         }
         map.end()
     }
@@ -206,16 +217,18 @@ impl DocumentReader<'_> {
     /// `{ chain: …, key: secret:shop-key }` or `{ acme: { domains: [shop.example.com], terms_agreed: true } }`
     pub(crate) fn certificate(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<CertificateDocument> {
         let fields = self.fields(node, path, &CERTIFICATE)?;
+        let listeners = self.field(&fields, path, "listeners", Self::listener_list).unwrap_or_default();
         if fields.get("acme").is_none() {
             let chain = self.required(&fields, node, path, "chain", Self::chain);
             let key = self.required(&fields, node, path, "key", Self::secret);
-            return Some(CertificateDocument::Uploaded { chain: chain?, key: key? });
+            return Some(CertificateDocument::Uploaded { chain: chain?, key: key?, listeners });
         }
         if fields.get("chain").is_some() || fields.get("key").is_some() {
             self.wrong(node.position, path, "must have either chain and key, or acme, but not both");
             return None;
         }
-        self.field(&fields, path, "acme", Self::certificate_order).map(CertificateDocument::Ordered)
+        let order = self.field(&fields, path, "acme", Self::certificate_order)?;
+        Some(CertificateDocument::Ordered(CertificateOrder { listeners, ..order }))
     }
 
     fn certificate_order(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<CertificateOrder> {
@@ -251,6 +264,7 @@ impl DocumentReader<'_> {
             ca: self.field(&fields, path, "ca", Self::certificates),
             profile: self.field(&fields, path, "profile", Self::acme_identifier),
             external_account: self.field(&fields, path, "external_account", Self::external_account).map(Box::new),
+            listeners: ListenerList::default(),
         };
         (self.places.len() == before).then_some(order)
     }
@@ -275,15 +289,11 @@ impl DocumentReader<'_> {
 
     /// A chain in PEM, or `{ file: chain.pem }` for one in a file of its own.
     fn chain(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<String> {
-        if let (Some(attached), Some(file)) = (self.attached, file_of(node)) {
-            let file_path = Path::Key(path, "file");
-            return self.parsed(file, &file_path, |name| chain(&attached(name)?.text));
-        }
-        self.parsed(node, path, chain)
+        self.pem(node, path, chain)
     }
 
     pub(crate) fn certificates(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<String> {
-        self.parsed(node, path, |text| {
+        self.pem(node, path, |text| {
             let mut count = 0;
             for certificate in CertificateDer::pem_slice_iter(text.as_bytes()) {
                 let is_fine = certificate.ok().is_some_and(|der| rustls::RootCertStore::empty().add(der).is_ok());

@@ -63,11 +63,11 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
         .since(Feature::IssuerOptions),
         FieldSpec::new(
             "public_keys",
-            Is::List(&Is::Either(&[Is::Text, Is::Embedded])),
+            Is::List(&Is::Either(&[Is::Pem, Is::Embedded])),
             "The issuer's public keys, each as PEM, a JSON Web Key or a JSON Web Key Set.",
         )
         .since(Feature::IssuerOptions),
-        FieldSpec::new("saml", Is::Text, "The PEM signing certificates of a SAML issuer."),
+        FieldSpec::new("saml", Is::Pem, "The PEM signing certificates of a SAML issuer."),
         FieldSpec::new(
             "audiences",
             Is::List(&Is::Text),
@@ -105,7 +105,7 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
         FieldSpec::new("scopes", Is::Text, "The claim that lists scopes.").or("`scope`, or else `scp`"),
         FieldSpec::new("clock_skew", Is::Duration, "How far the issuer's clock and the cluster's may differ.")
             .or("30s"),
-        FieldSpec::new("ca", Is::Text, "PEM certificates that the issuer's server must chain to.").or("the system's"),
+        FieldSpec::new("ca", Is::Pem, "PEM certificates that the issuer's server must chain to.").or("the system's"),
     ],
 );
 

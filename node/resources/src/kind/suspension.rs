@@ -1,6 +1,7 @@
-//! Rules that temporarily suspend callers after too many rejected requests.
+//! Rules that temporarily suspend callers after too many rejected or failed requests.
 
 use crate::{
+    document::LimitMode,
     field::{FieldShape as Is, FieldSpec, FieldTable},
     read::{DocumentReader, Path},
     rule,
@@ -8,17 +9,23 @@ use crate::{
 };
 use ipnet::IpNet;
 use machine::{
-    Name,
-    cap::SUSPENSION_MS_MAX,
+    Feature, Name,
+    cap::{SUSPENSION_MS_MAX, SUSPENSIONS_MAX},
     limit::{Rate, Rule},
+    resource::Change,
+    suspension::SuspensionOptions,
 };
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
-use std::{fmt, net::IpAddr};
+use std::{fmt, net::IpAddr, sync::Arc};
 use units::Span;
 
 /// Maximum rejection threshold. A higher one would be meaningless.
 const REFUSALS_MAX: u64 = 1_000_000;
+/// The default `suspended_max` of a rule that counts what a broken upstream or a spent shared limit gives every caller.
+const CALLERS_SUSPENDED_MAX: u32 = 20;
+/// The same for addresses. It is higher because an attacker needs no key to use it up.
+const ADDRESSES_SUSPENDED_MAX: u32 = 100;
 
 pub(crate) const SUSPENSION: FieldTable = FieldTable::new(
     "suspension",
@@ -26,12 +33,33 @@ pub(crate) const SUSPENSION: FieldTable = FieldTable::new(
         FieldSpec::new("after", Is::Text, "The rate of rejections that is tolerated: `20/min`.").required(),
         FieldSpec::new(
             "of",
-            Is::List(&Is::Choice(&["unauthenticated", "forbidden", "firewall"])),
-            "Which rejections count.",
+            Is::List(&Is::Choice(&["unauthenticated", "forbidden", "firewall", "rate-limited"])),
+            "Which of the gateway's own rejections count. A rule needs this, `statuses` or both.",
+        ),
+        FieldSpec::new(
+            "statuses",
+            Is::List(&Is::Integer(400, 499)),
+            "Which statuses count, in responses from the upstream or the cache.",
         )
-        .required(),
+        .since(Feature::ResponseSuspensions),
+        FieldSpec::new("routes", Is::List(&Is::Name), "Only requests to these routes count.")
+            .or("all")
+            .since(Feature::ResponseSuspensions),
         FieldSpec::new("per", Is::Choice(&["ip", "key", "consumer"]), "What to suspend.").required(),
         FieldSpec::new("for", Is::Duration, "How long a suspension lasts, from `1s` to `31d`.").required(),
+        FieldSpec::new(
+            "suspended_max",
+            Is::Integer(1, SUSPENSIONS_MAX as u64),
+            "Maximum callers that the rule suspends at a time.",
+        )
+        .or("with `statuses` or `rate-limited`, `20`, or `100` for `per: ip`")
+        .since(Feature::ResponseSuspensions),
+        FieldSpec::new("mode", Is::Choice(&["enforce", "shadow"]), "`shadow` lists callers but never rejects them.")
+            .or("`enforce`")
+            .since(Feature::ResponseSuspensions),
+        FieldSpec::new("notify", Is::Switch, "Whether the webhook gets a notice of each suspension.")
+            .or("`false`")
+            .since(Feature::ResponseSuspensions),
         FieldSpec::new("except", Is::Table(&EXCEPT), "Exemptions."),
     ],
 );
@@ -54,12 +82,22 @@ pub(crate) const EXCEPT: FieldTable = FieldTable::new(
 pub struct SuspensionDocument {
     /// The number of rejections that are tolerated, and the period in microseconds over which that number refills.
     pub after: (u64, u64),
-    /// The kinds of rejection that count; at least one.
+    /// The kinds of rejection that count. Empty only if `statuses` is not.
     pub of: Vec<RejectionKind>,
+    /// The statuses that count in responses from the upstream or the cache.
+    pub statuses: Vec<u16>,
+    /// The routes whose requests count; empty for all.
+    pub routes: Vec<Name>,
     /// What identifies the caller that is suspended.
     pub per: SuspendedBy,
     /// How long a suspension lasts.
     pub lasts: Span,
+    /// Maximum callers that are suspended at a time, as written.
+    pub suspended_max: Option<u32>,
+    /// Whether the callers are rejected, or only listed.
+    pub mode: LimitMode,
+    /// Whether the webhook gets a notice of each suspension.
+    pub notify: bool,
     /// The exempt routes, consumers and networks.
     pub except: SuspensionExceptions,
 }
@@ -73,6 +111,8 @@ pub enum RejectionKind {
     Forbidden,
     /// A request that the firewall rejected.
     Firewall,
+    /// A request that a limit rejected (429).
+    RateLimited,
 }
 
 /// What identifies the caller that is suspended.
@@ -106,18 +146,53 @@ pub struct SuspensionExceptions {
 }
 
 impl SuspensionDocument {
+    /// The routes that the rule names, each with its field.
+    pub(crate) fn named_routes(&self) -> impl Iterator<Item = (String, &Name)> {
+        let lists = [("routes", &self.routes), ("except.routes", &self.except.routes)];
+        lists.into_iter().flat_map(|(field, routes)| {
+            routes.iter().enumerate().map(move |(index, route)| (format!("{field}[{index}]"), route))
+        })
+    }
+
     /// The token bucket that counts rejections.
     #[must_use]
     pub const fn rule(&self) -> Rule {
         let (tokens, period_us) = self.after;
         Rule::Rate(Rate { tokens, period_us, burst: tokens })
     }
+
+    /// The change that stores the rule. One without options keeps the form that older releases read.
+    pub(crate) fn change(&self, name: Name, bytes: Arc<[u8]>) -> Change {
+        let can_hit_everyone = !self.statuses.is_empty() || self.of.contains(&RejectionKind::RateLimited);
+        let default_max = if self.per == SuspendedBy::Ip { ADDRESSES_SUSPENDED_MAX } else { CALLERS_SUSPENDED_MAX };
+        let options = SuspensionOptions {
+            is_shadow: self.mode == LimitMode::Shadow,
+            notifies: self.notify,
+            suspended_max: self.suspended_max.or(can_hit_everyone.then_some(default_max)),
+        };
+        let (rule, lasts_ms) = (self.rule(), self.lasts.ms());
+        match options == SuspensionOptions::default() {
+            true => Change::PutSuspension { name, bytes, rule, lasts_ms },
+            false => Change::PutSuspensionWithOptions { name, bytes, rule, lasts_ms, options },
+        }
+    }
+
+    /// The feature level that the kinds of rejection in a stored document need.
+    pub(crate) fn level(json: &serde_json::Value) -> u32 {
+        let kinds = json.get("of").and_then(serde_json::Value::as_array);
+        let is_new = kinds.is_some_and(|kinds| kinds.iter().any(|kind| kind == "rate-limited"));
+        if is_new { Feature::ResponseSuspensions.level() } else { 0 }
+    }
 }
 
 impl RejectionKind {
     /// All kinds, with their names in resource files.
-    pub const ALL: [(&str, Self); 3] =
-        [("unauthenticated", Self::Unauthenticated), ("forbidden", Self::Forbidden), ("firewall", Self::Firewall)];
+    pub const ALL: [(&str, Self); 4] = [
+        ("unauthenticated", Self::Unauthenticated),
+        ("forbidden", Self::Forbidden),
+        ("firewall", Self::Firewall),
+        ("rate-limited", Self::RateLimited),
+    ];
 }
 
 impl fmt::Display for RejectionKind {
@@ -144,9 +219,26 @@ impl Serialize for SuspensionDocument {
         let (tokens, period_us) = self.after;
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("after", &rule::rate_text(&Rate { tokens, period_us, burst: tokens }))?;
-        map.serialize_entry("of", &texts(&self.of))?;
+        if !self.of.is_empty() {
+            map.serialize_entry("of", &texts(&self.of))?;
+        }
+        if !self.statuses.is_empty() {
+            map.serialize_entry("statuses", &FlowSeq(&self.statuses))?;
+        }
+        if !self.routes.is_empty() {
+            map.serialize_entry("routes", &texts(&self.routes))?;
+        }
         map.serialize_entry("per", &self.per.to_string())?;
         map.serialize_entry("for", &self.lasts)?;
+        if let Some(most) = &self.suspended_max {
+            map.serialize_entry("suspended_max", most)?;
+        }
+        if self.mode != LimitMode::default() {
+            map.serialize_entry("mode", &self.mode)?;
+        }
+        if self.notify {
+            map.serialize_entry("notify", &true)?;
+        }
         if self.except != SuspensionExceptions::default() {
             map.serialize_entry("except", &self.except)?;
         }
@@ -185,30 +277,62 @@ impl DocumentReader<'_> {
                 if after.0 > REFUSALS_MAX { Err(format!("is too large (maximum {REFUSALS_MAX})")) } else { Ok(after) }
             })
         });
-        let of = self.required(&fields, node, path, "of", |reader, node, path| {
+        let of = self.field(&fields, path, "of", |reader, node, path| {
             let of = reader.list(node, path, |reader, node, path| reader.one_of(node, path, &RejectionKind::ALL))?;
             reader.reject_duplicates(node, path, &of, ToString::to_string);
-            if of.is_empty() {
-                reader.wrong(node.position, path, "counts nothing: name unauthenticated, forbidden or firewall");
-            }
             Some(of)
+        });
+        let statuses = self.field(&fields, path, "statuses", Self::counted_statuses);
+        let is_empty = |key, length: Option<usize>| fields.get(key).is_none() || length == Some(0);
+        if is_empty("of", of.as_ref().map(Vec::len)) && is_empty("statuses", statuses.as_ref().map(Vec::len)) {
+            let key = if fields.get("statuses").is_some() { "statuses" } else { "of" };
+            let message = "counts nothing: name the gateway's rejections in `of`, or the upstream's `statuses`";
+            self.wrong(fields.get(key).unwrap_or(node).position, &Path::Key(path, key), message);
+        }
+        self.reject_empty(&fields, path, "routes", "all routes");
+        let routes = self.field(&fields, path, "routes", |reader, node, path| {
+            let routes = reader.list(node, path, Self::name)?;
+            reader.reject_duplicates(node, path, &routes, ToString::to_string);
+            Some(routes)
         });
         let per = self
             .required(&fields, node, path, "per", |reader, node, path| reader.one_of(node, path, &SuspendedBy::ALL));
         let lasts = self.required(&fields, node, path, "for", |reader, node, path| {
             reader.span(node, path, Span::from_ms(1_000), Span::from_ms(SUSPENSION_MS_MAX))
         });
+        let suspended_max = self.field(&fields, path, "suspended_max", |reader, node, path| {
+            reader.number(node, path, 1, u32::try_from(SUSPENSIONS_MAX).unwrap_or(u32::MAX))
+        });
+        let modes = [("enforce", LimitMode::Enforce), ("shadow", LimitMode::Shadow)];
+        let mode = self.field(&fields, path, "mode", |reader, node, path| reader.one_of(node, path, &modes));
+        let notify = self.field(&fields, path, "notify", Self::switch);
         let except = self.field(&fields, path, "except", Self::suspension_exceptions);
         if self.places.len() > before {
             return None;
         }
-        let (of, per) = (of?, per?);
-        if per == SuspendedBy::Consumer && of == [RejectionKind::Unauthenticated] {
-            let message = "an unauthenticated caller has no consumer: count by ip or key";
-            self.wrong(fields.get("per").map_or(node.position, |node| node.position), &Path::Key(path, "per"), message);
-            return None;
-        }
-        Some(SuspensionDocument { after: after?, of, per, lasts: lasts?, except: except.unwrap_or_default() })
+        let rule = SuspensionDocument {
+            after: after?,
+            of: of.unwrap_or_default(),
+            statuses: statuses.unwrap_or_default(),
+            routes: routes.unwrap_or_default(),
+            per: per?,
+            lasts: lasts?,
+            suspended_max,
+            mode: mode.unwrap_or_default(),
+            notify: notify.unwrap_or_default(),
+            except: except.unwrap_or_default(),
+        };
+        let Some((key, message)) = contradiction(&rule) else { return Some(rule) };
+        self.wrong(fields.get(key).unwrap_or(node).position, &Path::Key(path, key), message);
+        None
+    }
+
+    /// A 5xx is not the caller's doing, so it cannot count.
+    fn counted_statuses(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<u16>> {
+        let statuses =
+            self.list(node, path, |reader, node, path| u16::try_from(reader.number(node, path, 400, 499)?).ok())?;
+        self.reject_duplicates(node, path, &statuses, ToString::to_string);
+        Some(statuses)
     }
 
     fn suspension_exceptions(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<SuspensionExceptions> {
@@ -225,6 +349,15 @@ impl DocumentReader<'_> {
             networks: networks.unwrap_or_default(),
         })
     }
+}
+
+/// A field that the rule's other fields leave without effect, and why.
+fn contradiction(rule: &SuspensionDocument) -> Option<(&'static str, String)> {
+    if rule.per == SuspendedBy::Consumer && rule.of == [RejectionKind::Unauthenticated] && rule.statuses.is_empty() {
+        return Some(("per", "an unauthenticated caller has no consumer: count by ip or key".to_owned()));
+    }
+    let route = rule.routes.iter().find(|route| rule.except.routes.contains(route))?;
+    Some(("routes", format!("the route {route:?} is also in `except.routes`: remove it from one of the two")))
 }
 
 /// `10.0.0.0/8`, or one address.

@@ -14,7 +14,7 @@ use serde::Serialize;
 use std::fmt;
 
 /// The kinds of documents that a team's resources can refer to.
-const SHARED_KINDS: [Kind; 5] = [Kind::Upstream, Kind::Limit, Kind::Issuer, Kind::Schema, Kind::Api];
+const SHARED_KINDS: [Kind; 6] = [Kind::Upstream, Kind::Limit, Kind::Issuer, Kind::Schema, Kind::Api, Kind::Listener];
 
 pub(crate) const TEAM: FieldTable = FieldTable::new(
     "team",
@@ -37,7 +37,7 @@ pub(crate) const TEAM: FieldTable = FieldTable::new(
         FieldSpec::new(
             "uses",
             Is::List(&Is::Text),
-            "Upstreams, limits, issuers, schemas, APIs and secrets of others that it may refer to: `issuer/corp`.",
+            "Upstreams, limits, issuers, schemas, APIs, listeners and secrets of others that it may refer to: `issuer/corp`.",
         ),
     ],
 );
@@ -132,7 +132,7 @@ impl fmt::Display for TeamPrefix {
 
 impl SharedItem {
     fn parse(text: &str) -> Result<Self, String> {
-        let form = "write upstream, limit, issuer, schema, api or secret, and a name: issuer/corp";
+        let form = "write upstream, limit, issuer, schema, api, listener or secret, and a name: issuer/corp";
         let (kind, name) = text.split_once('/').ok_or(form)?;
         let name = Name::new(name).map_err(|error| error.to_string())?;
         match kind.parse() {

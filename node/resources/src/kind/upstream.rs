@@ -20,6 +20,9 @@ pub struct Upstream {
     /// The servers; at least one.
     #[serde(serialize_with = "in_one_line")]
     pub targets: Vec<UpstreamTarget>,
+    /// The servers that get requests only while none of `targets` is usable. Guards must use [`Self::all_targets`].
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "in_one_line")]
+    pub backup_targets: Vec<UpstreamTarget>,
     /// The load balancing strategy.
     #[serde(skip_serializing_if = "Balance::is_default")]
     pub balance: Balance,
@@ -175,6 +178,8 @@ pub struct HealthCheck {
     pub probe: HealthProbe,
     /// The `Host` of the probe. With `None`, it is the target's.
     pub host: Option<String>,
+    /// The port that the probe goes to. With `None`, it is the target's.
+    pub port: Option<u16>,
     /// The time between two checks.
     pub interval: Option<Span>,
     /// How long a check may take.
@@ -218,6 +223,20 @@ pub enum HostHeader {
         /// A host with an optional port.
         fixed: String,
     },
+}
+
+impl Upstream {
+    /// Every server that can get a request: the targets, then the backup targets.
+    pub fn all_targets(&self) -> impl Iterator<Item = &UpstreamTarget> {
+        self.targets.iter().chain(&self.backup_targets)
+    }
+
+    /// [`Self::all_targets`], each with its field: `backup_targets[0]`.
+    pub(crate) fn target_fields(&self) -> impl Iterator<Item = (String, &Target)> {
+        [("targets", &self.targets), ("backup_targets", &self.backup_targets)].into_iter().flat_map(|(field, all)| {
+            all.iter().enumerate().map(move |(index, one)| (format!("{field}[{index}]"), &one.target))
+        })
+    }
 }
 
 impl Serialize for UpstreamTarget {
@@ -300,6 +319,9 @@ impl Serialize for HealthCheck {
         }
         if let Some(host) = &self.host {
             map.serialize_entry("host", host)?;
+        }
+        if let Some(port) = &self.port {
+            map.serialize_entry("port", port)?;
         }
         for (name, span) in [("interval", self.interval), ("timeout", self.timeout)] {
             if let Some(span) = span {

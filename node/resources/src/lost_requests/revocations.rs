@@ -34,9 +34,14 @@ const fn is_of_access(kind: ResourceKind) -> bool {
     let ResourceKind::Document(kind) = kind else { return true };
     match kind {
         Kind::Policy | Kind::Issuer | Kind::Team | Kind::Suspension => true,
-        Kind::Route | Kind::Defaults | Kind::Upstream | Kind::Limit | Kind::Schema | Kind::Api | Kind::Certificate => {
-            false
-        }
+        Kind::Route
+        | Kind::Defaults
+        | Kind::Upstream
+        | Kind::Limit
+        | Kind::Schema
+        | Kind::Api
+        | Kind::Certificate
+        | Kind::Listener => false,
     }
 }
 

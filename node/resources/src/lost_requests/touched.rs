@@ -111,12 +111,13 @@ impl RouteExposure {
 #[must_use]
 pub fn watched_routes(before: (&Registry, &Compiled), after: (&Registry, &Compiled)) -> BTreeMap<Name, RouteExposure> {
     let mut exposed = exposed_routes(before, after);
-    // Without its certificate, the requests for a host reach no route.
-    let edits_certificate = changed_keys(&before.0.documents, &after.0.documents).any(|key| key.0 == Kind::Certificate);
-    if edits_certificate || (exposed.is_empty() && !acts_only_through_routes(before.0, after.0)) {
+    // Without its certificate or its port, the requests for a host reach no route.
+    let edits_entrance = changed_keys(&before.0.documents, &after.0.documents)
+        .any(|key| matches!(key.0, Kind::Certificate | Kind::Listener));
+    if edits_entrance || (exposed.is_empty() && !acts_only_through_routes(before.0, after.0)) {
         for route in after.1.routes.iter() {
             let exposure = exposed.entry(route.name.clone()).or_default();
-            exposure.causes.extend(edits_certificate.then_some(FailureCause::NoRoute));
+            exposure.causes.extend(edits_entrance.then_some(FailureCause::NoRoute));
         }
     }
     for (from, to) in moves_of_consumers(before.0, after) {
@@ -149,7 +150,7 @@ fn moves_of_consumers(before: &Registry, (after, compiled): (&Registry, &Compile
 fn acts_only_through_routes(before: &Registry, after: &Registry) -> bool {
     let is_of_routes = |(kind, _): &(Kind, Name)| match kind {
         Kind::Route | Kind::Policy | Kind::Upstream | Kind::Limit | Kind::Schema | Kind::Api => true,
-        Kind::Defaults | Kind::Issuer | Kind::Team | Kind::Suspension | Kind::Certificate => false,
+        Kind::Defaults | Kind::Issuer | Kind::Team | Kind::Suspension | Kind::Certificate | Kind::Listener => false,
     };
     changed_keys(&before.documents, &after.documents).all(is_of_routes)
         && before.consumers == after.consumers

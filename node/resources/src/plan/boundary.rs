@@ -255,7 +255,7 @@ impl TeamResource<'_> {
             Resource::Certificate(certificate) => self.certificate(certificate),
             Resource::Policy(text) => self.policy(name, text),
             Resource::Consumer(_) | Resource::Limit(_) | Resource::Schema(_) | Resource::Api(_) => {}
-            Resource::Defaults(_) | Resource::Suspension(_) | Resource::Team(_) => {
+            Resource::Defaults(_) | Resource::Suspension(_) | Resource::Team(_) | Resource::Listener(_) => {
                 self.fault("", for_admins(kind, self.team))
             }
         }
@@ -299,8 +299,8 @@ impl TeamResource<'_> {
     }
 
     fn upstream(&mut self, upstream: &Upstream) {
-        for (index, one) in upstream.targets.iter().enumerate() {
-            self.contacts(&format!("targets[{index}]"), &one.target.host);
+        for (field, target) in upstream.target_fields() {
+            self.contacts(&field, &target.host);
         }
         if let Some(issuer) = &upstream.identity_token {
             self.signs_for("identity_token", issuer);
@@ -339,6 +339,9 @@ impl TeamResource<'_> {
                 "acme.domains"
             }
         };
+        for (field, listener) in certificate.listeners().documents() {
+            self.refers_to(&field, Kind::Listener, listener);
+        }
         let is_own = |name: &String| HostPattern::new(name).is_ok_and(|host| self.territory.has_host(&host));
         let names = certificate.names();
         let outside = names.iter().find(|name| !is_own(name)).map(String::as_str);

@@ -8,7 +8,7 @@ use crate::{
     document::Route,
     resource_set::ResourceSet,
     route::conditions::{ConditionOutcome, ConditionalPath},
-    table::{RouteMatch, RouteTable},
+    table::{RouteHost, RouteMatch, RouteTable},
 };
 use http::Method;
 use machine::{Name, owner::Ownable, resource::Kind};
@@ -75,7 +75,7 @@ impl<'a> NamedRoutes<'a> {
     }
 
     /// The route of a request that meets the conditions of the routes in `pair`, and no others.
-    fn find(&self, (host, path, method): (&str, &str, &Method), pair: [&Name; 2]) -> Option<&'a Name> {
+    fn find(&self, (host, path, method): (RouteHost<'_>, &str, &Method), pair: [&Name; 2]) -> Option<&'a Name> {
         let name = |index: usize| self.routes.get(index).map(|(name, _)| *name);
         let found = self.table.find_by(host, path, method, |conditional| match name(conditional.route) {
             Some(name) if pair.contains(&name) => ConditionOutcome::Met,
@@ -98,20 +98,22 @@ impl RequestSearch<'_> {
         (name, route): (&Name, &Route),
         (other_name, other): (&Name, &Route),
     ) -> Option<(usize, String)> {
-        for (index, own) in route.paths.iter().enumerate() {
+        let listeners = Vec::from_iter(route.listeners.shared_with(&other.listeners));
+        for (index, own) in route.paths.iter().enumerate().take_while(|_| !listeners.is_empty()) {
             for theirs in &other.paths {
                 self.steps_left = self.steps_left.checked_sub(1)?;
                 let Some(path) = common_path(own, theirs) else { continue };
                 let hosts = route.hosts.iter().chain(&other.hosts).map(ToString::to_string).chain([String::new()]);
-                for host in hosts {
+                for (listener, host) in hosts.flat_map(|host| listeners.iter().map(move |it| (*it, host.clone()))) {
                     for method in route.methods.iter().chain(&other.methods).chain([&Method::GET]) {
                         self.steps_left = self.steps_left.checked_sub(1)?;
-                        let (request, pair) = ((host.as_str(), path.as_str(), method), [name, other_name]);
+                        let (request, pair) =
+                            ((RouteHost { listener, name: &host }, path.as_str(), method), [name, other_name]);
                         if self.before.find(request, pair) == Some(other_name)
                             && self.after.find(request, pair) == Some(name)
                         {
                             let path = path.replace(PARAMETER, "*").replace(CATCH_ALL, "*");
-                            return Some((index, format!("{method} {host}{path}")));
+                            return Some((index, format!("{method} {host}{path}{}", listener.suffix())));
                         }
                     }
                 }

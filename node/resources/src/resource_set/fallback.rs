@@ -9,7 +9,7 @@ use crate::{
     common_path::{CATCH_ALL, PARAMETER, common_path},
     document::Route,
     route::conditions::{ConditionOutcome, ConditionalPath},
-    table::{RouteMatch, RouteTable},
+    table::{RouteHost, RouteMatch, RouteTable},
 };
 use http::Method;
 use machine::{Name, resource::Kind};
@@ -73,7 +73,7 @@ struct OutOfSteps;
 struct SharedRequest<'r> {
     protected: usize,
     open: usize,
-    host: &'r str,
+    host: RouteHost<'r>,
     path: &'r str,
     method: &'r Method,
 }
@@ -117,9 +117,11 @@ impl<'r> FallbackSearch<'r> {
                 spend(route.paths.len() * other.paths.len() + route.methods.len() * other.methods.len())?;
                 let methods = common_methods(route, other);
                 for path in common_paths(route, other) {
-                    for method in &methods {
+                    let listeners = route.listeners.shared_with(&other.listeners);
+                    for (listener, method) in listeners.flat_map(|it| methods.iter().map(move |method| (it, method))) {
                         spend(LOOKUP_STEPS)?;
-                        if is_found(&SharedRequest { protected, open, host: &host, path: &path, method }) {
+                        let host = RouteHost { listener, name: &host };
+                        if is_found(&SharedRequest { protected, open, host, path: &path, method }) {
                             return Ok(Some(*name));
                         }
                     }

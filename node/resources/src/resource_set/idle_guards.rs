@@ -4,7 +4,7 @@
 use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceKind,
-    document::{HeaderAction, HeaderChanges, RequestVariable, Route, Upstream},
+    document::{HeaderAction, HeaderChanges, LimitHeaders, RequestVariable, Route, Upstream},
     header_pattern::{covers, is_spelling, removes},
 };
 use http::{HeaderName, header};
@@ -129,6 +129,10 @@ fn check_request_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
                     format!("the gateway sets {header} before the rules run, so it is never absent: use `set`");
                 warn(&format!("{field}.set_if_absent"), message);
             }
+            if matches!(action, HeaderAction::Append(_)) && action.variables().any(RequestVariable::is_of_caller) {
+                let message = format!("the client's own {header} stays, so it can pose as another caller: use `set`");
+                warn(&format!("{field}.append"), message);
+            }
         }
     }
     for copied in route.forward_auth.iter().flat_map(|service| &service.copy_headers) {
@@ -152,7 +156,11 @@ fn check_response_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
     let allows_credentials = route.cors.as_ref().is_some_and(|cors| cors.credentials);
     let has_sunset = route.deprecated.as_ref().is_some_and(|deprecated| deprecated.sunset.is_some());
     let has_limits = route.charged_limits().next().is_some();
+    let has_older = route.limit_headers.contains(&LimitHeaders::Plain);
     let written_later = [
+        (has_older, HeaderName::from_static("x-ratelimit-limit"), "limit_headers"),
+        (has_older, HeaderName::from_static("x-ratelimit-remaining"), "limit_headers"),
+        (has_older, HeaderName::from_static("x-ratelimit-reset"), "limit_headers"),
         (has_limits, HeaderName::from_static("ratelimit"), "limits"),
         (has_limits, HeaderName::from_static("ratelimit-policy"), "limits"),
         (route.cors.is_some(), header::ACCESS_CONTROL_ALLOW_ORIGIN, "cors"),

@@ -4,7 +4,9 @@
 use super::{Callers, Finding, Findings, ResourceSet, finding, limit::named_by};
 use crate::{
     ResourceKind,
-    document::{Defaults, Destination, LimitDocument, LimitMode, OnRevoke, Resource, Route, Scope, WhenIsolated},
+    document::{
+        Defaults, Destination, LimitDocument, LimitHeaders, LimitMode, OnRevoke, Resource, Route, Scope, WhenIsolated,
+    },
 };
 use machine::{Name, resource::Kind};
 
@@ -79,6 +81,13 @@ fn check_costs(name: &Name, route: &Route, limits: &[(&Name, &LimitDocument)], f
         }
         if has_no_other && route.cost.fixed() > 1 {
             findings.warnings.push(about("cost", format!("it has no effect: {one_place}")));
+        }
+        if has_no_other && let Some(form) = route.limit_headers.iter().find(|form| **form != LimitHeaders::Draft12) {
+            let message = format!(
+                "{form} has no effect, because it does not report the in_flight limit {limit:?}: add a rate or a quota \
+                 to `limits`, or remove it"
+            );
+            findings.errors.push(about("limit_headers", message));
         }
         if has_no_other && route.limit_messages {
             let message = format!(

@@ -197,26 +197,28 @@ fn avoidable_upstreams(route: &Route) -> impl Iterator<Item = &Name> {
     parts.into_iter().flatten().map(|(upstream, _)| upstream)
 }
 
-/// Recovers the match conditions of a route whose options this release does not know: its hosts, paths and methods, or
-/// failing that its hosts and paths for any method.
+/// Recovers the match conditions of a route whose options this release does not know: its listeners, hosts, paths and
+/// methods, or failing that the same for any method.
 fn match_of_unreadable(document: &Document) -> Option<Route> {
     let json = serde_json::from_slice(&document.bytes).ok()?;
     let Value::Map(all) = tree::from_json(json).value else { return None };
-    [["hosts", "paths", "methods"].as_slice(), ["hosts", "paths"].as_slice()].into_iter().find_map(|kept| {
-        let mut entries: Vec<_> = all.iter().filter(|entry| kept.contains(&entry.key.as_str())).cloned().collect();
-        let upstream = tree::from_json(serde_json::json!({"upstream": "unknown"}));
-        if let Value::Map(upstream) = upstream.value {
-            entries.extend(upstream);
-        }
-        let node = tree::YamlNode { value: Value::Map(entries), position: tree::Position::default() };
-        let mut reader = DocumentReader::new("");
-        match reader.resource(ResourceKind::Document(Kind::Route), &node, &Path::Root) {
-            Some(Resource::Route(route)) => {
-                Some(Route { conditions: RouteConditions::of_unreadable(&all, &route.paths), ..*route })
+    [["listeners", "hosts", "paths", "methods"].as_slice(), ["listeners", "hosts", "paths"].as_slice()]
+        .into_iter()
+        .find_map(|kept| {
+            let mut entries: Vec<_> = all.iter().filter(|entry| kept.contains(&entry.key.as_str())).cloned().collect();
+            let upstream = tree::from_json(serde_json::json!({"upstream": "unknown"}));
+            if let Value::Map(upstream) = upstream.value {
+                entries.extend(upstream);
             }
-            _ => None,
-        }
-    })
+            let node = tree::YamlNode { value: Value::Map(entries), position: tree::Position::default() };
+            let mut reader = DocumentReader::new("");
+            match reader.resource(ResourceKind::Document(Kind::Route), &node, &Path::Root) {
+                Some(Resource::Route(route)) => {
+                    Some(Route { conditions: RouteConditions::of_unreadable(&all, &route.paths), ..*route })
+                }
+                _ => None,
+            }
+        })
 }
 
 /// A persistent set of values for each key.

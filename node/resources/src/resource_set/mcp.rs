@@ -4,7 +4,7 @@
 use super::{Callers, Finding, Findings, ResourceSet, fallback::upstreams_of, finding};
 use crate::{
     ResourceKind,
-    document::{Resource, Route},
+    document::{Resource, Route, RouteLog},
     table::{CONDITIONAL_ROUTES_MAX, PathRoutes, RouteTable, SeenPaths},
 };
 use machine::{Name, resource::Kind};
@@ -134,6 +134,10 @@ fn check_base(
         {
             let message =
                 format!("calls of these tools would skip the `forward_auth` of the base route {base:?}: copy it");
+            findings.errors.push(involving((Kind::Route, base), name, "mcp.tools", message));
+        } else if let Some((base, _)) = bases().find(|(_, it)| it.log == RouteLog::Required && group.log != it.log) {
+            let message =
+                format!("calls of these tools would skip `log: required` of the base route {base:?}: copy it");
             findings.errors.push(involving((Kind::Route, base), name, "mcp.tools", message));
         } else if let Some((base, _)) = bases().find(|(_, it)| it.cors.is_some() && group.cors.is_none()) {
             let message =

@@ -123,6 +123,7 @@ fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
         firewall: _,
         keep_request_id: _,
         anonymous_limits: _,
+        limit_headers: _,
         translate: _,
         response_timeout: _,
         priority: _,
@@ -131,6 +132,7 @@ fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
         limits: _,
         cost: _,
         // These have an effect on every route, if only through a client certificate or a `forbid` without a team.
+        listeners: _,
         hosts: _,
         paths: _,
         methods: _,
@@ -144,6 +146,7 @@ fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
         attributes: _,
         when_isolated: _,
         on_revoke: _,
+        log: _,
         body_bytes_max: _,
     } = route;
     const IDLE: &str = "it has no effect";

@@ -33,6 +33,7 @@ pub(crate) fn secrets_of(resource: &Resource) -> Vec<(&SecretReference, String)>
         | Resource::Api(_)
         | Resource::Policy(_)
         | Resource::Suspension(_)
+        | Resource::Listener(_)
         | Resource::Team(_) => Vec::new(),
     }
 }
@@ -89,10 +90,14 @@ impl ResourceSet {
                 found.push((Kind::Upstream, needs, "identity_token".to_owned()));
             }
         }
+        for (needs, certificate) in self.certificates().filter(|_| kind == Kind::Listener) {
+            let named = certificate.listeners().documents().find(|(_, listener)| *listener == name);
+            found.extend(named.map(|(field, _)| (Kind::Certificate, needs, field)));
+        }
         if kind == Kind::Route {
             for (needs, rule) in self.suspensions() {
-                let place = rule.except.routes.iter().position(|route| route == name);
-                found.extend(place.map(|place| (Kind::Suspension, needs, format!("except.routes[{place}]"))));
+                let named = rule.named_routes().find(|(_, route)| *route == name);
+                found.extend(named.map(|(field, _)| (Kind::Suspension, needs, field)));
             }
             found.extend(
                 self.groups_needing(name).into_iter().map(|needs| (Kind::Route, needs, "mcp.tools".to_owned())),

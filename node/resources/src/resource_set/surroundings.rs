@@ -39,8 +39,10 @@ impl ResourceSet {
             seen: SeenPaths::default(),
             has_mcp: false,
         };
+        let mut has_listener = false;
         for (kind, name, resource) in written {
             selection.add_written(kind, name, resource);
+            has_listener |= kind == Kind::Listener;
             if matches!(resource, Resource::Defaults(defaults) if in_flight::can_warn(defaults)) {
                 selection.add_routes_with_places(registry);
             }
@@ -50,6 +52,10 @@ impl ResourceSet {
             return Self::of(registry);
         }
         let mut keys = selection.keys;
+        // Listeners must not share a port, and those of certificates need TLS.
+        for kind in [Kind::Listener, Kind::Certificate].into_iter().filter(|_| has_listener) {
+            keys.extend(registry.documents_of(kind).map(|(name, _)| (kind, name.clone())));
+        }
         if !keys.is_empty() {
             for kind in [Kind::Issuer, Kind::Defaults] {
                 keys.extend(registry.documents_of(kind).map(|(name, _)| (kind, name.clone())));
@@ -151,6 +157,9 @@ impl DocumentSelection<'_> {
                 index.users_of(kind, name).for_each(|route| self.add_route(route));
             }
             Resource::Api(_) => index.users_of(kind, name).for_each(|route| self.add_route(route)),
+            Resource::Certificate(certificate) => {
+                self.keys.extend(certificate.listeners().documents().map(|(_, name)| (Kind::Listener, name.clone())));
+            }
             // The checks ask only whether these exist, or compare them with what `ResourceSet::surroundings` knows.
             Resource::Defaults(_)
             | Resource::Issuer(_)
@@ -158,7 +167,7 @@ impl DocumentSelection<'_> {
             | Resource::Schema(_)
             | Resource::Policy(_)
             | Resource::Suspension(_)
-            | Resource::Certificate(_)
+            | Resource::Listener(_)
             | Resource::Team(_) => {}
         }
     }

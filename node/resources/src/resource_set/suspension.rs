@@ -25,9 +25,8 @@ impl ResourceSet {
                     ..finding(Kind::Suspension, name, "", message.to_owned())
                 });
             }
-            for (index, route) in suspension.except.routes.iter().enumerate() {
+            for (field, route) in suspension.named_routes() {
                 if !self.has(Kind::Route, route) {
-                    let field = format!("except.routes[{index}]");
                     findings.missing(Kind::Suspension, name, &field, format!("unknown route {route:?}"));
                 }
             }

@@ -33,7 +33,7 @@ enum TextRole {
 /// The fields that take names of headers or the like, by their table.
 ///
 /// INVARIANT: no field that takes a header name is missing: `every_field_about_headers_has_a_role`.
-const ROLES: [(&str, &str, TextRole); 32] = [
+const ROLES: [(&str, &str, TextRole); 33] = [
     ("all_of", "all", TextRole::Names),
     ("cache", "vary", TextRole::Names),
     ("cors", "expose", TextRole::NamesOrAll),
@@ -45,6 +45,7 @@ const ROLES: [(&str, &str, TextRole); 32] = [
     ("errors", "headers", TextRole::Keys),
     ("forward_auth", "client_headers", TextRole::Patterns),
     ("forward_auth", "copy_headers", TextRole::Patterns),
+    ("header_changes", "append", TextRole::Keys),
     ("header_changes", "remove", TextRole::Patterns),
     ("header_changes", "set", TextRole::Keys),
     ("header_changes", "set_if_absent", TextRole::Keys),

@@ -174,14 +174,14 @@ impl RouteConditions {
 impl Compiled {
     /// The headers that can affect which route serves a host and path, as a value for `Vary`.
     #[inline]
-    pub fn vary(&self, host: &str, path: &str) -> Option<HeaderValue> {
+    pub fn vary(&self, host: crate::table::RouteHost<'_>, path: &str) -> Option<HeaderValue> {
         self.table.vary(host, path, |index| self.routes.get(index).map(|it| it.credential_names()).unwrap_or_default())
     }
 
     /// The routes with conditions on the caller that a lookup of a host and path can try. Callers send their credentials
     /// to these, whichever route they then reach.
     #[must_use]
-    pub fn caller_routes(&self, host: &str, path: &str) -> Vec<&CompiledRoute> {
+    pub fn caller_routes(&self, host: crate::table::RouteHost<'_>, path: &str) -> Vec<&CompiledRoute> {
         let mut routes = Vec::new();
         self.table.each_conditional(host, path, &mut |one| {
             routes.extend(self.routes.get(one.route).filter(|_| one.conditions.read_caller()).map(|route| &**route));

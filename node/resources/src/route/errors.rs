@@ -23,9 +23,11 @@ use template::{ErrorEscaping, ErrorTemplate};
 const CATCH_ALL: &str = "default";
 /// The key that matches the `rate-limited` of a spent quota, and not that of a rate.
 const QUOTA_SPENT: &str = "quota-spent";
+/// A problem type that older releases do not know.
+const LOG_UNAVAILABLE: &str = "log-unavailable";
 /// The names of `access::problem::ProblemType`.
 /// INVARIANT: this list and the next are complete: `every_documented_problem_type_and_status_is_a_key`.
-const PROBLEM_TYPES: [&str; 23] = [
+const PROBLEM_TYPES: [&str; 24] = [
     "bad-request",
     "expectation-failed",
     "forbidden",
@@ -35,6 +37,7 @@ const PROBLEM_TYPES: [&str; 23] = [
     "invalid-parameter",
     "isolated",
     "limit-unavailable",
+    LOG_UNAVAILABLE,
     "loop-detected",
     "method-not-allowed",
     "misdirected",
@@ -220,8 +223,8 @@ impl DocumentReader<'_> {
 
 /// The feature level that the keys of `errors` in a stored document need. The field tables do not see the keys of a map.
 pub(crate) fn keys_level(document: &serde_json::Value) -> u32 {
-    let entry = document.get(FIELD.name).and_then(|errors| errors.get(QUOTA_SPENT));
-    entry.map_or(0, |_| Feature::QuotaErrors.level())
+    let level = |key: &str, feature: Feature| document.get(FIELD.name)?.get(key).map(|_| feature.level());
+    level(QUOTA_SPENT, Feature::QuotaErrors).max(level(LOG_UNAVAILABLE, Feature::RequiredLog)).unwrap_or(0)
 }
 
 fn error_header_name(text: &str) -> Result<HeaderName, String> {

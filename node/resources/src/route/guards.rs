@@ -18,13 +18,16 @@ pub enum RouteGuard {
     Service,
     /// It aborts the requests of a revoked credential.
     Revocation,
+    /// It serves no request before the request's line is on disk.
+    Log,
     /// Its header rules, masks, checks, limits, cache, and behaviour in an outage.
     Options,
 }
 
 impl RouteGuard {
     /// All but those of the caller, which the crate `access` decides for each request.
-    pub const OF_CONTENT: &[Self] = &[Self::Blocking, Self::Message, Self::Service, Self::Revocation, Self::Options];
+    pub const OF_CONTENT: &[Self] =
+        &[Self::Blocking, Self::Message, Self::Service, Self::Revocation, Self::Log, Self::Options];
 }
 
 impl CompiledRoute {
@@ -41,6 +44,7 @@ impl CompiledRoute {
             RouteGuard::Message => other.mcp().is_none() || (is_same && self.mcp().is_some()),
             RouteGuard::Service => other.forward_auth().is_none_or(|service| self.forward_auth() == Some(service)),
             RouteGuard::Revocation => self.cuts_on_revoke || !other.cuts_on_revoke,
+            RouteGuard::Log => self.requires_log || !other.requires_log,
             RouteGuard::Options => self.has_options_of(other),
         };
         // A route that responds itself gives away nothing of another route.
@@ -88,6 +92,7 @@ impl CompiledRoute {
             // Guards of their own.
             forward_auth: _,
             mcp: _,
+            log: _,
             // Compared below in their compiled form, which includes the defaults.
             destination: _,
             when_isolated: _,
@@ -96,6 +101,7 @@ impl CompiledRoute {
             body_bytes_max: _,
             anonymous_limits: _,
             // Checked for each reading by the crate `access`.
+            listeners: _,
             hosts: _,
             paths: _,
             methods: _,
@@ -119,6 +125,7 @@ impl CompiledRoute {
             forward_key: _,
             keep_request_id: _,
             method_override: _,
+            limit_headers: _,
             translate: _,
             response_timeout: _,
             priority: _,

@@ -61,6 +61,8 @@ pub(crate) const HEADER_CHANGES: FieldTable = FieldTable::new(
         FieldSpec::new("set", VALUES, "Headers to set, with their values."),
         FieldSpec::new("set_if_absent", VALUES, "Headers to set unless the message already has them.")
             .since(Feature::HeaderVariables),
+        FieldSpec::new("append", VALUES, "Headers to add after those of the same name that the message has.")
+            .since(Feature::AppendedHeaders),
         FieldSpec::new("remove", Is::List(&Is::Text), "Headers to remove. `X-Debug-*` matches by prefix."),
     ],
 );
@@ -90,6 +92,8 @@ pub enum HeaderAction {
     Set(RuleValue),
     /// Sets the header unless the message has it.
     SetIfAbsent(RuleValue),
+    /// Adds a value after those that the message has.
+    Append(RuleValue),
     /// Removes the header.
     Remove,
 }
@@ -121,6 +125,7 @@ impl HeaderChanges {
             let action = match action {
                 HeaderAction::Set(value) => fill(value).map_or(HeaderAction::Remove, HeaderAction::Set),
                 HeaderAction::SetIfAbsent(value) => HeaderAction::SetIfAbsent(fill(value)?),
+                HeaderAction::Append(value) => HeaderAction::Append(fill(value)?),
                 HeaderAction::Remove => HeaderAction::Remove,
             };
             Some((name.clone(), action))
@@ -136,13 +141,17 @@ impl HeaderChanges {
             HeaderAction::Set(_) | HeaderAction::SetIfAbsent(_) => {
                 header_pattern::is_spelling(listed.as_str(), name) && listed != name
             }
+            HeaderAction::Append(_) => false,
         })
     }
 
     /// Whether a client's header of this name does not arrive as it was sent.
     pub fn replaces(&self, name: &HeaderName) -> bool {
         self.displaces(name)
-            || self.0.iter().any(|(listed, action)| listed == name && !matches!(action, HeaderAction::SetIfAbsent(_)))
+            || self
+                .0
+                .iter()
+                .any(|(listed, action)| listed == name && matches!(action, HeaderAction::Set(_) | HeaderAction::Remove))
     }
 
     /// Whether the upstream's value of a response header is removed: by `set`, by `remove`, or by a pattern there.
@@ -150,7 +159,7 @@ impl HeaderChanges {
         self.0.iter().any(|(listed, action)| match action {
             HeaderAction::Remove if is_pattern(listed) => header_pattern::covers(listed.as_str(), name),
             HeaderAction::Remove | HeaderAction::Set(_) => listed == name,
-            HeaderAction::SetIfAbsent(_) => false,
+            HeaderAction::SetIfAbsent(_) | HeaderAction::Append(_) => false,
         })
     }
 
@@ -167,10 +176,24 @@ impl HeaderChanges {
                 HeaderAction::SetIfAbsent(RuleValue::Literal(value)) => {
                     headers.entry(name).or_insert_with(|| value.clone());
                 }
+                HeaderAction::Append(RuleValue::Literal(value)) => append(headers, name, value),
                 HeaderAction::Set(_) | HeaderAction::Remove => drop(headers.remove(name)),
-                HeaderAction::SetIfAbsent(_) => {}
+                HeaderAction::SetIfAbsent(_) | HeaderAction::Append(_) => {}
             }
         }
+    }
+}
+
+/// Adds a line, as `Set-Cookie` needs. Only `Cookie` must stay on one line (RFC 6265, section 5.4).
+fn append(headers: &mut HeaderMap, name: &HeaderName, value: &HeaderValue) {
+    if *name != http::header::COOKIE {
+        headers.append(name, value.clone());
+        return;
+    }
+    let pairs = headers.get_all(name).iter().chain([value]).map(HeaderValue::as_bytes);
+    let joined = Vec::from_iter(pairs.filter(|pairs| !pairs.is_empty())).join(b"; ".as_slice());
+    if let Ok(joined) = HeaderValue::from_bytes(&joined) {
+        headers.insert(name, joined);
     }
 }
 
@@ -178,7 +201,7 @@ impl HeaderAction {
     /// The value that is set, if any.
     pub const fn value(&self) -> Option<&RuleValue> {
         match self {
-            Self::Set(value) | Self::SetIfAbsent(value) => Some(value),
+            Self::Set(value) | Self::SetIfAbsent(value) | Self::Append(value) => Some(value),
             Self::Remove => None,
         }
     }
@@ -191,16 +214,18 @@ impl HeaderAction {
 
 impl Serialize for HeaderChanges {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (mut set, mut set_if_absent, mut remove) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let (mut set, mut set_if_absent, mut append) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut remove = Vec::new();
         for (name, action) in &self.0 {
             match action {
                 HeaderAction::Set(value) => set.extend([(name.as_str(), value)]),
                 HeaderAction::SetIfAbsent(value) => set_if_absent.extend([(name.as_str(), value)]),
+                HeaderAction::Append(value) => append.extend([(name.as_str(), value)]),
                 HeaderAction::Remove => remove.push(name.as_str()),
             }
         }
         let mut map = serializer.serialize_map(None)?;
-        for (key, values) in [("set", set), ("set_if_absent", set_if_absent)] {
+        for (key, values) in [("set", set), ("set_if_absent", set_if_absent), ("append", append)] {
             if !values.is_empty() {
                 map.serialize_entry(key, &values)?;
             }
@@ -243,10 +268,11 @@ impl DocumentReader<'_> {
         };
         let mut changes: Vec<_> = values("set").map(|(name, value)| (name, HeaderAction::Set(value))).collect();
         let if_absent = values("set_if_absent").map(|(name, value)| (name, HeaderAction::SetIfAbsent(value)));
+        let added = if_absent.chain(values("append").map(|(name, value)| (name, HeaderAction::Append(value))));
         let removed = self.field(&fields, path, "remove", |reader, node, path| {
             reader.list(node, path, |reader, node, path| reader.parsed(node, path, name_of))
         });
-        for (name, action) in if_absent.chain(removed.into_iter().flatten().map(|name| (name, HeaderAction::Remove))) {
+        for (name, action) in added.chain(removed.into_iter().flatten().map(|name| (name, HeaderAction::Remove))) {
             if changes.len() <= CHANGES_MAX && changes.iter().any(|(there, _)| *there == name) {
                 self.wrong(node.position, path, format!("duplicate header {name:?}"));
             }

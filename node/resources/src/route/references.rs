@@ -17,7 +17,7 @@ pub(crate) const ACCEPT_TEAMS: FieldSpec = FieldSpec::new(
 .since(Feature::Teams);
 
 impl Route {
-    /// The upstreams, limits, issuers, schemas and APIs that the route names, each with its field.
+    /// The upstreams, limits, issuers, schemas, APIs and listeners that the route names, each with its field.
     ///
     /// INVARIANT: every field is named, so that a new one does not compile until it is decided whether it refers to
     /// anything. A team's boundary depends on this list.
@@ -26,6 +26,7 @@ impl Route {
             destination,
             validate,
             authenticate,
+            listeners,
             // In `upstreams`, as is `split_return`, which names a part of the split.
             mirror: _,
             forward_auth: _,
@@ -62,10 +63,12 @@ impl Route {
             attributes: _,
             cost: _,
             translate: _,
+            limit_headers: _,
             limit_messages: _,
             when_isolated: _,
             isolated_max: _,
             on_revoke: _,
+            log: _,
             body_bytes_max: _,
             response_timeout: _,
             priority: _,
@@ -81,6 +84,7 @@ impl Route {
             let (kind, name) = validate.description.document();
             all.push((validate.description.field().to_owned(), kind, name));
         }
+        all.extend(listeners.documents().map(|(field, name)| (field, Kind::Listener, name)));
         all
     }
 }

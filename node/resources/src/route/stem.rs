@@ -3,6 +3,7 @@
 use crate::{
     pattern::{HostPattern, PathPattern, fits},
     route::CompiledRoute,
+    table::RouteHost,
 };
 use http::Method;
 use policy::{ContextUse, RoutePolicies};
@@ -23,13 +24,13 @@ impl CompiledRoute {
     /// Which of the paths with this stem the route matches on `host`, for any method. `folded_stem` is its text in
     /// lower case, if the server may ignore letter case and a final slash.
     #[must_use]
-    pub fn matches_stem(&self, host: &str, stem: PathStem<'_>, folded_stem: Option<&str>) -> StemMatch {
-        let route = &self.source.1;
+    pub fn matches_stem(&self, host: RouteHost<'_>, stem: PathStem<'_>, folded_stem: Option<&str>) -> StemMatch {
+        let (route, RouteHost { listener, name: host }) = (&self.source.1, host);
         let has_host = |pattern: &HostPattern| match pattern {
             HostPattern::Exact(name) => **name == *host,
             HostPattern::Below(domain) => host.strip_suffix(&**domain).is_some_and(|rest| rest.ends_with('.')),
         };
-        if !route.hosts.is_empty() && !route.hosts.iter().any(has_host) {
+        if !route.listeners.has(listener) || (!route.hosts.is_empty() && !route.hosts.iter().any(has_host)) {
             return StemMatch::Never;
         }
         let of_path = |path: &PathPattern| match of_shape(path.shape(), stem) {

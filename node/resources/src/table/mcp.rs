@@ -1,7 +1,7 @@
 //! The groups of tools in the route table. A lookup never finds a group: it finds the base route, and a tool call then
 //! chooses among the groups on that same host and path. So a call cannot fall through to a less specific route.
 
-use super::{RouteCandidate, RouteTable};
+use super::{RouteCandidate, RouteHost, RouteTable};
 use crate::route::conditions::ConditionalPath;
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ impl RouteTable {
     /// are tried.
     pub fn tool_groups<'t>(
         &'t self,
-        host: &str,
+        host: RouteHost<'_>,
         path: &str,
         base: usize,
     ) -> impl Iterator<Item = (usize, Option<&'t ConditionalPath>)> + use<'t> {
@@ -34,7 +34,7 @@ impl RouteTable {
     }
 
     /// The first route with `is_wanted` among those that a lookup of a host and path can find.
-    pub fn find_any(&self, host: &str, path: &str, is_wanted: impl Fn(usize) -> bool) -> Option<usize> {
+    pub fn find_any(&self, host: RouteHost<'_>, path: &str, is_wanted: impl Fn(usize) -> bool) -> Option<usize> {
         let found = self.search(host, path, |slot| match slot.choices.iter().find(|one| is_wanted(one.route)) {
             Some(wanted) => Some(Some(wanted.route)),
             // A route without conditions ends every lookup.

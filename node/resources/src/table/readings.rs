@@ -1,7 +1,7 @@
 //! Looks up another reading of a request's path, and compares the pattern that it matches with the request's own. Only a
 //! more specific pattern guards a reading. The crate `access` lists the readings and applies the guards.
 
-use super::RouteMatch;
+use super::{RouteHost, RouteMatch};
 use crate::{
     compile::{Compiled, CompiledRoute},
     pattern::PathPattern,
@@ -24,7 +24,7 @@ impl Compiled {
     /// Like [`super::RouteTable::find_by`], as if only the routes existed for which `counts` holds.
     pub fn find_among<'c>(
         &'c self,
-        (host, path, method): (&str, &str, &Method),
+        (host, path, method): (RouteHost<'_>, &str, &Method),
         counts: &dyn Fn(&CompiledRoute) -> bool,
         mut check: &mut dyn FnMut(&'c ConditionalPath) -> ConditionOutcome<'c>,
     ) -> Option<(RouteMatch<'c>, PatternPlace<'c>)> {

@@ -1,7 +1,7 @@
 //! Finds the spellings of a path that routes name, and that differ from it in letter case or a final slash. Most paths
 //! have none, which [`RouteTable::may_respell`] shows in one pass over their bytes.
 
-use super::{RouteTable, hosts::HostTrees};
+use super::{RouteHost, RouteTable, hosts::ListenerTrees};
 use crate::{compile::Compiled, document::Route, pattern::PathPattern, route::conditions::RouteConditions};
 use std::collections::{BTreeMap, BTreeSet};
 use strict_http::path::{
@@ -18,7 +18,7 @@ const STEM_PATTERNS_MAX: usize = 4096;
 #[derive(Clone, Debug)]
 pub(super) struct SpellingIndex {
     /// The patterns with capital letters, by their shape in lower case: the indexes of a route and of its path.
-    capitals: HostTrees<Vec<(usize, usize)>>,
+    capitals: ListenerTrees<Vec<(usize, usize)>>,
     capital_count: usize,
     /// Counts the patterns that can match a path only once it has a final slash, by [`ending`].
     endings: [u32; ENDINGS],
@@ -28,7 +28,7 @@ pub(super) struct SpellingIndex {
 
 impl Default for SpellingIndex {
     fn default() -> Self {
-        Self { capitals: HostTrees::default(), capital_count: 0, endings: [0; ENDINGS], tested_rests: 0 }
+        Self { capitals: ListenerTrees::default(), capital_count: 0, endings: [0; ENDINGS], tested_rests: 0 }
     }
 }
 
@@ -43,7 +43,7 @@ impl RouteTable {
 
     /// The indexes of the routes that may match a path with this stem on a host, in any spelling. `None` if they are too many.
     #[must_use]
-    pub fn routes_from(&self, host: &str, stem: PathStem<'_>) -> Option<BTreeSet<usize>> {
+    pub fn routes_from(&self, host: RouteHost<'_>, stem: PathStem<'_>) -> Option<BTreeSet<usize>> {
         let (mut found, mut left) = (BTreeSet::new(), STEM_PATTERNS_MAX);
         let mut add = |route: usize| {
             found.insert(route);
@@ -66,7 +66,7 @@ impl Compiled {
     /// The other spellings of a canonical path that a route of this host names. Parameters keep the path's own spelling,
     /// and are also given in lower case if a condition tests them.
     #[must_use]
-    pub fn spellings(&self, host: &str, path: &str) -> BTreeSet<String> {
+    pub fn spellings(&self, host: RouteHost<'_>, path: &str) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
         self.add_spellings(host, (path, path), &mut found);
         if self.table.spellings.may_end_otherwise(&folded(path), survey(path).0) {
@@ -77,7 +77,7 @@ impl Compiled {
     }
 
     /// `ended` is `path`, with or without a final slash.
-    fn add_spellings(&self, host: &str, (path, ended): (&str, &str), found: &mut BTreeSet<String>) {
+    fn add_spellings(&self, host: RouteHost<'_>, (path, ended): (&str, &str), found: &mut BTreeSet<String>) {
         let (small, is_own_ending) = (folded(ended), ended.len() == path.len());
         let mut patterns = BTreeMap::<(&str, bool), &PathPattern>::new();
         let mut add = |route: usize, place: usize| {
@@ -107,7 +107,7 @@ impl SpellingIndex {
             self.count(route, path, 1);
             if has_capitals(path.shape()) {
                 let add = &mut |slot: &mut Option<Vec<_>>| slot.get_or_insert_default().push((index, place));
-                self.capitals.edit(&route.hosts, &folded(path.shape()), add);
+                self.capitals.edit(route, &folded(path.shape()), add);
             }
         }
     }
@@ -116,7 +116,7 @@ impl SpellingIndex {
         for path in &route.paths {
             self.count(route, path, -1);
             if has_capitals(path.shape()) {
-                self.capitals.edit(&route.hosts, &folded(path.shape()), &mut |slot| {
+                self.capitals.edit(route, &folded(path.shape()), &mut |slot| {
                     slot.iter_mut().for_each(|all| all.retain(|(route, _)| *route != index));
                     slot.take_if(|all| all.is_empty());
                 });

@@ -86,6 +86,7 @@ fn scalars_of(registry: &Registry) -> Registry {
         suspension_rules: _,
         suspensions: _,
         suspensions_by_end: _,
+        shadow_suspensions: _,
         notes: _,
         canary: _,
         allowed_roles: _,

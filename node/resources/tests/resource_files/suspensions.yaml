@@ -12,7 +12,7 @@ routes: { status: { paths: [/status], upstream: u, authenticate: [none] } }
 # --- step
 suspensions:
   none: {}
-  words: { after: 20, of: [forbidden, rate-limited, forbidden], per: header:x, for: 0s }
+  words: { after: 20, of: [forbidden, suspended, forbidden], per: header:x, for: 0s }
   nothing: { after: 20/min, of: [], per: ip, for: 40d, except: { hosts: [a], networks: [a] } }
   early: { after: 20/min, of: [unauthenticated], per: consumer, for: 1h }
 # --- step

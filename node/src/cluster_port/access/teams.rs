@@ -88,6 +88,7 @@ pub const fn team_scope(method: Method) -> TeamScope {
         | Method::ClusterHealth
         | Method::ClusterWhatIf
         | Method::KeysExport
+        | Method::ListenersStatus
         | Method::OperatorsLeftovers
         | Method::SnapshotsSave => TeamScope::Denied,
         // A certificate's hash does not say whose it is.
@@ -149,6 +150,7 @@ pub const fn team_scope(method: Method) -> TeamScope {
         | Method::NodesTargets
         | Method::NodesSplits
         | Method::NodesFirewall
+        | Method::NodesListeners
         | Method::NodesCalls
         | Method::NodesMetrics
         | Method::NodesCanary

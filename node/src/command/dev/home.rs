@@ -274,7 +274,8 @@ impl DevDirectory {
                 "# Written by `quorate dev`, again each time that it starts.\n\
                  name = \"node-{id}\"\ndata_dir = \"data\"\nvoters = {voters}\ndrain_delay = \"0s\"\n\
                  drain_timeout = \"5s\"\ndisk_free_min = \"64MiB\"\naccess_log = \"./access.log\"\n\n\
-                 [gateway]\nbind = \"{gateway}\"\nworkers = {workers}\ntrusted_proxies = [\"127.0.0.0/8\"]\n{rules}\n\
+                 [gateway]\nbind = \"{gateway}\"\nlisteners_bind = \"127.0.0.{id}\"\n\
+                 workers = {workers}\ntrusted_proxies = [\"127.0.0.0/8\"]\n{rules}\n\
                  [gateway_tls]\nbind = \"{gateway_tls}\"\n\
                  certificates = [{{ certificate = \"../gateway.pem\", key = \"../gateway.pem\" }}]\n{clients}\n\
                  [cluster]\nbind = \"{cluster}\"\n\n[ops]\nbind = \"{ops}\"\n\n\
@@ -299,7 +300,7 @@ impl DevDirectory {
     fn authority(&self) -> Result<(Arc<SigningAuthority>, String), DevError> {
         let mut id = 1;
         while self.data_folder(id).is_dir() {
-            let store = Store::open(self.data_folder(id).join("pki"))?;
+            let store = Store::open(self.data_folder(id).join("pki"), raft::DirectoryCipher::PLAIN)?;
             let trusted_pem = store.authorities()?;
             for trusted in authorities_from_pem(&trusted_pem)? {
                 if let Some(authority) = store.authority(&trusted.sha256)? {

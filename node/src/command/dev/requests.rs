@@ -48,6 +48,11 @@ pub(super) async fn commands(
             others.push(format!("# The route {name} needs another credential: {}", methods.join(" or ")));
             continue;
         }
+        if !route.listeners.has(resources::document::ListenerName::of_settings()) {
+            let listeners: Vec<String> = route.listeners.all().iter().map(ToString::to_string).collect();
+            others.push(format!("# The route {name} is served only on the listener {}", listeners.join(" and ")));
+            continue;
+        }
         let request = SampleRequest::of(route, default_header);
         let reply = match operator.explain(request.question(gateway, key)).await {
             Err(DevError::Cluster(why)) => {

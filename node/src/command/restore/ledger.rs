@@ -11,6 +11,8 @@ use std::{cmp::Reverse, collections::BTreeSet, path::PathBuf};
 pub(super) struct RestoredLedger {
     /// The surviving directory whose records are taken over; `None` for the backup's.
     pub(super) source: Option<PathBuf>,
+    /// Whether that directory's history left the backup's before the backup was taken.
+    has_forked_earlier: bool,
     /// Newer directories whose ledger does not continue the backup's.
     ignored: Vec<PathBuf>,
     pub(super) doubtful: Vec<DoubtfulCredit>,
@@ -54,6 +56,7 @@ pub(super) fn take_over(state: &mut State, survivors: &[Survivor]) -> RestoredLe
     };
     RestoredLedger {
         source: source.map(|survivor| survivor.folder.clone()),
+        has_forked_earlier: source.is_some_and(|survivor| !survivor.has_seen(state.registry.revision)),
         ignored: ignored.iter().map(|survivor| survivor.folder.clone()).collect(),
         doubtful: balances.filter(is_doubtful).collect(),
     }
@@ -87,6 +90,13 @@ impl RestoredLedger {
                 folder.display()
             )
         });
-        ignored.chain(records).chain(credit)
+        let forked = self.source.iter().filter(|_| self.has_forked_earlier).map(|folder| {
+            format!(
+                "{} was recovered or restored from a state before this backup. Its usage records and credit replace the \
+                 backup's, so it can lack use and orders of the time in between. Repeat those orders with their ids.",
+                folder.display()
+            )
+        });
+        ignored.chain(forked).chain(records).chain(credit)
     }
 }

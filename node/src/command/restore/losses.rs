@@ -98,6 +98,7 @@ impl Comparison<'_> {
             history: _,
             audit_notes: _,
             key_uses: _,
+            suspension_notices: _,
         } = &self.survivor.state;
         let Registry {
             // Named here. `revocations` also keeps some changes of consumers, operators and owners.
@@ -134,6 +135,7 @@ impl Comparison<'_> {
             authorities: _,
             // They give no access. The new nodes start with empty caches.
             purges: _,
+            shadow_suspensions: _,
             notes: _,
             canary: _,
             feature_level: _,
@@ -273,7 +275,7 @@ impl Comparison<'_> {
             if old.and_then(overridden) != new.and_then(overridden) {
                 lost.push(format!("override/{} for {subject}", id.limit));
             }
-            if granted(old) != granted(new) {
+            if granted(old) != granted(new) && !self.backup.takes_grants_of(self.later, &id, &self.survivor.deleted) {
                 lost.push(format!("grant/{} for {subject} ({} instead of {})", id.limit, granted(old), granted(new)));
             }
         }

@@ -3,10 +3,15 @@
 //! it.
 
 use super::{
-    BackupError, Saved, blocking,
+    ANSWER_TIMEOUT, BackupError, Saved, TRANSFER_TIMEOUT_MAX, blocking,
     names::{BackupFile, BackupNames, too_many},
+    transfer_timeout,
 };
-use crate::{config::BucketSettings, http_client::ServerClient};
+use crate::{
+    config::BucketSettings,
+    http_client::ServerClient,
+    outside_file::{OutsideFile, as_text},
+};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use clock::SystemClock;
@@ -24,30 +29,30 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
-use storage::fs::{File, Fs, Real};
+use storage::{
+    encryption::KeyRing,
+    fs::{File, Fs, Real},
+};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use zeroize::Zeroizing;
 
-/// Timeout for listing or removing backups.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for transferring a whole backup: 5 GB, the limit of one request, at 1.4 MB/s.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// Maximum size of a response. One page of a listing has at most 1,000 names.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum pages read of a listing: a hundred times more backups than are usually kept.
 const PAGES_MAX: usize = 10;
 /// The size of one read from the local file.
 const PIECE_BYTES: usize = 256 * 1024;
-/// Maximum size of the credentials file.
-const CREDENTIALS_BYTES_MAX: u64 = 64 * 1024;
+/// Maximum size of the credentials file and of the CA file. A system's bundle of CAs has about 200 kB.
+const FILE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The bucket in which a node stores its cluster's backups.
 #[derive(Debug)]
 pub(super) struct BackupBucket {
     settings: BucketSettings,
+    credentials_file: OutsideFile,
+    ca_file: Option<OutsideFile>,
     names: BackupNames,
     /// The temporary name of a backup that is not verified yet. Each node has its own.
     unfinished: String,
@@ -74,7 +79,9 @@ impl BackupBucket {
     ) -> Self {
         let names = BackupNames::new(cluster);
         let unfinished = names.unfinished(node);
-        Self { settings, names, unfinished, keep, copy: data_dir.join("backup.check") }
+        let credentials_file = OutsideFile::new(settings.credentials_file.clone(), FILE_BYTES_MAX);
+        let ca_file = settings.ca.clone().map(|file| OutsideFile::new(file, FILE_BYTES_MAX));
+        Self { settings, credentials_file, ca_file, names, unfinished, keep, copy: data_dir.join("backup.check") }
     }
 
     /// The bucket's URL and prefix, as configured.
@@ -93,11 +100,11 @@ impl BackupBucket {
         let made_s = i64::try_from(now_ms / 1000).unwrap_or(i64::MAX);
         let file = BackupFile { made_s, revision: backup.revision, bytes: backup.bytes };
         let name = self.names.write(&file)?;
-        let bucket = self.open().await?;
+        let (bucket, keys) = (self.open().await?, backup.keys.clone());
         // If this fails, the next backup replaces the leftover file.
         bucket.send(backup).await.inspect_err(|_| drop(Real.remove(&self.copy)))?;
-        let named = match bucket.check(file.bytes).await {
-            Ok(()) => bucket.publish(&name).await,
+        let named = match bucket.check(file.bytes, keys).await {
+            Ok(()) => bucket.publish(&name, file.bytes).await,
             Err(error) => Err(error),
         };
         let removed = bucket.remove(&self.unfinished).await;
@@ -107,23 +114,25 @@ impl BackupBucket {
     }
 
     async fn open(&self) -> Result<OpenBucket<'_>, BackupError> {
-        let BucketSettings { endpoint, name, region, credentials_file, ca, .. } = &self.settings;
+        let BucketSettings { endpoint, name, region, credentials_file, virtual_host, .. } = &self.settings;
         let wrong = |what: String| BackupError::Store { place: self.place(), what };
         let url = endpoint.parse().map_err(|_| wrong("invalid URL".to_owned()))?;
-        let bucket = Bucket::new(url, UrlStyle::Path, name.clone(), region.clone());
+        let style = if *virtual_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
+        let bucket = Bucket::new(url, style, name.clone(), region.clone());
         let bucket = bucket.map_err(|error| wrong(error.to_string()))?;
-        let credentials = Zeroizing::new(read_file(credentials_file).await?);
+        let credentials = read_file(&self.credentials_file).await?;
         let credentials = read_credentials(&credentials).ok_or_else(|| BackupError::File {
             path: credentials_file.clone(),
             source: io::Error::other(
                 "the file must contain the lines `aws_access_key_id = …` and `aws_secret_access_key = …`",
             ),
         })?;
-        let ca = match ca {
+        let ca = match &self.ca_file {
             Some(ca) => Some(read_file(ca).await?),
             None => None,
         };
-        let target = Target::read(endpoint).and_then(|target| CompiledTarget::with_ca(&target, ca.as_deref()));
+        let target = server(&self.settings)
+            .and_then(|target| CompiledTarget::with_ca(&target, ca.as_deref().map(String::as_str)));
         Ok(OpenBucket { of: self, bucket, credentials, client: ServerClient::new(target.map_err(wrong)?, true) })
     }
 }
@@ -168,7 +177,6 @@ impl OpenBucket<'_> {
     /// Uploads a backup with its checksum, which a bucket with Object Lock requires before the first byte. The backup
     /// therefore passes through a local file.
     async fn send(&self, backup: Backup) -> Result<(), BackupError> {
-        const CHECKSUM: &str = "content-md5";
         let (place, key) = (self.place_of(&self.of.unfinished), self.key(&self.of.unfinished));
         let (file, digest) = self.store(ReceiverStream::new(backup.pieces).err_into(), backup.bytes).await?;
         let pieces = futures::stream::iter((0..backup.bytes).step_by(PIECE_BYTES)).then(move |at| {
@@ -180,22 +188,43 @@ impl OpenBucket<'_> {
                 Ok(Frame::data(Bytes::from(piece)))
             })
         });
-        let checksum = BASE64_STANDARD.encode(digest);
-        let mut action = self.bucket.put_object(Some(&self.credentials), &key);
-        action.headers_mut().insert(CHECKSUM, checksum.clone());
-        let checksum = HeaderValue::from_str(&checksum).map_err(|error| broken(&place, error))?;
-        let headers =
-            [(header::CONTENT_LENGTH, HeaderValue::from(backup.bytes)), (HeaderName::from_static(CHECKSUM), checksum)];
-        let sending = self.ask(&action, StreamBody::new(pieces.boxed()), &headers, &place);
-        timeout(TRANSFER_TIMEOUT, sending).await.map_err(|_| late(&place))?.map(drop)
+        let checksum = ("content-md5", BASE64_STANDARD.encode(digest));
+        let sending = self.put(&key, checksum, StreamBody::new(pieces.boxed()), backup.bytes, &place);
+        timeout(transfer_timeout(backup.bytes), sending).await.map_err(|_| late(&place))?.map(drop)
+    }
+
+    /// Creates an object, with one signed header of the caller. A copy needs the encryption headers too, because it
+    /// does not inherit the encryption of its source.
+    async fn put<B>(
+        &self,
+        key: &str,
+        own_header: (&'static str, String),
+        body: B,
+        bytes: u64,
+        place: &str,
+    ) -> Result<Response<Incoming>, BackupError>
+    where
+        B: Body<Data = Bytes> + Send + Unpin + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        let mut action = self.bucket.put_object(Some(&self.credentials), key);
+        let mut headers = vec![(header::CONTENT_LENGTH, HeaderValue::from(bytes))];
+        for (name, value) in self.of.settings.encryption_headers.iter().cloned().chain([own_header]) {
+            let sent = HeaderValue::from_str(&value).map_err(|error| broken(place, error))?;
+            headers.push((HeaderName::from_static(name), sent));
+            action.headers_mut().insert(name, value);
+        }
+        self.ask(&action, body, &headers, place).await
     }
 
     /// Downloads the uploaded backup into a local file, and opens it as a restore would.
-    async fn check(&self, bytes: u64) -> Result<(), BackupError> {
+    async fn check(&self, bytes: u64, keys: Option<KeyRing>) -> Result<(), BackupError> {
         let copy = self.of.copy.clone();
-        let copied = timeout(TRANSFER_TIMEOUT, self.read_back(bytes)).await;
+        let copied = timeout(transfer_timeout(bytes), self.read_back(bytes)).await;
         let result = match copied.map_err(|_| late(&self.place_of(&self.of.unfinished))).flatten() {
-            Ok(()) => blocking(move || raft::inspect(&copy).map(drop).map_err(BackupError::Damaged)).await,
+            Ok(()) => {
+                blocking(move || raft::inspect(&copy, keys.as_ref()).map(drop).map_err(BackupError::Damaged)).await
+            }
             Err(error) => Err(error),
         };
         // If this fails, the next check replaces the leftover file.
@@ -237,16 +266,11 @@ impl OpenBucket<'_> {
     }
 
     /// Gives the verified backup its final name, using a server-side copy.
-    async fn publish(&self, name: &str) -> Result<(), BackupError> {
-        const SOURCE: &str = "x-amz-copy-source";
+    async fn publish(&self, name: &str, bytes: u64) -> Result<(), BackupError> {
         let (place, key) = (self.place_of(name), self.key(name));
         let source = format!("/{}/{}", self.of.settings.name, self.key(&self.of.unfinished));
-        let mut action = self.bucket.put_object(Some(&self.credentials), &key);
-        action.headers_mut().insert(SOURCE, source.clone());
-        let source = HeaderValue::from_str(&source).map_err(|error| broken(&place, error))?;
-        let headers = [(header::CONTENT_LENGTH, HeaderValue::from(0)), (HeaderName::from_static(SOURCE), source)];
-        let answer = timeout(TRANSFER_TIMEOUT, async {
-            text(self.ask(&action, Empty::new(), &headers, &place).await?, &place).await
+        let answer = timeout(transfer_timeout(bytes), async {
+            text(self.put(&key, ("x-amz-copy-source", source), Empty::new(), 0, &place).await?, &place).await
         });
         let answer = answer.await.map_err(|_| late(&place))??;
         // A copy can fail after the store has sent status 200, so check the body.
@@ -290,7 +314,7 @@ impl OpenBucket<'_> {
         // Sign with this machine's clock: the cluster's may be wrong, and the store compares with real time.
         let now = i64::try_from(SystemClock.utc_ms()).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let now = now.ok_or_else(|| broken(place, "this machine's date is wrong"))?;
-        let address = action.sign_with_time(TRANSFER_TIMEOUT, &now);
+        let address = action.sign_with_time(TRANSFER_TIMEOUT_MAX, &now);
         let path = format!("{}?{}", address.path(), address.query().unwrap_or_default());
         // The `Host` header must match what was signed.
         let host = address.host_str().unwrap_or_default();
@@ -310,6 +334,14 @@ impl OpenBucket<'_> {
         let said = text(answer, place).await.unwrap_or_default();
         Err(broken(place, refusal(status, &said)))
     }
+}
+
+/// The server to connect to. A name below `localhost` is not looked up: it may be used without TLS, and a name server
+/// could place it on another machine.
+fn server(settings: &BucketSettings) -> Result<Target, String> {
+    let target = Target::read(&settings.endpoint)?;
+    let has_own_name = settings.virtual_host && target.host != "localhost";
+    Ok(if has_own_name { Target { host: format!("{}.{}", settings.name, target.host), ..target } } else { target })
 }
 
 /// Reads a response body as text.
@@ -348,17 +380,9 @@ fn late(place: &str) -> BackupError {
     broken(place, "the request to the store timed out")
 }
 
-async fn read_file(path: &Path) -> Result<String, BackupError> {
-    let read = path.to_owned();
-    let failed = |source| BackupError::File { path: path.to_owned(), source };
-    let text = blocking(move || {
-        let read = std::fs::metadata(&read).and_then(|found| match found.len() > CREDENTIALS_BYTES_MAX {
-            true => Err(io::Error::other(format!("the file is larger than {CREDENTIALS_BYTES_MAX} bytes"))),
-            false => std::fs::read_to_string(&read),
-        });
-        Ok(read)
-    });
-    text.await?.map_err(failed)
+async fn read_file(file: &OutsideFile) -> Result<Zeroizing<String>, BackupError> {
+    let text = file.read().await.and_then(|bytes| as_text(&bytes).map(|text| Zeroizing::new(text.to_owned())));
+    text.map_err(|error| BackupError::File { path: file.path().to_owned(), source: io::Error::other(error) })
 }
 
 /// Parses the access key of the `[default]` profile in an AWS credentials file, or else the first one. Its secret and
@@ -466,19 +490,41 @@ mod tests {
             region: "us-east-1".to_owned(),
             credentials_file,
             ca: None,
+            virtual_host: false,
+            encryption_headers: Vec::new(),
         };
         let bucket = BackupBucket::new(settings, &[0x2d; 16], 3, 1, place.path());
         let (send, pieces) = tokio::sync::mpsc::channel(1);
         send.try_send(Ok(Bytes::from_static(b"a backup!"))).unwrap();
         drop(send);
         let at = machine::At { tick: machine::Tick(0), wall: machine::Wall(0) };
-        let backup = Backup { index: 1, revision: 7, at, bytes: 9, pieces };
+        let backup = Backup { index: 1, revision: 7, at, bytes: 9, keys: None, pieces };
         let error = bucket.save(backup, 1_797_854_400_000).await.unwrap_err();
         assert!(matches!(error, BackupError::Damaged(_)), "{error}");
         // The object never had a final backup name.
         let unfinished = "/b/q/.quorate-2d2d2d2d2d2d-node3.partial";
         assert_eq!(*asked.lock(), ["PUT", "GET", "DELETE"].map(|method| format!("{method} {unfinished}")));
         assert!(!bucket.copy.exists(), "what was read back is not left behind");
+    }
+
+    #[test]
+    fn a_virtual_host_is_the_server_unless_it_is_local() {
+        let host = |endpoint: &str, virtual_host| {
+            let settings = BucketSettings {
+                endpoint: endpoint.to_owned(),
+                name: "b".to_owned(),
+                prefix: String::new(),
+                region: String::new(),
+                credentials_file: PathBuf::new(),
+                ca: None,
+                virtual_host,
+                encryption_headers: Vec::new(),
+            };
+            server(&settings).unwrap().to_string()
+        };
+        assert_eq!(host("https://s3.test:9000", true), "https://b.s3.test:9000");
+        assert_eq!(host("https://s3.test:9000", false), "https://s3.test:9000");
+        assert_eq!(host("http://localhost:9000", true), "http://localhost:9000");
     }
 
     #[test]

@@ -64,7 +64,7 @@ impl BackupFolder {
             let _: io::Result<()> = Real.remove(&self.unfinished);
             return Err(error);
         }
-        if let Err(error) = raft::inspect(&path) {
+        if let Err(error) = raft::inspect(&path, backup.keys.as_ref()) {
             // Under its final name it would be mistaken for the latest good backup.
             Real.remove(&path).map_err(|source| failed(&path, source))?;
             return Err(BackupError::Damaged(error));
@@ -147,7 +147,7 @@ mod tests {
         let (send, pieces) = tokio::sync::mpsc::channel(1);
         send.try_send(Ok(Bytes::from_static(data))).unwrap();
         let at = machine::At { tick: machine::Tick(0), wall: machine::Wall(0) };
-        Backup { index: 1, revision: 7, at, bytes: announced as u64, pieces }
+        Backup { index: 1, revision: 7, at, bytes: announced as u64, keys: None, pieces }
     }
 
     #[test]

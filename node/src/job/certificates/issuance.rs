@@ -150,6 +150,7 @@ mod tests {
 
     fn order(domains: &[&str]) -> CertificateOrder {
         CertificateOrder {
+            listeners: Default::default(),
             domains: domains.iter().map(|domain| (*domain).to_owned()).collect(),
             directory: Some("https://127.0.0.1:1/dir".to_owned()),
             contact: None,

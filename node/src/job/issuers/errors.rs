@@ -1,8 +1,9 @@
-//! Why this node's last fetch of an issuer's keys failed, for the console. Like the gauge of the last fetch, the errors
-//! belong to the process, and only the leader has any.
+//! Why this node's last fetch of an issuer's keys failed, for the console and for health. Like the gauge of the last
+//! fetch, the errors belong to the process, and only the leader has any.
 
 use machine::Name;
 use parking_lot::Mutex;
+use resources::compile::Compiled;
 use std::collections::BTreeMap;
 
 /// Maximum issuers with an error. With `ERROR_CHARS_MAX`, this bounds their part of a traffic report.
@@ -23,6 +24,14 @@ pub(super) fn record(issuer: &Name, error: &str) {
 /// Forgets an issuer's error.
 pub(super) fn clear(issuer: &Name) {
     ERRORS.lock().remove(issuer.as_str());
+}
+
+/// Describes the issuers whose fetch has failed, and that have no earlier keys.
+pub(crate) fn without_keys(compiled: &Compiled) -> Vec<String> {
+    let errors = ERRORS.lock();
+    let names = compiled.issuers.iter().filter(|issuer| issuer.keys.is_empty()).map(|issuer| &issuer.settings.name);
+    let describe = |name: &Name| Some(format!("issuer {name} has no keys: {}", errors.get(name.as_str())?));
+    names.filter_map(describe).collect()
 }
 
 /// The errors by issuer.

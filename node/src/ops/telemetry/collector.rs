@@ -1,7 +1,7 @@
 //! The client for one OpenTelemetry collector: transport, retries, and dropping. The headers file is read for every
 //! request, so that credentials can change while the node runs.
 
-use super::{retry::ExportRetry, split::CountedExport};
+use super::{failures, retry::ExportRetry, split::CountedExport};
 use crate::{
     config::{
         TelemetrySettings,
@@ -9,6 +9,7 @@ use crate::{
     },
     http_client::ServerClient,
     outbound,
+    outside_file::{FileContent, OutsideFile, as_text},
 };
 use bytes::Bytes;
 use clock::SystemClock;
@@ -19,10 +20,11 @@ use opentelemetry_proto::tonic::collector::{
     metrics::v1::{ExportMetricsServiceRequest, metrics_service_client::MetricsServiceClient},
     trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse, trace_service_client::TraceServiceClient},
 };
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use prost::Message;
 use resources::{compile::CompiledTarget, document::Target};
-use std::{borrow::Cow, io, path::PathBuf, sync::Arc, time::Duration};
+use std::{borrow::Cow, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{
@@ -44,6 +46,10 @@ const REASON_CHARS_MAX: usize = 512;
 const SECRET_BYTES_MIN: usize = 6;
 /// Maximum size of the headers file, and of a response.
 const BYTES_MAX: usize = 64 * 1024;
+/// Maximum size of the CA file. A system's bundle has about 200 kB.
+const CA_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Failures become a health problem when they have lasted this long, which a restart of the collector does not.
+const FAILING_AFTER: Duration = Duration::from_secs(5);
 
 /// One request to a collector.
 #[derive(Clone, Debug)]
@@ -58,14 +64,14 @@ pub(super) struct Collector {
     transport: Transport,
     /// The headers from `OTEL_EXPORTER_OTLP_HEADERS`.
     headers: HeaderMap,
-    headers_file: Option<PathBuf>,
+    headers_file: Option<OutsideFile>,
 }
 
 /// What the collector's earlier responses mean for the next export of one signal.
 #[derive(Default)]
 pub(super) struct DeliveryState {
-    /// Whether the last attempt failed.
-    is_failing: bool,
+    /// The signal, and when the first of its consecutive failed attempts began.
+    failing: Option<(TelemetrySignal, Instant)>,
     /// The collector asked for no requests before this time.
     resume_at: Option<Instant>,
     /// When a partial success was last logged.
@@ -87,7 +93,8 @@ struct ExportFailure {
 }
 
 enum Transport {
-    Grpc(Channel),
+    /// The channel, and its server.
+    Grpc(Mutex<Channel>, Box<CompiledTarget>),
     /// The client, and the path prefix before `/v1/traces`.
     Http(Box<ServerClient>, String),
 }
@@ -118,11 +125,13 @@ impl Collector {
     pub(super) fn new(settings: &TelemetrySettings) -> Result<Self, String> {
         let uri: Uri = settings.endpoint.parse().map_err(|_| "invalid URL".to_owned())?;
         let ca = settings.ca.as_ref().map(|file| {
-            std::fs::read_to_string(file).map_err(|error| format!("{}: cannot be read: {error}", file.display()))
+            let content = OutsideFile::new(file.clone(), CA_BYTES_MAX).read_blocking();
+            let text = content.and_then(|bytes| as_text(&bytes).map(str::to_owned));
+            text.map_err(|error| format!("{}: cannot be read: {error}", file.display()))
         });
         let target = CompiledTarget::with_ca(&Target::of(&uri)?, ca.transpose()?.as_deref())?;
         let transport = match settings.protocol {
-            OtlpProtocol::Grpc => Transport::Grpc(channel(target)?),
+            OtlpProtocol::Grpc => Transport::Grpc(Mutex::new(channel(target.clone())?), Box::new(target)),
             OtlpProtocol::HttpProtobuf => {
                 Transport::Http(Box::new(ServerClient::new(target, true)), uri.path().trim_end_matches('/').to_owned())
             }
@@ -135,9 +144,22 @@ impl Collector {
             tracing::warn!(%error, "OTEL_EXPORTER_OTLP_HEADERS is ignored");
             HeaderMap::new()
         });
-        let collector = Self { transport, headers, headers_file: settings.headers_file.clone() };
-        collector.headers()?;
-        Ok(collector)
+        let headers_file = settings.headers_file.clone().map(|file| OutsideFile::new(file, BYTES_MAX));
+        if let Some(file) = &headers_file {
+            file_headers(file, file.read_blocking())?;
+        }
+        Ok(Self { transport, headers, headers_file })
+    }
+
+    /// Sends an empty export if the last one failed, so that a recovery is noticed without new data.
+    pub(super) async fn probe(&self, state: &mut DeliveryState, stop: &CancellationToken) {
+        let export = match state.failing {
+            None => return,
+            Some((TelemetrySignal::Traces, _)) => Export::Traces(ExportTraceServiceRequest::default()),
+            Some((TelemetrySignal::Metrics, _)) => Export::Metrics(ExportMetricsServiceRequest::default()),
+            Some((TelemetrySignal::Logs, _)) => Export::Logs(ExportLogsServiceRequest::default()),
+        };
+        stop.run_until_cancelled(self.deliver(vec![(export, 0)], state, stop)).await;
     }
 
     /// Sends the exports of one batch in order, and counts what is lost. Once an export has used up its attempts, the
@@ -177,13 +199,12 @@ impl Collector {
             if let Some(resume_at) = state.resume_at.filter(|at| *at > Instant::now()) {
                 stop.run_until_cancelled(sleep_until(resume_at)).await.ok_or(ExportRetry::Backoff)?;
             }
+            let began = Instant::now();
             let ExportFailure { error, retry } = match self.send(export).await {
                 Ok(partial) => return Ok(state.accepted(signal, &partial)),
                 Err(failure) => failure,
             };
-            if !std::mem::replace(&mut state.is_failing, true) {
-                tracing::warn!(signal, %error, "the OpenTelemetry collector does not accept data: some will be dropped");
-            }
+            state.failed(export.signal(), began, &error);
             if let ExportRetry::After(delay) = retry {
                 state.resume_at = Some(Instant::now() + delay);
             }
@@ -197,11 +218,15 @@ impl Collector {
 
     /// Sends an export once.
     async fn send(&self, export: &Export) -> Result<PartialSuccess, ExportFailure> {
-        let headers = self.headers().map_err(ExportFailure::transient)?;
+        let headers = self.headers().await.map_err(ExportFailure::transient)?;
         let sent = match &self.transport {
-            Transport::Grpc(channel) => {
-                let sending = send_grpc(channel.clone(), export.clone(), headers.clone());
-                timeout(SEND_TIMEOUT, sending).await.unwrap_or_else(|_| Err(ExportFailure::timed_out()))
+            Transport::Grpc(current, target) => {
+                let used = current.lock().clone();
+                timeout(SEND_TIMEOUT, send_grpc(used, export.clone(), headers.clone())).await.unwrap_or_else(|_| {
+                    // A channel keeps its connection for as long as that is open, even if the other end has vanished.
+                    *current.lock() = channel(CompiledTarget::clone(target)).map_err(ExportFailure::transient)?;
+                    Err(ExportFailure::timed_out())
+                })
             }
             Transport::Http(client, path) => send_http(client, path, export, headers.clone()).await,
         };
@@ -210,28 +235,32 @@ impl Collector {
     }
 
     /// The headers for each request.
-    fn headers(&self) -> Result<HeaderMap, String> {
+    async fn headers(&self) -> Result<HeaderMap, String> {
         let mut all = self.headers.clone();
         if let Some(file) = &self.headers_file {
-            let name = file.display().to_string();
-            let unreadable = |error: io::Error| format!("{name}: cannot be read: {error}");
-            if std::fs::metadata(file).map_err(unreadable)?.len() > BYTES_MAX as u64 {
-                return Err(format!("{name}: is larger than {BYTES_MAX} bytes"));
-            }
-            let text = zeroize::Zeroizing::new(std::fs::read_to_string(file).map_err(unreadable)?);
-            let lines = text.lines().filter(|line| !line.trim().is_empty());
-            let fields = lines.map(|line| line.split_once(':').unwrap_or((line, "")));
-            let fields = fields.map(|(name, value)| (name, Cow::Borrowed(value)));
-            all.extend(headers(fields, &name)?);
+            all.extend(file_headers(file, file.read().await)?);
         }
         Ok(all)
     }
 }
 
 impl DeliveryState {
+    /// Records a failed attempt. Only the first of consecutive failures is logged.
+    fn failed(&mut self, signal: TelemetrySignal, began: Instant, error: &str) {
+        let (_, since) = self.failing.get_or_insert_with(|| {
+            let name = signal.as_str();
+            tracing::warn!(signal = name, %error, "the OpenTelemetry collector does not accept data: some will be dropped");
+            (signal, began)
+        });
+        if since.elapsed() >= FAILING_AFTER {
+            failures::record(signal, error);
+        }
+    }
+
     /// Logs what an accepted export changes, and returns the number of rejected items.
     fn accepted(&mut self, signal: &str, partial: &PartialSuccess) -> u64 {
-        if std::mem::take(&mut self.is_failing) {
+        if let Some((failing, _)) = self.failing.take() {
+            failures::clear(failing);
             tracing::info!(signal, "the OpenTelemetry collector accepts data again");
         }
         let rejected = u64::try_from(partial.rejected).unwrap_or(0);
@@ -249,6 +278,16 @@ fn loggable(message: String, headers: &HeaderMap) -> String {
     let words = headers.values().filter_map(|value| value.to_str().ok()).flat_map(str::split_whitespace);
     let secrets = words.filter(|word| word.len() >= SECRET_BYTES_MIN);
     secrets.fold(message, |message, secret| message.replace(secret, "***")).chars().take(REASON_CHARS_MAX).collect()
+}
+
+/// Parses the headers file.
+fn file_headers(file: &OutsideFile, content: FileContent) -> Result<HeaderMap, String> {
+    let name = file.path().display().to_string();
+    let unreadable = |error: String| format!("{name}: cannot be read: {error}");
+    let bytes = content.map_err(unreadable)?;
+    let lines = as_text(&bytes).map_err(unreadable)?.lines().filter(|line| !line.trim().is_empty());
+    let fields = lines.map(|line| line.split_once(':').unwrap_or((line, "")));
+    headers(fields.map(|(name, value)| (name, Cow::Borrowed(value))), &name)
 }
 
 /// Parses configured headers. Errors never include the values.

@@ -15,7 +15,10 @@ use opentelemetry_proto::tonic::{
     resource::v1::Resource,
 };
 use parking_lot::Mutex;
-use std::fmt;
+use std::{
+    fmt,
+    sync::atomic::{AtomicI64, Ordering},
+};
 use tokio::sync::mpsc;
 use tracing::{
     Event, Level, Subscriber,
@@ -28,14 +31,18 @@ static WAITING: Mutex<Option<mpsc::Receiver<LogRecord>>> = Mutex::new(None);
 
 /// Queues log events for export. Events are dropped and counted when the queue is full.
 #[derive(Debug)]
-pub struct LogLayer(mpsc::Sender<LogRecord>);
+pub struct LogLayer {
+    queue: mpsc::Sender<LogRecord>,
+    /// The number of the latest record. It differs from the line's, because some lines are not exported.
+    sequence: AtomicI64,
+}
 
 /// Creates the layer that exports the log.
 #[must_use]
 pub fn log_layer() -> LogLayer {
     let (queue, waiting) = mpsc::channel(super::QUEUE_MAX);
     *WAITING.lock() = Some(waiting);
-    LogLayer(queue)
+    LogLayer { queue, sequence: AtomicI64::new(0) }
 }
 
 /// Takes the queue of events logged since the layer was created. `None` if no layer was created.
@@ -56,6 +63,9 @@ fn request(log_records: Vec<LogRecord>, resource: &Resource) -> CountedExport {
 
 impl<S: Subscriber> Layer<S> for LogLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        if !crate::logging::is_exported(event.metadata().target()) {
+            return;
+        }
         let (severity, name) = match *event.metadata().level() {
             Level::ERROR => (SeverityNumber::Error, "ERROR"),
             Level::WARN => (SeverityNumber::Warn, "WARN"),
@@ -63,13 +73,16 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             Level::DEBUG => (SeverityNumber::Debug, "DEBUG"),
             Level::TRACE => (SeverityNumber::Trace, "TRACE"),
         };
-        let Ok(room) = self.0.try_reserve() else {
+        let sequence = self.sequence.fetch_add(1, Ordering::Relaxed) + 1;
+        let Ok(room) = self.queue.try_reserve() else {
             metrics::counter!(metric_names::TELEMETRY_DROPPED_TOTAL, "signal" => "logs").increment(1);
             return;
         };
         let mut told = EventFields::default();
         event.record(&mut told);
         told.attributes.push(attribute("code.namespace", text(event.metadata().target())));
+        told.attributes.push(attribute("process", text(crate::logging::process_id())));
+        told.attributes.push(attribute("sequence", AnyValue { value: Some(Value::IntValue(sequence)) }));
         let now = nanoseconds(SystemClock.utc_ms());
         room.send(LogRecord {
             time_unix_nano: now,

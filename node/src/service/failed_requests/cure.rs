@@ -96,7 +96,8 @@ fn exact(request: &FailedRequest, reason: Reason, clue: FailureClue) -> Option<S
             with("If the target runs but lacks HTTP/2, add", LineOwner::Upstream, "protocol: http1")
         }
         FailureClue::Mebibytes(count) => filled("Send less, or add", format!("{count}MiB")),
-        FailureClue::Seconds(count) => filled("If such a wait is normal, add", format!("{count}s")),
+        FailureClue::Seconds(count) => filled("If such a wait is normal, add", format!("{count}s"))
+            .map(|remedy| format!("{remedy} A load balancer in front of the gateway must wait longer than that.")),
         FailureClue::SignedHeader => None,
         FailureClue::Incurable => Some("Change the request or the upstream: no setting raises this bound.".to_owned()),
     }

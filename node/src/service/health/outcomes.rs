@@ -58,8 +58,10 @@ impl Default for OutcomeWatch {
 impl OutcomeWatch {
     /// Adds the requests since the last sample.
     pub(super) fn sample(&mut self) {
-        let now = Instant::now();
-        totals().into_iter().for_each(|(route, total)| self.routes.entry(route).or_default().count(total, now));
+        let (now, totals) = (Instant::now(), totals());
+        // The series of a deleted route are gone, and a new route of its name counts from 0.
+        self.routes.retain(|route, _| totals.contains_key(route));
+        totals.into_iter().for_each(|(route, total)| self.routes.entry(route).or_default().count(total, now));
     }
 
     /// The counts of `routes`. Without a watched revision, no routes means all.
@@ -165,7 +167,7 @@ fn cause_of(reason: Reason) -> FailureCause {
             FailureCause::Credential
         }
         (R::NoLease | R::LeaseEnded | R::IsolatedMax | R::Removed | R::NoAllowance | R::ChangedWhileWaiting, ..)
-        | (R::RequestsInFlight | R::WorkerLate | R::Memory | R::Stopping, ..) => FailureCause::Cluster,
+        | (R::RequestsInFlight | R::WorkerLate | R::Memory | R::OpenFiles | R::Stopping, ..) => FailureCause::Cluster,
         (R::NoTarget | R::ConnectRefused | R::ConnectTimeout, ..) => FailureCause::Unreachable,
         (R::NoMatch | R::OtherMethods | R::McpToolNotListed, ..) => FailureCause::NoRoute,
         (_, "Keys, passwords and certificates", _) => FailureCause::Unauthenticated,

@@ -85,6 +85,12 @@ impl RouteWatch {
         });
         let ((view, _), now) = (gateway.published(), Instant::now());
         self.first_revision.get_or_insert(view.registry.revision);
+        // The series of a deleted route are gone, and a new route of its name counts from 0.
+        self.routes.retain(|route, activity| {
+            let is_counted = totals.contains_key(route);
+            activity.total = if is_counted { activity.total } else { 0 };
+            is_counted || activity.former.is_some_and(|(_, at)| at.0.saturating_add(BLAME_MS) >= view.at.wall.0)
+        });
         for (route, total) in totals {
             let Ok(name) = Name::new(&route) else { continue };
             let activity = self.routes.entry(route).or_default();

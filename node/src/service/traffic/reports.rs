@@ -1,15 +1,18 @@
 //! The traffic reports for consoles: reads this node's counters, and asks the other nodes for theirs. A report is one
 //! message, because a value for each series would be megabytes with thousands of routes.
 
-use crate::ops::{
-    Metrics, render_apart,
-    samples::{MetricLine, MetricSample, read},
-    start_metrics,
+use crate::{
+    ops::{
+        Metrics, render_apart,
+        samples::{MetricLine, MetricSample, read},
+        start_metrics,
+    },
+    service::local_gateway::LocalGateway,
 };
 use console::{CounterReading, NoReport, NodeReport, ReportCursor, TrafficReport, TrafficReporter};
 use machine::member::Member;
 use parking_lot::Mutex;
-use pki::{enrol::Registrar, question::ask};
+use pki::question::ask;
 use prost::Message;
 use proto::peer::TrafficSince;
 use std::{
@@ -31,19 +34,19 @@ static REPORTER: LazyLock<Mutex<TrafficReporter>> =
 
 /// Asks all members for their reports.
 pub(crate) struct ReportCollector {
-    registrar: Registrar,
+    local: LocalGateway,
     /// The connections that worked last time, by node. A handshake for each report would cost more than the report.
     channels: Mutex<BTreeMap<u64, Channel>>,
 }
 
 impl ReportCollector {
-    pub(crate) fn new(registrar: Registrar) -> Self {
-        Self { registrar, channels: Mutex::default() }
+    pub(crate) fn new(local: LocalGateway) -> Self {
+        Self { local, channels: Mutex::default() }
     }
 
     /// Each member's report since its cursor.
     pub(crate) async fn collect(&self, cursors: BTreeMap<u64, ReportCursor>) -> Vec<NodeReport> {
-        let members: Vec<_> = self.registrar.raft().view().registry.members.values().cloned().collect();
+        let members: Vec<_> = self.local.registrar.raft().view().registry.members.values().cloned().collect();
         let mut channels = std::mem::take(&mut *self.channels.lock());
         let reports = members.iter().map(|member| {
             let (channel, after) = (channels.remove(&member.id), cursors.get(&member.id).copied().unwrap_or_default());
@@ -62,12 +65,12 @@ impl ReportCollector {
         known: Option<Channel>,
         after: ReportCursor,
     ) -> Result<TrafficReport, NoReport> {
-        if member.id == self.registrar.node {
-            return own(after).await.ok_or(NoReport::Unreachable);
+        if member.id == self.local.registrar.node {
+            return own(&self.local, after).await.ok_or(NoReport::Unreachable);
         }
         let channel = match known {
             Some(channel) => channel,
-            None => self.registrar.dial(member).await.map_err(|_| NoReport::Unreachable)?,
+            None => self.local.registrar.dial(member).await.map_err(|_| NoReport::Unreachable)?,
         };
         let since = TrafficSince { cursor: after.encode_to_vec().into() };
         let summary = ask(channel.clone(), since).await.map_err(|_| NoReport::Unreachable)?;
@@ -79,9 +82,10 @@ impl ReportCollector {
 }
 
 /// This node's report since a cursor.
-pub(crate) async fn own(after: ReportCursor) -> Option<TrafficReport> {
+pub(crate) async fn own(local: &LocalGateway, after: ReportCursor) -> Option<TrafficReport> {
     let metrics = start_metrics()?;
-    render_apart(move || REPORTER.lock().report(after, metrics.uptime_ms(), || reading(&metrics))).await
+    let report = render_apart(move || REPORTER.lock().report(after, metrics.uptime_ms(), || reading(&metrics))).await?;
+    Some(TrafficReport { slow: local.slow.lock().clone(), ..report })
 }
 
 fn reading(metrics: &Metrics) -> CounterReading {

@@ -3,7 +3,7 @@
 //! The registry's figure is what the subject had when its window began, plus later orders. The ledger knows what the
 //! window has taken, and deducts that when it ends.
 
-use super::{Adjustment, AdjustmentRejection, Adjustments, bucket_id};
+use super::{Adjustment, AdjustmentRejection, Adjustments, QuotaRemainders, bucket_id};
 use crate::{allowance::BucketId, cap::LIMIT_TOKENS_MAX, name::Name, time::Wall, usage_ledger::BookStep};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -42,6 +42,22 @@ pub(crate) struct LostOrder {
     credit_since: Option<Wall>,
 }
 
+/// What a take-back removes.
+#[derive(Clone, Copy)]
+pub(crate) struct TakenBack {
+    pub(crate) tokens: u64,
+    /// `false` while nodes have yet to report on tokens that they obtained before it. The amount can then still fall.
+    pub(crate) is_final: bool,
+}
+
+impl TakenBack {
+    /// For the audit log.
+    pub(crate) fn text(self, id: &str) -> String {
+        let (tokens, bound) = (self.tokens, if self.is_final { "" } else { "at most " });
+        format!("{bound}{tokens} taken back of id {id:?}")
+    }
+}
+
 impl LostOrder {
     /// What its repetition with this amount adds.
     pub(crate) fn unspent(&self, amount: u64) -> u64 {
@@ -67,33 +83,35 @@ impl Adjustment {
         self.orders.list.iter().any(|order| order.id == id && order.until.is_none() != is_credit)
     }
 
-    /// Takes back what is left of an order, and returns that amount. `None` if it was taken back before. So much is left
-    /// of the window's quota with its grants, and of the credit.
+    /// Takes back what is left of an order, and returns that amount. `None` if it was taken back before.
     pub(super) fn take_back(
         &mut self,
         id: &str,
-        (quota_left, credit_left): (u64, u64),
+        left: QuotaRemainders,
         has_book: bool,
         now: Wall,
-    ) -> Result<Option<u64>, AdjustmentRejection> {
+    ) -> Result<Option<TakenBack>, AdjustmentRejection> {
         let ordered = self.receipts.iter().find(|(known, ..)| known == id).map(|(_, amount, _)| *amount);
         let mut orders = self.orders.list.iter_mut().rev().skip_while(|order| order.id != id);
         let (ordered, order) = ordered.zip(orders.next()).ok_or(AdjustmentRejection::UnknownId)?;
         if std::mem::replace(&mut order.is_void, true) {
             return Ok(None);
         }
-        let (from, left) = match order.until {
-            None => (&mut self.credit, credit_left),
-            Some(until) if now < until => (&mut self.granted, quota_left),
-            Some(_) => return Ok(Some(0)),
+        let (from, unspent) = match order.until {
+            None => (&mut self.credit, left.credit),
+            Some(until) if now < until => (&mut self.granted, left.quota),
+            Some(_) => return Ok(Some(TakenBack { tokens: 0, is_final: true })),
         };
-        let amount = ordered.min(left.min(*from).saturating_sub(order.later));
-        *from -= amount;
+        // Below the level at which the book says it, the amount follows from the reports that have arrived.
+        let reported =
+            || TakenBack { tokens: ordered.min(unspent.min(*from).saturating_sub(order.later)), is_final: true };
+        let taken @ TakenBack { tokens: amount, .. } = left.taken.unwrap_or_else(reported);
+        *from = from.saturating_sub(amount);
         for earlier in orders.filter(|earlier| earlier.until == order.until) {
             // `amount` depends on which reports have arrived, and a later step must not.
             earlier.later = earlier.later.saturating_sub(if has_book { ordered } else { amount });
         }
-        Ok(Some(amount))
+        Ok(Some(taken))
     }
 
     /// The step that takes back an order; `None` if nothing of it can be left.
@@ -116,10 +134,24 @@ impl Adjustment {
         spent.collect()
     }
 
-    /// The ids of the grants for the window of `now` that were taken back.
-    pub(crate) fn void_grants(&self, now: Wall) -> Vec<&str> {
-        let is_void = |order: &&GrantOrder| order.is_void && order.until.is_some_and(|until| now < until);
-        self.orders.list.iter().filter(is_void).map(|order| order.id.as_str()).collect()
+    /// Whether it has had credit that was not deleted. The balance may be 0.
+    pub(crate) const fn has_balance(&self) -> bool {
+        self.orders.credit_since.is_some()
+    }
+
+    /// Whether it has grants for a window, or remembers any.
+    pub(crate) fn has_grants(&self) -> bool {
+        self.granted > 0 || self.orders.list.iter().any(|order| order.until.is_some())
+    }
+
+    /// A state that forked before the backup lacks the backup's last orders, and so does its balance. If their ids stayed
+    /// known, repeating them would add nothing.
+    fn forget_credit_unknown_to(&mut self, theirs: &Self) {
+        let is_lost =
+            |order: &GrantOrder| order.until.is_none() && theirs.orders.list.iter().all(|it| it.id != order.id);
+        let (lost, kept): (Vec<_>, _) = std::mem::take(&mut self.orders.list).into_iter().partition(is_lost);
+        self.receipts.retain(|(id, ..)| lost.iter().all(|order| order.id != *id));
+        self.orders.list = kept;
     }
 
     fn size_of(&self, order: &GrantOrder) -> Option<u64> {
@@ -166,7 +198,7 @@ impl Adjustments {
     pub(crate) fn resume_order(&mut self, id: &BucketId, lost: &LostOrder, now: Wall) {
         let Some(mut after) = self.get(&id.limit, &id.subject).map(|it| Adjustment::clone(it)) else { return };
         after.orders.credit_since = after.orders.credit_since.into_iter().chain(lost.credit_since).min();
-        if lost.spent.is_some() || after.take_back(&lost.id, (0, 0), true, now).is_ok() {
+        if lost.spent.is_some() || after.take_back(&lost.id, QuotaRemainders::default(), true, now).is_ok() {
             self.put(id, Arc::new(after));
         }
     }
@@ -191,25 +223,50 @@ impl Adjustments {
     /// For a restore: takes over a balance and its orders from a later state, so that repeating them adds nothing.
     /// Returns `false` if that state has no balance, or there is no room.
     pub(crate) fn take_credit(&mut self, id: &BucketId, theirs: &Adjustment, revision: u64) -> bool {
-        let own = self.get(&id.limit, &id.subject).map(|own| Adjustment::clone(own));
-        if theirs.orders.credit_since.is_none() || (own.is_none() && self.len() >= super::ADJUSTMENTS_MAX) {
-            return false;
+        let own = self.with_orders_of(id, theirs, revision, |order| order.until.is_none());
+        let Some(mut own) = own.filter(|_| theirs.has_balance()) else { return false };
+        if own.orders.credit_since == theirs.orders.credit_since {
+            own.forget_credit_unknown_to(theirs);
         }
-        let mut own =
-            own.unwrap_or_else(|| Adjustment { consumer: theirs.consumer.clone(), revision, ..Adjustment::default() });
-        let of_credit: Vec<&GrantOrder> = theirs.orders.list.iter().filter(|order| order.until.is_none()).collect();
-        let is_theirs = |id: &str| of_credit.iter().any(|order| order.id == id);
+        (own.credit, own.orders.credit_since, own.kept_until) =
+            (theirs.credit, theirs.orders.credit_since, theirs.kept_until);
+        self.put(id, Arc::new(own));
+        true
+    }
+
+    /// The same for grants. What a take-back leaves of one depends on the use before it, so it cannot be repeated later.
+    pub(crate) fn take_grants(&mut self, id: &BucketId, theirs: &Adjustment, revision: u64) {
+        let Some(mut own) = self.with_orders_of(id, theirs, revision, |order| order.until.is_some()) else { return };
+        (own.granted, own.granted_until) = (theirs.granted, theirs.granted_until);
+        // The later state has deleted the others, so their take-back must not take from its grants.
+        for order in own.orders.list.iter_mut().filter(|order| order.until.is_some()) {
+            order.is_void |= !theirs.orders.list.contains(order);
+        }
+        self.put(id, Arc::new(own));
+    }
+
+    /// A copy of a subject's adjustment with some of the orders of `theirs`. `None` if there is no room for a new one.
+    fn with_orders_of(
+        &self,
+        id: &BucketId,
+        theirs: &Adjustment,
+        revision: u64,
+        is_taken: impl Fn(&GrantOrder) -> bool,
+    ) -> Option<Adjustment> {
+        let new = || Adjustment { consumer: theirs.consumer.clone(), revision, ..Adjustment::default() };
+        let own = self.get(&id.limit, &id.subject).map(|own| Adjustment::clone(own));
+        let mut own = own.or_else(|| (self.len() < super::ADJUSTMENTS_MAX).then(new))?;
+        let taken: Vec<&GrantOrder> = theirs.orders.list.iter().filter(|order| is_taken(order)).collect();
+        let is_theirs = |id: &str| taken.iter().any(|order| order.id == id);
         own.receipts.retain(|(id, ..)| !is_theirs(id));
         own.receipts.extend(theirs.receipts.iter().filter(|(id, ..)| is_theirs(id)).cloned());
         own.receipts.sort_by_key(|(.., until)| *until);
         own.receipts.drain(..own.receipts.len().saturating_sub(super::GRANT_IDS_MAX));
-        let known = own.orders.list.iter().filter(|order| !is_theirs(&order.id)).chain(of_credit.iter().copied());
+        let known = own.orders.list.iter().filter(|order| !is_theirs(&order.id)).chain(taken.iter().copied());
         let known: Vec<&GrantOrder> = known.collect();
         let list = own.receipts.iter().filter_map(|(id, ..)| known.iter().find(|order| order.id == *id));
-        own.orders = GrantOrders { list: list.map(|order| (*order).clone()).collect(), ..theirs.orders };
-        (own.credit, own.kept_until) = (theirs.credit, theirs.kept_until);
-        self.put(id, Arc::new(own));
-        true
+        own.orders.list = list.map(|order| (*order).clone()).collect();
+        Some(own)
     }
 
     /// Follows an edit of a limit. Another kind or window deletes overrides and grants, and another unit deletes credit.

@@ -5,7 +5,7 @@
 
 use super::{Acquire, BucketId, Buckets, Grant, Recall, Tenancies, insert_shared, tenancy::Tenant};
 use crate::{
-    bucket::{ASK_AGAIN_US, AllowanceId, Bucket, BucketReport, Limit, QuotaReport, Spent, Terms},
+    bucket::{ASK_AGAIN_US, AllowanceId, Bucket, BucketReport, CrowdReport, Limit, QuotaReport, Spent, Terms},
     cap::{
         ACQUIRES_PER_ENTRY_MAX, LIMIT_TOKENS_MAX, NO_ROOM_DUE_US, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX,
         WAITING_MAX, WANTS_PER_ACQUIRE_MAX,
@@ -54,6 +54,8 @@ pub(super) struct BucketEntry<'a> {
     denied: Option<u64>,
     pub(super) bucket: Option<Arc<Bucket>>,
     was_there: bool,
+    /// The number of shares in the stored bucket.
+    stored_shares: usize,
     is_wanted: bool,
     /// Whether the bucket must be stored: more has changed than the passage of time.
     is_changed: bool,
@@ -61,6 +63,8 @@ pub(super) struct BucketEntry<'a> {
     is_over_bucket_cap: bool,
     /// Whether the bucket is of a quota that keeps a tally.
     tallies: bool,
+    /// See [`LimitSource::allows_reserves`].
+    allows_reserves: bool,
 }
 
 /// The tokens that one request gets from one bucket.
@@ -154,6 +158,7 @@ impl<'a> Allocator<'a> {
         }
         allocator.merge_parts();
         allocator.fetch(buckets, limits, now, most);
+        allocator.refuse_reserves();
         allocator
     }
 
@@ -193,10 +198,12 @@ impl<'a> Allocator<'a> {
                 denied: None,
                 bucket: None,
                 was_there: false,
+                stored_shares: 0,
                 is_wanted: false,
                 is_changed: false,
                 is_over_bucket_cap: false,
                 tallies: false,
+                allows_reserves: true,
             });
         }
         let entry = self.entries.len().saturating_sub(1);
@@ -257,21 +264,35 @@ impl<'a> Allocator<'a> {
     fn fetch(&mut self, all @ Buckets { buckets, .. }: &Buckets, limits: &impl LimitSource, now: Wall, most: usize) {
         let mut room = most.saturating_sub(buckets.len());
         let mut limit: Option<(Name, Limit)> = None;
+        let mut allows_reserves = true;
         for entry in &mut self.entries {
             // The buckets of one limit are adjacent.
             if limit.as_ref().is_none_or(|(name, _)| *name != entry.id.limit) {
                 let own = limits.rules().get_key_value(&entry.id.limit).filter(|(_, it)| !it.rule.is_in_flight());
                 limit = own.map(|(name, limit)| (name.clone(), *limit));
+                allows_reserves = limits.allows_reserves(&entry.id.limit);
             }
+            entry.allows_reserves = allows_reserves;
             entry.tallies = self.tallies && limit.as_ref().is_some_and(|(_, it)| matches!(it.rule, Rule::Quota(_)));
             entry.bucket = buckets.get(entry.id).map(Arc::clone);
             let stored = (entry.id, entry.bucket.as_deref());
             entry.limit = limit.as_ref().map(|(_, limit)| all.tailor((limits, *limit), now, stored, entry.token_plan));
             entry.was_there = entry.bucket.is_some();
+            entry.stored_shares = entry.bucket.as_ref().map_or(0, |bucket| bucket.shares().len());
             entry.is_wanted |= entry.standing().is_some();
             if entry.is_wanted && !entry.was_there && entry.limit.is_some() {
                 entry.is_over_bucket_cap = room == 0;
                 room = room.saturating_sub(1);
+            }
+        }
+    }
+
+    /// Drops what demands ask in advance of buckets that allow no reserves.
+    fn refuse_reserves(&mut self) {
+        let allows = |part: &DemandPart| self.entries.get(part.entry).is_none_or(|entry| entry.allows_reserves);
+        for demand in self.demands.iter_mut().filter(|demand| demand.ahead > 0) {
+            if !self.parts.get(demand.parts.clone()).unwrap_or_default().iter().all(allows) {
+                demand.ahead = 0;
             }
         }
     }
@@ -312,7 +333,7 @@ impl<'a> Allocator<'a> {
             let Some(entry) = self.entries.get_mut(report.entry) else { continue };
             let tenant = tenants.get(report.acquire).copied().unwrap_or_default();
             let (allotment, limit) = (report.allotment(&mut self.allotments), entry.limit.as_ref());
-            let has_ledger = limit.is_some_and(|limit| limit.has_ledger);
+            let has_ledger = limit.is_some_and(|limit| limit.has_ledger());
             let is_earlier = |allowance| entry.bucket.as_ref().is_some_and(|it| !it.is_of_this_window(allowance));
             match report.spent.meaning() {
                 // Only its close tells whether an earlier window's share was spent in this one.
@@ -340,11 +361,21 @@ impl<'a> Allocator<'a> {
                 }
                 BucketReport::NoShare if tenant.may_disown => {
                     // A book would never learn the use of a rate's kind of share.
-                    if let Some(allotment) = allotment.filter(|_| !limit.is_some_and(|it| it.is_booked)) {
+                    let may_share = entry.allows_reserves && !limit.is_some_and(|it| it.is_booked);
+                    if let Some(allotment) = allotment.filter(|_| may_share) {
                         (allotment.is_light, allotment.quota_share) = (true, None);
                     }
                     let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
                     entry.is_changed |= bucket.end_share(limit, |it| it.disown_share(asked.node));
+                }
+                BucketReport::Crowd(of_crowd) => {
+                    let (ids, missing) = match (of_crowd, tenant.last_named) {
+                        (CrowdReport::Close { share, missing }, _) if tenant.holds => (share..=share, missing),
+                        (CrowdReport::Named { seat, missing }, Some(last)) => (seat..=last, missing),
+                        _ => continue,
+                    };
+                    let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
+                    entry.is_changed |= bucket.end_share(limit, |it| it.close_implicit(asked.node, ids, missing));
                 }
                 // The book has the overrun from the report on its allowance.
                 BucketReport::Quota(QuotaReport::Charge { .. }) if limit.is_some_and(|it| it.is_booked) => {}
@@ -365,7 +396,7 @@ impl<'a> Allocator<'a> {
                 | BucketReport::Stopped { .. } => {}
             }
         }
-        for entry in self.entries.iter_mut().filter(|entry| entry.limit.as_ref().is_some_and(|it| it.has_ledger)) {
+        for entry in self.entries.iter_mut().filter(|entry| entry.limit.as_ref().is_some_and(|it| it.has_ledger())) {
             if let Some((bucket, limit)) =
                 entry.bucket.as_mut().zip(entry.limit.as_ref().filter(|it| it.standing.is_some()))
             {
@@ -395,7 +426,7 @@ impl<'a> Allocator<'a> {
             entry.is_changed |= Arc::make_mut(bucket).pause_shares(at.tick);
             let recall = |(node, share)| Recall { node, bucket: entry.id.clone(), share };
             let room = RECALLS_PER_ENTRY_MAX.saturating_sub(recalls.len());
-            recalls.extend(bucket.share_holders().take(room).map(recall));
+            recalls.extend(bucket.recallable_shares().take(room).map(recall));
         }
         recalls
     }
@@ -436,7 +467,7 @@ impl<'a> Allocator<'a> {
         let mut entries = self.entries;
         for (cost, entry) in self.allotments.iter().filter_map(|it| it.short.map(|cost| (cost, it.entry))) {
             let is_announced =
-                |it: &&mut BucketEntry<'_>| it.limit.as_ref().is_some_and(|it| it.has_ledger && it.thresholds != 0);
+                |it: &&mut BucketEntry<'_>| it.limit.as_ref().is_some_and(|it| it.has_ledger() && it.thresholds != 0);
             if let Some(entry) = entries.get_mut(entry).filter(is_announced) {
                 (entry.denied, entry.is_changed) = (Some(entry.denied.map_or(cost, |other| other.min(cost))), true);
             }
@@ -451,13 +482,12 @@ impl<'a> Allocator<'a> {
                     usage.notify(entry.id, Arc::make_mut(&mut bucket), limit, entry.denied, now);
                 }
             }
-            if entry.was_there || !bucket.shares().is_empty() {
-                let before = buckets.get(entry.id).map_or(0, |before| before.shares().len());
-                *shares = shares.saturating_sub(before).saturating_add(bucket.shares().len());
-            }
+            *shares = shares.saturating_sub(entry.stored_shares).saturating_add(bucket.shares().len());
             if bucket.is_absent() {
                 buckets.remove(entry.id);
-            } else if let Some(there) = buckets.get_mut(entry.id) {
+            } else if entry.was_there
+                && let Some(there) = buckets.get_mut(entry.id)
+            {
                 *there = bucket;
             } else {
                 insert_shared(buckets, limits, entry.id, bucket);
@@ -491,7 +521,7 @@ impl BucketEntry<'_> {
 
     /// Whether a quota's window has ended, and the next waits for its last allowances.
     pub(super) fn is_between_windows(&self, at: At) -> bool {
-        self.limit.as_ref().is_some_and(|it| it.has_ledger)
+        self.limit.as_ref().is_some_and(|it| it.has_ledger())
             && self.bucket.as_ref().is_some_and(|it| it.window_end() <= at.wall)
     }
 
@@ -514,7 +544,7 @@ impl BucketEntry<'_> {
     /// that has not yet seen the deletion must neither wait for tokens nor ask in every cycle.
     pub(super) fn due_us(&self, tokens: u64, at: At) -> u64 {
         let is_too_small =
-            |it: &SubjectLimit| it.has_ledger && it.limit.rule.window().is_some() && it.limit.rule.burst() < tokens;
+            |it: &SubjectLimit| it.has_ledger() && it.limit.rule.window().is_some() && it.limit.rule.burst() < tokens;
         match (&self.limit, &self.bucket) {
             _ if self.lacks_payer() => NO_PAYER_DUE_US,
             // Only the next window or an adjustment can help, as for a quota of 0 without credit.

@@ -1,7 +1,7 @@
 //! The buckets of all limits, and the fixed order of steps that serves a log entry's requests.
 
 use super::{
-    Acquire, AcquireReply, BucketId, DeniedBucket, Grant, Places, Recall, Refill, ShareGrant, Tenancies,
+    Acquire, AcquireReply, BucketId, DeniedBucket, Division, Grant, Places, Recall, Refill, ShareGrant, Tenancies,
     allocation_batch::AllocationBatch,
     allocator::{Allocator, Allotment},
     places::Occasion,
@@ -16,6 +16,7 @@ use crate::{
     cap::{ACQUIRES_PER_ENTRY_MAX, BUCKETS_MAX, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX, SHARES_MAX},
     limit::Rule,
     member::NodeId,
+    name::Name,
     plan::LimitSource,
     time::{At, Tick, Wall},
     usage::UsageBook,
@@ -31,7 +32,7 @@ const NEIGHBOURS: usize = 4;
 /// The buckets of all limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Buckets {
-    /// The buckets by limit and subject. An absent bucket is full.
+    /// The buckets by limit and subject. An absent bucket is full, unless its limit has a division.
     pub buckets: OrdMap<BucketId, Arc<Bucket>>,
     /// The last request of each node's process.
     pub sessions: OrdMap<NodeId, AcquireSession>,
@@ -47,6 +48,8 @@ pub struct Buckets {
     pub ledger: UsageLedger,
     /// The buckets of limits on requests in flight.
     pub places: Places,
+    /// The rates that have a crowd.
+    pub divisions: OrdMap<Name, Arc<Division>>,
 }
 
 /// A node's latest request, for detecting duplicates.
@@ -78,6 +81,8 @@ pub struct Sharing {
     is_sticky: bool,
     /// Whether nodes may hold places.
     has_places: bool,
+    /// Whether rates may be divided.
+    has_crowds: bool,
 }
 
 impl Sharing {
@@ -89,6 +94,7 @@ impl Sharing {
             tallies: Feature::Tallies.is_at(level),
             is_sticky: Feature::StickyShares.is_at(level),
             has_places: Feature::InFlight.is_at(level),
+            has_crowds: Feature::Crowds.is_at(level),
         }
     }
 }
@@ -101,17 +107,20 @@ impl Buckets {
         limits: &impl LimitSource,
         at: At,
         terms: Terms,
-        sharing @ Sharing { members, tallies, is_sticky, has_places }: Sharing,
+        sharing @ Sharing { members, tallies, is_sticky, has_places, has_crowds }: Sharing,
         acquires: &[Acquire],
     ) -> Served {
-        let tenants: Vec<Tenant> = match members {
+        let mut tenants: Vec<Tenant> = match members {
             0 => Vec::new(),
             _ => acquires
                 .iter()
                 .take(ACQUIRES_PER_ENTRY_MAX)
-                .map(|acquire| self.tenant(acquire, tallies, has_places))
+                .map(|acquire| self.tenant(acquire, tallies, has_places, has_crowds))
                 .collect(),
         };
+        if has_crowds {
+            self.serve_divisions(limits, (at, members), acquires, &mut tenants);
+        }
         let mut allocator = Allocator::load(self, (limits, at.wall), acquires, BUCKETS_MAX, tallies);
         allocator.refill_and_expire(at, &self.tenancies);
         let terms = terms.clamped();
@@ -131,7 +140,7 @@ impl Buckets {
             recalls
                 .extend(allocator.oversized_shares(members).take(RECALLS_PER_ENTRY_MAX.saturating_sub(recalls.len())));
         }
-        let answers = answers(&allocator, &tenants, acquires.len(), at);
+        let answers = answers(&allocator, &tenants, acquires.len(), at, terms);
         let served = allocator.acquires;
         allocator.store(&mut self.buckets, &mut self.shares, &mut self.usage, (limits, at.wall));
         served.iter().for_each(|acquire| self.usage.book_late(acquire, REPORTS_PER_ACQUIRE_MAX, at.wall));
@@ -307,8 +316,15 @@ impl Buckets {
     ) -> Option<BucketId> {
         use std::ops::Bound::{Excluded, Unbounded};
         let from = after.map_or(Unbounded, |id| Excluded(id.clone()));
-        let checked: Vec<(BucketId, Arc<Bucket>)> =
-            self.buckets.range((from, Unbounded)).take(most).map(|(id, bucket)| (id.clone(), bucket.clone())).collect();
+        let (mut checked, mut last) = (Vec::new(), None);
+        for (count, (id, bucket)) in (1..=most).zip(self.buckets.range((from, Unbounded))) {
+            if !self.is_held_throughout(limits, at, id, bucket) {
+                checked.push((id.clone(), Arc::clone(bucket)));
+            }
+            if count == most {
+                last = Some(id.clone());
+            }
+        }
         for (id, bucket) in &checked {
             let (mut now, window) = (Bucket::clone(bucket), bucket.rule().window());
             let (closed, kept, is_over) = match self.token_limit(limits, at.wall, id, Some(bucket)) {
@@ -340,17 +356,18 @@ impl Buckets {
                 self.buckets.insert(id.clone(), Arc::new(now));
             }
         }
-        (checked.len() == most).then(|| checked.into_iter().last().map(|(id, _)| id)).flatten()
+        last
     }
 
     /// Forgets a node that can no longer hold a lease. This ends its shares; its allowances expire on their own.
     pub fn forget(&mut self, node: NodeId, now: Tick) {
         self.places.end_tenancy(node, now);
+        self.vacate_seats(node, now);
         self.sessions.remove(&node);
         self.tenancies.remove(&node);
     }
 
-    /// Forgets all buckets, places, sessions and tenancies. Only the next allowance id and the usage are kept. Windows
+    /// Forgets all buckets, places, divisions, sessions and tenancies. Only the next allowance id and the usage are kept. Windows
     /// that cannot continue after `now` are added to the history first.
     pub(crate) fn forget_all(&mut self, limits: &impl LimitSource, now: Wall) {
         let mut usage = std::mem::take(&mut self.usage);
@@ -385,7 +402,7 @@ pub(crate) fn insert_shared(
 }
 
 /// Builds the reply to each request. Remaining tokens and retry times are known only after all requests are served.
-fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At) -> Vec<AcquireReply> {
+fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At, terms: Terms) -> Vec<AcquireReply> {
     let mut answers = vec![AcquireReply::default(); asked];
     for allotment in &allocator.allotments {
         let Some(answer) = answers.get_mut(allotment.acquire) else { continue };
@@ -403,7 +420,7 @@ fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At) 
         // While recalled shares may still come back, or a window is about to begin, requests keep waiting.
         if let Some(cost) = allotment.short
             && !entry.is_between_windows(at)
-            && !bucket.is_some_and(|bucket| bucket.is_recalling(at.tick))
+            && !bucket.is_some_and(|bucket| bucket.is_recalling(at.tick, terms))
         {
             answer.denied.push(DeniedBucket { bucket: entry.id.clone(), due_us: entry.due_us(cost, at) });
         }

@@ -13,7 +13,7 @@ use crate::{
     resource::Kind,
     time::{At, Wall},
     usage::WindowUsage,
-    usage_ledger::{Bookkeeper, before_accounts},
+    usage_ledger,
 };
 use std::sync::Arc;
 
@@ -26,10 +26,7 @@ pub(crate) fn forgive_unconfirmed(
     subject: &str,
 ) -> Result<Effect, ProposalRejection> {
     registry.require(Feature::Tallies)?;
-    let tokens = match Bookkeeper::with_accounts(registry, buckets, at) {
-        Some(mut keeper) => keeper.forgive(id),
-        None => before_accounts::forgive(registry, buckets, at, id),
-    };
+    let tokens = usage_ledger::forgive(registry, buckets, at, id);
     let missing = || ProposalRejection::not_found(ObjectKind::Document(Kind::Limit), &id.limit);
     let limit = registry.limits.get_mut(&id.limit).ok_or_else(missing)?;
     if tokens == 0 {
@@ -98,10 +95,42 @@ impl Buckets {
         subject
     }
 
+    /// Whether a sweep would leave a quota's bucket as it is, whatever its account says: nodes hold tokens of it, and
+    /// neither their time, its window nor its terms have ended. Most checks of a sweep end here, without a copy of the
+    /// bucket or a look at the account.
+    ///
+    /// INVARIANT: the full check agrees ([`Buckets::are_skipped_rightly`]).
+    pub(super) fn is_held_throughout(&self, limits: &impl LimitSource, at: At, id: &BucketId, bucket: &Bucket) -> bool {
+        bucket.has_only_live_allowances(at, &self.tenancies)
+            && limits.subject_limit(id, at.wall, bucket.token_plan()).is_some_and(|subject| bucket.follows(&subject))
+    }
+
+    /// Whether the full check of a sweep would change none of the buckets that it skips.
+    pub(crate) fn are_skipped_rightly(&self, limits: &impl LimitSource, at: At) -> bool {
+        let mut skipped = self.buckets.iter().filter(|(id, bucket)| self.is_held_throughout(limits, at, id, bucket));
+        skipped.all(|(id, bucket)| {
+            self.token_limit(limits, at.wall, id, Some(bucket)).is_some_and(|subject| {
+                let mut now = Bucket::clone(bucket);
+                now.advance(&subject, at, &self.tenancies, false).is_none()
+                    && now.allowances() == bucket.allowances()
+                    && now.billing() == bucket.billing()
+            })
+        })
+    }
+
     pub(crate) fn current_quota(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<CurrentQuota> {
-        let subject = self.token_limit(limits, at.wall, id, self.buckets.get(id).map(|bucket| &**bucket))?;
-        let mut bucket =
-            self.buckets.get(id).map_or_else(|| Bucket::tallied(&subject.limit, at), |it| Bucket::clone(it));
+        self.current_quota_of(limits, at, (id, self.buckets.get(id).map(|bucket| &**bucket)))
+    }
+
+    /// Like [`Buckets::current_quota`], given the stored bucket.
+    pub(crate) fn current_quota_of(
+        &self,
+        limits: &impl LimitSource,
+        at: At,
+        (id, stored): (&BucketId, Option<&Bucket>),
+    ) -> Option<CurrentQuota> {
+        let subject = self.token_limit(limits, at.wall, id, stored)?;
+        let mut bucket = stored.map_or_else(|| Bucket::tallied(&subject.limit, at), Bucket::clone);
         let closed_kind = bucket.rule().window();
         let closed = bucket.advance(&subject, at, &self.tenancies, true);
         bucket.is_quota().then_some(CurrentQuota { bucket, closed, closed_kind, subject })

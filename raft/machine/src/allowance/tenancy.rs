@@ -3,7 +3,7 @@
 
 use super::{Acquire, Buckets};
 use crate::{
-    bucket::{BucketReport, Incarnation, PlaceReport, QuotaReport, Share, Spent},
+    bucket::{AllowanceId, BucketReport, CrowdReport, Incarnation, PlaceReport, QuotaReport, Share, Spent},
     member::NodeId,
     time::Tick,
 };
@@ -36,10 +36,12 @@ impl Buckets {
     /// Determines whether a request comes from the process that holds its node's tenancy, and whether it may disown
     /// shares. Disowning needs a request number above the last one, because an older request knows nothing of shares
     /// granted since. A free tenancy goes to the first process that reports no share along with a want, or that keeps
-    /// or wants places. Non-members get no tenancy.
+    /// or wants places, or wants a seat. Non-members get no tenancy.
     ///
     /// [`Buckets::sessions`] cannot be used for this, because a late message from a dead process resets it.
-    pub(super) fn tenant(&mut self, acquire: &Acquire, tallies: bool, has_places: bool) -> Tenant {
+    pub(super) fn tenant(&mut self, acquire: &Acquire, tallies: bool, has_places: bool, has_crowds: bool) -> Tenant {
+        let known = self.tenancies.get(&acquire.node).copied().unwrap_or_default();
+        let holds = known.process == Some(acquire.incarnation);
         let wants_share = |spent: &Spent| match spent.meaning() {
             BucketReport::NoShare => true,
             BucketReport::Quota(QuotaReport::WantsShare { .. }) => tallies,
@@ -49,16 +51,23 @@ impl Buckets {
             BucketReport::Places(PlaceReport::Keeps { places, .. } | PlaceReport::Wants { places, .. }) => places > 0,
             _ => false,
         };
-        let says_so = |spent| (!acquire.wants.is_empty() && wants_share(spent)) || (has_places && claims_places(spent));
+        let moves_seat = |spent: &Spent| match spent.meaning() {
+            BucketReport::Crowd(CrowdReport::Join { .. }) => has_crowds,
+            BucketReport::Crowd(CrowdReport::Return { .. }) => has_crowds && holds,
+            _ => false,
+        };
+        let says_so = |spent| {
+            (!acquire.wants.is_empty() && wants_share(spent))
+                || (has_places && claims_places(spent))
+                || moves_seat(spent)
+        };
         let says_so = acquire.reports.iter().any(|(_, spent)| says_so(spent));
-        let known = self.tenancies.get(&acquire.node).copied().unwrap_or_default();
-        let holds = known.process == Some(acquire.incarnation);
         let may_disown = says_so && (known.process.is_none() || (holds && acquire.request > known.request));
         if may_disown {
             let process = Some(acquire.incarnation);
             self.tenancies.insert(acquire.node, Tenancy { process, request: acquire.request, ..known });
         }
-        Tenant { number: known.number, holds: holds || may_disown, may_disown }
+        Tenant { number: known.number, holds: holds || may_disown, may_disown, last_named: None }
     }
 
     /// Ends a tenancy, and with it all shares of the node. Its process must certainly have lost its lease. Does nothing
@@ -67,6 +76,7 @@ impl Buckets {
         if let Some(tenancy) = self.tenancies.get_mut(&node).filter(|tenancy| tenancy.number == number) {
             *tenancy = Tenancy { number: number.saturating_add(1), process: None, request: 0 };
             self.places.end_tenancy(node, now);
+            self.vacate_seats(node, now);
         }
     }
 }
@@ -79,4 +89,6 @@ pub(super) struct Tenant {
     pub(super) holds: bool,
     /// The sender may report which shares it does not hold, and get new ones, and places.
     pub(super) may_disown: bool,
+    /// If the request has returned a seat: the last id of an implicit share that it can name. Later ones are of a new seat.
+    pub(super) last_named: Option<AllowanceId>,
 }

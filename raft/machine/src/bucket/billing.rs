@@ -6,6 +6,7 @@
 
 use super::{AllowanceId, Bucket, Incarnation, Meter, Spent};
 use crate::{
+    Feature,
     allowance::Tenancies,
     cap::EXPIRED_ALLOWANCES_MAX,
     limit::{Rate, Rule, Window},
@@ -115,7 +116,7 @@ impl Bucket {
         }
         let (old, new) = (self.rule(), subject.limit.rule);
         let mut closed = None;
-        if let (true, Rule::Quota(quota)) = (subject.keeps_usage, old) {
+        if let (true, Rule::Quota(quota)) = (subject.level.has(Feature::Plans), old) {
             if tallies {
                 self.begin_tally();
             }
@@ -124,17 +125,17 @@ impl Bucket {
             if old.is_like(&new) {
                 self.generation = subject.limit.generation;
                 if at.wall < self.window_end() {
-                    if subject.has_ledger && new.burst() > self.rule().burst() {
+                    if subject.has_ledger() && new.burst() > self.rule().burst() {
                         self.arm_notices();
                     }
                     self.meter.edit_quota(|quota| quota.amount = new.burst());
                 }
             } else {
-                let cut = self.cut_window(at.wall, new);
+                let cut = self.cut_window(at.wall, subject);
                 closed = closed.or(cut);
             }
         }
-        let raised = match (subject.keeps_usage, old, new) {
+        let raised = match (subject.level.has(Feature::Plans), old, new) {
             (true, Rule::Rate(old), Rule::Rate(new)) => self.follow_rate(old, new, subject, at),
             _ => 0,
         };
@@ -142,7 +143,7 @@ impl Bucket {
         if raised > 0 {
             self.meter.give_back(raised, self.held());
         }
-        let was_rate = subject.outlasts_edits && old.window().is_none() && self.is_quota();
+        let was_rate = subject.level.has(Feature::LastingUsage) && old.window().is_none() && self.is_quota();
         if tallies || was_rate {
             self.begin_tally();
         }
@@ -155,6 +156,18 @@ impl Bucket {
         closed
     }
 
+    /// Whether a quota in its open window has all that [`Bucket::advance`] would note of its subject.
+    pub(crate) fn follows(&self, subject: &SubjectLimit) -> bool {
+        let none = BucketBilling::default();
+        let own = self.billing().unwrap_or(&none);
+        self.generation == subject.limit.generation
+            && self.rule().is_like(&subject.limit.rule)
+            && own.notified <= 100
+            && own.token_plan == subject.token_plan
+            && own.granted >= subject.granted
+            && (!subject.knows_plan || own.plan == subject.plan)
+    }
+
     /// Lets the thresholds follow the use again, after a request that did not fit has reached them.
     pub(super) fn arm_notices(&mut self) {
         self.edit_billing(|own| own.notified = own.notified.min(100));
@@ -163,7 +176,7 @@ impl Bucket {
     /// Step 3, for a share that `end` closes or disowns. The share may be of a rate that has become a quota since.
     pub(crate) fn end_share(&mut self, subject: Option<&SubjectLimit>, end: impl FnOnce(&mut Self) -> bool) -> bool {
         let was_rate = self.is_quota() && self.shares.iter().any(|share| share.one_of > 0);
-        if !was_rate || !subject.is_some_and(|subject| subject.outlasts_edits) {
+        if !was_rate || !subject.is_some_and(|subject| subject.level.has(Feature::LastingUsage)) {
             return end(self);
         }
         let before = self.quota_use().used;
@@ -205,13 +218,16 @@ impl Bucket {
         closed
     }
 
-    /// Ends the window early, because the limit now has the rule `new`, of another kind. The meter keeps its count.
-    fn cut_window(&mut self, now: Wall, new: Rule) -> Option<WindowUsage> {
+    /// Ends the window early, because the limit now has a rule of another kind. The meter keeps its count.
+    fn cut_window(&mut self, now: Wall, subject: &SubjectLimit) -> Option<WindowUsage> {
         let (usage, reported) = (self.usage(), self.quota_use().used);
-        let is_quota = new.window().is_some();
+        let is_quota = subject.limit.rule.window().is_some();
+        // The same count must not be announced again.
+        let keeps_notices = is_quota && subject.level.has(Feature::LastingNotices);
         self.edit_billing(|own| {
             let (token_plan, reported) = (own.token_plan, if is_quota { reported } else { 0 });
-            *own = BucketBilling { token_plan, reported, ..BucketBilling::default() };
+            let notified = if keeps_notices { own.notified.min(100) } else { 0 };
+            *own = BucketBilling { token_plan, reported, notified, ..BucketBilling::default() };
         });
         let mut usage = WindowUsage { end: now.min(self.window_end()), closed: Some(now), ..usage? };
         // Another quota takes over the tokens that are not confirmed, and reports them.
@@ -325,7 +341,7 @@ impl Bucket {
     pub(crate) fn reached_thresholds(&mut self, subject: &SubjectLimit, denied: Option<u64>) -> (Vec<u8>, u64) {
         let whole = self.rule().burst();
         let amount =
-            if subject.has_ledger { subject.included.saturating_add(subject.credit).min(whole) } else { whole };
+            if subject.has_ledger() { subject.included.saturating_add(subject.credit).min(whole) } else { whole };
         if subject.thresholds == 0 || !self.is_quota() {
             return (Vec::new(), amount);
         }
@@ -337,7 +353,7 @@ impl Bucket {
         let share = || u8::try_from(spent.saturating_mul(100) / amount.max(1)).unwrap_or(100);
         let percent = if gone >= amount.max(1) { 100 } else { share() };
         let mut notified = self.billing().map_or(0, |own| own.notified);
-        if subject.has_ledger && notified < DOES_NOT_FIT {
+        if subject.has_ledger() && notified < DOES_NOT_FIT {
             // A larger amount or a reset arms the thresholds again.
             notified = notified.min(percent);
         }

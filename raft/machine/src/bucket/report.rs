@@ -26,6 +26,15 @@ const UNCOVERED: u64 = 7;
 const STOPPED: u64 = 1;
 const KEEPS_PLACES: u64 = 2;
 const WANTS_PLACES: u64 = 3;
+const JOINS: u64 = 4;
+const RETURNS_SEAT: u64 = 5;
+const CLOSES_IMPLICIT: u64 = 6;
+const UNCOVERED_AT: u64 = 7;
+const NAMED: u64 = 8;
+/// The time of [`UseReport::UncoveredAt`] has its low bits beside the number, and the others in the place of the minute.
+const TIME_LOW_BITS: u32 = 16;
+const NUMBER_BITS: u32 = TAG_SHIFT - TIME_LOW_BITS;
+const NUMBER_MAX: u64 = (1 << NUMBER_BITS) - 1;
 /// The minute of [`UseReport::Uncovered`] is in these bits of `spent`.
 const MINUTE_SHIFT: u32 = 36;
 /// The most tokens in one [`UseReport::Uncovered`].
@@ -79,6 +88,42 @@ pub enum BucketReport {
     },
     /// Concerns a limit on requests in flight.
     Places(PlaceReport),
+    /// Concerns the division of a rate.
+    Crowd(CrowdReport),
+}
+
+/// A report on a [division](crate::allowance::Division). Ignored without [`crate::Feature::Crowds`]. What a share lacks is
+/// counted in [fractions of a token](TOKEN_FRACTIONS).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CrowdReport {
+    /// The process wants a seat of the limit, unless it has one. The report's subject is ignored.
+    Join {
+        /// The generation of the limit that the process enforces.
+        generation: u64,
+        /// How long the rate is to stay divided; 0 if the process has no crowd itself.
+        lasts_us: u64,
+    },
+    /// The process has permanently stopped spending from its seat. The report's subject is ignored.
+    Return {
+        /// The seat's id.
+        seat: AllowanceId,
+        /// The most that the share of any subject lacks, apart from those that the same request names.
+        missing: u64,
+    },
+    /// Goes with a [`CrowdReport::Return`], for a subject whose share lacks more than the others.
+    Named {
+        /// The seat's id.
+        seat: AllowanceId,
+        /// What the subject's share lacks.
+        missing: u64,
+    },
+    /// The process has seen the subject's bucket, and has stopped spending its implicit share.
+    Close {
+        /// The id that the bucket has for the share. No other bucket of the subject has had it.
+        share: AllowanceId,
+        /// What the share lacks.
+        missing: u64,
+    },
 }
 
 /// A report on places. Ignored without [`crate::Feature::InFlight`].
@@ -124,6 +169,15 @@ pub enum UseReport {
         number: u64,
         /// The minute of the requests, counted from the Unix epoch.
         minute: u64,
+        /// At most [`UNCOVERED_TOKENS_MAX`].
+        tokens: u64,
+    },
+    /// Takes the place of [`UseReport::Uncovered`] with [`crate::Feature::TimedShadowUse`], and is ignored without.
+    UncoveredAt {
+        /// Grows with each report of either kind.
+        number: u64,
+        /// When one of the requests was admitted. All are of one minute, and no change of terms lies between them.
+        at: Wall,
         /// At most [`UNCOVERED_TOKENS_MAX`].
         tokens: u64,
     },
@@ -174,6 +228,18 @@ impl Spent {
             (true, STOPPED) => BucketReport::Stopped { allowance: value, ago_us: spent },
             (true, KEEPS_PLACES) => BucketReport::Places(PlaceReport::Keeps { places: spent, round: value }),
             (true, WANTS_PLACES) => BucketReport::Places(PlaceReport::Wants { places: spent, grace_us: value }),
+            (true, JOINS) => BucketReport::Crowd(CrowdReport::Join { generation: value, lasts_us: spent }),
+            (true, RETURNS_SEAT) => BucketReport::Crowd(CrowdReport::Return { seat: value, missing: spent }),
+            (true, NAMED) => BucketReport::Crowd(CrowdReport::Named { seat: value, missing: spent }),
+            (true, CLOSES_IMPLICIT) => BucketReport::Crowd(CrowdReport::Close { share: value, missing: spent }),
+            (true, UNCOVERED_AT) => {
+                let at = Wall(((spent >> MINUTE_SHIFT) << TIME_LOW_BITS) | (value >> NUMBER_BITS));
+                BucketReport::Use(UseReport::UncoveredAt {
+                    number: value & NUMBER_MAX,
+                    at,
+                    tokens: spent & UNCOVERED_TOKENS_MAX,
+                })
+            }
             (true, _) => BucketReport::Closed { allowance, spent },
             (false, _) if allowance & HOLD != 0 => BucketReport::Held { allowance: allowance & !HOLD, kept: spent },
             (false, WANTS_SHARE) => BucketReport::Quota(QuotaReport::WantsShare { target: spent, call: value }),
@@ -241,12 +307,26 @@ impl From<BucketReport> for Spent {
             BucketReport::Use(UseReport::Uncovered { number, minute, tokens }) => {
                 tagged(UNCOVERED, number, (minute << MINUTE_SHIFT) | tokens.min(UNCOVERED_TOKENS_MAX))
             }
+            BucketReport::Use(UseReport::UncoveredAt { number, at, tokens }) => {
+                let value = ((at.0 << NUMBER_BITS) & TAGGED_VALUE_MAX) | number.min(NUMBER_MAX);
+                let spent = ((at.0 >> TIME_LOW_BITS) << MINUTE_SHIFT) | tokens.min(UNCOVERED_TOKENS_MAX);
+                Self { close: true, ..tagged(UNCOVERED_AT, value, spent) }
+            }
             BucketReport::Stopped { allowance, ago_us } => Self { close: true, ..tagged(STOPPED, allowance, ago_us) },
             BucketReport::Places(PlaceReport::Keeps { places, round }) => {
                 Self { close: true, ..tagged(KEEPS_PLACES, round, places) }
             }
             BucketReport::Places(PlaceReport::Wants { places, grace_us }) => {
                 Self { close: true, ..tagged(WANTS_PLACES, grace_us, places) }
+            }
+            BucketReport::Crowd(report) => {
+                let (tag, value, spent) = match report {
+                    CrowdReport::Join { generation, lasts_us } => (JOINS, generation, lasts_us),
+                    CrowdReport::Return { seat, missing } => (RETURNS_SEAT, seat, missing),
+                    CrowdReport::Named { seat, missing } => (NAMED, seat, missing),
+                    CrowdReport::Close { share, missing } => (CLOSES_IMPLICIT, share, missing),
+                };
+                Self { close: true, ..tagged(tag, value, spent) }
             }
         }
     }
@@ -255,6 +335,12 @@ impl From<BucketReport> for Spent {
 impl From<PlaceReport> for Spent {
     fn from(report: PlaceReport) -> Self {
         BucketReport::Places(report).into()
+    }
+}
+
+impl From<CrowdReport> for Spent {
+    fn from(report: CrowdReport) -> Self {
+        BucketReport::Crowd(report).into()
     }
 }
 
@@ -309,9 +395,14 @@ mod tests {
                 BucketReport::Use(UseReport::Served { allowance: id, used: tokens }),
                 BucketReport::Use(UseReport::Estimated { allowance: id, tokens }),
                 BucketReport::Use(UseReport::Uncovered { number: id, minute: id >> 32, tokens: tokens >> 28 }),
+                BucketReport::Use(UseReport::UncoveredAt { number: id >> 16, at: Wall(tokens >> 20), tokens: id >> 24 }),
                 BucketReport::Stopped { allowance: id, ago_us: tokens },
                 BucketReport::Places(PlaceReport::Keeps { places: tokens, round: id }),
                 BucketReport::Places(PlaceReport::Wants { places: tokens, grace_us: id }),
+                BucketReport::Crowd(CrowdReport::Join { generation: id, lasts_us: tokens }),
+                BucketReport::Crowd(CrowdReport::Return { seat: id, missing: tokens }),
+                BucketReport::Crowd(CrowdReport::Named { seat: id, missing: tokens }),
+                BucketReport::Crowd(CrowdReport::Close { share: id, missing: tokens }),
             ] {
                 prop_assert_eq!(Spent::from(report).meaning(), report);
             }

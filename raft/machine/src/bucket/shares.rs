@@ -20,7 +20,8 @@ pub struct Share {
     pub request: u64,
     /// The limit's generation at the grant, or 0 once a namesake has replaced its consumer.
     pub generation: u64,
-    /// For a quota: when the holder has certainly stopped spending. For a rate: `Tick(u64::MAX)`.
+    /// For a quota: when the holder has certainly stopped spending. For a rate: `Tick(u64::MAX)`, or one less if the
+    /// share [is implicit](Share::is_implicit).
     pub ends: Tick,
     /// The number of the node's tenancy at the grant. The share ends with that tenancy.
     pub tenancy: u32,
@@ -32,7 +33,7 @@ pub struct Share {
     pub one_of: u32,
 }
 
-/// The shares of one bucket, at most one for each node.
+/// The shares of one bucket, at most a granted and an implicit one for each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "ShareList")]
 pub struct Shares(
@@ -153,9 +154,9 @@ impl Shares {
         }
     }
 
-    /// Removes a share, if it exists and belongs to this node.
+    /// Removes a granted share, if it exists and belongs to this node.
     pub(super) fn remove(&mut self, node: NodeId, id: AllowanceId) -> Option<Share> {
-        let place = self.iter().position(|share| share.id == id && share.node == node)?;
+        let place = self.iter().position(|share| share.id == id && share.node == node && !share.is_implicit())?;
         Some(self.edit(|content| content.list.remove(place)))
     }
 
@@ -174,7 +175,9 @@ impl Shares {
     /// Whether the shares are in a reachable state. `next` is the next share id.
     pub(super) fn check(&self, next: AllowanceId) -> bool {
         let each = |share: &Share| share.id < next && share.level <= share.burst && share.burst > 0;
-        let is_once = |(place, share): (usize, &Share)| !self.iter().skip(place + 1).any(|it| it.node == share.node);
+        let holder = |share: &Share| (share.node, share.is_implicit());
+        let is_once =
+            |(place, share): (usize, &Share)| !self.iter().skip(place + 1).any(|it| holder(it) == holder(share));
         self.iter().all(each) && self.iter().enumerate().all(is_once)
     }
 }

@@ -65,6 +65,6 @@ impl Bucket {
         let is_spread = matches!(self.rule(), Rule::Rate(_)) && self.other_holders(node) >= STICKY_NODES;
         let sticky = 1..members.min(STICKY_NODES + 2);
         let shares = self.shares.iter().filter(move |share| is_spread && sticky.contains(&share.one_of));
-        shares.map(|share| (share.node, share.id))
+        shares.filter(|share| !share.is_implicit()).map(|share| (share.node, share.id))
     }
 }

@@ -199,6 +199,19 @@ impl Bucket {
         }
     }
 
+    /// Whether nodes hold tokens of a quota's open window, and step 2 would expire none.
+    pub(crate) fn has_only_live_allowances(&self, at: At, tenancies: &Tenancies) -> bool {
+        let is_of_tenant = |(mark, allowance): (&StandingAllowance, &Allowance)| {
+            tenancies.get(&allowance.node).is_some_and(|tenancy| tenancy.number == mark.tenancy)
+        };
+        self.is_quota()
+            && at.wall < self.window_end()
+            && self.shares.is_empty()
+            && !self.allowances.is_empty()
+            && self.allowances.values().all(|allowance| !allowance.expired && allowance.expires > at.tick)
+            && self.standing().all(is_of_tenant)
+    }
+
     /// Drops the marks of allowances that were closed.
     pub(super) fn unmark_closed(&mut self) {
         self.keep_marks(|_| true);

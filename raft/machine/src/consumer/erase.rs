@@ -4,7 +4,7 @@
 use super::Consumer;
 use crate::{
     Feature,
-    apply::Effect,
+    apply::{Effect, ExtraStep},
     command::Precondition,
     history::{ReplacedResources, ResourceHistory},
     name::Name,
@@ -35,7 +35,7 @@ pub(crate) fn delete(
         }
         None => {}
     }
-    Ok(Effect::changed(format_args!("-consumer/{name}"), from))
+    Ok(Effect::changed(format_args!("-consumer/{name}"), from).then(ExtraStep::Erase(name.clone(), team.cloned())))
 }
 
 /// Removes the attributes and certificates from each past version of a deleted consumer.

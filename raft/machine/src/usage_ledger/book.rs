@@ -179,12 +179,11 @@ impl AccountBook {
             BookStep::Grant(size) => [&mut self.granted, &mut self.renewable].into_iter().for_each(|to| add(to, size)),
             BookStep::Order(size) => paid = self.order(size),
             BookStep::Refund(size) => add(&mut self.balance, size),
-            BookStep::TakeGrant(size, later) => {
-                let [quota, ..] = self.pots(before);
-                self.granted -= size.min(quota.min(self.granted).saturating_sub(later));
+            BookStep::TakeGrant(size, _) => {
+                self.granted -= self.takes(step, before).unwrap_or(0);
                 self.renewable = self.renewable.saturating_sub(size);
             }
-            BookStep::TakeOrder(size, later) => self.balance -= size.min(self.balance.saturating_sub(later)),
+            BookStep::TakeOrder(..) => self.balance -= self.takes(step, before).unwrap_or(0),
             BookStep::Reset => {
                 self.begin_count(next);
                 (self.granted, self.parked) = (self.renewable, Vec::new());
@@ -210,6 +209,23 @@ impl AccountBook {
             (self.payable, self.unpaid) = (0, 0);
         }
         paid
+    }
+
+    /// What a take-back removes; `None` for another step. Orders are spent oldest first, so the later ones are left first.
+    pub(super) fn takes(&self, step: BookStep, terms: &BookTerms) -> Option<u64> {
+        let [quota, balance, _] = self.pots(terms);
+        match step {
+            BookStep::TakeGrant(size, later) => Some(size.min(quota.min(self.granted).saturating_sub(later))),
+            BookStep::TakeOrder(size, later) => Some(size.min(balance.saturating_sub(later))),
+            _ => None,
+        }
+    }
+
+    /// Counts use under a shadow quota that is billed already, and of which the balance has paid so much.
+    pub(super) const fn count_without_ceiling(&mut self, tokens: u64, credit: u64) {
+        add(&mut self.count.used, tokens);
+        add(&mut self.count.quota, tokens.saturating_sub(credit));
+        add(&mut self.credit, credit);
     }
 
     /// Takes tokens from the quota and then from the overage, without billing them. Returns those that do not fit.

@@ -2,9 +2,11 @@
 
 use super::{
     Bookkeeper,
-    period::{BookedAllowance, LATE_MS, UsageAccount},
+    account::Counting,
+    period::{AccountPeriods, BookedAllowance, LATE_MS, Period},
 };
 use crate::{
+    Feature,
     allowance::{Acquire, AcquireReply, BucketId},
     bucket::{AllowanceId, BucketReport, Incarnation, QuotaReport, Spent, UseReport},
     cap::{
@@ -12,7 +14,6 @@ use crate::{
         WANTS_PER_ACQUIRE_MAX,
     },
     member::NodeId,
-    time::Wall,
 };
 
 /// Unclosed allowances of one period. At the cap, the oldest stays unconfirmed.
@@ -34,7 +35,7 @@ impl Bookkeeper<'_> {
                 if self.keeps_books() && of_bucket.iter().all(is_request) {
                     continue;
                 }
-                self.edit(id, |keeper, account| {
+                self.edit_any(id, |keeper, account| {
                     of_bucket.iter().for_each(|(_, spent)| keeper.book(id, account, acquire, spent.meaning()));
                 });
             }
@@ -42,14 +43,8 @@ impl Bookkeeper<'_> {
         let wants =
             acquires.iter().take(ACQUIRES_PER_ENTRY_MAX).flat_map(|it| it.wants.iter().take(WANTS_PER_ACQUIRE_MAX));
         for part in wants.filter(|want| want.is_sound()).flat_map(|want| &want.parts) {
-            let (id, ledger) = (&part.bucket, &self.buckets.ledger);
-            if !self.is_quota(id) {
-                continue;
-            }
-            if !self.keeps_books() {
-                self.prepare(id);
-            } else if ledger.accounts.get(id).map_or_else(|| ledger.awaits_import(id), |it| it.spans.is_none()) {
-                self.edit(id, |_, _| ());
+            if self.is_quota(&part.bucket) {
+                self.prepare_grant(&part.bucket);
             }
         }
     }
@@ -63,20 +58,9 @@ impl Bookkeeper<'_> {
                 let bucket = (number >= first && self.is_quota(id)).then(|| self.buckets.buckets.get(id)).flatten();
                 let Some(allowance) = bucket.and_then(|bucket| bucket.allowances().get(number)) else { continue };
                 let booked = BookedAllowance::of(number, allowance);
-                self.edit(id, |keeper, account| {
-                    let place = keeper.open(id, account);
-                    let had_credit = account.spans.is_none()
-                        && place.is_some_and(|place| keeper.balance(id, account, place) > account.credit_taken());
-                    let period = place.and_then(|place| account.periods.get_mut(place));
-                    // A request that is in the entry twice gets the same reply twice.
-                    if let Some(period) = period.filter(|it| it.allowances.iter().all(|known| known.id != number)) {
-                        period.write_off((period.allowances.len() + 1).saturating_sub(BOOKED_MAX), &mut account.spans);
-                        period.allowances.reserve_exact(1);
-                        period.allowances.push(BookedAllowance {
-                            amount: period.terms.amount.unwrap_or(u64::MAX),
-                            had_credit,
-                            ..booked
-                        });
+                self.edit_any(id, |keeper, account| {
+                    if let Some(place) = account.open(keeper, id) {
+                        account.add_allowance(keeper, id, place, booked);
                     }
                 });
             }
@@ -93,7 +77,7 @@ impl Bookkeeper<'_> {
         (has_room && self.is_quota(id)) || ledger.accounts.contains_key(id) || ledger.awaits_import(id)
     }
 
-    fn book(&mut self, id: &BucketId, account: &mut UsageAccount, asker: &Acquire, report: BucketReport) {
+    fn book(&mut self, id: &BucketId, account: &mut dyn Counting, asker: &Acquire, report: BucketReport) {
         let process = (asker.node, asker.incarnation);
         let number = match report {
             BucketReport::Used { allowance, .. }
@@ -104,13 +88,19 @@ impl Bookkeeper<'_> {
             }
             BucketReport::Quota(QuotaReport::Void { first, last }) => {
                 let is_void = |it: &BookedAllowance| it.process == process && (first..=last).contains(&it.request);
-                account.periods.iter_mut().for_each(|period| period.allowances.retain(|it| !is_void(it)));
+                account.periods().list.iter_mut().for_each(|period| period.allowances.retain(|it| !is_void(it)));
                 return;
             }
             BucketReport::Use(UseReport::Uncovered { number, minute, tokens }) => {
-                if self.is_new_report(account, process, number) {
-                    let instant = Wall(minute.saturating_add(1).saturating_mul(60_000) - 1);
-                    self.book_at(id, account, (instant, None), tokens, 0);
+                if self.is_new_report(account.periods(), process, number) {
+                    self.book_in_minute(id, account, minute, tokens);
+                }
+                return;
+            }
+            BucketReport::Use(UseReport::UncoveredAt { number, at, tokens }) => {
+                if self.registry.has(Feature::TimedShadowUse) && self.is_new_report(account.periods(), process, number)
+                {
+                    self.book_timed(id, account, at, tokens);
                 }
                 return;
             }
@@ -118,17 +108,16 @@ impl Bookkeeper<'_> {
             | BucketReport::Quota(_)
             | BucketReport::Plan(_)
             | BucketReport::Stopped { .. }
+            | BucketReport::Crowd(_)
             | BucketReport::Places(_) => {
                 return;
             }
         };
         let is_meant = |it: &BookedAllowance| it.id == number && it.process == process;
-        let Some(place) = account.periods.iter().position(|period| period.allowances.iter().any(is_meant)) else {
-            return;
-        };
-        let Some(period) = account.periods.get_mut(place) else { return };
-        let new = period.allowances.iter_mut().find(|it| is_meant(it)).map(|it| it.book(report)).unwrap_or_default();
-        let from = period.allowances.iter().copied().find(is_meant);
+        let mut periods = account.periods().list.iter_mut().enumerate();
+        let Some((place, period)) = periods.find(|(_, period)| period.allowances.iter().any(is_meant)) else { return };
+        let Some(allowance) = period.allowances.iter_mut().find(|it| is_meant(it)) else { return };
+        let (new, from) = (allowance.book(report), *allowance);
         if matches!(report, BucketReport::Closed { .. }) {
             period.allowances.retain(|it| !is_meant(it));
             period.allowances.shrink_to_fit();
@@ -136,23 +125,35 @@ impl Bookkeeper<'_> {
         if period.ended.is_some() {
             period.heard = self.at.wall;
         }
-        if account.spans.is_none() {
-            self.divide_use(id, account, place, new, from);
-        } else if new != (0, 0) {
-            let late = account.post(|spans| spans.add_use(number, new));
-            account.add_figures(place, late.unwrap_or_default());
+        account.add_reported(self, id, (place, from), new);
+        if matches!(report, BucketReport::Held { .. }) {
+            account.hold(self, number);
         }
     }
 
-    fn is_new_report(&self, account: &mut UsageAccount, process: (NodeId, Incarnation), number: u64) -> bool {
-        if account.receipts.iter().any(|(of, last)| *of == process && *last >= number) {
+    fn is_new_report(&self, periods: &mut AccountPeriods, process: (NodeId, Incarnation), number: u64) -> bool {
+        if periods.receipts.iter().any(|(of, last)| *of == process && *last >= number) {
             return false;
         }
-        account.receipts.retain(|(of, _)| *of != process);
-        account.receipts.drain(..(account.receipts.len() + 1).saturating_sub(USE_RECEIPTS_MAX));
-        account.receipts.push((process, number));
-        account.kept_until = account.kept_until.max(self.at.wall.plus_ms(LATE_MS));
+        periods.receipts.retain(|(of, _)| *of != process);
+        periods.receipts.drain(..(periods.receipts.len() + 1).saturating_sub(USE_RECEIPTS_MAX));
+        periods.receipts.push((process, number));
+        periods.kept_until = periods.kept_until.max(self.at.wall.plus_ms(LATE_MS));
         true
+    }
+}
+
+impl Period {
+    /// Adds an allowance, and returns those that had to make room for it.
+    pub(super) fn add_allowance(&mut self, allowance: BookedAllowance) -> Vec<BookedAllowance> {
+        // A request that is in the entry twice gets the same reply twice.
+        if self.allowances.iter().any(|known| known.id == allowance.id) {
+            return Vec::new();
+        }
+        let lost = self.write_off((self.allowances.len() + 1).saturating_sub(BOOKED_MAX));
+        self.allowances.reserve_exact(1);
+        self.allowances.push(BookedAllowance { amount: self.terms.amount.unwrap_or(u64::MAX), ..allowance });
+        lost
     }
 }
 

@@ -1,16 +1,27 @@
 //! Reads records in the order in which they were written, so that a billing job sees each once.
 //!
-//! INVARIANT: a cursor never passes a record in silence. If one has expired, or a restore has lost it, the reader gets
-//! an error (`tests/usage_ledger.rs`).
+//! INVARIANT: a cursor never passes a record in silence. If one has expired, or a recovery or restore has lost it,
+//! the reader gets an error (`tests/usage_ledger.rs`, `tests/usage_ledger/recoveries.rs`).
+//!
+//! A cursor and a record's id both consist of a cluster and a number. A restore changes the cluster. A recovery keeps
+//! it, and continues with far higher numbers instead. So no two histories share a number, and even an older release,
+//! which knows nothing of [`crate::lineage`], gives a cursor of the parent every new record.
 
 use super::{UsageLedger, record::UsageRecord};
-use crate::{allowance::BucketId, name::Name, plan::TokenPlan, state::State, text::Hex, time::Wall};
-use std::{fmt, str::FromStr};
+use crate::{
+    Feature, allowance::BucketId, lineage::Lineage, name::Name, plan::TokenPlan, state::State, text::Hex, time::Wall,
+};
+use std::{fmt, ops::Range, str::FromStr};
 
 /// Index entries that one page reads at most, which takes about a millisecond.
 const SCANNED_MAX: usize = 100_000;
 /// How long a reader that starts without a cursor, or has accepted a gap, may take to reach the newest record.
 const CATCH_UP_MS: u64 = 3_600_000;
+/// The most records that a history is taken to have after a fork from it: 70 times what a cluster can keep.
+const LOST_RECORDS_MAX: u64 = 1 << 32;
+/// A recovery also skips a random count below this, which keeps two recoveries from one parent apart. The numbers last
+/// for more than 30,000 recoveries.
+const SKIPPED_SPREAD: u64 = 1 << 48;
 
 /// A position among the records. Its text is opaque to users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,14 +62,16 @@ pub enum CursorError {
         /// Continues with the records that are kept.
         resume: UsageCursor,
     },
-    /// A restore has lost records that the cursor has passed.
-    #[error("a restore has lost records that this cursor has passed, and new records may cover the same periods")]
+    /// A recovery or restore has lost records that the cursor has passed.
+    #[error(
+        "a recovery or restore has lost records that this cursor has passed, and new records may cover the same periods"
+    )]
     Restored {
-        /// Continues with the records written since the restore.
+        /// Continues with the records written since then.
         resume: UsageCursor,
     },
-    /// The cursor is of a cluster that this one does not know.
-    #[error("the cursor is of another cluster, or of a restored cluster that was itself replaced by a restore")]
+    /// The cursor is of a history that this one does not continue.
+    #[error("the cursor is of another cluster, or of a recovery or restore that this cluster does not continue")]
     Foreign,
     /// The cursor has passed the records of other limits.
     #[error("the cursor was issued for the records of another limit only")]
@@ -102,13 +115,8 @@ impl State {
         if ![0, from(0, now).limit].contains(&after.limit) {
             return Err(CursorError::OtherLimit);
         }
-        let mut clusters = ledger.counters.earlier_clusters.iter().copied().chain([(self.registry.cluster, u64::MAX)]);
-        let (_, end) = clusters.find(|(cluster, _)| short(*cluster) == after.cluster).ok_or(CursorError::Foreign)?;
-        if after.next > end {
+        if let Some(end) = self.fork_passed_by(after)? {
             return Err(CursorError::Restored { resume: from(end, after.catches_up_until) });
-        }
-        if after.next > ledger.counters.next_record {
-            return Err(CursorError::Foreign);
         }
         let is_wanted = |name: &Name| limit.is_none_or(|limit| limit == name) && is_seen(name);
         let mut gaps = ledger.marks.iter().filter(|(name, marks)| is_wanted(name) && after.next < marks.expired_below);
@@ -125,7 +133,32 @@ impl State {
         Ok(RecordsPage { records, cursor: from(ledger.counters.next_record, Wall(0)), has_more: false })
     }
 
-    /// The id of a record. It names the cluster that wrote it, so it is unique across clusters and restores.
+    /// The number at which this history left the cursor's, if the cursor is beyond it.
+    fn fork_passed_by(&self, cursor: UsageCursor) -> Result<Option<u64>, CursorError> {
+        let (counters, next) = (&self.buckets.ledger.counters, cursor.next);
+        let mut clusters = counters.earlier_clusters.iter().copied().chain([(self.registry.cluster, u64::MAX)]);
+        let (_, end) = clusters.find(|(cluster, _)| short(*cluster) == cursor.cluster).ok_or(CursorError::Foreign)?;
+        let skipped = Lineage::of(&self.registry).skipped_records;
+        let recovered = skipped.iter().find(|gap| gap.start < next && next < gap.end).map(|gap| gap.start);
+        match (next > end).then_some(end).or(recovered) {
+            Some(fork) if next - fork <= LOST_RECORDS_MAX => Ok(Some(fork)),
+            None if next <= counters.next_record => Ok(None),
+            // The cursor is of another recovery. That may have forked earlier, so no position is safe to resume from.
+            _ => Err(CursorError::Foreign),
+        }
+    }
+
+    /// For a recovery: leaves out the numbers that the parent or another recovery may give to records, and returns them.
+    pub(crate) fn skip_record_numbers(&mut self, random: [u8; 16]) -> Option<Range<u64>> {
+        // A release of a lower level could not read the counters.
+        self.registry.require(Feature::UsageLedger).ok()?;
+        let (counters, spread) = (&mut self.buckets.ledger.counters, short(random) % SKIPPED_SPREAD);
+        let first = counters.next_record;
+        counters.next_record = first.saturating_add(LOST_RECORDS_MAX + 1 + spread);
+        Some(first..counters.next_record)
+    }
+
+    /// The id of a record. It is unique across clusters, restores and recoveries.
     #[must_use]
     pub fn record_id(&self, number: u64) -> String {
         self.buckets.ledger.record_id(self.registry.cluster, number)

@@ -2,10 +2,8 @@
 //! periods.
 
 use super::{
-    before_accounts::{OvertakenUse, WindowCounts},
+    book::BookTerms,
     record::{PeriodLabels, UsageFigures, UsageRecord, figure},
-    spans::AccountSpans,
-    sparse::Sparse,
 };
 use crate::{
     bucket::{AllowanceId, Incarnation},
@@ -24,25 +22,20 @@ pub(super) const LATE_MS: u64 = 35 * 24 * 3_600_000;
 /// Periods of one subject that wait for reports. A crash loop must not grow the list.
 pub(super) const PERIODS_MAX: usize = 128;
 
-/// The periods of one subject that can still change.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UsageAccount {
+/// The periods of one subject that can still change, whichever way its use is counted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct AccountPeriods {
     /// Oldest first. Only the last can be open.
-    pub(super) periods: Vec<Period>,
+    pub(super) list: Vec<Period>,
     /// The end of the last monthly window that has ended with use, if the limit has billing days.
     pub(super) month_end: Wall,
     /// The number of each process's last report of use without tokens.
     pub(super) receipts: Vec<((NodeId, Incarnation), u64)>,
-    /// Only without a book.
-    pub(super) overtaken: Option<Box<OvertakenUse>>,
     /// The account stays until then, even without periods.
     pub(super) kept_until: Wall,
-    /// The book, from [`crate::Feature::Accounts`] on. Serialized separately.
-    #[serde(skip)]
-    pub(super) spans: Option<Box<AccountSpans>>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Period {
     pub(super) terms: PeriodTerms,
     pub(super) from: Wall,
@@ -56,8 +49,6 @@ pub(super) struct Period {
     /// The allowances' remainders, as far as records have them as unconfirmed.
     pub(super) written_doubt: u64,
     pub(super) record: Option<u64>,
-    /// Only without a book. Kept in the last period of the window: see [`UsageAccount::counting`].
-    pub(super) counts: Sparse<WindowCounts>,
     pub(super) allowances: Vec<BookedAllowance>,
     /// When the ledger found that the window had ended, if that was late.
     pub(super) noticed: Wall,
@@ -108,79 +99,101 @@ pub(super) struct BookedAllowance {
     pub(super) had_credit: bool,
 }
 
-impl UsageAccount {
+impl AccountPeriods {
     pub(super) fn open(&self) -> Option<&Period> {
-        self.periods.last().filter(|period| period.ended.is_none())
+        self.list.last().filter(|period| period.ended.is_none())
     }
 
     pub(super) fn open_mut(&mut self) -> Option<&mut Period> {
-        self.periods.last_mut().filter(|period| period.ended.is_none())
+        self.list.last_mut().filter(|period| period.ended.is_none())
+    }
+
+    /// The open period, if it goes on under these terms. Otherwise this ends it.
+    pub(super) fn continued(&mut self, terms: &PeriodTerms, now: Wall) -> Option<&mut Period> {
+        let open = self.open_mut()?;
+        let (old, new, is_same_window) = (&open.terms.labels, &terms.labels, open.shares_counts(terms));
+        if is_same_window && (&old.plan, &old.consumer) == (&new.plan, &new.consumer) {
+            return Some(open);
+        }
+        open.end(now, if is_same_window { PeriodEnd::Regular } else { PeriodEnd::Edit });
+        None
+    }
+
+    /// Ends all periods, because their consumer no longer exists.
+    pub(super) fn end_with_consumer(&mut self, now: Wall) {
+        for period in &mut self.list {
+            period.end(period.until().min(now), PeriodEnd::Deletion);
+        }
+        self.month_end = Wall::default();
     }
 
     /// The consumer of the newest period.
     pub(super) fn consumer(&self) -> Option<&Name> {
-        self.periods.last()?.terms.labels.consumer.as_ref()
+        self.list.last()?.terms.labels.consumer.as_ref()
     }
 
     /// The end of the last monthly window with use that is over at `now`.
     pub(super) fn month_ended(&self, now: Wall) -> Wall {
-        let has_use = |it: &&Period| match self.spans {
-            Some(_) => it.has_use(),
-            None => it.record.is_some() || it.counts.total > 0 || !it.allowances.is_empty(),
-        };
-        let is_month =
-            |it: &Period| it.terms.has_billing_days && it.terms.labels.window == Window::Month && !it.is_deleted();
-        let months = self.periods.iter().filter(|it| it.terms.window_end <= now && is_month(it)).filter(has_use);
+        let months = self.list.iter().filter(|it| it.is_past_month(now) && it.has_use());
         months.map(|it| it.terms.window_end).fold(self.month_end, Wall::max)
     }
 
-    /// The credit that is taken, but not yet deducted in the registry.
-    pub(super) fn credit_taken(&self) -> u64 {
-        let of_book = self.spans.as_ref().map_or(0, |spans| spans.book().credit);
-        self.periods.iter().map(|period| period.counts.credit).fold(of_book, u64::saturating_add)
-    }
-
-    /// When the account next changes by itself.
-    pub(super) fn due(&self) -> Wall {
-        let of_periods = || self.periods.iter().map(Period::due).min().unwrap_or(self.kept_until);
-        self.spans.as_ref().map_or_else(of_periods, |spans| spans.due)
-    }
-
-    /// Sets that time for an account with a book.
-    pub(super) fn schedule(&mut self, now: Wall) {
-        let times = self.periods.iter().map(Period::due).filter(|due| now < *due).chain(self.book_due(now));
-        let due = times.min().unwrap_or_else(|| self.kept_until.max(now.plus_ms(GRACE_MS)));
-        self.spans.iter_mut().for_each(|spans| spans.due = due);
+    /// Remembers that end beyond its period, for as long as it can shorten the next month.
+    pub(super) fn keep_month_end(&mut self, end: Wall) {
+        self.month_end = end;
+        if end > Wall(0) {
+            self.kept_until = self.kept_until.max(end.plus_ms(Window::Month.longest_ms()));
+        }
     }
 
     /// The allowances that are not closed.
     pub(super) fn allowances(&self) -> impl Iterator<Item = &BookedAllowance> {
-        self.periods.iter().flat_map(|period| &period.allowances)
+        self.list.iter().flat_map(|period| &period.allowances)
     }
 
     pub(super) fn add_figures(&mut self, place: usize, figures: UsageFigures) {
-        if let Some(period) = self.periods.get_mut(place) {
+        if let Some(period) = self.list.get_mut(place) {
             period.unwritten = period.unwritten.plus(figures);
         }
     }
 
-    /// Adds a period that has ended, and returns its index.
-    pub(super) fn add_past(&mut self, period: Period) -> usize {
-        self.periods.insert(0, period);
-        self.spans.iter_mut().for_each(|spans| spans.renumber(|old| Some(old + 1)));
-        0
+    /// How many of the oldest periods exceed [`PERIODS_MAX`].
+    pub(super) const fn surplus(&self) -> usize {
+        self.list.len().saturating_sub(PERIODS_MAX)
     }
 
-    /// Keeps the periods whose index passes the test.
-    pub(super) fn keep_periods(&mut self, keeps: impl Fn(&Self, usize) -> bool) {
-        if (0..self.periods.len()).all(|place| keeps(self, place)) {
-            return;
-        }
-        let kept: Vec<usize> = (0..self.periods.len()).filter(|place| keeps(self, *place)).collect();
-        let mut places = 0..;
-        self.periods.retain(|_| places.next().is_some_and(|place| kept.contains(&place)));
-        self.spans.iter_mut().for_each(|spans| spans.renumber(|old| kept.binary_search(&old).ok()));
+    /// Gives up on the allowances of the periods that can wait for reports no longer, and returns them.
+    pub(super) fn write_off_overdue(&mut self, now: Wall) -> Vec<BookedAllowance> {
+        let surplus = self.surplus();
+        let ended = self.list.iter_mut().enumerate().filter(|(_, it)| it.ended.is_some());
+        let overdue = ended.filter(|(place, it)| *place < surplus || it.until().max(it.heard).plus_ms(LATE_MS) <= now);
+        overdue.flat_map(|(_, period)| period.write_off(usize::MAX)).collect()
     }
+
+    /// A period stays while it can change, and until a later one continues its window.
+    pub(super) fn needs(&self, place: usize, now: Wall) -> bool {
+        let Some([period, later @ ..]) = self.list.get(place..) else { return false };
+        (now < period.terms.window_end && !later.iter().any(|later| period.shares_counts(&later.terms)))
+            || !period.allowances.is_empty()
+            || period.next_record().is_some()
+    }
+
+    /// The indexes that pass a test; `None` if all do.
+    pub(super) fn select(&self, keeps: impl Fn(usize) -> bool) -> Option<Vec<usize>> {
+        let all = 0..self.list.len();
+        (!all.clone().all(&keeps)).then(|| all.filter(|place| keeps(*place)).collect())
+    }
+
+    /// Whether there is no reason to keep an account for them.
+    pub(super) fn are_over(&self, now: Wall) -> bool {
+        self.list.is_empty() && self.kept_until <= now
+    }
+}
+
+/// Keeps the items with these indexes.
+pub(super) fn keep_only<T>(items: &mut Vec<T>, kept: &[usize]) {
+    let mut places = 0..;
+    items.retain(|_| places.next().is_some_and(|place| kept.contains(&place)));
 }
 
 impl Period {
@@ -194,12 +207,17 @@ impl Period {
             unwritten: UsageFigures::default(),
             written_doubt: 0,
             record: None,
-            counts: Sparse::default(),
             allowances: Vec::new(),
             noticed: Wall(0),
             heard: Wall(0),
             restored_at: None,
         }
+    }
+
+    /// Takes the present terms of the same window.
+    pub(super) fn renew(&mut self, terms: PeriodTerms) {
+        let labels = if self.terms.labels == terms.labels { Arc::clone(&self.terms.labels) } else { terms.labels };
+        self.terms = PeriodTerms { labels, window_start: self.terms.window_start, ..terms };
     }
 
     pub(super) fn until(&self) -> Wall {
@@ -212,6 +230,12 @@ impl Period {
 
     pub(super) fn is_deleted(&self) -> bool {
         matches!(self.ended, Some((_, PeriodEnd::Deletion)))
+    }
+
+    /// Whether it belongs to a month from a billing day that is over at `now`.
+    pub(super) fn is_past_month(&self, now: Wall) -> bool {
+        let PeriodTerms { labels, window_end, has_billing_days, .. } = &self.terms;
+        *has_billing_days && labels.window == Window::Month && *window_end <= now && !self.is_deleted()
     }
 
     pub(super) fn ends_row(&self) -> bool {
@@ -237,14 +261,30 @@ impl Period {
         self.allowances.iter().map(BookedAllowance::left).fold(0, u64::saturating_add)
     }
 
-    /// Gives up on allowances. Their remainders stay unconfirmed.
-    pub(super) fn write_off(&mut self, count: usize, spans: &mut Option<Box<AccountSpans>>) {
+    /// Gives up on the oldest allowances, and returns them. Their remainders stay unconfirmed.
+    pub(super) fn write_off(&mut self, count: usize) -> Vec<BookedAllowance> {
         let before = self.doubt();
-        for lost in self.allowances.drain(..count.min(self.allowances.len())) {
-            spans.iter_mut().for_each(|spans| spans.lose(lost.id, lost.left()));
+        let lost = self.allowances.drain(..count.min(self.allowances.len())).collect();
+        let tokens = figure(before.saturating_sub(self.doubt()));
+        self.unwritten.unconfirmed = self.unwritten.unconfirmed.saturating_add(tokens);
+        lost
+    }
+
+    /// What its terms leave of the quota, a balance and the overage, after so much use of the first and the last.
+    pub(super) fn pots(&self, quota: u64, balance: u64, overage: u64) -> [u64; 3] {
+        let quota = self.terms.amount.unwrap_or(u64::MAX).saturating_sub(quota);
+        [quota, balance, self.terms.overage_max.saturating_sub(overage)]
+    }
+
+    /// Terms that have only its window and unit.
+    pub(super) fn window(&self) -> BookTerms {
+        let labels = &self.terms.labels;
+        BookTerms {
+            window: Some(labels.window),
+            end: self.terms.window_end,
+            unit: labels.unit.clone(),
+            ..BookTerms::default()
         }
-        let lost = figure(before.saturating_sub(self.doubt()));
-        self.unwritten.unconfirmed = self.unwritten.unconfirmed.saturating_add(lost);
     }
 
     /// Whether the period has ended, and its first record need not wait for reports any longer.
@@ -282,12 +322,11 @@ impl Period {
         })
     }
 
-    fn due(&self) -> Wall {
+    /// When it next changes by itself.
+    pub(super) fn due(&self) -> Wall {
         match self.ended {
             Some(_) if self.next_record().is_some() => self.written_from().plus_ms(GRACE_MS),
-            Some((until, _)) if !self.allowances.is_empty() && self.counts.credit == 0 => {
-                until.max(self.heard).plus_ms(LATE_MS)
-            }
+            Some((until, _)) if !self.allowances.is_empty() => until.max(self.heard).plus_ms(LATE_MS),
             _ => self.terms.window_end,
         }
     }

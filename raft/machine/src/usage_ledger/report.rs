@@ -48,7 +48,7 @@ impl UsageLedger {
             }
         }
         let marks = self.marks.get(&id.limit).cloned().unwrap_or_default();
-        for period in self.accounts.get(id).iter().flat_map(|account| &account.periods) {
+        for period in self.accounts.get(id).iter().flat_map(|account| &account.periods().list) {
             let until = if period.edits < marks.edits { period.until().min(marks.edited_at) } else { period.until() };
             let unwritten = period.next_record().map(|record| UsageRecord { until, ..record });
             let is_unwritten = unwritten.is_some();
@@ -67,16 +67,6 @@ impl UsageLedger {
         })
         .collect()
     }
-
-    /// A subject's measured and estimated use of the window that ends at `end`, since its last reset.
-    #[must_use]
-    pub fn counted(&self, id: &BucketId, end: Wall) -> Option<u64> {
-        if let Some(spans) = self.accounts.get(id).and_then(|account| account.spans.as_ref()) {
-            return Some(if spans.open.terms.end == end { spans.book().count.used } else { 0 });
-        }
-        let counts = self.accounts.get(id).and_then(|account| account.counts(end));
-        (!self.awaits_import(id)).then(|| counts.map_or(0, |counts| counts.total))
-    }
 }
 
 impl State {
@@ -85,12 +75,6 @@ impl State {
     pub fn credit_left(&self, id: &BucketId) -> u64 {
         let balance = self.registry.adjustments.get(&id.limit, &id.subject).map_or(0, |it| it.credit);
         balance.saturating_sub(self.buckets.ledger.credit_taken(id))
-    }
-}
-
-impl UsageLedger {
-    pub(crate) fn credit_taken(&self, id: &BucketId) -> u64 {
-        self.accounts.get(id).map_or(0, |account| account.credit_taken())
     }
 }
 

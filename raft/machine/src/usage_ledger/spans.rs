@@ -10,7 +10,7 @@
 
 use super::{
     book::{AccountBook, BookStep, BookTerms, PARKED_MAX, add, divide, figures},
-    period::GRACE_MS,
+    period::{BookedAllowance, GRACE_MS},
     record::UsageFigures,
     sparse::{Sparse, shared_default},
 };
@@ -103,6 +103,11 @@ impl AccountSpans {
         ended.iter_mut().map(|(span, ..)| span).chain([&mut self.open])
     }
 
+    /// Whether the period with this index has a span that is not folded.
+    pub(super) fn has_period(&self, place: usize) -> bool {
+        self.spans().any(|span| span.is_of(place))
+    }
+
     /// Ends the open span with a step that keeps the terms. `next` is the first allowance after it.
     pub(super) fn step(&mut self, step: BookStep, next: AllowanceId, now: Wall) {
         self.step_to(self.open.terms.clone(), step, next, now);
@@ -114,6 +119,46 @@ impl AccountSpans {
         // After a jump of the date, or a time without a leader, the nodes have had no chance to report.
         let end = if ended.terms.end.plus_ms(LATE_REPORTS_MS) <= now { now } else { ended.terms.end };
         self.past.ended.push((ended, step, end.plus_ms(GRACE_MS)));
+    }
+
+    /// Lets the ended span of an allowance wait for another [`GRACE_MS`], and so keeps its credit withheld. A node renews
+    /// the hold of a running call every second. Otherwise a call that runs past midnight would free its credit for another.
+    pub(super) fn wait_for(&mut self, id: AllowanceId, now: Wall) {
+        if id < self.open.first
+            && let Some(place) = self.past.ended.iter().rposition(|(span, ..)| span.first <= id)
+            && let Some((.., until)) = self.past.ended.get_mut(place)
+        {
+            *until = now.plus_ms(GRACE_MS).max(*until);
+        }
+    }
+
+    /// What the step after the ended span with this index takes back, by the use that is known.
+    pub(super) fn taken_back(&self, place: usize) -> u64 {
+        self.read_before_step(place, |book, (span, step, _)| book.takes(*step, &span.terms)).flatten().unwrap_or(0)
+    }
+
+    /// What the balance on which an allowance draws had left when it was deleted; 0 if no span shows that.
+    pub(super) fn deleted_balance(&self, id: AllowanceId) -> u64 {
+        let mut steps = self.past.ended.iter().zip(self.spans().skip(1));
+        let place = steps.position(|((_, step, _), next)| {
+            id < next.first && matches!(step, BookStep::Deletion | BookStep::Credit(0))
+        });
+        place.and_then(|place| self.read_before_step(place, |book, _| book.balance)).unwrap_or(0)
+    }
+
+    /// Reads the book after the use of the ended span with this index.
+    fn read_before_step<T>(
+        &self,
+        place: usize,
+        read: impl Fn(&AccountBook, &(BookSpan, BookStep, Wall)) -> T,
+    ) -> Option<T> {
+        let (ended, mut found) = (self.past.ended.get(place)?, None);
+        self.replay(|span, book, _| {
+            if let Some(book) = book.filter(|_| std::ptr::eq(span, &raw const ended.0)) {
+                found = Some(read(book, ended));
+            }
+        });
+        found
     }
 
     /// The allowances of earlier counts that may have spent credit of `book`, and the most that they can have spent.
@@ -186,8 +231,12 @@ impl AccountSpans {
         }
     }
 
-    /// Keeps the unconfirmed tokens of an allowance withheld that the account forgets.
-    pub(super) fn lose(&mut self, id: AllowanceId, tokens: u64) {
+    /// Keeps the unconfirmed tokens of allowances withheld that the account forgets.
+    pub(super) fn lose_all(&mut self, allowances: &[BookedAllowance]) {
+        allowances.iter().for_each(|it| self.lose(it.id, it.left()));
+    }
+
+    fn lose(&mut self, id: AllowanceId, tokens: u64) {
         if self.is_forgiven(id) {
             return;
         }

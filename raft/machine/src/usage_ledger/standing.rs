@@ -6,7 +6,8 @@
 use super::{
     UsageLedger,
     book::{AccountBook, BookStep, BookTerms, IDLE_WINDOWS_MAX},
-    period::{Period, UsageAccount},
+    booked::BookedAccount,
+    period::{AccountPeriods, Period},
     spans::AccountSpans,
 };
 use crate::{
@@ -38,7 +39,7 @@ pub(crate) struct QuotaStanding {
     debt: u64,
     /// See [`AccountSpans::claims`].
     claims: (Range<AllowanceId>, u64),
-    account: Arc<UsageAccount>,
+    account: Arc<BookedAccount>,
 }
 
 /// What a quota that has denied a cost can still admit.
@@ -85,21 +86,16 @@ impl Buckets {
         Some(QuotaOutlook { pending: standing.map_or(0, |it| it.claimed(bucket)), windows: [next()?, next()?] })
     }
 
-    /// Adjusts a subject's amount by what only the ledger knows. `bucket` is its stored bucket.
-    pub(crate) fn consult_ledger(
+    /// Gives a subject the amount and the figures of its book. `bucket` is its stored bucket.
+    pub(super) fn consult_book(
         &self,
-        limits: &impl LimitSource,
-        (id, bucket): (&BucketId, Option<&Bucket>),
+        registry: &Registry,
+        (id, bucket, account): (&BucketId, Option<&Bucket>, &Arc<BookedAccount>),
         subject: &mut SubjectLimit,
         now: Wall,
     ) {
-        let Some(account) = subject.limit.rule.window().and_then(|_| self.ledger.accounts.get(id)) else { return };
-        let Some((registry, spans)) = limits.with_accounts().zip(account.spans.as_deref()) else {
-            return account.adapt(bucket, subject, now);
-        };
         let (ledger, next) = (&self.ledger, self.next_allowance);
-        let spans =
-            AccountSight { registry, ledger, id, subject: Some(subject), bucket, next, now }.followed(account, spans);
+        let spans = AccountSight { registry, ledger, id, subject: Some(subject), bucket, next, now }.followed(account);
         let (book, terms) = (spans.book(), &spans.open.terms);
         let Some(window) = terms.window else { return };
         subject.included = terms.amount.saturating_add(book.granted).min(LIMIT_TOKENS_MAX);
@@ -116,7 +112,7 @@ impl Buckets {
             used,
             carried: book.carried,
             first: book.count.first,
-            lacks_payer: account.lacks_payer(registry, id),
+            lacks_payer: account.periods.lacks_payer(registry, id),
             lost: book.count.lost,
             balance: book.balance,
             debt: book.debt(terms),
@@ -141,29 +137,34 @@ impl QuotaStanding {
     }
 
     fn doubt(&self, ids: &Range<AllowanceId>, bucket: &Bucket) -> u64 {
-        let is_forgiven = |id| self.account.spans.as_ref().is_some_and(|spans| spans.is_forgiven(id));
+        let is_forgiven = |id| self.account.spans.is_forgiven(id);
         let counts = |id| ids.contains(&id) && !bucket.allowances().contains_key(&id) && !is_forgiven(id);
-        self.account.allowances().filter(|it| counts(it.id)).map(|it| it.left()).fold(0, u64::saturating_add)
+        self.account.periods.allowances().filter(|it| counts(it.id)).map(|it| it.left()).fold(0, u64::saturating_add)
     }
 }
 
 impl AccountSight<'_> {
     /// The spans of an account after the steps that it has missed.
-    pub(super) fn followed<'s>(&self, account: &UsageAccount, spans: &'s AccountSpans) -> Cow<'s, AccountSpans> {
+    pub(super) fn followed<'s>(
+        &self,
+        BookedAccount { periods, spans, .. }: &'s BookedAccount,
+    ) -> Cow<'s, AccountSpans> {
         let (next, now, mut spans) = (self.next, self.now, Cow::Borrowed(spans));
+        // Otherwise a recreated limit would continue the counts and debts of the deleted one.
         if let Some(marks) = self.ledger.marks.get(&self.id.limit).filter(|marks| spans.edits < marks.deleted) {
             spans.to_mut().step_to(BookTerms::default(), BookStep::Deletion, next, now);
             spans.to_mut().edits = marks.edits;
         }
         // The registry has a copy of both figures. If that differs, something other than a step has replaced it.
+        // Otherwise credit in tokens would still be spent after an edit of the unit to cents.
         let (credit, granted) = self.subject.map_or((0, 0), |it| (it.credit, it.granted));
         let book = spans.book();
         if book.balance.saturating_add(book.credit) != credit {
             spans.to_mut().step(BookStep::Credit(credit), next, now);
         }
-        let terms = self.terms(account, self.running_window(account, &book, &spans.open.terms));
+        let terms = self.terms(periods.month_ended(now), self.running_window(periods, &book, &spans.open.terms));
         if terms != spans.open.terms {
-            self.follow_terms(account, spans.to_mut(), terms);
+            self.follow_terms(periods, spans.to_mut(), terms);
         }
         if granted != if matches!(spans, Cow::Owned(_)) { spans.book().granted } else { book.granted } {
             self.regrant(&book, granted).for_each(|step| spans.to_mut().step(step, next, now));
@@ -172,7 +173,8 @@ impl AccountSight<'_> {
     }
 
     /// The steps that give a book the registry's grants, after an edit or a restore. The registry's figure includes what
-    /// was spent of grants that were taken back, which must not become available again.
+    /// was spent of grants that were taken back, which must not become available again. Otherwise a grant of 100, of which
+    /// 30 were spent before its take-back, would give those 30 once more after a reset.
     fn regrant(&self, before: &AccountBook, granted: u64) -> impl Iterator<Item = BookStep> {
         let void = granted.min(before.granted).saturating_sub(before.renewable);
         let (granted, then) = if void == 0 || !self.registry.has(Feature::LastingTakeBacks) {
@@ -186,7 +188,7 @@ impl AccountSight<'_> {
         std::iter::once(BookStep::Granted(granted)).chain(then)
     }
 
-    fn follow_terms(&self, account: &UsageAccount, spans: &mut AccountSpans, terms: BookTerms) {
+    fn follow_terms(&self, periods: &AccountPeriods, spans: &mut AccountSpans, terms: BookTerms) {
         let (next, now, old) = (self.next, self.now, spans.open.terms.clone());
         if let Some(window) = old.window.filter(|_| old.end <= now) {
             let mut later =
@@ -194,8 +196,9 @@ impl AccountSight<'_> {
             let ends = std::iter::successors(Some(old.end), |end| Some(later.window?.end(*end))).skip(1);
             let idle = (1..=IDLE_WINDOWS_MAX).zip(ends).take_while(|(_, end)| *end <= now).last().map_or(0, |it| it.0);
             // Other terms would have brought the account here, so the idle windows had the old ones, unless prorated.
+            // Otherwise an upgrade to 1,000 a day would let three idle days of 10 pay off a debt of 3,000.
             let last = Wall(old.end.0.saturating_sub(1));
-            let was_whole = |it: &SubjectLimit| it.prorated(window, account.month_ended(last), last) == it.included;
+            let was_whole = |it: &SubjectLimit| it.prorated(window, periods.month_ended(last), last) == it.included;
             if idle > 0 && self.registry.has(Feature::IdleDebts) && self.subject.is_some_and(was_whole) {
                 (later.amount, later.overage) = (old.amount, old.overage);
             }
@@ -213,19 +216,20 @@ impl AccountSight<'_> {
         }
     }
 
-    /// The window of `terms`, if it has use. It then keeps its end when the billing day changes.
-    fn running_window(&self, account: &UsageAccount, book: &AccountBook, terms: &BookTerms) -> Option<Window> {
+    /// The window of `terms`, if it has use. It then keeps its end when the billing day changes. Otherwise a customer who
+    /// has spent a month's quota could start the next month by moving its billing day to today.
+    fn running_window(&self, periods: &AccountPeriods, book: &AccountBook, terms: &BookTerms) -> Option<Window> {
         let has_use = |it: &Period| it.terms.window_end == terms.end && !it.is_deleted() && it.has_use();
-        terms.window.filter(|_| self.now < terms.end && (book.has_counts() || account.periods.iter().any(has_use)))
+        terms.window.filter(|_| self.now < terms.end && (book.has_counts() || periods.list.iter().any(has_use)))
     }
 
-    /// The subject's terms, in the `running` window if that is of the limit's kind.
-    pub(super) fn terms(&self, account: &UsageAccount, running: Option<Window>) -> BookTerms {
+    /// The subject's terms, in the `running` window if that is of the limit's kind. Its last month with use has `ended`.
+    pub(super) fn terms(&self, ended: Wall, running: Option<Window>) -> BookTerms {
         let Some((subject, own)) = self.subject.and_then(|it| Some((it, it.limit.rule.window()?))) else {
             return BookTerms::default();
         };
         let window = running.filter(|it| it.calendar() == own.calendar()).unwrap_or(own);
-        let included = subject.prorated(window, account.month_ended(self.now), self.now);
+        let included = subject.prorated(window, ended, self.now);
         let of_limit = self.registry.terms_of(&self.id.limit);
         BookTerms {
             window: Some(window),
@@ -245,10 +249,11 @@ impl AccountBook {
     }
 }
 
-impl UsageAccount {
-    /// Whether the account has ended with a consumer that has no namesake yet.
+impl AccountPeriods {
+    /// Whether the account has ended with a consumer that has no namesake yet. Otherwise a node that does not know of the
+    /// deletion would spend the quota with which the namesake starts.
     pub(super) fn lacks_payer(&self, registry: &Registry, id: &BucketId) -> bool {
-        self.periods.last().is_some_and(|last| last.is_deleted() && last.terms.labels.consumer.is_some())
+        self.list.last().is_some_and(|last| last.is_deleted() && last.terms.labels.consumer.is_some())
             && registry.terms_of(&id.limit).consumer_part.as_ref().is_some_and(|part| {
                 !part.is_shared(&id.subject) && registry.sole_consumer(&id.limit, &id.subject).is_none()
             })

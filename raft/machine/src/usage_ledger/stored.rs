@@ -2,9 +2,11 @@
 
 use super::{
     LedgerCounters, LimitMarks, UsageLedger,
+    account::UsageAccount,
+    booked::BookedAccount,
     booking::{BOOKED_MAX, USE_RECEIPTS_MAX},
     packed::SubjectRecords,
-    period::{PERIODS_MAX, UsageAccount},
+    period::{AccountPeriods, PERIODS_MAX},
     record::PeriodLabels,
 };
 use crate::{
@@ -53,23 +55,20 @@ impl UsageLedger {
     /// Adds a record that was read. Returns whether its key was new, or `None` if the key does not fit it.
     pub(crate) fn add_stored(&mut self, key: BillingKey, record: BillingRecord, registry: &Registry) -> Option<bool> {
         Some(match (key, record) {
-            (BillingKey::Account(id), BillingRecord::Account(mut it)) => {
-                let before = self.accounts.len();
-                for period in &mut Arc::make_mut(&mut it).periods {
+            (BillingKey::Account(id), record) => {
+                let (before, mut account) = (self.accounts.len(), UsageAccount::of_record(record)?);
+                for period in &mut account.periods_mut().list {
                     period.terms.labels = Self::shared_labels(&id, None, &period.terms.labels, registry);
                 }
-                self.put(&Arc::new(registry.shared_id(&id)), None, Some(it));
+                self.share_labels(&id, account.periods_mut());
+                self.put(&Arc::new(registry.shared_id(&id)), None, Some(account));
                 self.accounts.len() > before
             }
             (BillingKey::Records(id), BillingRecord::Records(mut it) | BillingRecord::PackedRecords(mut it)) => {
                 // In a file, the accounts come first.
-                let (known, account) = self.accounts.get_key_value(&id).map(|(id, it)| (Arc::clone(id), &**it)).unzip();
+                let (known, account) = self.accounts.get_key_value(&id).map(|(id, it)| (Arc::clone(id), it)).unzip();
                 Arc::make_mut(&mut it).share_labels(|labels| Self::shared_labels(&id, account, labels, registry));
                 self.records.subjects.insert(known.unwrap_or_else(|| Arc::new(registry.shared_id(&id))), it).is_none()
-            }
-            (key, BillingRecord::BookedAccount(mut it, spans)) => {
-                Arc::make_mut(&mut it).spans = Some(spans);
-                self.add_stored(key, BillingRecord::Account(it), registry)?
             }
             (BillingKey::Restored, BillingRecord::Restored(at)) => self.restored_at.replace(at).is_none(),
             (BillingKey::Marks(limit), BillingRecord::Marks(it)) => self.marks.insert(limit, it).is_none(),
@@ -87,7 +86,7 @@ impl UsageLedger {
         labels: &PeriodLabels,
         registry: &Registry,
     ) -> Arc<PeriodLabels> {
-        let mut known = account.into_iter().flat_map(|it| &it.periods).map(|it| &it.terms.labels);
+        let mut known = account.into_iter().flat_map(|it| &it.periods().list).map(|it| &it.terms.labels);
         known.find(|known| ***known == *labels).cloned().unwrap_or_else(|| {
             let consumer = |name: &Name| Some(registry.consumers.get_key_value(name)?.0.clone());
             let plan = |name: &Name| Some(registry.limit_plans.get(&id.limit)?.rules.get_key_value(name)?.0.clone());
@@ -126,20 +125,17 @@ impl UsageLedger {
 
 impl UsageAccount {
     fn check(&self) -> bool {
-        self.periods.len() <= PERIODS_MAX
-            && self.spans.as_ref().is_none_or(|spans| spans.is_bounded())
-            && self.receipts.len() <= USE_RECEIPTS_MAX
-            && self.periods.iter().all(|period| period.allowances.len() <= BOOKED_MAX)
-            && self.periods.iter().rev().skip(1).all(|period| period.ended.is_some())
+        let AccountPeriods { list, receipts, .. } = self.periods();
+        list.len() <= PERIODS_MAX
+            && self.booked().is_none_or(BookedAccount::is_bounded)
+            && receipts.len() <= USE_RECEIPTS_MAX
+            && list.iter().all(|period| period.allowances.len() <= BOOKED_MAX)
+            && list.iter().rev().skip(1).all(|period| period.ended.is_some())
     }
 }
 
-fn account((id, it): (&Arc<BucketId>, &Arc<UsageAccount>)) -> (RecordKey, Record) {
-    let record = match &it.spans {
-        Some(spans) => BillingRecord::BookedAccount(Arc::clone(it), spans.clone()),
-        None => BillingRecord::Account(Arc::clone(it)),
-    };
-    (RecordKey::Billing(BillingKey::Account(BucketId::clone(id))), Record::Billing(record))
+fn account((id, it): (&Arc<BucketId>, &UsageAccount)) -> (RecordKey, Record) {
+    (RecordKey::Billing(BillingKey::Account(BucketId::clone(id))), Record::Billing(it.to_record()))
 }
 
 fn records((id, it): (&Arc<BucketId>, &Arc<SubjectRecords>), packs: bool) -> (RecordKey, Record) {

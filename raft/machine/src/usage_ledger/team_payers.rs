@@ -1,7 +1,7 @@
 //! The upgrade to [`Feature::TeamPayers`], and a restore across it. Below its level, a team's consumer is not recorded as
 //! the payer of its own subject in a limit of others that counts by an attribute.
 
-use super::period::UsageAccount;
+use super::period::AccountPeriods;
 use crate::{Feature, allowance::BucketId, name::Name, plan::ConsumerPart, registry::Registry};
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ impl Registry {
     }
 }
 
-impl UsageAccount {
+impl AccountPeriods {
     /// Names such a payer in the open period.
     pub(super) fn name_team_payer(&mut self, registry: &Registry, id: &BucketId) {
         if registry.has(Feature::TeamPayers)
@@ -39,7 +39,7 @@ impl UsageAccount {
     /// A restored registry below the level does not see that such a payer is back, so the account must not wait for it.
     pub(super) fn forget_team_payer(&mut self, restored: &Registry, id: &BucketId) {
         if !restored.has(Feature::TeamPayers)
-            && let Some(last) = self.periods.last_mut().filter(|last| last.is_deleted())
+            && let Some(last) = self.list.last_mut().filter(|last| last.is_deleted())
             && restored.team_payer(id).is_some()
         {
             Arc::make_mut(&mut last.terms.labels).consumer = None;

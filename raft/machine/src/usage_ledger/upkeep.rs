@@ -3,18 +3,13 @@
 //! A limit can have a million subjects, so an edit only leaves a mark. Each account follows it when it is next used, or
 //! when the following entries reach it.
 
-use super::{
-    BookStep, Bookkeeper, first_of,
-    keeper::kept_ms_of,
-    period::{PeriodEnd, UsageAccount},
-};
+use super::{BookStep, Bookkeeper, first_of, keeper::kept_ms_of, period::PeriodEnd};
 use crate::{
     Feature,
     allowance::BucketId,
     name::Name,
     plan::{ConsumerPart, attribute_part},
     registry::Registry,
-    time::Wall,
 };
 use imbl::ordmap::DiffItem;
 use std::{collections::BTreeSet, sync::Arc};
@@ -38,6 +33,9 @@ impl Bookkeeper<'_> {
             self.registry.name_team_payers();
             limits.keys().filter(|name| before.terms_of(name).attribute().is_some()).for_each(|name| self.review(name));
         }
+        if self.registry.has(Feature::ClosedBalances) {
+            self.close_balances(before);
+        }
         for difference in before.limits.diff(&limits) {
             if let DiffItem::Update { new: (name, _), .. } | DiffItem::Remove(name, _) = difference {
                 self.follow_limit(name, before);
@@ -59,13 +57,7 @@ impl Bookkeeper<'_> {
                 DiffItem::Update { old: (name, old), new: (_, new) } if old.attributes != new.attributes => {
                     self.accounts_of(name, before).iter().for_each(|id| self.follow_plan(id));
                 }
-                DiffItem::Remove(name, _) if self.keeps_books() => self.end_payer(name, before),
-                // A new member can change the plan of a shared account.
-                DiffItem::Add(name, _) if self.keeps_books() => {
-                    self.accounts_of(name, before).iter().for_each(|id| self.follow_plan(id))
-                }
-                DiffItem::Remove(name, _) => self.follow_deletion(name, before),
-                DiffItem::Add(name, _) => self.follow_sign_up(name),
+                DiffItem::Add(name, _) | DiffItem::Remove(name, _) => self.follow_consumer(name, before),
                 DiffItem::Update { .. } => {}
             }
         }
@@ -96,15 +88,15 @@ impl Bookkeeper<'_> {
     }
 
     /// Ends the accounts that were a deleted consumer's alone, so that a namesake starts afresh.
-    fn end_payer(&mut self, name: &Name, before: &Registry) {
+    pub(super) fn end_payer(&mut self, name: &Name, before: &Registry) {
         for id in self.accounts_of(name, before) {
-            let last = self.buckets.ledger.accounts.get(&id).and_then(|account| account.consumer());
+            let last = self.buckets.ledger.accounts.get(&id).and_then(|account| account.periods().consumer());
             if before.payer_or(&id.limit, &id.subject, last) != Some(name) {
                 self.follow_plan(&id);
                 continue;
             }
             self.edit(&id, |keeper, account| {
-                account.end_with_consumer(keeper.at.wall);
+                account.periods.end_with_consumer(keeper.at.wall);
                 keeper.step(account, BookStep::Deletion);
             });
             self.restart_bucket(&id);
@@ -126,8 +118,7 @@ impl Bookkeeper<'_> {
             let adjustment = |of: &Registry| of.adjustments.get(&id.limit, &id.subject).cloned();
             let mut earlier = before.clone();
             adjustment(self.registry).into_iter().for_each(|it| _ = earlier.adjustments.put(&id, it));
-            Bookkeeper { registry: &mut earlier, buckets: self.buckets, at: self.at, next: self.next }
-                .edit(&id, |_, _| ());
+            Bookkeeper { registry: &mut earlier, buckets: self.buckets, at: self.at, next: self.next }.touch(&id);
             if let Some(restated) = adjustment(self.registry).and(adjustment(&earlier)) {
                 self.registry.adjustments.put(&id, restated);
             }
@@ -145,9 +136,11 @@ impl Bookkeeper<'_> {
     }
 
     pub(super) fn follow_plan(&mut self, id: &BucketId) {
-        self.edit(id, |keeper, account| {
-            let plan = keeper.terms(id, account).map(|terms| terms.labels.plan.clone());
-            if let Some(open) = account.open_mut().filter(|open| plan.is_some_and(|it| it != open.terms.labels.plan)) {
+        self.edit_any(id, |keeper, account| {
+            let plan = account.terms(keeper, id).map(|terms| terms.labels.plan.clone());
+            if let Some(open) =
+                account.periods().open_mut().filter(|open| plan.is_some_and(|it| it != open.terms.labels.plan))
+            {
                 open.end(keeper.at.wall, PeriodEnd::Regular);
             }
         });
@@ -193,18 +186,8 @@ impl Bookkeeper<'_> {
             ids.extend(unseen.by_ref().take(most));
             ledger.counters.reviewing.extend(unseen.next());
         }
-        ids.iter().for_each(|id| self.edit(id, |_, _| ()));
+        ids.iter().for_each(|id| self.touch(id));
         self.continue_import(most);
         self.buckets.ledger.expire_records(now, most);
-    }
-}
-
-impl UsageAccount {
-    /// Ends all periods, because their consumer no longer exists.
-    pub(super) fn end_with_consumer(&mut self, now: Wall) {
-        for period in &mut self.periods {
-            period.end(period.until().min(now), PeriodEnd::Deletion);
-        }
-        self.month_end = Wall::default();
     }
 }

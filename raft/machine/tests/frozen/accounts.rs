@@ -1,14 +1,11 @@
 //! The values of accounts that have a book.
 
 use crate::usage_ledger::{HOUR_MS, Shop, acme};
-use bincode::{
-    config::standard,
-    serde::{decode_from_slice, encode_to_vec},
-};
 use machine::{
-    Command, Feature, Record, Wall,
+    Command, Feature, Record, RecordKey, Wall,
     adjustment::AdjustmentAction,
     billing_record::{BillingKey, BillingRecord},
+    bucket::{BucketReport, Spent, UseReport},
     isolation::LocalUse,
     limit::Window,
     usage_ledger::BookStep,
@@ -61,11 +58,29 @@ pub(super) fn records() -> Vec<BillingRecord> {
     let survivor = shop.state.clone();
     shop.state.registry.limit_terms.clear();
     assert!(shop.state.take_ledger(&survivor, &[].into()));
-    let account = shop.state.records().find_map(|(_, record)| match record {
-        Record::Billing(record @ BillingRecord::BookedAccount(..)) => Some(record),
+    vec![account(&shop), BillingRecord::Restored(Wall(705)), noted_account()]
+}
+
+/// It has a take-back that waits for a report, and a closed balance.
+fn noted_account() -> BillingRecord {
+    let mut shop = Shop::at_level(Feature::ClosedBalances.level(), 5, Window::Hour, r#""unit":"calls""#);
+    for (amount, id) in [(40, "first"), (9, "second")] {
+        shop.adjust(AdjustmentAction::Credit { amount, id: Some(id.to_owned()) });
+    }
+    shop.hold(7);
+    shop.adjust(AdjustmentAction::TakeBack { id: "first".to_owned() });
+    shop.put_limit(5, Window::Hour, r#""unit":"cents""#);
+    account(&shop)
+}
+
+fn account(shop: &Shop) -> BillingRecord {
+    let account = shop.state.records().find_map(|(key, record)| match (key, record) {
+        (RecordKey::Billing(BillingKey::Account(_)), Record::Billing(record)) => Some(record),
         _ => None,
     });
-    // An account is read without the book that follows it in its record.
-    let bytes = encode_to_vec(account.unwrap(), standard()).unwrap();
-    vec![decode_from_slice(&bytes, standard()).unwrap().0, BillingRecord::Restored(Wall(705))]
+    account.unwrap()
+}
+
+pub(super) fn report() -> Spent {
+    BucketReport::Use(UseReport::UncoveredAt { number: 706, at: Wall(1_800_000_000_707), tokens: 708 }).into()
 }

@@ -625,7 +625,7 @@ pub(crate) fn records() -> Vec<Record> {
             revision: 285,
         })),
         Record::Purges(Arc::new(RoutePurges { all: 286, paths: [("/orders/7".into(), 287)].into() })),
-        Record::SuspensionRule(SuspensionRule { lasts_ms: 600_001 }),
+        Record::SuspensionRule(SuspensionRule { lasts_ms: 600_001, options: <_>::default() }),
         Record::Suspension(Suspension {
             id: 283,
             rule: name("guessers"),

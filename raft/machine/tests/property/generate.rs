@@ -5,7 +5,7 @@ use machine::{
     Actor, Command, Entry, Name, Proposal, RequestId, State,
     allowance::{Acquire, BucketId, Part, Want},
     authority::Phase,
-    bucket::{PlaceReport, QuotaReport, Spent, Terms},
+    bucket::{CrowdReport, PlaceReport, QuotaReport, Spent, Terms},
     command::{Initialize, Precondition},
     consumer::ConsumerSpec,
     key::{ImportedKey, KeyId, SecretHash},
@@ -141,7 +141,14 @@ fn acquires() -> impl Strategy<Value = Acquire> {
     1 => (0..40_u64, 0..40_u64).prop_map(|(first, last)| QuotaReport::Void { first, last }),
     1 => (0..9_u64, prop_oneof![0..40_u64, Just(u64::MAX)]).prop_map(|(number, tokens)| QuotaReport::Charge { number, tokens }),
     ];
-    let spent = prop_oneof![spent, of_quota.prop_map(Spent::from)];
+    let amount = || select(vec![0, 700, 5_000_000, u64::MAX]);
+    let of_crowd = prop_oneof![
+        4 => (0..12_u64, amount()).prop_map(|(generation, lasts_us)| CrowdReport::Join { generation, lasts_us }),
+        1 => (0..8_u64, amount()).prop_map(|(seat, missing)| CrowdReport::Return { seat, missing }),
+        1 => (0..8_u64, amount()).prop_map(|(seat, missing)| CrowdReport::Named { seat, missing }),
+        1 => (0..20_u64, amount()).prop_map(|(share, missing)| CrowdReport::Close { share, missing }),
+    ];
+    let spent = prop_oneof![spent, of_quota.prop_map(Spent::from), of_crowd.prop_map(Spent::from)];
     let reports = collection::vec((bucket_ids(), prop_oneof![5 => spent, 2 => Just(Spent::NO_SHARE)]), 0..6);
     let places = (bucket_ids(), 0..6_u64, 0..40_u64, 0..6_u64, select(vec![0, 2_500_000, u64::MAX >> 4]));
     let places = places.prop_map(|(id, places, round, wanted, grace_us)| {
@@ -380,6 +387,11 @@ fn changes() -> impl Strategy<Value = Change> {
             .prop_map(|(name, bytes, rule)| Change::PutLimit { name, bytes: bytes.into(), rule }),
         2 => (names(), collection::vec(0..4_u8, 0..2), rules(), durations())
             .prop_map(|(name, bytes, rule, lasts_ms)| Change::PutSuspension { name, bytes: bytes.into(), rule, lasts_ms }),
+        3 => (names(), rules(), durations(), any::<[bool; 2]>(), option::of(0..3_u32)).prop_map(
+            |(name, rule, lasts_ms, [is_shadow, notifies], suspended_max)| {
+                let options = machine::suspension::SuspensionOptions { is_shadow, notifies, suspended_max };
+                Change::PutSuspensionWithOptions { name, bytes: [].into(), rule, lasts_ms, options }
+            }),
         4 => (select(Kind::ALL.to_vec()), names(), collection::vec(0..4_u8, 0..2)).prop_map(|(kind, name, bytes)| {
             Change::PutDocument { kind, name, bytes: bytes.into() }
         }),

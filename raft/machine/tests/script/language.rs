@@ -10,8 +10,8 @@
 //! report is `LIMIT/SUBJECT:ALLOWANCE:SPENT[:close]`, `LIMIT/SUBJECT:ALLOWANCE:KEPT:keep` for calls in flight, or
 //! `LIMIT/SUBJECT:none` from a node that holds no share of the bucket. Limits are
 //! `+limit/NAME=rate:TOKENS/PERIOD:BURST` and `+limit/NAME=quota:AMOUNT/WINDOW`. A suspension is
-//! `+suspension/NAME=DURATION,` followed by such a rule. The subject of its buckets is a letter for the kind of caller,
-//! then the caller: `cacme` for the consumer acme. `plans.rs` has the words for plans.
+//! `+suspension/NAME=DURATION[+shadow][+notify][+max:N],` followed by such a rule. The subject of its buckets is a letter
+//! for the kind of caller, then the caller: `cacme` for the consumer acme. `plans.rs` has the words for plans.
 
 use crate::scripts::{plans, show};
 use machine::{
@@ -382,6 +382,10 @@ impl World {
                 }
             }
             "suspension.lift" => Command::LiftSuspension { id: parse(line.word(0)?)? },
+            "notice.forget" => Command::ForgetNotices(vec![parse(line.word(0)?)?]),
+            "consumer.erase" => {
+                Command::EraseConsumer { name: name(line.word(0)?)?, precondition: line.precondition()? }
+            }
             "canary.issue" => Command::IssueCanary { id: key_id(line.word(0)?)?, hash: SecretHash(bytes("first")?) },
             "canary.revoke" => Command::RevokeCanary { id: key_id(line.word(0)?)? },
             "nothing" => Command::Nothing,
@@ -549,8 +553,17 @@ fn change(word: &str) -> Result<Change> {
     }
     if kind == "suspension" && sign == "+" {
         let (lasts, limit) = value.split_once(',').ok_or_else(|| format!("{word} does not say how long it lasts"))?;
-        let (bytes, lasts_ms) = (value.as_bytes().into(), duration(lasts)?);
-        return Ok(Change::PutSuspension { name, bytes, rule: rule(limit)?, lasts_ms });
+        let (lasts, words) = lasts.split_once('+').unwrap_or((lasts, ""));
+        let (bytes, rule, lasts_ms) = (value.as_bytes().into(), rule(limit)?, duration(lasts)?);
+        if words.is_empty() {
+            return Ok(Change::PutSuspension { name, bytes, rule, lasts_ms });
+        }
+        let options = machine::suspension::SuspensionOptions {
+            is_shadow: words.contains("shadow"),
+            notifies: words.contains("notify"),
+            suspended_max: words.split_once("max:").map(|(_, most)| parse(most)).transpose()?,
+        };
+        return Ok(Change::PutSuspensionWithOptions { name, bytes, rule, lasts_ms, options });
     }
     let kind = Kind::ALL.into_iter().find(|one| one.as_str() == kind).ok_or_else(|| format!("{kind} is not a kind"))?;
     // `bytes:N` stands for a document of that length.

@@ -6,6 +6,7 @@ use machine::{
     allowance::BucketId,
     key::{KeyOrigin, Secret},
     revocation::Revoked,
+    suspension::notice::SuspensionNotice,
     time::{Tick, Wall},
 };
 use std::{collections::BTreeSet, fmt::Write};
@@ -133,6 +134,19 @@ pub(crate) fn show(state: &State, part: &str, out: &mut String) -> Result<(), St
             let (since, until) = (instant(one.since), instant(one.until));
             let (id, kind, rule, node) = (one.id, who.kind(), &one.rule, one.node);
             line(out, format_args!("{id} {kind} {who} by {rule}, from {since} until {until}, seen by node {node}"));
+        }),
+        "shadows" => registry.shadow_suspensions.iter().for_each(|((rule, who), one)| {
+            line(out, format_args!("{} {} {who} by {rule}, until {}", one.id, who.kind(), instant(one.until)));
+        }),
+        "capped" => registry.capped_suspension_rules(state.at.wall).iter().for_each(|(rule, most)| {
+            line(out, format_args!("{rule} at {most}"));
+        }),
+        "suspension_notices" => state.suspension_notices.queued.iter().for_each(|(number, notice)| match &**notice {
+            SuspensionNotice::Begun { who, suspension, is_shadow, .. } => {
+                let mode = if *is_shadow { " (shadow)" } else { "" };
+                line(out, format_args!("{number}: {} {who} by {}{mode}", who.kind(), suspension.rule));
+            }
+            SuspensionNotice::Summary(window) => line(out, format_args!("{number}: {} more", window.omitted)),
         }),
         "audit" => state.audit.iter().for_each(|(number, entry)| {
             let actor = match &entry.actor {

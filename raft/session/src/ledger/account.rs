@@ -15,6 +15,7 @@ use machine::{
     bucket::{AllowanceId, BucketReport, Spent},
 };
 use quota::QuotaAccount;
+pub(super) use quota::next_report_us;
 use std::sync::{Arc, atomic::Ordering};
 
 /// The shortest interval over which demand is measured, and the longest between checks of a slot that holds allowances.
@@ -492,6 +493,7 @@ impl Account {
             | BucketReport::Plan(_)
             | BucketReport::Use(_)
             | BucketReport::Stopped { .. }
+            | BucketReport::Crowd(_)
             | BucketReport::Places(_) => {
                 return;
             }

@@ -208,6 +208,7 @@ impl Ledger {
         (account.outdated_request, account.retired_request) = (self.requests, self.requests);
         let ((registry, wall), slot) = (&self.enforced, &account.slot);
         slot.denial.clear();
+        slot.uncovered.divide(*wall);
         if let Some(subject) = registry.subject_limit(slot.id(), *wall, slot.token_plan.get()) {
             slot.burst.store(subject.limit.rule.burst(), Ordering::Relaxed);
         }

@@ -1,7 +1,7 @@
 //! The ledger's part in keeping a quota's accounts exact: which limits are quotas, and how workers tell the refresher
 //! that a share is running low or a debt must be charged.
 
-use super::{Account, Ledger};
+use super::{Account, Ledger, account::next_report_us};
 use machine::{Name, bucket::Limit, limit::Rule};
 use std::{
     collections::BTreeSet,
@@ -13,6 +13,8 @@ use std::{
 #[derive(Default)]
 pub(super) struct CheckRequests {
     numbers: Mutex<BTreeSet<u64>>,
+    /// The accounts whose rest has ended. They wait for the next reports. Each is added once for each rest.
+    rested: Mutex<Vec<u64>>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -50,6 +52,20 @@ impl Ledger {
     pub(super) fn schedule_requested_checks(&mut self, now_us: u64) {
         let numbers = std::mem::take(&mut *self.check_requests.numbers());
         numbers.into_iter().for_each(|number| self.schedule_check(number, now_us));
+        if self.reports_us <= now_us {
+            self.reports_us = next_report_us(now_us, self.pace);
+            let rested = std::mem::take(&mut *self.check_requests.rested());
+            rested.into_iter().for_each(|number| self.schedule_check(number, now_us));
+        }
+    }
+
+    /// When the next account is due, or must be scheduled.
+    pub(super) fn next_check_us(&self) -> Option<u64> {
+        if !self.check_requests.is_empty() {
+            return Some(0);
+        }
+        let reports_us = (!self.check_requests.rested().is_empty()).then_some(self.reports_us);
+        self.due.first_us().into_iter().chain(reports_us).min()
     }
 }
 
@@ -69,7 +85,7 @@ impl CheckRequests {
         }
     }
 
-    fn wake(&self) {
+    pub(super) fn wake(&self) {
         if let Some(wake) = self.wake.get() {
             wake();
         }
@@ -77,6 +93,21 @@ impl CheckRequests {
 
     pub(super) fn is_empty(&self) -> bool {
         self.numbers().is_empty()
+    }
+
+    /// Has an account checked with the next reports. Only the first of an interval wakes the refresher.
+    pub(super) fn add_to_reports(&self, number: u64) {
+        let mut rested = self.rested();
+        rested.push(number);
+        let is_first = rested.len() == 1;
+        drop(rested);
+        if is_first {
+            self.wake();
+        }
+    }
+
+    fn rested(&self) -> MutexGuard<'_, Vec<u64>> {
+        self.rested.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn numbers(&self) -> MutexGuard<'_, BTreeSet<u64>> {

@@ -38,10 +38,16 @@ impl Ledger {
             return false;
         };
         self.accepted = request;
+        if under_way.acquire.incarnation != self.incarnation {
+            // The reply describes what an earlier process holds.
+            self.inherited.pop_front();
+            return true;
+        }
         self.budget.measure(under_way.items(), now_us.saturating_sub(under_way.sent_us), now_us);
-        for (id, spent) in &under_way.acquire.reports {
-            if let Some(account) = self.account_mut(id) {
-                account.was_reported(spent);
+        self.crowds.was_reported(&under_way.acquire.reports);
+        for of_bucket in under_way.acquire.reports.chunk_by(|(one, _), (other, _)| one == other) {
+            if let Some(account) = of_bucket.first().and_then(|(id, _)| self.account_mut(id)) {
+                of_bucket.iter().for_each(|(_, spent)| account.was_reported(spent));
             }
         }
         let mut granted = Vec::with_capacity(answer.grants.len());
@@ -59,8 +65,8 @@ impl Ledger {
             }
         }
         for grant in &answer.shares {
-            self.ensure_slot(&grant.bucket, now_us);
-            let Some(&number) = self.numbers.get(&grant.bucket) else { continue };
+            let known = self.numbers.get(&grant.bucket).copied();
+            let number = known.unwrap_or_else(|| self.slot(&grant.bucket, 0, now_us).number);
             match self.accounts.get_mut(&number).filter(|account| request <= account.retired_request) {
                 Some(account) => account.closes.push((grant.share, grant.burst.saturating_sub(grant.level))),
                 None => self.take_share(number, grant, under_way.sent_us, now_us),

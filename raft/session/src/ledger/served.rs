@@ -30,9 +30,14 @@ pub(super) struct UseExceptions {
     paid: AtomicU64,
 }
 
-/// Use beyond a shadow quota that is not in a report yet, by minute.
+/// Use beyond a shadow quota that is not in a report yet.
 #[derive(Debug, Default)]
-pub(super) struct UncoveredUse(Mutex<Vec<(u64, u64)>>);
+pub(super) struct UncoveredUse {
+    /// Each sum has the time of its first request. It ends with its minute, or at a change of terms.
+    minutes: Mutex<Vec<(Wall, u64)>>,
+    /// The time of the state in which the subject's terms last changed.
+    changed_ms: AtomicU64,
+}
 
 impl UseExceptions {
     /// Counts a call that reserved `tokens`.
@@ -71,11 +76,12 @@ impl UseExceptions {
 impl Slot {
     /// Counts a request that a shadow quota had no tokens for. `at` is when it was admitted.
     pub fn count_uncovered(&self, tokens: u64, at: Wall) {
-        let (mut minutes, minute) = (self.uncovered.minutes(), at.0 / 60_000);
+        let (mut minutes, changed_ms) = (self.uncovered.minutes(), self.uncovered.changed_ms.load(Ordering::Relaxed));
+        let part = |at: Wall| (at.0 / 60_000, at.0 < changed_ms);
         let (was_empty, is_full) = (minutes.is_empty(), minutes.len() >= MINUTES_MAX);
-        match minutes.last_mut().filter(|(last, _)| *last == minute || is_full) {
+        match minutes.last_mut().filter(|(last, _)| part(*last) == part(at) || is_full) {
             Some((_, sum)) => *sum = sum.saturating_add(tokens),
-            None => minutes.push((minute, tokens)),
+            None => minutes.push((at, tokens)),
         }
         drop(minutes);
         if was_empty {
@@ -85,23 +91,28 @@ impl Slot {
 }
 
 impl UncoveredUse {
-    /// Takes the use of the oldest minute, as far as one report holds it.
-    pub(super) fn take(&self, number: u64) -> Option<UseReport> {
+    /// Keeps the use before a change of terms apart from later use, because the change may have ended a period.
+    pub(super) fn divide(&self, at: Wall) {
+        self.changed_ms.store(at.0, Ordering::Relaxed);
+    }
+
+    /// Takes the use of the oldest minute, as far as one report holds it. Returns its time and its tokens.
+    pub(super) fn take(&self) -> Option<(Wall, u64)> {
         let mut minutes = self.minutes();
-        let (minute, left) = minutes.first_mut()?;
-        let (minute, tokens) = (*minute, (*left).min(UNCOVERED_TOKENS_MAX));
+        let (at, left) = minutes.first_mut()?;
+        let (at, tokens) = (*at, (*left).min(UNCOVERED_TOKENS_MAX));
         *left -= tokens;
         if *left == 0 {
             minutes.remove(0);
         }
-        Some(UseReport::Uncovered { number, minute, tokens })
+        Some((at, tokens))
     }
 
     pub(super) fn len(&self) -> usize {
         self.minutes().len()
     }
 
-    fn minutes(&self) -> MutexGuard<'_, Vec<(u64, u64)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn minutes(&self) -> MutexGuard<'_, Vec<(Wall, u64)>> {
+        self.minutes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

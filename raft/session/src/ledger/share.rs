@@ -10,10 +10,10 @@ use machine::{
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Units of refill per microsecond.
-const UNITS_PER_US: u64 = 1_000;
+pub(super) const UNITS_PER_US: u64 = 1_000;
 
 /// A share refills at this percentage of its part of the rate, because the node's clock may run fast.
-const REFILL_PERCENT: u128 = 100 - crate::DRIFT_PERCENT as u128;
+pub(super) const REFILL_PERCENT: u128 = 100 - crate::DRIFT_PERCENT as u128;
 
 /// The value of `used` that marks a closed share. Real usage never reaches it.
 const CLOSED: u64 = u64::MAX;

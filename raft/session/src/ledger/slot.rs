@@ -14,7 +14,7 @@ use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use machine::{allowance::BucketId, bucket::AllowanceId};
 use smallvec::SmallVec;
 use std::sync::{
-    Arc, OnceLock, Weak,
+    Arc, LazyLock, OnceLock, Weak,
     atomic::{AtomicI64, AtomicU64, Ordering},
 };
 
@@ -34,6 +34,8 @@ pub struct Slot {
     pub(super) standing: ArcSwap<Vec<Arc<Holding>>>,
     /// The worker that leaves fewer tokens than this in `standing` resets it to 0 and requests a check.
     pub(super) low: AtomicU64,
+    /// 0 unless the share rests. `low` is then its whole level, and this is the value that `low` gets back.
+    pub(super) resting_low: AtomicU64,
     /// The highest cost of a call that overran its reservation since the last check.
     pub(super) costliest: AtomicU64,
     /// Set for quotas only.
@@ -109,6 +111,9 @@ pub enum TokenResult {
     /// The node holds too few tokens, so the request must wait for an allowance. Nothing was spent.
     Dry,
 }
+
+/// The list with which all slots begin. Most never need one of their two lists.
+static NO_HOLDINGS: LazyLock<Arc<Vec<Arc<Holding>>>> = LazyLock::new(Arc::default);
 
 /// The value of `remaining` that marks a closed holding. No worker's addition or subtraction can make it positive.
 const CLOSED: i64 = i64::MIN / 4;
@@ -187,10 +192,11 @@ impl Slot {
             number,
             id,
             burst: AtomicU64::new(burst),
-            holdings: ArcSwap::from_pointee(Vec::new()),
+            holdings: ArcSwap::new(Arc::clone(&NO_HOLDINGS)),
             share: ArcSwapOption::empty(),
-            standing: ArcSwap::default(),
+            standing: ArcSwap::new(Arc::clone(&NO_HOLDINGS)),
             low: AtomicU64::new(0),
+            resting_low: AtomicU64::new(0),
             costliest: AtomicU64::new(0),
             check_requests: OnceLock::new(),
             lease,
@@ -295,6 +301,11 @@ impl Slot {
         let is_dry = || self.remaining(now_us) < cost && self.share_level(now_us) < cost;
         let refused_us = self.used_up_until_us(cost).saturating_sub(now_us);
         (refused_us > 0 && is_dry()).then(|| refused_us.max(self.denial.wait_us(cost, now_us)))
+    }
+
+    /// Forgets the latest denial, so that the next request without tokens reaches the cluster.
+    pub fn forget_denial(&self) {
+        self.denial.clear();
     }
 
     /// The time until which the cluster is known to lack the tokens for this cost; 0 if it may have them.
@@ -451,8 +462,8 @@ impl Slot {
     #[inline]
     fn watch_level(&self, standing: &[Arc<Holding>]) {
         let left: u64 = standing.iter().map(|holding| holding.left()).sum();
-        if left < self.low.load(Ordering::Relaxed) && self.low.swap(0, Ordering::Relaxed) > 0 {
-            self.request_check();
+        if left < self.low.load(Ordering::SeqCst) {
+            self.fell_to(left);
         }
     }
 
@@ -554,12 +565,18 @@ impl Holding {
         self.spent().saturating_sub(self.reported.load(Ordering::Relaxed))
     }
 
+    /// Whether every token that was taken is spent and acknowledged.
+    pub(super) fn is_fully_reported(&self) -> bool {
+        let left = u64::try_from(self.remaining.load(Ordering::SeqCst)).unwrap_or(0);
+        left.saturating_add(self.reported.load(Ordering::Relaxed)) == self.granted && !self.is_reserved()
+    }
+
     fn take(&self, cost: u64) -> bool {
         let Ok(cost) = i64::try_from(cost) else { return false };
         // INVARIANT: a take that fails writes nothing. If it subtracted and then added back, a close in between would
         // count the addition as returned tokens: `a_take_that_loses_a_race_returns_nothing_to_a_closed_holding`.
         let rest = |remaining: i64| (remaining >= cost).then(|| remaining.saturating_sub(cost));
-        self.remaining.fetch_update(Ordering::AcqRel, Ordering::Relaxed, rest).is_ok()
+        self.remaining.fetch_update(Ordering::SeqCst, Ordering::Relaxed, rest).is_ok()
     }
 
     /// Takes tokens for a call whose cost is not known yet: [`Holding::settle`] must follow.

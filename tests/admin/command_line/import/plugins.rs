@@ -66,6 +66,38 @@ fn migrate_with_secrets(dev: &Dev, product: &str, text: &str) {
 }
 
 #[test]
+fn a_public_key_from_a_variable_is_imported() {
+    let pem = rcgen::KeyPair::generate().unwrap().public_key_pem();
+    let apisix = "consumers: [{ username: a, plugins: { jwt-auth: { key: a, algorithm: ES256, public_key: KEY } } }]
+routes: [{ uri: /a, upstream: { nodes: { 'a.test:80': 1 } }, plugins: { jwt-auth: {} } }]";
+    let kong = "services: [{ url: 'http://a.test', routes: [{ paths: [/a] }], plugins: [{ name: jwt }] }]
+consumers:
+  - username: a
+    jwt_secrets:
+      - key: a
+        algorithm: ES256
+        rsa_public_key: |-
+          ${{ env \"PEM\" | indent 10 }}";
+    let folder = tempfile::tempdir().unwrap();
+    let import = |product: &str, text: &str, value: &str| {
+        fs::write(folder.path().join("old.yaml"), text).unwrap();
+        let mut command = Command::new(programs::quorate());
+        command.args(["import", product, "old.yaml", "--env", "PEM"]).current_dir(&folder).env("PEM", value);
+        let output = command.output().unwrap();
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    let [plain, quoted] = ["$env://PEM", "'${{PEM}}'"].map(|reference| apisix.replace("KEY", reference));
+    for (product, text) in [("apisix", plain.as_str()), ("apisix", quoted.as_str()), ("kong", kong)] {
+        for value in [pem.clone(), pem.trim().replace('\n', "\r\n")] {
+            let printed = import(product, text, &value);
+            assert!(printed.contains(&json!(pem).to_string()) && !printed.contains("Closed"), "{printed}");
+        }
+    }
+    let printed = import("apisix", &plain, "tulip\nrose");
+    assert!(printed.contains("neither one line of text nor a PEM key") && !printed.contains("tulip"), "{printed}");
+}
+
+#[test]
 fn kong_callers_keep_their_tokens_keys_and_passwords() {
     let (dev, upstream, key) =
         (one_node(), Upstream::echo(), rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap());

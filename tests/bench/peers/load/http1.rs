@@ -1,6 +1,6 @@
 //! A minimal HTTP/1.1 client: one request at a time, and responses with a `Content-Length` or chunked encoding.
 
-use super::{POST_BYTES, Shape, Shared};
+use super::{Callers, POST_BYTES, Shape, Shared};
 use std::{
     fmt::Write,
     io::{Error, ErrorKind, Result},
@@ -15,7 +15,7 @@ const DOWNLOAD_PIECE_BYTES: usize = 256 * 1024;
 /// The encoded requests: one per key, or a single one if there are no keys.
 pub fn requests(keys: &[String], shape: Shape) -> Vec<Vec<u8>> {
     let (method, fields, body) = match shape {
-        Shape::Small | Shape::Download(_) => ("GET", String::new(), String::new()),
+        Shape::Small | Shape::Download(_) | Shape::Crowd(_) => ("GET", String::new(), String::new()),
         Shape::NewConnection => ("GET", "Connection: close\r\n".to_owned(), String::new()),
         Shape::Post => ("POST", format!("Content-Length: {POST_BYTES}\r\n"), "x".repeat(POST_BYTES)),
         Shape::ManyHeaders => ("GET", many_fields(), String::new()),
@@ -51,7 +51,13 @@ pub async fn speak(
     shared.opened();
     loop {
         let due = shared.turn(lane).await;
-        stream.write_all(&requests[shared.next(requests.len())]).await?;
+        let request = &requests[shared.next(requests.len())];
+        if let Shape::Crowd(callers) = shared.shape {
+            let before_key = &request[..request.len() - Callers::KEY.len() - 4];
+            stream.write_all(&[before_key, format!("{:016x}\r\n\r\n", callers.next()).as_bytes()].concat()).await?;
+        } else {
+            stream.write_all(request).await?;
+        }
         stream.flush().await?;
         let head = read_response(&mut stream, &mut buffer).await?;
         shared.answered(head.status, due);

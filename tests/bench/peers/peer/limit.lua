@@ -21,7 +21,7 @@ end
 
 local function connect()
   local socket = ngx.socket.tcp()
-  socket:settimeouts(50, 50, 100)
+  socket:settimeouts(@TIMEOUTS@)
   local ok, err = socket:connect(host, port)
   if not ok then return nil, err end
   return socket

@@ -51,11 +51,12 @@ impl Peer for NginxRedis {
         Some(Box::new(wanted.configure(how, vec![store], site)))
     }
 
-    /// Fails open, as is common: requests pass if Redis does not respond.
+    /// Except for a crowd, it fails open, as is common: requests pass if Redis does not respond.
     fn together(&self, rule: &Rule, site: &Site, core: &str) -> Option<Result<Box<dyn Together>, String>> {
         let store = redis::program(site)?;
+        let without = rule.for_each_caller.and(Some("503"));
         let gateway =
-            |_| self.limit(rule.rate, rule.burst, None, &store, site).configure("", Vec::new(), site).programs;
+            |_| self.limit(rule.rate, rule.burst, without, &store, site).configure("", Vec::new(), site).programs;
         let gateways = (0..rule.gateways).flat_map(gateway).collect();
         Some(Group::start(Some(store), gateways, core))
     }
@@ -67,7 +68,10 @@ impl NginxRedis {
     fn limit(self, rate: u64, burst: u64, without: Option<&str>, store: &Program, site: &Site) -> Wanted {
         let (host, port) = (store.address.ip().to_string(), store.address.port().to_string());
         let folder = site.folder("lua");
-        write(&folder, "limit.lua", &LIMIT.replace("@HOST@", &host).replace("@PORT@", &port));
+        // A gateway that rejects without Redis waits for it as long as Quorate waits for its leader.
+        let timeouts_ms = if without.is_some() { "2000, 2000, 2000" } else { "50, 50, 100" };
+        let script = LIMIT.replace("@HOST@", &host).replace("@PORT@", &port).replace("@TIMEOUTS@", timeouts_ms);
+        write(&folder, "limit.lua", &script);
         let call = match self {
             Self::Window => format!("window(client, {rate})"),
             Self::Bucket => format!("bucket(client, {rate}, {burst})"),

@@ -6,8 +6,15 @@ use crate::{
     row::Stack,
     site::{RATE, Site, write},
 };
-use std::{ffi::OsString, fmt::Write, fs, net::SocketAddr, path::PathBuf, process::Command};
-use tests::{Cluster, process::Process, programs};
+use std::{
+    ffi::OsString,
+    fmt::Write,
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    process::Command,
+};
+use tests::{Cluster, cluster::Node, process::Process, programs};
 
 const NODES: usize = 3;
 const NAMES: [&str; NODES] = ["node 1", "node 2", "node 3"];
@@ -116,9 +123,13 @@ impl Peer for Quorate {
         }))
     }
 
-    /// Uses one extra node, which is the leader and gets no requests.
+    /// Except for a crowd, it uses one extra node, which is the leader and gets no requests.
     fn together(&self, rule: &Rule, site: &Site, core: &str) -> Option<Result<Box<dyn Together>, String>> {
         let program = self.program()?;
+        if rule.for_each_caller.is_some() {
+            let cluster = crowd_cluster(&program, rule, site, "upstream: up", |_| {});
+            return Some(Ok(Box::new(Asked { cluster, leader: 0 })));
+        }
         let cluster = Cluster::start_changed(rule.gateways + 1, |node| {
             node.program.clone_from(&program);
             node.under = super::words(&["taskset", "--cpu-list", core]);
@@ -134,9 +145,34 @@ impl Peer for Quorate {
     }
 }
 
+/// A cluster on this program's cores, whose only route does `action` under a limit for each `X-Api-Key`.
+pub fn crowd_cluster(program: &Path, rule: &Rule, site: &Site, action: &str, change: impl Fn(&mut Node)) -> Cluster {
+    let cluster = Cluster::start_changed(rule.gateways, |node| {
+        node.program = program.to_owned();
+        let settings = [
+            ("QUORATE_ACCESS_LOG", "off"),
+            ("QUORATE_GATEWAY_WORKERS", "1"),
+            // All load comes from one address.
+            ("QUORATE_GATEWAY_CONNECTIONS_PER_ADDRESS_MAX", "10000"),
+            ("QUORATE_GATEWAY_REQUESTS_PER_ADDRESS_MAX", "10000"),
+        ];
+        node.environment.extend(settings.map(|(name, value)| (name, value.to_owned())));
+        change(node);
+    });
+    cluster.ctl().apply(&format!(
+        "upstreams: {{ up: {{ targets: ['http://{}'] }} }}\n\
+         limits: {{ calls: {{ {}, per: 'header:x-api-key', max_subjects: 1000000 }} }}\n\
+         routes: {{ all: {{ paths: ['/'], {action}, authenticate: [none], policies: off, limits: [calls] }} }}\n",
+        site.upstream,
+        rule.for_each_caller.expect("a rule for a crowd")
+    ));
+    cluster
+}
+
 /// A cluster in which every node except the leader gets requests.
 struct Asked {
     cluster: Cluster,
+    /// 0 if the leader gets requests too.
     leader: usize,
 }
 
@@ -144,6 +180,10 @@ impl Together for Asked {
     fn gateways(&self) -> Vec<SocketAddr> {
         let asked = (1..=self.cluster.nodes.len()).filter(|place| *place != self.leader);
         asked.map(|place| self.cluster.node(place).gateway.parse().expect("an address")).collect()
+    }
+
+    fn processes(&self) -> Vec<u32> {
+        self.cluster.nodes.iter().filter_map(|node| node.process.as_ref()).map(Process::pid).collect()
     }
 
     fn rests_on(&mut self) -> Option<&mut Process> {

@@ -14,6 +14,12 @@ argument_specs:
       quorate_settings:
         description: The text of C(/etc/quorate/node.toml).
         type: str
+      quorate_encryption_keys:
+        description:
+          - The keys that encrypt data directories and backups, each as C(openssl rand -base64 32) prints it.
+          - A node is encrypted from its creation, or never. Changing the list restarts no node.
+        type: list
+        no_log: true
       quorate_admin_host:
         description: The host that creates the cluster and holds I(quorate_context). Defaults to the play's first host.
         type: str

@@ -16,7 +16,10 @@
   when: inventory_hostname == quorate_admin_host
 
 - name: Begin the cluster
-  ansible.builtin.command: runuser -u quorate -- quorate init --config /etc/quorate/node.toml
+  # Only root may write a context outside the data directory. It gives the node's files to the directory's owner.
+  ansible.builtin.command: >-
+    {{ '' if quorate_is_encrypted else 'runuser -u quorate --' }} quorate init --config /etc/quorate/node.toml
+    {{ '--context-dir ' ~ quorate_context | dirname | quote if quorate_is_encrypted else '' }}
   when: inventory_hostname == quorate_admin_host
   # It prints a join token.
   no_log: true

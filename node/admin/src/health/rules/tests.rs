@@ -46,6 +46,10 @@ fn job(facts: &mut HealthFacts, place: usize) -> &mut JobsReport {
     report(facts, place).jobs.get_or_insert_default()
 }
 
+fn outside(facts: &mut HealthFacts, code: Code) {
+    report(facts, 2).outside.push(code.fault("it does not respond".into()));
+}
+
 fn stop(facts: &mut HealthFacts, place: usize) {
     (facts.nodes[place - 1].is_reachable, facts.nodes[place - 1].report) = (false, None);
 }
@@ -90,6 +94,7 @@ fn every_code_has_facts_that_cause_it() {
             Code::NodeDown | Code::NoFailureTolerance => ("n3", |it| stop(it, 3)),
             Code::NodeBehind => ("n3", |it| it.nodes[2].entries_behind = 1),
             Code::NodeSlow => ("n3", |it| it.nodes[2].delays.round_trip = Some(std::time::Duration::from_millis(140))),
+            Code::LimitsNearCapacity => ("n2", |it| outside(it, Code::LimitsNearCapacity)),
             Code::TooFewVoters => ("", |it| it.voters_wanted = 5),
             Code::AddressUnreachable => ("n3", |it| it.nodes[2].unreachable_address = Some("typo:7400".into())),
             Code::NoReport => ("n3", |it| it.nodes[2].report = None),
@@ -101,6 +106,12 @@ fn every_code_has_facts_that_cause_it() {
             Code::ClockOff => ("n2", |it| it.nodes[1].clock_offset_ms = Some(-1_001)),
             Code::SettingsDiffer => ("n1", |it| report(it, 1).settings = vec![setting("timing", "wan", false)]),
             Code::SecretsUnreadable => ("n2", |it| report(it, 2).secrets_unreadable = 1),
+            Code::EncryptionMixed => ("n1", |it| report(it, 2).encryption_key_ids = vec!["a".into()]),
+            Code::EncryptionKeysDiffer => ("n1", |it| {
+                (1..=3).for_each(|place| report(it, place).encryption_key_ids = vec!["a".into()]);
+                report(it, 1).encryption_key_ids.push("b".into());
+            }),
+            Code::KeyFileUnusable => ("n2", |it| outside(it, Code::KeyFileUnusable)),
             Code::CertificateNotServed => ("n2", |it| report(it, 2).unserved.push(UnservedCertificate::default())),
             Code::CertificateOrderFailed => ("", |it| it.failed_orders.push(Default::default())),
             Code::CertificateExpiring => ("n2", |it| serve(it, NOW_MS + 5 * DAY_MS, 6, true)),
@@ -113,7 +124,16 @@ fn every_code_has_facts_that_cause_it() {
             Code::OperatorExpiring => ("", |it| it.operators.push(("ci".into(), period(80, 10)))),
             Code::BackupFailing => ("n2", |it| job(it, 2).backup_error = "full".into()),
             Code::BackupOverdue => ("n1", |it| job(it, 1).backup_late_ms = DAY_MS),
+            Code::SuspensionsCapped => ("", |it| it.capped_rules.push(("scrapers".into(), 20))),
             Code::NoticesUndelivered => ("", |it| it.oldest_notice_ms = Some(NOW_MS - DAY_MS)),
+            Code::LogUnavailable => ("n2", |it| outside(it, Code::LogUnavailable)),
+            Code::NamesUnresolved => ("n2", |it| outside(it, Code::NamesUnresolved)),
+            Code::LogStalled => ("n2", |it| outside(it, Code::LogStalled)),
+            Code::ListenerClosed => ("n2", |it| outside(it, Code::ListenerClosed)),
+            Code::SecretFileUnreadable => ("n2", |it| outside(it, Code::SecretFileUnreadable)),
+            Code::IssuerWithoutKeys => ("n2", |it| outside(it, Code::IssuerWithoutKeys)),
+            Code::CollectorFailing => ("n2", |it| outside(it, Code::CollectorFailing)),
+            Code::OldNodesRunning => ("n2", |it| outside(it, Code::OldNodesRunning)),
             Code::StatesNotCompared => ("n1", |it| job(it, 1).comparison_late_ms = DAY_MS),
         };
         let (found, expected) = (after(3, change), format!("{} {node}", code.description().code));

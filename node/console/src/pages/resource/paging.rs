@@ -27,22 +27,24 @@ impl Paged<'_> {
 
     /// Renders one page.
     pub(in crate::pages) fn table(&self, page: &PageInfo, columns: &[&'static str], rows: &[Vec<Html>]) -> Html {
+        self.around(page, rows.len(), |caption| table_with_caption(caption, columns, rows, &Html::default()))
+    }
+
+    /// Renders one page of `rows` rows, which `content` lays out with their caption.
+    pub(in crate::pages) fn around(&self, page: &PageInfo, rows: usize, content: impl FnOnce(&str) -> Html) -> Html {
         let caption = match page.matches {
             Some(matches) if matches == page.total => html!("{} in total", page.total),
             Some(matches) => html!("{} of {} match", matches, page.total),
             None => html!("Matches among {} {}", page.total, self.plural),
         };
-        let caption = if page.matches == Some(rows.len() as u64) {
-            caption
-        } else {
-            html!("{}; {} on this page", caption, rows.len())
-        };
+        let caption =
+            if page.matches == Some(rows as u64) { caption } else { html!("{}; {} on this page", caption, rows) };
         let is_whole = !page.scan_cut && !page.search_cut && self.visit.fields.get("page").is_empty();
         let none = empty(
             if is_whole { "Nothing matches" } else { "No matches on this page" },
             &link(self.path, &[], "Show all"),
         );
-        let table = table_with_caption(&caption.into_string(), columns, rows, &none);
+        let table = if rows == 0 { none } else { content(&caption.into_string()) };
         html!("{}{}{}", self.cut(page), table, self.links(page))
     }
 

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::{
     action::routed::RoutedRequest,
-    admission::trace_notes::TracedStage,
+    admission::{timing::Awaited, trace_notes::TracedStage},
     client::in_flight::unless_cancelled,
     request::context::RequestContext,
     state::{
@@ -97,7 +97,9 @@ pub(crate) async fn find(
             CacheStep::Wait { stale, progress } => (stale, progress),
         };
         context.enter(TracedStage::Cache);
+        context.record.timing.begin_wait(Awaited::Upstream, search.worker.shared.clock.boot_us());
         let result = unless_cancelled(routed.access.guard.as_ref(), pin!(flights::ended(progress))).await?;
+        context.record.timing.end_wait(search.worker.shared.clock.boot_us());
         context.confirm(routed.waiting_to_be_sent(search.question.headers)).await?;
         search.waits_left = match result {
             FlightResult::Failed(problem, reason) => {

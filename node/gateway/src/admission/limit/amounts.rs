@@ -6,7 +6,7 @@ use crate::state::{
     worker::Worker,
 };
 use access::{Identity, billed_consumer};
-use machine::{Registry, consumer::Consumer, plan::TokenPlan};
+use machine::{Registry, consumer::Consumer, limit::Rule, plan::TokenPlan};
 use resources::{
     compile::{CallerAmount, CompiledLimit},
     subject::{self, SubjectInputs},
@@ -33,7 +33,14 @@ impl CallerAmounts {
         caller: Option<&Identity>,
         traits: &SubjectInputs<'_>,
     ) -> Self {
-        let amount = |limit: &Arc<WorkerLimit>| amount_of(worker, limit, registry, caller, traits);
+        let amount = |limit: &Arc<WorkerLimit>| {
+            let whole = amount_of(worker, limit, registry, caller, traits);
+            if has_billing_days(limit, registry) {
+                in_this_window(whole, worker, limit, registry, traits)
+            } else {
+                whole
+            }
+        };
         Self(Some(limits.enforced.iter().chain(&limits.shadow).map(amount).collect()))
     }
 
@@ -47,6 +54,31 @@ impl CallerAmounts {
     pub(crate) fn all(&self) -> Option<&[CallerAmount]> {
         self.0.as_deref()
     }
+}
+
+fn has_billing_days(limit: &WorkerLimit, registry: &Registry) -> bool {
+    limit.node.compiled.plans.is_some()
+        && limit.is_cluster_quota()
+        && registry.limit_plans.get(limit.name()).is_some_and(|plans| plans.day_attribute.is_some())
+}
+
+/// The window after a change of the billing day has only a part of the amount.
+#[inline(never)]
+fn in_this_window(
+    mut amount: CallerAmount,
+    worker: &Worker,
+    limit: &WorkerLimit,
+    registry: &Registry,
+    traits: &SubjectInputs<'_>,
+) -> CallerAmount {
+    if let (false, Rule::Quota(quota)) = (amount.is_unlimited(), &mut amount.rule) {
+        let mut subject = worker.scratch.lock();
+        subject::encode(&limit.node.compiled.per, traits, &mut subject);
+        let (allowances, now) = (&worker.shared.settings.allowances, worker.shared.clock.time().wall);
+        let lacking = limit.short_months.shortfall(allowances, (limit.name(), &subject), now, registry.revision);
+        quota.amount = quota.amount.saturating_sub(lacking);
+    }
+    amount
 }
 
 /// A caller's amount of one limit.

@@ -291,7 +291,12 @@ fn decide(
     if !limits.shadow.is_empty() {
         attempt.count_shadows(limited, Some(&mut *call));
     }
-    call.admitted(worker);
+    for (held, tokens) in call.take_fixed() {
+        match limits.holds_rates {
+            true => limited.quotas.keep_rate(held, tokens),
+            false => held.settle(tokens, worker, worker.shared.clock.boot_us()),
+        }
+    }
     Ok(())
 }
 

@@ -1,12 +1,16 @@
 //! What a request owes to the cluster's quotas. Its tokens stay reserved until its response begins, because a request
 //! that the gateway itself fails before anything is sent upstream is free. Rates are charged at once, whatever follows.
+//!
+//! On a route with `log: required`, rates and node limits stay reserved too, but only until its line is on disk:
+//! see [`HeldRates`].
 
-use super::{Attempt, ChargeResult, HeldCost, LimitState};
+use super::{Attempt, ChargeResult, HeldCost, LimitState, metered::NodeReservation};
 use crate::state::{
     limit::{fields::RateLimitStatus, slots::SlotCharge},
     worker::Worker,
 };
 use allowances::Reservation;
+use resources::subject;
 use smallvec::SmallVec;
 
 /// The charges of one request that are not final yet.
@@ -18,7 +22,18 @@ pub(crate) struct QuotaCharges {
 }
 
 /// A reservation and its tokens.
-struct QuotaCharge(HeldCost, u64);
+struct QuotaCharge {
+    held: HeldCost,
+    tokens: u64,
+    /// Only [`HeldRates::give_back`] returns the tokens of a rate.
+    is_rate: bool,
+}
+
+/// The reserved tokens of a request's rates and node limits. Dropping this spends them.
+pub(crate) struct HeldRates<'w> {
+    charges: SmallVec<[QuotaCharge; 2]>,
+    worker: &'w Worker,
+}
 
 impl QuotaCharges {
     #[inline]
@@ -30,8 +45,22 @@ impl QuotaCharges {
     pub(crate) fn keep(&mut self, held: HeldCost, tokens: u64) {
         match held {
             HeldCost::Cluster(reservation) if self.first.is_none() => self.first = Some(reservation),
-            held => self.others.get_or_insert_default().push(QuotaCharge(held, tokens)),
+            held => self.others.get_or_insert_default().push(QuotaCharge { held, tokens, is_rate: false }),
         }
+    }
+
+    /// Keeps a reservation that other routes would spend at once.
+    pub(super) fn keep_rate(&mut self, held: HeldCost, tokens: u64) {
+        self.others.get_or_insert_default().push(QuotaCharge { held, tokens, is_rate: true });
+    }
+
+    /// Takes out what [`Self::keep_rate`] has kept.
+    pub(crate) fn take_rates<'w>(&mut self, worker: &'w Worker) -> HeldRates<'w> {
+        let mut charges = SmallVec::new();
+        if let Some(others) = &mut self.others {
+            (charges, **others) = others.drain(..).partition(|charge| charge.is_rate);
+        }
+        HeldRates { charges, worker }
     }
 
     /// Makes the charges final, or returns their tokens. `now_us` is any earlier reading of the boot clock.
@@ -50,7 +79,27 @@ impl QuotaCharges {
 impl QuotaCharge {
     #[inline(never)]
     fn settle(self, is_free: bool, worker: &Worker, now_us: u64) {
-        self.0.settle(if is_free { 0 } else { self.1 }, worker, now_us);
+        self.held.settle(if is_free && !self.is_rate { 0 } else { self.tokens }, worker, now_us);
+    }
+}
+
+impl HeldRates<'_> {
+    /// Makes the charges final.
+    pub(crate) fn spend(&mut self) {
+        let worker = self.worker;
+        self.charges.drain(..).for_each(|charge| charge.settle(false, worker, worker.shared.clock.boot_us()));
+    }
+
+    /// Returns the tokens that are not spent yet.
+    pub(crate) fn give_back(&mut self) {
+        let worker = self.worker;
+        self.charges.drain(..).for_each(|charge| charge.held.settle(0, worker, worker.shared.clock.boot_us()));
+    }
+}
+
+impl Drop for HeldRates<'_> {
+    fn drop(&mut self) {
+        self.spend();
     }
 }
 
@@ -75,14 +124,27 @@ impl Attempt<'_> {
         self.judge(verdict.unwrap_or_else(|verdict| verdict), parts, now_us, &mut limited.statuses)
     }
 
-    /// Spends the reservations of rates, and keeps those of quotas. There is one for each cluster limit.
+    /// Spends the reservations of rates, and keeps those of quotas. There is one for each slot.
     pub(super) fn keep_quotas(&self, held: impl Iterator<Item = HeldCost>, quotas: &mut QuotaCharges, now_us: u64) {
-        for (place, held) in self.limits.shared.iter().zip(held) {
-            if self.limits.is_cluster_quota(*place) {
+        for (place, held) in self.slotted().zip(held) {
+            if self.limits.is_cluster_quota(place) {
                 quotas.keep(held, self.limits.cost);
+            } else if self.limits.holds_rates {
+                quotas.keep_rate(held, self.limits.cost);
             } else {
                 held.settle(self.limits.cost, self.worker, now_us);
             }
+        }
+    }
+
+    /// Hands over the reservations of the node limits.
+    #[inline(never)]
+    pub(super) fn keep_locals(&mut self, quotas: &mut QuotaCharges) {
+        let (limits, mut subject) = (self.limits, self.worker.scratch.lock());
+        for (place, is_overflow) in self.held.drain(..) {
+            let Some(limit) = limits.enforced.get(place) else { continue };
+            subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
+            quotas.keep_rate(NodeReservation::held(limit, &subject, is_overflow, limits.cost), limits.cost);
         }
     }
 }

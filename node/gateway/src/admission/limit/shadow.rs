@@ -4,7 +4,7 @@
 use super::{HeldCost, metered::NodeReservation};
 use crate::state::{
     limit::{
-        kept::{WorkerLimit, now},
+        kept::{ChargeSource, WorkerLimit, now},
         slots::SlotCharge,
     },
     worker::Worker,
@@ -51,12 +51,19 @@ impl ShadowCharge<'_> {
                 .reserve(self.amount, self.subject, self.tokens, now(worker, Some(self.amount.rule)), true)
                 .is_err();
         }
-        self.reserve(worker, |held| held.settle(self.tokens, worker, worker.shared.clock.boot_us()))
+        let Self { limit, subject, tokens, .. } = *self;
+        let cached = limit.slots.find(subject).map(ChargeSource::Slot);
+        let slot = match cached.or_else(|| limit.take_or_fetch(worker, subject, tokens)) {
+            Some(ChargeSource::Implicit(_)) => return false,
+            Some(ChargeSource::Slot(slot)) => Some(slot),
+            None => None,
+        };
+        self.reserve_from(slot, worker, |held| held.settle(tokens, worker, worker.shared.clock.boot_us()))
     }
 
     /// Gives `keep` what must be settled at the final cost. Returns whether the limit would have rejected the request.
     pub(super) fn reserve(&self, worker: &Worker, keep: impl FnOnce(HeldCost)) -> bool {
-        let Self { limit, subject, amount, tokens, wait } = *self;
+        let Self { limit, subject, amount, tokens, .. } = *self;
         if let Some(locals) = &limit.node.locals {
             let Ok(taken) = locals.reserve(amount, subject, tokens, now(worker, Some(amount.rule)), false) else {
                 return true;
@@ -64,7 +71,13 @@ impl ShadowCharge<'_> {
             keep(NodeReservation::held(limit, subject, taken.is_overflow, tokens));
             return false;
         }
-        let Some(slot) = limit.slots.find(subject).or_else(|| limit.fetch(worker, subject)) else {
+        self.reserve_from(limit.slots.find(subject).or_else(|| limit.fetch(worker, subject)), worker, keep)
+    }
+
+    /// Like [`ShadowCharge::reserve`], for a cluster limit. There is no `slot` if the node has its maximum.
+    fn reserve_from(&self, slot: Option<Arc<Slot>>, worker: &Worker, keep: impl FnOnce(HeldCost)) -> bool {
+        let Self { limit, amount, tokens, wait, .. } = *self;
+        let Some(slot) = slot else {
             limit.node.meter.unavailable.increment(1);
             return false;
         };

@@ -10,6 +10,7 @@ use crate::{
         facts::AdmissionFacts,
         record::AccessRecord,
         standing::{Recheck, WaitingRequest},
+        timing::Awaited,
     },
     client::in_flight::unless_cancelled,
     state::{
@@ -76,6 +77,7 @@ pub(crate) async fn wait(
         WaitingRequest { access, host: headers.get(HOST), headers, are_headers_changed: false },
     );
     let (began_us, until) = (shared.clock.boot_us(), deadline(shared, limits.wait));
+    record.timing.begin_wait(Awaited::Limit, began_us);
     let waiting = async {
         loop {
             let mut unspent = match obtain_all(places, parts, record, until).await {
@@ -92,7 +94,7 @@ pub(crate) async fn wait(
     guard.inspect(|guard| guard.set_waiting_for_tokens(true));
     let obtained = unless_cancelled(guard, pin!(waiting)).await;
     guard.inspect(|guard| guard.set_waiting_for_tokens(false));
-    record.limited.waited_us += shared.clock.boot_us().saturating_sub(began_us).max(1);
+    record.limited.waited_us += record.timing.end_wait(shared.clock.boot_us()).max(1);
     let obtained = obtained??;
     if matches!(obtained.as_deref(), Ok([HeldCost::Local(_), ..]) | Err(NoTokens::Local(_))) {
         record.opt_outs.when_unavailable = limits.admit_locally;
@@ -165,15 +167,15 @@ impl Attempt<'_> {
         match obtained {
             Ok(held) => {
                 let result = self.judge(TokenResult::Admitted { at_us: now_us }, parts, now_us, statuses);
-                for (place, held) in self.limits.shared.iter().zip(held) {
-                    if let (HeldCost::Local(local), Some(status)) = (held, statuses.get_mut(*place)) {
+                for (place, held) in self.slotted().zip(held) {
+                    if let (HeldCost::Local(local), Some(status)) = (held, statuses.get_mut(place)) {
                         *status = RateLimitStatus::of_cluster(local.left());
                     }
                 }
                 result
             }
             &Err(NoTokens::Local(LocalDenial::UsedUp { part, retry_us })) => {
-                let place = self.limits.shared.get(part).copied().unwrap_or(0);
+                let place = self.slotted().nth(part).unwrap_or(0);
                 if let Some(status) = statuses.get_mut(place) {
                     *status = RateLimitStatus { left: 0, seconds: fields::seconds(retry_us) };
                 }

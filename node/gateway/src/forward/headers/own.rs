@@ -44,6 +44,25 @@ impl OwnFields<'_> {
             Self::Map(headers) => insert_text(headers, name, text),
         }
     }
+
+    /// Removes a header, so that one which the upstream may have sent can be set.
+    pub(crate) fn remove(&mut self, name: &HeaderName) {
+        match self {
+            Self::Lines(lines) => {
+                let is_named = |line: &[u8]| {
+                    let own = line.split(|byte| *byte == b':').next().unwrap_or_default();
+                    own.eq_ignore_ascii_case(name.as_str().as_bytes())
+                };
+                let all = || lines.split_inclusive(|byte| *byte == b'\n');
+                if all().any(is_named) {
+                    let kept: Vec<u8> = all().filter(|line| !is_named(line)).flatten().copied().collect();
+                    lines.clear();
+                    lines.extend(kept);
+                }
+            }
+            Self::Map(headers) => drop(headers.remove(name)),
+        }
+    }
 }
 
 fn insert_text(headers: &mut HeaderMap, name: HeaderName, text: &[u8]) {

@@ -52,7 +52,7 @@ impl UpstreamStream {
         self.socket().map_or(Poll::Ready(()), |socket| socket.poll_peek(cx, &mut ReadBuf::new(&mut [0])).map(drop))
     }
 
-    fn socket(&self) -> Option<&TcpStream> {
+    pub(super) fn socket(&self) -> Option<&TcpStream> {
         match self {
             Self::Plain(stream) => Some(&stream.0),
             Self::Tls(stream) => Some(&stream.get_ref().0.0),

@@ -152,6 +152,33 @@ impl PooledConnection {
             }
     }
 
+    /// Whether the target's machine acknowledges nothing on this connection. Costs a system call.
+    pub(crate) fn is_silent(&self) -> bool {
+        match &self.version {
+            ConnectionVersion::Http1(connection) => connection.is_silent(),
+            ConnectionVersion::Http2(stream) => stream.is_silent(),
+        }
+    }
+
+    /// Closes the target's idle connections after a request that began at `began_us` has timed out, because each of them
+    /// could cost another request its timeout. Those that have been used since then stay, so that a slow route does not
+    /// make its neighbours connect again.
+    #[cold]
+    pub(crate) fn condemn_idle(&self, began_us: u64) {
+        if let Some(target) = self.permit.pool.state.lock().targets.get_mut(self.permit.target) {
+            target.close_unused(began_us);
+        }
+    }
+
+    /// Closes all idle connections of the target if this one, whose request ends without a response, has gone silent.
+    #[cold]
+    pub(in crate::forward) fn abandon(&self) {
+        if self.is_silent() {
+            self.give_up();
+            self.condemn_idle(u64::MAX);
+        }
+    }
+
     /// Retires a shared connection after a timeout or a GOAWAY, so that the next request does not use it too.
     pub(crate) fn give_up(&self) {
         if let ConnectionVersion::Http2(stream) = &self.version

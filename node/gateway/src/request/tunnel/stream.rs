@@ -72,10 +72,10 @@ pub(crate) async fn carry_stream(
     receiver: Http2Receiver,
     sender: Http2Sender,
 ) {
-    let worker = Arc::clone(&context.connection.worker);
+    let connection = Arc::clone(&context.connection);
     let mut tunnel = Tunnel::new(context, agreed);
     let mut client = TunnelStream { receiver, unread: Bytes::new(), sender, is_shut_down: false };
-    let mut closing = pin!(worker.shared.draining.closing().fuse());
+    let mut closing = pin!(connection.draining().closing().fuse());
     std::future::poll_fn(|cx| {
         // The tunnel itself checks whether the node is draining. This poll only registers the waker.
         let _ = closing.as_mut().poll(cx);

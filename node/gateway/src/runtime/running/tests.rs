@@ -114,8 +114,9 @@ async fn admit(worker: &Worker, path: &str, host: u8) -> Result<u64, ProblemType
         is_proxy: false,
         connection_id: 0,
         asked: None,
+        listener: Default::default(),
     };
-    let target = target::read(&parts, seen, ClientCaps::default().head_limits()).unwrap();
+    let target = target::read(&facts.listener, &parts, seen, ClientCaps::default().head_limits()).unwrap();
     let mut record = AccessRecord::new(worker.current_view(), None);
     let snapshot = Arc::clone(&record.snapshot);
     let charged = match authorize(worker, &facts, &mut record, &snapshot, &target, &parts.headers) {
@@ -162,11 +163,14 @@ fn options() -> GatewayOptions {
         trusted_proxies: Vec::new(),
         proxy_protocol: false,
         https_redirect: None,
+        listeners: None,
         names_node: false,
         link_local_upstreams: false,
         dns_servers: Vec::new(),
         firewall: None,
         access_log: AccessLogTarget::Off,
+        access_log_fields: crate::AccessLogFields::default(),
+        access_log_writer: crate::LogWriterOptions::new("test"),
         traces: None,
         caps: ClientCaps::default(),
         lease: Arc::new(Lease::until(u64::MAX)),

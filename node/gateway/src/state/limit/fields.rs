@@ -15,11 +15,22 @@
 //! asks about once a second. `t` is 0 if no tokens are known to be left and the cluster has not denied any, because the
 //! node would ask immediately. Only on a rejection is `t` the time until a retry, as in `Retry-After`. Shadow limits
 //! are omitted, because no client should slow down for them.
+//!
+//! A route's `limit_headers` can add `a` and `w`, as draft 12 calls `r` and `t`, and the headers of [`older`].
+
+mod older;
 
 use crate::{forward::headers::OwnFields, io::memory::PooledBuffer};
 use http::{HeaderName, HeaderValue};
-use machine::limit::{Rate, Rule};
-use resources::compile::{CallerAmount, CompiledLimit};
+use machine::{
+    Wall,
+    limit::{Rate, Rule},
+};
+use older::OlderLimitFields;
+use resources::{
+    compile::{CallerAmount, CompiledLimit},
+    document::LimitHeaders,
+};
 use smallvec::SmallVec;
 use std::fmt::Write;
 use strict_http::http1::is_named;
@@ -50,11 +61,14 @@ pub(crate) struct RateLimitFields {
     items: Vec<String>,
     /// `"burst";q=` and the parameters after the window, for each limit.
     policy_items: Vec<(String, String)>,
+    has_draft_12: bool,
+    older: Option<Box<OlderLimitFields>>,
 }
 
 impl RateLimitFields {
-    pub(crate) fn of<'l>(limits: impl Iterator<Item = &'l CompiledLimit>) -> Self {
-        let mut fields = Self::default();
+    pub(crate) fn of<'l>(limits: impl Iterator<Item = &'l CompiledLimit> + Clone, forms: &[LimitHeaders]) -> Self {
+        let older = OlderLimitFields::of(limits.clone().map(|limit| limit.rule), forms).map(Box::new);
+        let mut fields = Self { has_draft_12: forms.contains(&LimitHeaders::Draft12), older, ..Self::default() };
         let mut policy = String::new();
         for limit in limits {
             // A limit name needs no escaping in a quoted string.
@@ -86,6 +100,7 @@ impl RateLimitFields {
         ours: &mut OwnFields<'_>,
         statuses: &[RateLimitStatus],
         amounts: Option<&[CallerAmount]>,
+        now: impl FnOnce() -> Wall,
     ) {
         let Some(policy) = self.policy.as_ref().filter(|_| !statuses.is_empty()) else { return };
         if let OwnFields::Map(headers) = ours {
@@ -119,8 +134,14 @@ impl RateLimitFields {
             text.extend_from_slice(digits.format(status.left.min(INTEGER_MAX)).as_bytes());
             text.extend_from_slice(b";t=");
             text.extend_from_slice(digits.format(status.seconds.min(INTEGER_MAX)).as_bytes());
+            if self.has_draft_12 {
+                write_draft_12(&mut text, *status);
+            }
         }
         ours.set_text(RATE_LIMIT, &text);
+        if let Some(older) = &self.older {
+            older.write(ours, statuses, amounts.unwrap_or_default(), now());
+        }
     }
 
     /// Writes the policy of one caller. It leaves out the limits that do not bound this caller.
@@ -140,6 +161,14 @@ impl RateLimitFields {
             }
             text.extend_from_slice(units.as_bytes());
         }
+    }
+}
+
+#[inline(never)]
+fn write_draft_12(text: &mut PooledBuffer, status: RateLimitStatus) {
+    for (name, number) in [(b";a=", status.left), (b";w=", status.seconds)] {
+        text.extend_from_slice(name);
+        text.extend_from_slice(itoa::Buffer::new().format(number.min(INTEGER_MAX)).as_bytes());
     }
 }
 
@@ -215,7 +244,7 @@ mod tests {
         let mut headers = http::HeaderMap::new();
         headers.insert("ratelimit", HeaderValue::from_static("\"theirs\";r=1"));
         headers.insert("ratelimit-remaining", HeaderValue::from_static("1"));
-        RateLimitFields::of(limits.iter()).write(&mut OwnFields::Map(&mut headers), statuses, None);
+        RateLimitFields::of(limits.iter(), &[]).write(&mut OwnFields::Map(&mut headers), statuses, None, || Wall(0));
         headers.iter().map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned())).collect()
     }
 
@@ -239,7 +268,7 @@ mod tests {
             (quota(7, Window::Month), "q=7;w=2678400"),
             (quota(u64::MAX, Window::Day), "q=999999999999999;w=86400"),
         ] {
-            let fields = RateLimitFields::of([limit("l.1", rule)].iter());
+            let fields = RateLimitFields::of([limit("l.1", rule)].iter(), &[]);
             assert_eq!(fields.policy.unwrap(), format!("\"l.1\";{text}"));
         }
     }

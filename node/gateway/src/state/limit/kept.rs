@@ -6,6 +6,7 @@ use super::{
     local::Now,
     locals::LocalBuckets,
     places::LocalPlaces,
+    short_months::ShortMonths,
     slots::{Entries, SlotCharge, Slots},
     subjects::Subjects,
 };
@@ -15,7 +16,7 @@ use crate::state::{
     worker::Worker,
 };
 use access::LimitSelection;
-use allowances::Slot;
+use allowances::{ImplicitTokens, Slot};
 use machine::{Name, Wall, allowance::BucketId, limit::Rule};
 use resources::{
     compile::{CompiledLimit, CompiledRoute},
@@ -53,8 +54,17 @@ pub(crate) struct WorkerLimit {
     pub(crate) node: Arc<NodeLimit>,
     /// The cached slots, used only by cluster limits.
     pub(crate) slots: Slots,
+    /// Used only by cluster quotas with billing days.
+    pub(crate) short_months: ShortMonths,
     /// Created for the first route that meters its calls against the limit.
     costs: OnceLock<Arc<CostMeter>>,
+}
+
+/// Where the tokens of a cluster limit come from.
+pub(crate) enum ChargeSource {
+    /// They are taken already.
+    Implicit(ImplicitTokens),
+    Slot(Arc<Slot>),
 }
 
 /// The limits of one worker, by name.
@@ -88,6 +98,8 @@ pub(crate) struct RouteLimits {
     pub(crate) of_messages: bool,
     /// Whether any of the enforced cluster limits is a quota.
     pub(crate) has_cluster_quota: bool,
+    /// Whether rates and node limits only reserve their tokens, until the request's required log line is on disk.
+    pub(crate) holds_rates: bool,
     /// Whether the limits are charged after the authorization service has admitted the request.
     pub(crate) follows_service: bool,
     /// Whether any of the limits has plans.
@@ -110,6 +122,29 @@ impl WorkerLimit {
     /// Gets and caches the slot of a subject that is new to this worker. `None` if the node has its maximum of slots.
     #[cold]
     pub(crate) fn fetch(&self, worker: &Worker, subject: &[u8]) -> Option<Arc<Slot>> {
+        self.fetch_counting(worker, subject, None)
+    }
+
+    /// Like [`WorkerLimit::fetch`], but a rate with a crowd serves the request from an implicit share if it can.
+    pub(crate) fn take_or_fetch(&self, worker: &Worker, subject: &[u8], cost: u64) -> Option<ChargeSource> {
+        let cost = matches!(self.node.compiled.rule, Rule::Rate(_)).then_some(cost);
+        let tokens = cost.and_then(|cost| self.take_implicit(worker, subject, cost));
+        tokens
+            .map(ChargeSource::Implicit)
+            .or_else(|| self.fetch_counting(worker, subject, cost).map(ChargeSource::Slot))
+    }
+
+    /// Takes tokens from a subject's implicit share. The subject counts against `max_subjects` like one with a slot.
+    pub(crate) fn take_implicit(&self, worker: &Worker, subject: &[u8], cost: u64) -> Option<ImplicitTokens> {
+        let (shared, name) = (&worker.shared, self.name());
+        let has_room = |subjects: &Arc<Subjects>| subjects.track(subject, &shared.published.load().view.registry);
+        let may_take = shared.settings.allowances.has_seat(name) && self.node.subjects.as_ref().is_none_or(has_room);
+        may_take.then(|| shared.settings.allowances.take_implicit(name, subject, cost))?
+    }
+
+    /// With a `cost`, a new slot counts towards a crowd.
+    #[cold]
+    fn fetch_counting(&self, worker: &Worker, subject: &[u8], cost: Option<u64>) -> Option<Arc<Slot>> {
         let limit = &self.node.compiled;
         let mut subject: Arc<[u8]> = subject.into();
         let mut permit = None;
@@ -124,7 +159,7 @@ impl WorkerLimit {
             }
         }
         let id = BucketId { limit: limit.name.clone(), subject: Arc::clone(&subject) };
-        let slot = worker.shared.settings.allowances.slot(&id, limit.rule.burst())?;
+        let slot = worker.shared.settings.allowances.slot_counting(&id, limit.rule.burst(), cost)?;
         self.slots.keep(subject, Arc::clone(&slot), permit);
         Some(slot)
     }
@@ -164,10 +199,11 @@ impl NodeLimits {
         self.0.iter().filter_map(|(name, limit)| Some((name, limit.locals.as_deref()?)))
     }
 
-    /// Drops the node buckets that have refilled, in one shard of each limit per call.
+    /// Drops the node buckets that have refilled, in one shard of each limit per call, and the idle callers of crowds.
     pub(crate) fn sweep(&self, worker: &Worker) {
         let now = now(worker, None);
         self.locals().for_each(|(_, locals)| locals.sweep(now));
+        self.0.values().filter_map(|limit| limit.subjects.as_ref()).for_each(|subjects| subjects.age(now.us));
     }
 }
 
@@ -176,8 +212,14 @@ impl WorkerLimits {
     pub(crate) fn of(limits: &NodeLimits, before: Option<&Self>) -> Self {
         let keep = |(name, node): (&Name, &Arc<NodeLimit>)| {
             let known = before.and_then(|before| before.0.get(name)).filter(|known| Arc::ptr_eq(&known.node, node));
-            let new =
-                || Arc::new(WorkerLimit { node: Arc::clone(node), slots: Slots::default(), costs: OnceLock::new() });
+            let new = || {
+                Arc::new(WorkerLimit {
+                    node: Arc::clone(node),
+                    slots: Slots::default(),
+                    short_months: ShortMonths::default(),
+                    costs: OnceLock::new(),
+                })
+            };
             (name.clone(), known.cloned().unwrap_or_else(new))
         };
         let kept: HashMap<_, _> = limits.0.iter().map(keep).collect();
@@ -231,7 +273,7 @@ impl RouteLimits {
         let (locals, shared): (Vec<_>, Vec<_>) = with_tokens
             .into_iter()
             .partition(|place| enforced.get(*place).is_some_and(|limit| limit.node.locals.is_some()));
-        let fields = RateLimitFields::of(enforced.iter().map(|limit| &*limit.node.compiled));
+        let fields = RateLimitFields::of(enforced.iter().map(|limit| &*limit.node.compiled), route.limit_headers());
         let is_metered = selection.limits(route).any(|limit| route.metered_costs().of(&limit.name).is_some());
         let told = RouteCosts::of(route.metered_costs(), &enforced, &shadow).filter(|_| is_metered);
         let (cost, wait, of_messages) = (route.cost, route.allowance_wait, route.limits_messages());
@@ -240,6 +282,7 @@ impl RouteLimits {
         let has_cluster_quota = enforced.iter().any(|limit| limit.is_cluster_quota());
         Self {
             has_cluster_quota,
+            holds_rates: route.requires_log,
             follows_service: selection.follows_service(route),
             enforced,
             places,
@@ -276,11 +319,6 @@ impl RouteLimits {
         if let Some(limit) = self.enforced.get(place) {
             which(&limit.node.meter).increment(1);
         }
-    }
-
-    /// The index of the enforced limit for which the node holds too few tokens.
-    pub(crate) fn dry(&self, parts: &[SlotCharge], now_us: u64) -> usize {
-        self.shared.get(blocking_part(parts, now_us)).copied().unwrap_or(0)
     }
 }
 

@@ -2,15 +2,21 @@
 //! header:…`). Otherwise a client that keeps sending new values could fill the cluster with buckets. Subjects that get
 //! no permit share an overflow bucket. If the limit also counts by consumer, key or attribute, each consumer has its own
 //! bound, so that its invented subjects displace no other consumer.
+//!
+//! The light callers of a crowd have no slot that could hold a permit. They are tracked by a hash, for as long as a slot
+//! would be cached.
 
 use machine::{Feature, Registry, plan::ConsumerPart};
 use parking_lot::Mutex;
 use resources::{document::Per, subject};
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, hash::BuildHasher as _, sync::Arc};
 
 /// The subjects of all consumers together, unless `max_subjects` is larger. Beyond it, only a consumer's first subject gets
 /// a permit. Without it, the node's slots would run out, and requests under every limit would get 503.
 const ALL_CONSUMERS_MAX: usize = 100_000;
+
+/// A tracked subject counts for one to two such periods after its last request.
+const TRACKED_US: u64 = 5_000_000;
 
 /// The subjects of one limit that are in use on this node.
 pub(crate) struct Subjects {
@@ -25,6 +31,9 @@ struct SubjectsInUse {
     permits: HashMap<Arc<[u8]>, (usize, SubjectOwner)>,
     /// The number of subjects of each consumer that has any.
     counts: HashMap<SubjectOwner, usize>,
+    /// The subjects without a permit that have called since `aged_us`, and in the period before, by their keyed hash.
+    tracked: [HashMap<u64, SubjectOwner>; 2],
+    aged_us: u64,
 }
 
 /// `None` stands for all subjects without a consumer.
@@ -44,11 +53,39 @@ impl Subjects {
 
     /// A permit for a subject; `None` if other subjects hold all permits.
     pub(crate) fn permit(self: &Arc<Self>, subject: &Arc<[u8]>, registry: &Registry) -> Option<SubjectPermit> {
-        // Nodes of an older release would send the caller to the overflow bucket, and it must not get both.
-        let by_consumer = self.by_consumer.as_ref().filter(|_| registry.has(Feature::UsageLedger));
-        let owner = by_consumer.and_then(|part| subject::owner(part, subject, registry)).map(Arc::from);
+        let owner = self.owner(subject, registry);
         let is_added = self.in_use.lock().add(subject, owner, self.most);
         is_added.then(|| SubjectPermit { subjects: Arc::clone(self), subject: Arc::clone(subject) })
+    }
+
+    /// Counts a subject that gets no permit, for the next seconds. Returns `false` if it is new and there is no room.
+    pub(crate) fn track(&self, subject: &[u8], registry: &Registry) -> bool {
+        let owner = self.owner(subject, registry);
+        let mut in_use = self.in_use.lock();
+        if in_use.permits.contains_key(subject) {
+            return true;
+        }
+        let hash = in_use.permits.hasher().hash_one(subject);
+        let Some(owner) = in_use.untrack(hash).or_else(|| in_use.count(owner, self.most)) else { return false };
+        let [young, _] = &mut in_use.tracked;
+        young.insert(hash, owner);
+        true
+    }
+
+    /// Forgets the tracked subjects that have been idle for a period.
+    pub(crate) fn age(&self, now_us: u64) {
+        let mut in_use = self.in_use.lock();
+        if now_us.saturating_sub(in_use.aged_us) >= TRACKED_US {
+            let [young, old] = std::mem::take(&mut in_use.tracked);
+            (in_use.tracked, in_use.aged_us) = ([HashMap::new(), young], now_us);
+            old.into_values().for_each(|owner| in_use.uncount(&owner));
+        }
+    }
+
+    fn owner(&self, subject: &[u8], registry: &Registry) -> SubjectOwner {
+        // Nodes of an older release would send the caller to the overflow bucket, and it must not get both.
+        let by_consumer = self.by_consumer.as_ref().filter(|_| registry.has(Feature::UsageLedger));
+        by_consumer.and_then(|part| subject::owner(part, subject, registry)).map(Arc::from)
     }
 }
 
@@ -59,13 +96,26 @@ impl SubjectsInUse {
             *workers += 1;
             return true;
         }
-        let count = self.counts.get(&owner).copied().unwrap_or(0);
-        if count >= most || (count > 0 && self.permits.len() >= most.max(ALL_CONSUMERS_MAX)) {
-            return false;
-        }
-        self.counts.insert(owner.clone(), count + 1);
+        let hash = self.permits.hasher().hash_one(&**subject);
+        let Some(owner) = self.untrack(hash).or_else(|| self.count(owner, most)) else { return false };
         self.permits.insert(Arc::clone(subject), (1, owner));
         true
+    }
+
+    /// Counts a new subject against its owner; `None` if there is no room for it.
+    fn count(&mut self, owner: SubjectOwner, most: usize) -> Option<SubjectOwner> {
+        let count = self.counts.get(&owner).copied().unwrap_or(0);
+        let all = self.permits.len() + self.tracked.iter().map(HashMap::len).sum::<usize>();
+        if count >= most || (count > 0 && all >= most.max(ALL_CONSUMERS_MAX)) {
+            return None;
+        }
+        self.counts.insert(owner.clone(), count + 1);
+        Some(owner)
+    }
+
+    /// Removes a tracked subject, and returns the owner against which it still counts.
+    fn untrack(&mut self, hash: u64) -> Option<SubjectOwner> {
+        self.tracked.iter_mut().filter(|it| !it.is_empty()).find_map(|tracked| tracked.remove(&hash))
     }
 
     fn remove(&mut self, subject: &[u8]) {
@@ -73,10 +123,15 @@ impl SubjectsInUse {
             *workers -= 1;
             return;
         }
-        let Some((_, owner)) = self.permits.remove(subject) else { return };
-        match self.counts.get_mut(&owner) {
+        if let Some((_, owner)) = self.permits.remove(subject) {
+            self.uncount(&owner);
+        }
+    }
+
+    fn uncount(&mut self, owner: &SubjectOwner) {
+        match self.counts.get_mut(owner) {
             Some(count @ 2..) => *count -= 1,
-            _ => drop(self.counts.remove(&owner)),
+            _ => drop(self.counts.remove(owner)),
         }
     }
 }
@@ -110,6 +165,23 @@ mod tests {
         let _third = permit("c").unwrap();
         drop(other);
         assert!(permit("a").is_some());
+    }
+
+    #[test]
+    fn a_tracked_subject_counts_once_until_it_is_idle() {
+        let subjects = Arc::new(Subjects::new(2, &[Per::Ip]));
+        let track = |subject: &str| subjects.track(subject.as_bytes(), &Registry::default());
+        assert_eq!(["a", "b", "a", "c"].map(track), [true, true, true, false]);
+        assert!(permit(&subjects, "c", 1).is_none());
+        let held = permit(&subjects, "a", 1).unwrap();
+        subjects.age(TRACKED_US);
+        subjects.age(TRACKED_US + 1);
+        assert_eq!(["a", "c"].map(track), [true, false]);
+        subjects.age(2 * TRACKED_US);
+        assert_eq!(["c", "d"].map(track), [true, false]);
+        drop(held);
+        (3..5).for_each(|period| subjects.age(period * TRACKED_US));
+        assert!(subjects.in_use.lock().counts.is_empty());
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::{
 use access::{DecisionCache, LimitSelection};
 use machine::Name;
 use resources::compile::CompiledRoute;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 /// A worker's previous plan, and what it was built from.
 type PreviousPlan<'p> = (&'p Published, &'p RoutingPlan);
@@ -41,6 +41,7 @@ impl RoutingPlan {
             unrouted: RouteMeter::new("", worker),
             has_cors: compiled.features.has_cors(),
             has_cache: compiled.features.has_cache(),
+            credentials_searched: Once::new(),
             decisions: decisions.map_or_else(Arc::default, |plan| Arc::clone(&plan.decisions)),
             limits,
             pools,
@@ -100,6 +101,9 @@ impl RoutingPlan {
                 || route.authenticate.places().next().is_some(),
             caller_headers: CallerHeaders::of(route),
             meter: RouteMeter::new(route.name.as_str(), worker),
+            latencies: old
+                .and_then(|old| old.route_states.get(route.index))
+                .map_or_else(Arc::default, |state| Arc::clone(&state.latencies)),
             cache_meter: route.cache.as_ref().map(|_| CacheMeter::new(route.name.as_str())),
             filters: RouteFilters::of(
                 route,

@@ -52,6 +52,7 @@ const fn option(fields: &'static [(&str, &str)], probes: &'static [GuardProbe]) 
 #[rustfmt::skip]
 pub const OPTIONS: &[RouteOption] = &[
     option(&[("hosts", "[api.test]")], &[GuardProbe { header: ("host", "b.test"), holds: |r| r.status == 404, ..GET }]),
+    option(&[("listeners", "[side, default]")], &[]),
     option(&[("methods", "[GET, POST]")], &[GuardProbe { method: "DELETE", holds: |r| r.status == 405, ..GET }]),
     option(&[("match", "{ headers: { X-Skip: { present: false } }, scheme: http }")], &[
         GuardProbe { header: ("x-skip", "1"), holds: |r| r.status == 404, ..GET },
@@ -79,6 +80,10 @@ pub const OPTIONS: &[RouteOption] = &[
     ]),
     option(&[("headers", "{ request: { set: { X-Client: { from: ip } } }, response: { set: { X-Via: { from: route } } } }")], &[
         GuardProbe { header: ("x-client", "forged"), holds: |r| has(r, "x-via", "r") && !has(r, "x-got", "forged"), ..GET },
+    ]),
+    option(&[("headers", "{ request: { append: { X-Env: added } }, response: { append: { X-Tag: once } } }")], &[
+        GuardProbe { holds: |r| has(r, "x-got", "added"), ..POST },
+        GuardProbe { is_repeated: true, holds: |r| r.headers.get_all("x-tag").iter().eq(["once"]), ..GET },
     ]),
     option(&[("headers", "{ response: { remove: [X-Server] } }")], &[
         GuardProbe { holds: |r| !has(r, "x-server", ""), ..GET },
@@ -162,6 +167,7 @@ pub const OPTIONS: &[RouteOption] = &[
     option(&[("when_isolated", "serve")], &[]),
     option(&[("isolated_max", "1h"), ("when_isolated", "serve")], &[]),
     option(&[("on_revoke", "finish")], &[]),
+    option(&[("log", "required")], &[]),
     option(&[("body_bytes_max", "1024")], &[GuardProbe { body: r#"{"id":"LONG"}"#, holds: |r| r.status == 413, ..POST }]),
     option(&[("response_timeout", "25s")], &[]),
     option(&[LIMITS], &[
@@ -175,6 +181,7 @@ pub const OPTIONS: &[RouteOption] = &[
         GuardProbe { body: r#"{"id":"1","most":5000}"#, holds: |r| r.status == 429, ..POST },
         GuardProbe { target: "x?costly", header: ("x-budget", "PROBE"), is_repeated: true, holds: |r| r.status == 429, ..POST },
     ]),
+    option(&[("limit_headers", "[x-ratelimit, x-ratelimit-by-window, draft-12]"), LIMITS], &[]),
     option(&[("limit_messages", "true"), LIMITS], &[]),
     option(&[("translate", "form")], &[
         GuardProbe { holds: |r| has(r, "x-got", "id=1") && r.body.starts_with(b"{"), ..POST },

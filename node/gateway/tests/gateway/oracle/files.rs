@@ -12,12 +12,14 @@ pub const MCP_URL: &str = "https://a.test/a/b";
 pub const PAGE: &str = "https://app.test";
 
 /// The fields of a route that no case has, each with the reason.
-const NOT_DRAWN: [(&str, &str); 7] = [
+const NOT_DRAWN: [(&str, &str); 9] = [
     ("paths_may_hold", "is the older name of `allow_in_path`"),
     ("split_return", "is the older name of `rollback`"),
     ("exchange", "needs the cluster's signing keys, so the history oracle has it"),
     ("key_set", "needs the cluster's signing keys"),
     ("rollback", "is decided by the leader"),
+    ("log", "changes no response on a working disk, and `combinations.rs` crosses it with all options"),
+    ("limit_headers", "only repeats the figures of `RateLimit`, and `combinations.rs` crosses it with all options"),
     ("limit_messages", "concerns messages, and the oracle sends only handshakes"),
     ("translate", "the readers know only JSON, and `combinations.rs` crosses it with all options"),
 ];
@@ -85,6 +87,7 @@ impl Opt {
             Self::Harmless => json!({
                 "deprecated": { "since": "2026-01-01" }, "attributes": { "a": "b" }, "priority": "low", "response_timeout": "25s",
                 "when_isolated": "serve", "isolated_max": "1h", "body_bytes_max": 4096,
+                "listeners": ["second", "default"], "headers": { "request": { "append": { "X-Trail": "a" } } },
             }),
             // These are in the policy or the upstream.
             Self::Reveal
@@ -158,9 +161,16 @@ impl Opt {
 
 /// The targets are two of the upstream, and those of a second upstream, the mirror and the authorization service.
 pub fn file(state: &ModelState, [upstream, second, elsewhere, mirror, service]: &[String; 5]) -> Value {
+    let port = |url: &str| url.parse::<http::Uri>().ok()?.port_u16();
     let mut file = json!({
         "teams": { "shop": {} },
         "owners": { "shop": ["consumer/cora"] },
+        // No request arrives there, because the ports are taken. So this route must never serve or guard one.
+        "listeners": { "side": { "port": port(upstream).unwrap_or(1) }, "second": { "port": port(second).unwrap_or(2) } },
+        "routes": { "decoy": {
+            "listeners": ["side"], "hosts": ["a.test"], "paths": ["/a/b/c", "/A/{rest}/", "/d"], "methods": ["DELETE", "GET"],
+            "match": { "headers": { "X-Decoy": { "present": false } } }, "respond": { "status": 418 }, "authenticate": ["none"],
+        } },
         "upstreams": { "mirror": { "targets": [mirror], "exact_paths": true }, "service": { "targets": [service] } },
         "defaults": { "allowance_wait": "10s" },
         "issuers": { "app": { "issuer": "app", "shared_secret": format!("env:{SECRET}"), "audiences": ["api", MCP_URL], "consumer": "azp" } },
@@ -244,6 +254,10 @@ fn fields(route: &RouteSketch) -> Value {
     route.options.iter().map(|option| option.fields()).chain([goal]).for_each(|more| merge(&mut all, more));
     if route.is_anonymous && !route.logins.is_empty() && route.has(Opt::TenantQuota) {
         all["anonymous_limits"] = all["limits"].clone();
+    }
+    if route.is_mcp && route.is_group {
+        // A group needs a base route on each of its listeners.
+        all["listeners"] = Value::Null;
     }
     all.as_object_mut().unwrap().retain(|_, value| !value.is_null());
     all

@@ -118,6 +118,7 @@ async fn policies_and_their_tests_see_the_consumer_and_the_claims() {
             client: None,
             headers: Vec::new(),
             tool: None,
+            listener: None,
         });
         assert_eq!(explained.allowed, status == 200, "{explained:?}");
     }

@@ -44,6 +44,8 @@ pub fn rate(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     keep_error(plugin, route, ("rate-limited", 429), LIMITED);
     if config.get("show_limit_quota_header").truth() == Some(false) {
         limit::hide_headers(route);
+    } else if plugin.name == "limit-count" {
+        route.limit_headers = Some("x-ratelimit");
     }
     let wanted = config.get("group").text().unwrap_or_else(|| plugin.owner.clone());
     put(draft, plugin, route, &wanted, rule, &per);

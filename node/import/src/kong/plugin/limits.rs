@@ -72,6 +72,8 @@ fn put(
     PluginUse::set_error(route, "rate-limited", status, "message", message);
     if plugin.config.get("hide_client_headers").truth() == Some(true) {
         limit::hide_headers(route);
+    } else {
+        route.limit_headers = Some("x-ratelimit-by-window");
     }
     // On routes without authentication, Kong counts by address.
     let is_open = route.guard.methods.is_empty();

@@ -3,6 +3,7 @@
 use crate::{
     document::SecretReference,
     field::{FieldShape as Is, FieldSpec, FieldTable},
+    kind::schema::file_of,
     read::{DocumentReader, Path},
     tree::{self, Value, YamlNode},
 };
@@ -60,15 +61,15 @@ impl DocumentReader<'_> {
 
     pub(crate) fn public_keys(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<String>> {
         let texts = self.list(node, path, |reader, node, path| {
-            let text = match &node.value {
-                Value::Map(_) => {
-                    tree::to_json(node).map_err(|(at, message)| reader.wrong(at, path, message)).ok()?.to_string()
-                }
-                _ => reader.text(node, path)?.to_owned(),
+            let usable = |text: &str| match KeySet::fixed(&[text]) {
+                Ok(_) => Ok(text.to_owned()),
+                Err(reason) => Err(format!("is not usable: {reason}")),
             };
-            let checked = KeySet::fixed(&[&text]);
-            checked.map_err(|reason| reader.wrong(node.position, path, format!("is not usable: {reason}"))).ok()?;
-            Some(text)
+            if !matches!(node.value, Value::Map(_)) || file_of(node).is_some() {
+                return reader.pem(node, path, usable);
+            }
+            let web_key = tree::to_json(node).map_err(|(at, message)| reader.wrong(at, path, message)).ok()?;
+            usable(&web_key.to_string()).map_err(|message| reader.wrong(node.position, path, message)).ok()
         })?;
         if texts.is_empty() {
             self.wrong(node.position, path, "the list is empty, so no signature would be accepted");

@@ -18,6 +18,8 @@ use units::Span;
 const RETRIES_MAX: u32 = 5;
 /// Each response is compared with every status in `retry_on`.
 const RETRIED_STATUSES_MAX: usize = 16;
+/// The gateway tracks the targets that a request has tried in a set of this size.
+const TARGETS_MAX: usize = 256;
 /// Enough to express shares in percent.
 const WEIGHT_MAX: u32 = 100;
 /// A higher value would limit nothing, because connections are bounded too.
@@ -37,6 +39,12 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             "`http://host:port`, `https://host:port`, or DNS names that resolve to several servers.",
         )
         .required(),
+        FieldSpec::new(
+            "backup_targets",
+            Is::List(&Is::Either(&[Is::Text, Is::Table(&TARGET)])),
+            "Servers that get requests [only while no target is usable](upstreams.md#backup-targets).",
+        )
+        .since(Feature::BackupTargets),
         FieldSpec::new(
             "balance",
             Is::Suggested(&["least-busy", "round-robin", "hash:consumer", "hash:key", "hash:ip"]),
@@ -70,7 +78,7 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
         )
         .since(Feature::ProxyOptions),
         FieldSpec::new("health", Is::Table(&HEALTH), "Active health checks."),
-        FieldSpec::new("ca", Is::Text, "PEM certificates of the targets' CAs, or of the targets themselves.")
+        FieldSpec::new("ca", Is::Pem, "PEM certificates of the targets' CAs, or of the targets themselves.")
             .or("the system's"),
         FieldSpec::new("server_name", Is::Text, "The name that the targets' certificates must carry.")
             .or("the target's host"),
@@ -145,6 +153,9 @@ pub(crate) const HEALTH: FieldTable = FieldTable::new(
         FieldSpec::new("tcp", Is::Switch, "Only opens a connection."),
         FieldSpec::new("grpc", Is::Switch, "Calls the standard gRPC health service."),
         FieldSpec::new("host", Is::Text, "The `Host` of the check's request.").since(Feature::HealthCheckHost),
+        FieldSpec::new("port", Is::Integer(1, u16::MAX as u64), "The port that the check connects to.")
+            .or("the target's")
+            .since(Feature::BackupTargets),
         FieldSpec::new("interval", Is::Duration, "The time between checks, from `100ms` to `1h`.").or("`2s`"),
         FieldSpec::new("timeout", Is::Duration, "How long a check may take.").or("`2s`"),
     ],
@@ -164,8 +175,12 @@ impl DocumentReader<'_> {
         let targets = self.required(&fields, node, path, "targets", |reader, node, path| {
             reader.list(node, path, Self::upstream_target)
         });
+        let targets = targets.unwrap_or_default();
+        let backup_targets = self
+            .field(&fields, path, "backup_targets", |reader, node, path| reader.backup_targets(node, path, &targets));
         let upstream = Upstream {
-            targets: targets.unwrap_or_default(),
+            targets,
+            backup_targets: backup_targets.unwrap_or_default(),
             balance: self
                 .field(&fields, path, "balance", |reader, node, path| reader.parsed(node, path, balance))
                 .unwrap_or_default(),
@@ -238,7 +253,7 @@ impl DocumentReader<'_> {
             self.wrong(node.position, &Path::Key(path, "proxy_protocol"), message);
         }
         if let Some(node) = fields.get("client_certificate")
-            && upstream.targets.iter().all(|target| !target.target.tls)
+            && upstream.all_targets().all(|target| !target.target.tls)
         {
             let message = "has no effect: no target uses TLS";
             self.wrong(node.position, &Path::Key(path, "client_certificate"), message);
@@ -265,6 +280,29 @@ impl DocumentReader<'_> {
             self.wrong(node.position, path, message);
         }
         Some(statuses)
+    }
+
+    fn backup_targets(
+        &mut self,
+        node: &YamlNode,
+        path: &Path<'_>,
+        targets: &[UpstreamTarget],
+    ) -> Option<Vec<UpstreamTarget>> {
+        let backups = self.list(node, path, |reader, node, path| {
+            let backup = reader.upstream_target(node, path)?;
+            if backup.lookup.is_some() {
+                reader.wrong(node.position, path, "must be one server: write http://host:port or https://host:port");
+            } else if targets.iter().any(|one| one.lookup.is_none() && one.target == backup.target) {
+                reader.wrong(node.position, path, format!("{backup} is also in `targets`: remove one of them"));
+            }
+            Some(backup)
+        })?;
+        let count = targets.len() + backups.len();
+        if count > TARGETS_MAX {
+            let message = format!("too many servers together with `targets`: {count} (maximum {TARGETS_MAX})");
+            self.wrong(node.position, path, message);
+        }
+        Some(backups)
     }
 
     /// `https://10.0.0.5:8443`, or `{ url: …, weight: 3 }`.
@@ -312,6 +350,9 @@ impl DocumentReader<'_> {
         }
         let check = HealthCheck {
             host: self.field(&fields, path, "host", |reader, node, path| reader.parsed(node, path, host_and_port)),
+            port: self.field(&fields, path, "port", |reader, node, path| {
+                u16::try_from(reader.number(node, path, 1, u16::MAX.into())?).ok()
+            }),
             interval: self.field(&fields, path, "interval", |reader, node, path| {
                 reader.span(node, path, INTERVAL_MIN, INTERVAL_MAX)
             }),

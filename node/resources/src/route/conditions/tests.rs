@@ -56,7 +56,9 @@ fn found(compiled: &Compiled, request: &str) -> String {
         ..ConditionInputs::default()
     };
     let (host, path) = (uri.host().unwrap_or_default(), uri.path());
-    match compiled.table.find_by(host, path, &method.parse().unwrap(), |route| route.check(path, &inputs)) {
+    match compiled.table.find_by(crate::table::RouteHost::of_settings(host), path, &method.parse().unwrap(), |route| {
+        route.check(path, &inputs)
+    }) {
         RouteMatch::Route(index) => compiled.routes[index].name.to_string(),
         RouteMatch::OtherMethods(methods) => format!("only {methods:?}"),
         RouteMatch::Ambiguous(_) if inputs.readings.is_exhausted() => "exhausted".to_owned(),
@@ -123,9 +125,9 @@ fn a_route_whose_conditions_fail_counts_as_absent() {
             ("GET https://a.test/o/9|trusted:", "below"),
         ],
     );
-    assert_eq!(compiled.vary("a.test", "/o/7").unwrap(), "p, r");
-    assert_eq!(compiled.vary("other", "/o/7").unwrap(), "p");
-    assert_eq!(compiled.vary("other", "/x"), None);
+    assert_eq!(compiled.vary(crate::table::RouteHost::of_settings("a.test"), "/o/7").unwrap(), "p, r");
+    assert_eq!(compiled.vary(crate::table::RouteHost::of_settings("other"), "/o/7").unwrap(), "p");
+    assert_eq!(compiled.vary(crate::table::RouteHost::of_settings("other"), "/x"), None);
 }
 
 #[test]

@@ -91,6 +91,7 @@ fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)>
         response_timeout,
         priority,
         mcp,
+        listeners,
         // These need only the request's head.
         hosts: _,
         paths: _,
@@ -106,8 +107,10 @@ fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)>
         attributes: _,
         limits: _,
         anonymous_limits: _,
+        limit_headers: _,
         when_isolated: _,
         isolated_max: _,
+        log: _,
     } = route;
     let has_certificate =
         authenticate.methods().iter().flat_map(Method::each).any(|method| *method == Method::ClientCertificate);
@@ -143,6 +146,7 @@ fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)>
         ("response_timeout", response_timeout.is_some(), NO_UPSTREAM),
         ("priority", !priority.is_default(), NO_UPSTREAM),
         ("mcp", mcp.is_some(), NO_BODY),
+        ("listeners", !listeners.is_default(), "only the decisions listener serves it"),
     ];
     all.into_iter().filter_map(|(key, is_set, reason)| is_set.then_some((key, reason)))
 }

@@ -81,6 +81,17 @@ fn an_erasure_follows_its_consumer_and_spares_a_namesake() {
 }
 
 #[test]
+fn a_ledger_that_forked_before_the_backup_is_taken_with_a_warning() {
+    let backup = with_consumer(&cluster(), "late");
+    let is_named = |parent: &State| {
+        let survivors = related(&backup, &[with_consumer(parent, "other")]);
+        let ledger = ledger::take_over(&mut backup.clone(), &survivors);
+        ledger.warnings(START, true).any(|warning| warning.contains("from a state before this backup"))
+    };
+    assert_eq!([is_named(&backup), is_named(&cluster())], [false, true]);
+}
+
+#[test]
 fn the_credit_and_counts_of_a_later_consumer_are_not_taken_over() {
     let credited = |state: &State, amount| {
         let (action, consumer) = (AdjustmentAction::Credit { amount, id: None }, Some(name("acme")));

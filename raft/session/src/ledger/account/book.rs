@@ -68,10 +68,13 @@ impl Account {
         if self.next_uncovered_us().is_none_or(|due_us| now_us < due_us) {
             return;
         }
-        let report = self.slot.uncovered.take(number).filter(|_| self.level.has(Feature::UsageLedger));
+        let taken = self.slot.uncovered.take().filter(|_| self.level.has(Feature::UsageLedger));
         let book = self.book.get_or_insert_default();
-        book.pending.extend(report);
-        let is_full = matches!(report, Some(UseReport::Uncovered { tokens: UNCOVERED_TOKENS_MAX, .. }));
+        book.pending.extend(taken.map(|(at, tokens)| match self.level.has(Feature::TimedShadowUse) {
+            true => UseReport::UncoveredAt { number, at, tokens },
+            false => UseReport::Uncovered { number, minute: at.0 / 60_000, tokens },
+        }));
+        let is_full = matches!(taken, Some((_, UNCOVERED_TOKENS_MAX)));
         book.uncovered_us = if is_full { now_us } else { now_us.saturating_add(UNCOVERED_US) };
     }
 
@@ -79,12 +82,13 @@ impl Account {
     pub(super) fn next_uncovered_us(&self) -> Option<u64> {
         self.slot.check_requests.get()?;
         let (minutes, book) = (self.slot.uncovered.len(), self.book.as_ref());
-        let is_sent = book.is_some_and(|book| book.pending.iter().any(|it| matches!(it, UseReport::Uncovered { .. })));
-        (minutes > 0 && !is_sent).then(|| book.filter(|_| minutes == 1).map_or(0, |book| book.uncovered_us))
+        (minutes > 0 && !self.has_book_news())
+            .then(|| book.filter(|_| minutes == 1).map_or(0, |book| book.uncovered_us))
     }
 
     pub(super) fn has_book_news(&self) -> bool {
-        self.book.as_ref().is_some_and(|book| book.pending.iter().any(|it| matches!(it, UseReport::Uncovered { .. })))
+        let is_uncovered = |it: &UseReport| matches!(it, UseReport::Uncovered { .. } | UseReport::UncoveredAt { .. });
+        self.book.as_ref().is_some_and(|book| book.pending.iter().any(is_uncovered))
     }
 
     /// The reports that must precede `spending`.

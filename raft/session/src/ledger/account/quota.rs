@@ -79,23 +79,23 @@ impl Account {
     /// Measures recent use, closes a share that is idle, expiring or too large, and plans the next report and top-up.
     pub(super) fn check_quota(&mut self, now_us: u64, pace: RefreshSettings) {
         let Some(quota) = &mut self.quota else { return };
-        let standing = self.slot.standing.load_full();
+        let (standing, is_resting) = (self.slot.standing.load_full(), self.slot.is_resting());
         let spent = self.slot.sum(Holding::spent).saturating_add(quota.spent_before);
         if spent != quota.spent || standing.iter().any(|it| it.is_reserved()) {
             self.share_used_us = now_us;
         }
         quota.measure(spent, self.slot.costliest.swap(0, Ordering::Relaxed), now_us);
 
-        let interval_us = (pace.share_idle_us / SHARE_CHECKS_PER_IDLE).clamp(TOP_UPS_PER_REPORT, REPORT_US);
+        let interval_us = report_interval_us(pace);
         let is_time = quota.is_report_due || quota.report_us <= now_us;
         quota.is_report_due = is_time && standing.iter().any(|it| it.unreported() > 0);
-        quota.report_us = now_us.saturating_add(1).next_multiple_of(interval_us);
+        quota.report_us = next_report_us(now_us, pace);
 
         let (left, age_us) = (self.slot.standing_left(now_us), now_us.saturating_sub(quota.arrived_us));
         if left < quota.low {
             let batch_us = if age_us < interval_us { 1 } else { interval_us / TOP_UPS_PER_REPORT };
             quota.top_up_us.get_or_insert(now_us.next_multiple_of(batch_us));
-        } else {
+        } else if !is_resting {
             self.slot.low.store(quota.low, Ordering::Relaxed);
         }
 
@@ -110,6 +110,9 @@ impl Account {
             self.close_standing(|_| true);
         } else if standing.iter().any(|it| is_idle || it.deadline_us.saturating_sub(pace.return_us) <= now_us) {
             self.close_quota_share();
+        } else if !is_resting && quota.top_up_us.is_none() && left <= least_target(self.one_request) {
+            // A larger share is resized when its recent use has faded.
+            self.slot.begin_rest(quota.low);
         }
     }
 
@@ -160,6 +163,7 @@ impl Account {
     /// Installs a share, or a top-up, that has just arrived.
     pub(in crate::ledger) fn hold_standing(&mut self, grant: &ShareGrant, deadline_us: u64, now_us: u64) {
         let Some(quota) = &mut self.quota else { return };
+        self.slot.end_rest();
         let mut holding = Holding::new(Arc::downgrade(&self.slot), grant.share, grant.level, now_us, deadline_us);
         holding.standing = Some((grant.tenancy, grant.generation));
         self.slot.pay_from(&holding);
@@ -172,6 +176,7 @@ impl Account {
     /// Plans the next top-up for when half of the share is gone. A refused top-up is therefore not repeated at once.
     pub(super) fn plan_top_up(&mut self, now_us: u64) {
         if let Some(quota) = &mut self.quota {
+            self.slot.end_rest();
             (quota.low, quota.top_up_us) = (self.slot.standing_left(now_us).div_ceil(2), None);
             self.slot.low.store(quota.low, Ordering::Relaxed);
         }
@@ -186,10 +191,11 @@ impl Account {
     /// Makes the selected holdings of the share unspendable, and then queues their closes.
     pub(in crate::ledger) fn close_standing(&mut self, which: impl Fn(&Holding) -> bool) {
         let standing = self.slot.standing.load_full();
-        let (closed, kept): (Vec<_>, Vec<_>) = standing.iter().cloned().partition(|holding| which(holding));
-        if !closed.is_empty() {
-            self.slot.standing.store(Arc::new(kept));
+        if !standing.iter().any(|holding| which(holding)) {
+            return;
         }
+        let (closed, kept): (Vec<_>, Vec<_>) = standing.iter().cloned().partition(|holding| which(holding));
+        self.slot.standing.store(Arc::new(kept));
         for holding in closed {
             self.close_holding(holding);
         }
@@ -215,8 +221,28 @@ impl Account {
             return Some(0);
         }
         let ends_us = self.slot.standing.load().iter().map(|it| it.deadline_us.saturating_sub(pace.return_us)).min();
-        ends_us.map(|ends_us| ends_us.min(quota.report_us)).into_iter().chain(quota.top_up_us).min()
+        let report_us = if self.slot.is_resting() {
+            let idle_us = self.share_used_us.saturating_add(pace.share_idle_us);
+            next_report_us(idle_us.saturating_sub(1), pace)
+        } else {
+            quota.report_us
+        };
+        ends_us.map(|ends_us| ends_us.min(report_us)).into_iter().chain(quota.top_up_us).min()
     }
+}
+
+/// The first instant after `now_us` at which shares report.
+pub(in crate::ledger) fn next_report_us(now_us: u64, pace: RefreshSettings) -> u64 {
+    now_us.saturating_add(1).checked_next_multiple_of(report_interval_us(pace)).unwrap_or(u64::MAX)
+}
+
+fn report_interval_us(pace: RefreshSettings) -> u64 {
+    (pace.share_idle_us / SHARE_CHECKS_PER_IDLE).clamp(TOP_UPS_PER_REPORT, REPORT_US)
+}
+
+/// The size of a share without recent use.
+fn least_target(one_request: u64) -> u64 {
+    one_request.max(1).saturating_mul(SHARE_REQUESTS)
 }
 
 impl QuotaAccount {
@@ -236,7 +262,7 @@ impl QuotaAccount {
     /// The tokens that the node should hold.
     fn target(&self, one_request: u64) -> u64 {
         let [previous, _] = self.marks;
-        self.spent.saturating_sub(previous).max(one_request.max(1).saturating_mul(SHARE_REQUESTS)).max(self.call)
+        self.spent.saturating_sub(previous).max(least_target(one_request)).max(self.call)
     }
 
     /// Whether something must be reported now.

@@ -182,3 +182,42 @@ fn the_rest_of_a_quota_serves_cheap_requests_after_a_costly_one_is_denied() {
     }
     assert_eq!(stranded, []);
 }
+
+#[test]
+fn a_resting_share_is_not_checked_until_it_is_spent_or_idle() {
+    let mut node = OneNode::new();
+    for caller in 0..3 {
+        node.request(caller);
+    }
+    node.pass(11 * SECOND_US);
+    assert_eq!(node.ledger.next_us(), Some(305 * SECOND_US), "the instant at which the idle shares are closed");
+
+    // After a quiet interval the first use is reported at once. Later ones share the next report.
+    node.pass(100 * SECOND_US);
+    node.request(0);
+    node.pass(SECOND_US);
+    assert_eq!(node.counts(0).used, 2);
+    let entries = node.entries;
+    for caller in [1, 2] {
+        node.request(caller);
+        node.pass(SECOND_US);
+    }
+    assert_eq!((node.counts(1).used, node.entries), (1, entries));
+    node.pass(2 * SECOND_US);
+    assert_eq!((node.counts(1).used, node.counts(2).used, node.entries), (2, 2, entries + 1));
+
+    node.pass(400 * SECOND_US);
+    assert_eq!((node.counts(0).held, node.ledger.len()), (0, 0));
+}
+
+#[test]
+fn a_burst_after_a_rest_is_topped_up_in_time() {
+    let mut node = OneNode::new();
+    node.request(0);
+    node.pass(61 * SECOND_US);
+    for _ in 0..500 {
+        node.request(0);
+        node.pass(50_000);
+    }
+    assert_eq!(node.waits, 1);
+}

@@ -1,0 +1,89 @@
+//! The Service of each Gateway. It lives beside the nodes' pods, because a selector cannot leave its namespace. Neither
+//! can an owner reference, so its owner is the nodes' own Service, and the controller deletes it after its Gateway.
+
+use crate::api::{ObjectChange, items, text};
+use crate::options::ControllerOptions;
+use crate::writer::ObjectWrite;
+use kubernetes::{GATEWAY_LABEL, GatewayService};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// Holds a digest of the other fields, so that a field which is no longer wanted is a difference too.
+const DIGEST_ANNOTATION: &str = "quorate.dev/digest";
+
+/// The writes that turn the `present` Services into the `wanted` ones. `nodes` is the nodes' own Service.
+pub fn writes(
+    wanted: &[GatewayService],
+    present: &BTreeMap<String, Value>,
+    nodes: &Value,
+    options: &ControllerOptions,
+) -> Vec<ObjectWrite> {
+    let path = |name: &str| format!("/api/v1/namespaces/{}/services/{name}", options.namespace);
+    let mut writes = Vec::new();
+    for service in wanted {
+        let (object, version) = manifest(service, nodes, options);
+        if !present.get(&service.name).is_some_and(|present| contains(present, &object)) {
+            writes.push(ObjectWrite { path: path(&service.name), version, change: ObjectChange::Apply(object) });
+        }
+    }
+    for (name, service) in present {
+        let mut owners = items(service, "/metadata/ownerReferences").iter();
+        let is_own = service.pointer("/metadata/labels").is_some_and(|labels| labels.get(GATEWAY_LABEL).is_some())
+            && owners.any(|owner| text(owner, "/uid") == text(nodes, "/metadata/uid"));
+        let is_deleted = service.pointer("/metadata/deletionTimestamp").is_some();
+        if is_own && !is_deleted && wanted.iter().all(|wanted| wanted.name != *name) {
+            let version = text(service, "/metadata/uid").to_owned();
+            writes.push(ObjectWrite { path: path(name), version, change: ObjectChange::Delete });
+        }
+    }
+    writes
+}
+
+/// The `ownerReferences` of an object that is deleted with the nodes' Service.
+pub fn owned_by(nodes: &Value) -> Value {
+    let (name, uid) = (text(nodes, "/metadata/name"), text(nodes, "/metadata/uid"));
+    json!([{ "apiVersion": "v1", "kind": "Service", "name": name, "uid": uid }])
+}
+
+/// A Service, and its digest.
+fn manifest(service: &GatewayService, nodes: &Value, options: &ControllerOptions) -> (Value, String) {
+    let ports = service.ports.iter();
+    let ports: Vec<Value> = ports
+        .map(|port| json!({ "name": port.name, "protocol": "TCP", "port": port.port, "targetPort": port.pod_port }))
+        .collect();
+    let mut spec = Map::new();
+    spec.insert("type".into(), options.service_type.as_str().into());
+    spec.insert("selector".into(), nodes.pointer("/spec/selector").cloned().unwrap_or_default());
+    spec.insert("ports".into(), ports.into());
+    if let Some(policy) = &options.external_traffic_policy {
+        spec.insert("externalTrafficPolicy".into(), policy.as_str().into());
+    }
+    let mut annotations: BTreeMap<String, String> = options.service_annotations.iter().cloned().collect();
+    let mut hasher = DefaultHasher::new();
+    json!([spec, service.labels, annotations]).to_string().hash(&mut hasher);
+    let digest = format!("{:016x}", hasher.finish());
+    annotations.insert(DIGEST_ANNOTATION.into(), digest.clone());
+    let metadata = json!({
+        "name": service.name,
+        "labels": service.labels,
+        "annotations": annotations,
+        "ownerReferences": owned_by(nodes),
+    });
+    (json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }), digest)
+}
+
+/// Whether `present` has everything of `wanted`. The API server and other controllers add fields and items.
+fn contains(present: &Value, wanted: &Value) -> bool {
+    match (present, wanted) {
+        (Value::Object(present), Value::Object(wanted)) => wanted.iter().all(|(key, wanted)| match present.get(key) {
+            Some(present) => contains(present, wanted),
+            // The items of a list have no type.
+            None => key == "apiVersion" || key == "kind",
+        }),
+        (Value::Array(present), Value::Array(wanted)) => {
+            wanted.iter().all(|wanted| present.iter().any(|present| contains(present, wanted)))
+        }
+        _ => present == wanted,
+    }
+}

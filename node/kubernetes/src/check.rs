@@ -1,0 +1,65 @@
+//! Asks Quorate's own planner about one piece of the file, and remembers the result for the next translation.
+//!
+//! A piece has no names of its own object in it, so equal rules of many routes share one check.
+
+use serde_json::Value;
+use std::{collections::HashMap, fmt::Write};
+
+/// Maximum bytes of a piece. A resource may have 256 KiB, and is made of a few pieces.
+const PIECE_BYTES_MAX: usize = 64 * 1024;
+
+/// The results of checks, by their text.
+#[derive(Default)]
+pub(crate) struct PlannerChecks {
+    used: HashMap<String, Result<(), String>>,
+    earlier: HashMap<String, Result<(), String>>,
+}
+
+impl PlannerChecks {
+    /// Checks a small resource file. An error is the first one, with its field.
+    pub(crate) fn file(&mut self, file: &Value) -> Result<(), String> {
+        self.cached(text(file), |text| {
+            if text.len() > PIECE_BYTES_MAX {
+                return Err(format!("too large: {} bytes (maximum {PIECE_BYTES_MAX})", text.len()));
+            }
+            let errors = resources::parse("", text).map_or_else(|errors| errors, |file| file.offline_errors());
+            let Some(error) = errors.first() else { return Ok(()) };
+            // The section and the name are those of the piece.
+            Err(match error.field.splitn(3, '.').nth(2) {
+                Some(field) => format!("{field}: {}", error.message),
+                None => error.message.clone(),
+            })
+        })
+    }
+
+    /// Runs a check that depends only on its text.
+    pub(crate) fn cached(
+        &mut self,
+        text: String,
+        check: impl FnOnce(&str) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let earlier = &mut self.earlier;
+        self.used.entry(text).or_insert_with_key(|text| earlier.remove(text).unwrap_or_else(|| check(text))).clone()
+    }
+
+    /// Ends a translation, so that the memory follows the objects that exist.
+    pub(crate) fn forget_unused(&mut self) {
+        self.earlier = std::mem::take(&mut self.used);
+    }
+}
+
+/// JSON on one line that a YAML parser reads alike. YAML rejects or folds some characters that JSON leaves unescaped.
+pub(crate) fn text(value: &Value) -> String {
+    let json = value.to_string();
+    if json.is_ascii() && !json.contains('\u{7f}') {
+        return json;
+    }
+    json.chars().fold(String::new(), |mut text, letter| {
+        match letter {
+            // Writing to a string cannot fail.
+            '\u{7f}'..='\u{ffff}' => drop(write!(text, "\\u{:04x}", u32::from(letter))),
+            _ => text.push(letter),
+        }
+        text
+    })
+}

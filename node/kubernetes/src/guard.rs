@@ -1,0 +1,211 @@
+//! `RouteGuard`: the authentication, policies and limits of the rules that name it.
+//!
+//! Its limits exist whether or not a rule uses them. While the guard is invalid, those of its status stay in the file,
+//! because deleting a limit would reset its counts.
+
+mod policies;
+
+pub(crate) use policies::PolicyTemplate;
+
+use crate::{
+    GatewayTranslation, KubeKind, ObjectKey, TranslationInput,
+    check::PlannerChecks,
+    names,
+    object::{OWN_GROUP, ObjectContent},
+    spec::{decode, items},
+    status::{ACCEPTED, ConditionList, PROGRAMMED, RESOLVED_REFS, StatusDraft, fault},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use std::{collections::BTreeMap, rc::Rc};
+
+/// A route's maximum of limits.
+const LIMITS_MAX: usize = 8;
+/// Maximum bytes of a limit's name, which ends the name of its resource.
+const LIMIT_NAME_BYTES_MAX: usize = 32;
+/// Maximum other namespaces whose consumers a guard accepts. Each makes its policy one level deeper.
+const NAMESPACES_MAX: usize = 16;
+
+/// The fields of `deploy/helm/quorate/files/routeguards.yaml`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct GuardSpec {
+    authenticate: Option<Vec<String>>,
+    consumer_namespaces: Vec<String>,
+    policies: Vec<String>,
+    limits: Vec<GuardLimit>,
+    when_isolated: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct GuardLimit {
+    name: String,
+    rate: Option<String>,
+    burst: Option<u64>,
+    quota: Option<String>,
+    in_flight: Option<u64>,
+    per: Vec<String>,
+    scope: Option<String>,
+    mode: Option<String>,
+    max_subjects: Option<u64>,
+    when_unavailable: Option<String>,
+}
+
+/// A guard that the planner accepts.
+pub(crate) struct ValidGuard {
+    pub key: ObjectKey,
+    /// The fields that it gives a route.
+    pub fields: Map<String, Value>,
+    /// `None` with `authenticate: [none]`.
+    pub policy: Option<PolicyTemplate>,
+}
+
+/// Every guard, or why it is invalid.
+pub(crate) type GuardSet<'a> = BTreeMap<&'a ObjectKey, Result<Rc<ValidGuard>, String>>;
+
+/// Checks the guards, and writes their limits and statuses.
+pub(crate) fn read<'a>(
+    input: &TranslationInput<'a>,
+    checks: &mut PlannerChecks,
+    out: &mut GatewayTranslation,
+) -> GuardSet<'a> {
+    let mut guards = GuardSet::new();
+    for (key, object) in input.objects.by_age(&[KubeKind::RouteGuard]) {
+        let ObjectContent::Guard(spec) = &object.content else { continue };
+        let spec = input.rejection(key).map_or(spec.as_ref().map_err(String::clone), Err);
+        let guard = spec.clone().and_then(|spec| spec.check(input, checks, key));
+        let kept: Vec<GuardLimit>;
+        let limits = match (&spec, &guard) {
+            (Ok(spec), Ok(_)) => &spec.limits,
+            _ => {
+                let stored = items(&object.status, "/limits").iter().take(LIMITS_MAX);
+                let stored = stored.filter_map(|limit| decode::<GuardLimit>(limit).ok());
+                kept = stored.filter(|limit| limit.check(checks).is_ok()).collect();
+                &kept
+            }
+        };
+        for limit in limits.iter().filter(|_| !input.is_left_out(key)) {
+            out.put("limits", limit.resource_name(key), &limit.resource(), key);
+        }
+        let refusal = guard.as_ref().err().map(|problem| fault("Invalid", problem));
+        let others = spec.map(|spec| spec.consumer_namespaces.as_slice()).unwrap_or_default();
+        let lacking = others.iter().find(|namespace| policies::consumers_of(input, key, namespace).is_none());
+        let lacking = lacking.map(|namespace| {
+            fault(
+                "RefNotPermitted",
+                format!("no ReferenceGrant in {namespace:?} allows its consumers, so they get 403"),
+            )
+        });
+        let conditions = ConditionList::default()
+            .unless(ACCEPTED, refusal.as_ref())
+            .unless(RESOLVED_REFS, lacking.as_ref())
+            .unless(PROGRAMMED, refusal.as_ref());
+        let limits = limits.iter().map(|limit| without_nulls(json!(limit))).collect();
+        out.report(key, object, StatusDraft::Guard { conditions, limits });
+        guards.insert(key, guard.map(Rc::new));
+    }
+    guards
+}
+
+impl GuardSpec {
+    fn check(
+        &self,
+        input: &TranslationInput<'_>,
+        checks: &mut PlannerChecks,
+        key: &ObjectKey,
+    ) -> Result<ValidGuard, String> {
+        let default = ["api_key".to_owned()];
+        let methods = self.authenticate.as_deref().unwrap_or(&default).iter().map(|text| method(input, key, text));
+        let methods = methods.collect::<Result<Vec<_>, _>>()?;
+        if self.limits.len() > LIMITS_MAX {
+            return Err(format!("too many limits (maximum {LIMITS_MAX})"));
+        }
+        if self.consumer_namespaces.len() > NAMESPACES_MAX
+            || !self.consumer_namespaces.iter().all(|it| names::is_label(it))
+        {
+            return Err(format!("consumerNamespaces must list at most {NAMESPACES_MAX} namespaces"));
+        }
+        self.limits.iter().try_for_each(|limit| limit.check(checks))?;
+        let counts_callers = |part: &String| part != "all" && part != "ip" && !part.starts_with("header:");
+        if methods.iter().any(|method| method == "anonymous" || method == "none")
+            && self.limits.iter().flat_map(|limit| &limit.per).any(counts_callers)
+        {
+            return Err(
+                "with `anonymous` or `none`, a request may have no caller: count by ip, header:NAME or all".to_owned()
+            );
+        }
+        let policy = if methods != ["none"] {
+            Some(PolicyTemplate::new(input, checks, key, &self.consumer_namespaces, &self.policies)?)
+        } else if self.policies.is_empty() && self.consumer_namespaces.is_empty() {
+            None
+        } else {
+            return Err("policies and consumerNamespaces have no effect with `none`: use `anonymous`".to_owned());
+        };
+        let when_isolated = self.when_isolated.as_deref().unwrap_or("deny");
+        let own = Vec::from_iter(self.limits.iter().map(|limit| &limit.name));
+        let route = json!({
+            "paths": ["/"], "respond": {}, "authenticate": methods, "when_isolated": when_isolated, "limits": own,
+        });
+        let limits: Map<String, Value> =
+            self.limits.iter().map(|limit| (limit.name.clone(), limit.resource())).collect();
+        checks.file(&json!({ "limits": limits, "routes": { "r": route } }))?;
+        let limits = Vec::from_iter(self.limits.iter().map(|limit| limit.resource_name(key)));
+        let fields =
+            [("authenticate", json!(methods)), ("when_isolated", json!(when_isolated)), ("limits", json!(limits))];
+        let fields = fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        Ok(ValidGuard { key: key.clone(), fields, policy })
+    }
+}
+
+/// An item of a route's `authenticate`. The issuer `NAME` of a namespace is the cluster's issuer `NAMESPACE.NAME`.
+fn method(input: &TranslationInput<'_>, guard: &ObjectKey, text: &str) -> Result<String, String> {
+    if ["api_key", "basic", "client_certificate", "anonymous", "none"].contains(&text) {
+        return Ok(text.to_owned());
+    }
+    let issuer = text.strip_prefix("token:").map(|name| name.split_once('/').unwrap_or((&guard.namespace, name)));
+    let Some((namespace, name)) =
+        issuer.filter(|(namespace, name)| names::is_label(namespace) && names::is_label(name))
+    else {
+        return Err(format!(
+            "authenticate: {text:?} must be api_key, basic, client_certificate, token:ISSUER, token:NAMESPACE/ISSUER, \
+             anonymous or none"
+        ));
+    };
+    match input.objects.may_refer(guard, (OWN_GROUP, "Issuer"), namespace, name) {
+        true => Ok(format!("token:{namespace}.{name}")),
+        false => Err(format!("authenticate: no ReferenceGrant in {namespace} allows the issuer {name}")),
+    }
+}
+
+impl GuardLimit {
+    fn check(&self, checks: &mut PlannerChecks) -> Result<(), String> {
+        let checked = if !names::is_label(&self.name) || self.name.len() > LIMIT_NAME_BYTES_MAX {
+            Err(format!("the name must be a DNS label of at most {LIMIT_NAME_BYTES_MAX} characters"))
+        } else if self.per.iter().any(|part| part == "route") {
+            Err("one rule can become several routes, so `per` cannot have `route`: use a guard for each rule"
+                .to_owned())
+        } else {
+            checks.file(&json!({ "limits": { "l": self.resource() } }))
+        };
+        checked.map_err(|problem| format!("the limit {:?}: {problem}", self.name))
+    }
+
+    fn resource_name(&self, guard: &ObjectKey) -> String {
+        format!("{}+{}", names::resource(guard), self.name)
+    }
+
+    fn resource(&self) -> Value {
+        let Self { name: _, rate, burst, quota, in_flight, per, scope, mode, max_subjects, when_unavailable } = self;
+        let per = if let [only] = per.as_slice() { json!(only) } else { json!(per) };
+        without_nulls(json!({
+            "rate": rate, "burst": burst, "quota": quota, "in_flight": in_flight, "per": per, "scope": scope,
+            "mode": mode, "max_subjects": max_subjects, "when_unavailable": when_unavailable,
+        }))
+    }
+}
+
+fn without_nulls(mut value: Value) -> Value {
+    value.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
+    value
+}

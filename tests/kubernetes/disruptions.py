@@ -1,0 +1,181 @@
+"""Traffic and limits while routes change, pods roll, and the controller or the API server is away."""
+
+import collections
+import concurrent.futures
+import contextlib
+import os
+import signal
+import time
+from collections.abc import Iterator
+
+import kube
+import traffic
+from installation import CONTROLLER_DEPLOYMENT, process
+from objects import Object, echo, guard, guarded, listener, route, rule
+from tenants import new_key
+from trial import Trial, api, case, eventually
+
+# About 25 s of traffic. That outlasts the controller's lease. After 50 s, Kubernetes would give up on its own hosts.
+OUTAGE_REQUESTS = 400
+
+
+@case()
+def quota_is_exact_while_pods_and_backends_roll(t: Trial) -> None:
+    headers, shop = {"X-Api-Key": new_key(t, "shop")}, kube.Namespace("shop")
+    t.apply(*echo("shop/rolling", "rolling", replicas=2))
+    shop.kubectl("rollout", "status", "deployment/rolling")
+    t.apply(guard("plan", limits=[{"name": "plan", "quota": "100/min", "per": ["consumer"]}]))
+    t.serve(guarded("rolling", by="plan"), rule("rolling", "/ready"))
+    t.expect_soon("/ready -> rolling")
+    before = {pod["metadata"]["uid"] for pod in t.release.pods().values()}
+    assert len(before) == 3
+
+    def send_at(moment: float) -> str:
+        time.sleep(max(0, moment - time.time()))
+        reply = traffic.send(t.address, "/", headers)
+        return reply.result if reply.status in ("200", "429") else f"{reply.status} {reply.body!r}"
+
+    minutes: list[collections.Counter[str]] = []
+    with concurrent.futures.ThreadPoolExecutor(20) as pool:
+        while not minutes or not t.release.is_settled():
+            assert len(minutes) < 15, "the rollout does not end"
+            # The quota lasts for 33 s, so pods stop while it is being spent. No request is near the end of a window.
+            start = (time.time() // 60 + 1) * 60 + 1
+            results = pool.map(send_at, [start + index / 3 for index in range(150)])
+            time.sleep(start - time.time())
+            shop.kubectl("rollout", "restart", "deployment/rolling")
+            if not minutes:
+                t.release.namespace.kubectl("rollout", "restart", "statefulset/quorate")
+            minutes.append(collections.Counter(results))
+            kube.step(f"minute {len(minutes)}: {dict(minutes[-1])}")
+    assert not before & {pod["metadata"]["uid"] for pod in t.release.pods().values()}
+    assert all(minute == {"rolling": 100, "429": 50} for minute in minutes), minutes
+
+
+@case()
+def no_request_fails_while_routes_change(t: Trial) -> None:
+    t.serve(rule("red", "/steady"))
+    t.expect("/steady -> red")
+    with kube.Traffic(t.address, "/steady") as steady:
+        for turn in range(12):
+            name = ["green", "blue", "red"][turn % 3]
+            # The steady rule changes its backend and its position, while other routes and listeners come and go.
+            t.open(listener(), *[listener("extra", port=81)][: turn % 2])
+            neighbour = t.apply(route(f"n{turn}", t.name, rule("red", f"/n{turn}")))
+            t.serve(*[rule("red", "/first")][: turn % 2], rule(name, "/steady"))
+            t.expect(f"/steady -> {name}\n" * 9)
+            t.delete(neighbour)
+            steady.wait_for(5)
+    steady.assert_no_failure()
+
+
+@contextlib.contextmanager
+def outage(t: Trial) -> Iterator[kube.Traffic]:
+    """The block injects a fault and ends it. No request may fail, and no stored resource may change."""
+
+    def stored() -> list[Object]:
+        found = [item for kind in ("routes", "limits") for item in t.release.control(kind, "list")]
+        found = [item for item in found if "shop." in item["name"]]
+        assert found
+        return found
+
+    headers = {"X-Api-Key": new_key(t, "shop")}
+    t.apply(guard("door", limits=[{"name": "plan", "rate": "1000/s", "per": ["consumer"]}]))
+    t.serve(guarded("red", by="door"))
+    t.expect("/ -> 401")
+    before = stored()
+    with kube.Traffic(t.address, "/", headers) as steady:
+        yield steady
+        # A new route shows that the controller works again.
+        probe = route("probe", t.name, rule("green", "/probe"))
+        eventually(lambda: t.attach(probe), kube.WAIT_SECONDS)
+        t.expect("/probe -> green")
+        steady.wait_for(40)
+    steady.assert_no_failure()
+    after = stored()
+    assert all(item in after for item in before), f"before: {before}\nafter: {after}"
+
+
+@contextlib.contextmanager
+def frozen(program: str) -> Iterator[None]:
+    id = process(program)
+    os.kill(id, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        # A liveness probe may have replaced it.
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(id, signal.SIGCONT)
+
+
+def kill_controller() -> None:
+    os.kill(eventually(lambda: process("quorate-controller"), kube.WAIT_SECONDS), signal.SIGKILL)
+
+
+@case()
+def controller_is_down(t: Trial) -> None:
+    with outage(t) as steady:
+        t.release.namespace.kubectl("scale", CONTROLLER_DEPLOYMENT, "--replicas", "0")
+        try:
+            kube.until(
+                "it has stopped", lambda: not t.release.namespace.pods("app.kubernetes.io/name=quorate-controller")
+            )
+            steady.wait_for(100)
+        finally:
+            t.release.namespace.kubectl("scale", CONTROLLER_DEPLOYMENT, "--replicas", "1")
+
+
+@case()
+def controller_is_silent(t: Trial) -> None:
+    with outage(t) as steady, frozen("quorate-controller"):
+        steady.wait_for(OUTAGE_REQUESTS)
+
+
+@case()
+def api_server_is_down(t: Trial) -> None:
+    with outage(t) as steady:
+        kube.cluster("api", "stop")
+        try:
+            steady.wait_for(OUTAGE_REQUESTS // 2)
+        finally:
+            kube.cluster("api", "start")
+
+
+@case()
+def api_server_is_silent(t: Trial) -> None:
+    with outage(t) as steady, frozen("kube-apiserver"):
+        steady.wait_for(OUTAGE_REQUESTS)
+
+
+@case()
+def controller_starts_while_api_server_is_silent(t: Trial) -> None:
+    with outage(t) as steady, frozen("kube-apiserver"):
+        kill_controller()
+        steady.wait_for(OUTAGE_REQUESTS)
+
+
+@case()
+def controller_cannot_list_routes(t: Trial) -> None:
+    """All other lists succeed, so a controller that took the failure for an empty list would prune every route."""
+    roles = api(
+        "GET", "/apis/rbac.authorization.k8s.io/v1/clusterroles?labelSelector=app.kubernetes.io/instance%3Dquorate"
+    )
+    [role] = roles["items"]
+
+    def allow(rules: list[Object]) -> None:
+        path = f"/apis/rbac.authorization.k8s.io/v1/clusterroles/{role['metadata']['name']}"
+        api("PATCH", path, {"rules": rules}, "application/merge-patch+json")
+
+    with outage(t) as steady:
+        allow(
+            [
+                one | {"resources": [name.replace("httproutes", "none") for name in one["resources"]]}
+                for one in role["rules"]
+            ]
+        )
+        try:
+            t.release.namespace.kubectl("delete", "pods", "--selector", "app.kubernetes.io/name=quorate-controller")
+            eventually(lambda: process("quorate-controller"))
+            steady.wait_for(OUTAGE_REQUESTS)
+        finally:
+            allow(role["rules"])
