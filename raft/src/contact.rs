@@ -5,8 +5,9 @@
 //! a node dials another and names its own address, and the other dials back. Each side keeps the connection that worked.
 //! It also measures the round trip, and only a member that is *near*, within the room of the timing, counts as reached.
 //!
-//! [`search`] greets when this node has no lease, [`challenge`] replaces a leader that does not keep a majority leased,
-//! [`handover`] moves leadership to a better voter, and [`server`] responds. A healthy cluster sends no greeting.
+//! [`search`] greets when this node has no lease or cannot dial its leader, [`challenge`] replaces a leader that does not
+//! keep a majority leased, [`handover`] moves leadership to a better voter, and [`server`] responds. A healthy cluster
+//! sends no greeting.
 //!
 //! A dial authenticates the peer, so a member can influence no address but its own. Nothing here grants a lease or a
 //! vote: a mistake can cost time, but not safety.

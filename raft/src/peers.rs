@@ -72,6 +72,8 @@ struct PeerChannel {
     number: u64,
     dialing: Option<Dialing>,
     failures: u32,
+    /// Whether the last dial has failed.
+    is_undialable: bool,
     not_before: Option<Instant>,
 }
 
@@ -150,6 +152,12 @@ impl Peers {
         (at.elapsed() < self.patience * VERDICT_DIALS).then(|| (address, at.elapsed()))
     }
 
+    /// Whether the last dial of a peer's current address has failed.
+    pub(crate) fn is_undialable(&self, node: NodeId) -> bool {
+        let inner = self.lock();
+        inner.lines.get(&node).is_some_and(|line| line.is_undialable && inner.addresses.of(node) == Some(&line.address))
+    }
+
     /// The address at which a peer is dialed.
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         self.lock().addresses.of(node).cloned()
@@ -201,6 +209,7 @@ impl Peers {
         let dialed = dialing.await;
         let mut inner = self.lock();
         if let Some(line) = inner.lines.get_mut(&node).filter(|line| line.number == number) {
+            line.is_undialable = dialed.is_err();
             match &dialed {
                 Ok(_) => line.failures = 0,
                 Err(_) if line.dialing.is_some() => line.fail(),
@@ -269,7 +278,7 @@ impl Peers {
 
 impl PeerChannel {
     fn to(address: &str) -> Self {
-        Self { address: address.to_owned(), number: 0, dialing: None, failures: 0, not_before: None }
+        Self { address: address.to_owned(), number: 0, dialing: None, failures: 0, is_undialable: false, not_before: None }
     }
 
     fn fail(&mut self) {

@@ -41,7 +41,10 @@ pub(crate) async fn search(node: &Node, named: &[String], identify: &Identify) {
         // The address of a first node is registered before any other can check it.
         let is_first = local.voter && node.raft_status().voters.len() == 1 && node.view().registry.members.len() > 1;
         let is_doubted = (is_first && !was_greeted) || node.peers.unreachable_address(node.id).is_some();
-        if (local.authority_ms > 0 && is_registered && !is_doubted)
+        // A session outlasts the address on which it was opened, so a lease does not show that reads and writes get through.
+        let lacks_channel =
+            local.session == SessionStatus::Open && local.leader.is_some_and(|leader| node.peers.is_undialable(leader));
+        if (local.authority_ms > 0 && is_registered && !is_doubted && !lacks_channel)
             || is_catching_up
             || local.session == SessionStatus::Removed
             || node.is_stopping()
