@@ -526,9 +526,12 @@ impl Ledger {
         let mut has_room = true;
         let ahead = account.ahead(now_us, self.pace);
         let tops_up = !is_waited_for && account.is_top_up_due(now_us);
-        if is_waited_for || ahead > 0 || tops_up || account.is_due(now_us, self.pace) {
+        let disowns = !is_waited_for && account.disown_us.is_some_and(|due_us| due_us <= now_us);
+        // The cluster takes a report on a missing share only along with a want.
+        let asks = ahead > 0 || tops_up || disowns;
+        if is_waited_for || asks || account.is_due(now_us, self.pace) {
             let id = account.slot.id().clone();
-            if ahead > 0 || tops_up {
+            if asks {
                 has_room = draft.wants.len() < WANTS_PER_ACQUIRE_MAX && draft.bytes < ACQUIRE_BYTES_MAX;
                 if has_room {
                     draft.bytes = draft.bytes.saturating_add(bytes_of(&id));
@@ -540,6 +543,7 @@ impl Ledger {
             }
             let mut reports = account.reports(now_us);
             reports.extend(tops_up.then(|| account.share_request()).flatten());
+            reports.extend(disowns.then_some(Spent::NO_SHARE));
             let room = reports_max.saturating_sub(draft.reports.len());
             let bytes = bytes_of(&id).saturating_mul(reports.len());
             let room = if is_waited_for || draft.bytes < ACQUIRE_BYTES_MAX { room } else { 0 };

@@ -82,6 +82,9 @@ pub(super) struct Account {
     /// The standing share's `used` counter when it was last seen to change, and the time of that.
     share_used: u64,
     share_used_us: u64,
+    /// When to disown the share that an abandoned request may have been granted. It would otherwise keep its bucket for
+    /// as long as the tenancy, and count as empty when it is recalled.
+    pub(super) disown_us: Option<u64>,
     /// Set if the bucket is of a quota with a tally.
     quota: Option<Box<QuotaAccount>>,
 }
@@ -146,6 +149,7 @@ impl Account {
             topped_up: 0,
             share_used: 0,
             share_used_us: 0,
+            disown_us: None,
             quota: None,
         }
     }
@@ -210,6 +214,7 @@ impl Account {
     pub(super) fn hold_share(&mut self, share: LocalShare, now_us: u64) {
         self.received = self.received.saturating_add(share.level(now_us));
         (self.share_used, self.share_used_us, self.used_us) = (share.used(), now_us, now_us);
+        self.disown_us = None;
         self.slot.share.store(Some(Arc::new(share)));
     }
 
@@ -488,7 +493,7 @@ impl Account {
                 let held = self.in_flight.iter_mut().filter(|it| it.holding.allowance == allowance);
                 held.for_each(|it| (it.is_known, it.known_kept) = (true, kept));
             }
-            BucketReport::NoShare => {}
+            BucketReport::NoShare => self.disown_us = None,
             BucketReport::Quota(_)
             | BucketReport::Plan(_)
             | BucketReport::Use(_)
@@ -538,6 +543,7 @@ impl Account {
             && !holds
             && self.closes.is_empty()
             && self.in_flight.is_empty()
+            && self.disown_us.is_none()
             && !self.has_book_news()
             && self.next_uncovered_us().is_none()
             && self.next_place_check_us(pace).is_none()
@@ -552,7 +558,7 @@ impl Account {
             Some(due_us) if self.slot.holdings.load().is_empty() => due_us,
             due_us => self.next_token_check_us(now_us, pace).min(due_us.unwrap_or(u64::MAX)),
         };
-        let others_us = self.next_uncovered_us().into_iter().chain(self.next_place_check_us(pace));
+        let others_us = self.next_uncovered_us().into_iter().chain(self.next_place_check_us(pace)).chain(self.disown_us);
         let next_us = others_us.map(|due_us| due_us.max(now_us.saturating_add(1))).fold(next_us, u64::min);
         // Check again soon: calls in flight may have ended, and the holds of the others must be renewed.
         if self.in_flight.is_empty() { next_us } else { next_us.min(now_us.saturating_add(pace.return_us.max(1))) }

@@ -1,7 +1,10 @@
 //! What becomes of a request to the leader: its reply is accepted once, or the request is abandoned.
 
 use super::{GIVEN_UP_MAX, Ledger, share::LocalShare};
-use machine::allowance::{AcquireReply, Refill, ShareGrant};
+use machine::{
+    allowance::{AcquireReply, Refill, ShareGrant},
+    bucket::Spent,
+};
 use std::sync::atomic::Ordering;
 
 impl Ledger {
@@ -11,6 +14,13 @@ impl Ledger {
             self.given_up.remove(0);
         }
         self.given_up.push(under_way.acquire.request);
+        // Until then, a late reply can still return the share with its tokens.
+        let disown_us = under_way.sent_us.saturating_add(self.pace.patience_us.saturating_mul(2));
+        for (id, _) in under_way.acquire.reports.iter().filter(|(_, spent)| *spent == Spent::NO_SHARE) {
+            if let Some(account) = self.account_mut(id).filter(|account| !account.is_quota()) {
+                account.disown_us = Some(disown_us);
+            }
+        }
         for number in under_way.asked {
             if let Some(account) = self.accounts.get_mut(&number) {
                 (account.asked, account.received) = (0, 0);

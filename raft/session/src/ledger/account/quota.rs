@@ -55,7 +55,7 @@ impl Account {
     pub(in crate::ledger) fn set_quota(&mut self, is_quota: bool, now_us: u64) {
         if is_quota != self.is_quota() {
             self.close_share(now_us);
-            self.quota = is_quota.then(Box::default);
+            (self.quota, self.disown_us) = (is_quota.then(Box::default), None);
         }
     }
 

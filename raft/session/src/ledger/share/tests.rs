@@ -107,6 +107,29 @@ fn a_node_reports_no_share_only_once_shares_are_enabled() {
 }
 
 #[test]
+fn a_share_whose_reply_was_lost_is_disowned_although_its_caller_has_gone() {
+    let mut ledger = ledger();
+    let parts = one(&mut ledger, "l");
+    ask(&mut ledger, &parts, 0);
+    drop(parts);
+    assert_eq!([2, 3].map(|seconds| ledger.collect(seconds * SECOND_US)), [None, None]);
+    let lost_too = ledger.collect(4 * SECOND_US).unwrap();
+    assert_eq!((lost_too.wants[0].waiting, lost_too.wants[0].ahead), (0, 0));
+    assert_eq!([7, 8, 9].map(|seconds| closes(&mut ledger, seconds * SECOND_US)), [vec![], vec![Spent::NO_SHARE], vec![]]);
+    assert!(ledger.is_empty());
+}
+
+#[test]
+fn a_share_that_follows_a_lost_reply_is_not_disowned() {
+    let mut ledger = ledger();
+    let parts = one(&mut ledger, "l");
+    ask(&mut ledger, &parts, 0);
+    let again = ask(&mut ledger, &parts, 2 * SECOND_US);
+    ledger.accept(again.request, &answer(vec![share("l", 5, 10)]), 2 * SECOND_US);
+    assert_eq!(closes(&mut ledger, 60 * SECOND_US), []);
+}
+
+#[test]
 fn a_share_is_spent_and_refills_from_when_it_arrived() {
     let (_ledger, parts) = holding();
     assert_eq!(admit(&parts, SECOND_US - 1), TokenResult::Dry, "it came after the clock was read");
