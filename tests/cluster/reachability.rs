@@ -81,35 +81,17 @@ fn two_voters_exchange_their_addresses_while_the_third_is_down() {
     becomes(&cluster.ctl(), "degraded", &["node_down n3", "no_failure_tolerance n3"]);
 }
 
-fn register_a_typo(cluster: &mut Cluster) {
-    let typo = format!("127.0.0.1:{}", free_port());
-    restart(cluster, 1, &[("QUORATE_CLUSTER_ADVERTISE", &typo)]);
-    cluster.node_mut(1).wait_ready();
-    eventually("it is registered", || if registered_address(cluster, "n1") == typo { Ok(()) } else { Err("not yet") });
-}
-
 #[test]
 fn a_first_node_learns_of_its_wrong_address_from_the_second() {
     let mut cluster = Cluster::start(1);
-    register_a_typo(&mut cluster);
+    let typo = format!("127.0.0.1:{}", free_port());
+    restart(&mut cluster, 1, &[("QUORATE_CLUSTER_ADVERTISE", &typo)]);
+    cluster.node_mut(1).wait_ready();
+    eventually("it is registered", || if registered_address(&cluster, "n1") == typo { Ok(()) } else { Err("not yet") });
     cluster.add(&[]);
     becomes(&cluster.ctl(), "degraded", &["address_unreachable n1", "too_few_voters"]);
     restart(&mut cluster, 1, &[]);
     becomes(&cluster.ctl(), "degraded", &["too_few_voters"]);
-}
-
-/// A new node reads the leader's earlier address in the log, and opens its session there before it reads the wrong one.
-#[test]
-fn a_node_with_a_session_still_looks_for_a_leader_that_it_cannot_dial() {
-    let mut cluster = Cluster::start(1);
-    for part in 0..4 {
-        let (text, names) = ("x".repeat(200), (0..2_500).map(|number| format!("c{part}-{number}")));
-        let consumers: String = names.map(|name| format!("  {name}: {{ attributes: {{ a: {text} }} }}\n")).collect();
-        cluster.ctl().apply(&format!("consumers:\n{consumers}"));
-    }
-    register_a_typo(&mut cluster);
-    cluster.add(&[]);
-    cluster.ctl_at(2).json_soon(&["consumers", "create", "acme"]);
 }
 
 /// The vote of a restarted node becomes due without a write, which would show that the log does not reach it.

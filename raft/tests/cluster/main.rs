@@ -8,6 +8,7 @@
     reason = "a test that panics has failed"
 )]
 
+mod addresses;
 mod bootstrap;
 mod failover;
 mod fence;
