@@ -14,9 +14,10 @@ use tests::client::{Client, get};
 
 /// The counter of the samples in which nodes held seats.
 pub const DIVIDED: &str = "samples with a divided rate";
-/// Clients on each node that send new callers, and the pause between the requests of one.
-pub(super) const VISITORS: u64 = 8;
-const VISIT_PAUSE: Duration = Duration::from_millis(20);
+/// Clients on each node that send new callers, and the pause between the requests of one. Until the rate is divided, each
+/// request also waits for a commit. They must still send 200 a second if that takes as long as the pause.
+pub(super) const VISITORS: u64 = 32;
+const VISIT_PAUSE: Duration = Duration::from_millis(80);
 const LIMIT: &str = "crowd";
 /// A recorded subject is a key on one of these routes. Each route has its turn for [`TURN_US`].
 const ROUTES: u64 = 64;
