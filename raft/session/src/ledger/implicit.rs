@@ -156,8 +156,8 @@ impl ImplicitShares {
     }
 
     /// The number of subjects that the node remembers.
-    #[must_use]
-    pub fn remembered(&self) -> usize {
+    #[cfg(test)]
+    fn remembered(&self) -> usize {
         self.view.load().tables.iter().flat_map(|table| &table.shards).map(|shard| lock(shard).shares.len()).sum()
     }
 }
