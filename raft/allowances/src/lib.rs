@@ -460,16 +460,17 @@ impl Allowances {
     pub fn holds(&self) -> AllowanceStats {
         let now_us = self.clock.boot_us();
         let inner = lock(&self.inner);
-        let tokens = inner
-            .ledger
-            .slots()
-            .map(|slot| slot.remaining(now_us).saturating_add(slot.share_level(now_us)))
-            .fold(0, u64::saturating_add);
-        let shares = inner.ledger.slots().filter(|slot| slot.held_share(now_us).is_some()).count();
-        let places =
-            inner.ledger.slots().filter_map(|slot| slot.places()).map(|places| places.held).reduce(u64::saturating_add);
         let waiting = inner.waiting.total().saturating_add(lock(&self.place_waits).total());
-        AllowanceStats { slots: inner.ledger.len(), waiting, tokens, shares, places }
+        let mut stats = AllowanceStats { slots: inner.ledger.len(), waiting, ..AllowanceStats::default() };
+        // One pass, because each slot is a cache miss and new callers wait for the lock.
+        for slot in inner.ledger.slots() {
+            stats.tokens = stats.tokens.saturating_add(slot.remaining(now_us)).saturating_add(slot.share_level(now_us));
+            stats.shares += usize::from(slot.held_share(now_us).is_some());
+            if let Some(places) = slot.places() {
+                stats.places = Some(stats.places.unwrap_or(0).saturating_add(places.held));
+            }
+        }
+        stats
     }
 }
 
