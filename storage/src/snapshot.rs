@@ -67,7 +67,7 @@ pub struct Stored {
 }
 
 impl Snapshots {
-    /// Opens the directory, and removes unfinished files left by an earlier process.
+    /// Opens the directory, removes unfinished files left by an earlier process, and makes the others durable.
     pub fn open(dir: &Path) -> Result<Snapshots, Error> {
         Snapshots::open_on(Arc::new(Real), dir)
     }
@@ -81,7 +81,12 @@ impl Snapshots {
                 fs.remove(&path).map_err(|error| Error::io(&path, "remove", error))?;
             }
         }
-        Ok(Snapshots { fs, dir: dir.to_owned(), unfinished: Arc::default(), key: None })
+        let snapshots = Snapshots { fs, dir: dir.to_owned(), unfinished: Arc::default(), key: None };
+        // That process may have ended between a rename and its sync, and this one purges its log up to the file.
+        if !snapshots.list()?.is_empty() {
+            snapshots.fs.sync_dir(dir).map_err(|error| Error::io(dir, "sync", error))?;
+        }
+        Ok(snapshots)
     }
 
     /// With a key, encrypts new files and accepts only encrypted ones.

@@ -207,7 +207,23 @@ fn a_power_cut_leaves_whole_snapshots_only(form: Form) {
     });
 }
 
+fn a_snapshot_that_a_restart_finds_survives_a_power_cut(form: Form) {
+    let (dir, mut unsynced) = (Path::new("/s"), 0);
+    for steps in 0..40 {
+        let disk = SimulatedDisk::new();
+        let snapshots = form.snapshots(disk.clone(), dir).unwrap();
+        disk.sync_fails_after(steps);
+        let has_failed = write(&snapshots, 1, &records(700)).is_err();
+        let restarted = disk.killed();
+        let found = form.snapshots(restarted.clone(), dir).unwrap().list().unwrap();
+        unsynced += usize::from(has_failed && !found.is_empty());
+        assert_eq!(form.snapshots(restarted.power_cut(Loss::All), dir).unwrap().list().unwrap(), found, "{steps}");
+    }
+    assert!(unsynced > 0);
+}
+
 in_both_forms!(
+    a_snapshot_that_a_restart_finds_survives_a_power_cut,
     written_records_read_back,
     a_record_larger_than_a_block_is_fine,
     flipped_bytes_are_reported_with_offsets_and_truncation_is_detected,
