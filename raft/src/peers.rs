@@ -278,7 +278,14 @@ impl Peers {
 
 impl PeerChannel {
     fn to(address: &str) -> Self {
-        Self { address: address.to_owned(), number: 0, dialing: None, failures: 0, is_undialable: false, not_before: None }
+        Self {
+            address: address.to_owned(),
+            number: 0,
+            dialing: None,
+            failures: 0,
+            is_undialable: false,
+            not_before: None,
+        }
     }
 
     fn fail(&mut self) {

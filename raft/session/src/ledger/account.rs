@@ -558,7 +558,8 @@ impl Account {
             Some(due_us) if self.slot.holdings.load().is_empty() => due_us,
             due_us => self.next_token_check_us(now_us, pace).min(due_us.unwrap_or(u64::MAX)),
         };
-        let others_us = self.next_uncovered_us().into_iter().chain(self.next_place_check_us(pace)).chain(self.disown_us);
+        let others_us =
+            self.next_uncovered_us().into_iter().chain(self.next_place_check_us(pace)).chain(self.disown_us);
         let next_us = others_us.map(|due_us| due_us.max(now_us.saturating_add(1))).fold(next_us, u64::min);
         // Check again soon: calls in flight may have ended, and the holds of the others must be renewed.
         if self.in_flight.is_empty() { next_us } else { next_us.min(now_us.saturating_add(pace.return_us.max(1))) }

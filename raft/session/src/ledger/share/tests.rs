@@ -115,7 +115,10 @@ fn a_share_whose_reply_was_lost_is_disowned_although_its_caller_has_gone() {
     assert_eq!([2, 3].map(|seconds| ledger.collect(seconds * SECOND_US)), [None, None]);
     let lost_too = ledger.collect(4 * SECOND_US).unwrap();
     assert_eq!((lost_too.wants[0].waiting, lost_too.wants[0].ahead), (0, 0));
-    assert_eq!([7, 8, 9].map(|seconds| closes(&mut ledger, seconds * SECOND_US)), [vec![], vec![Spent::NO_SHARE], vec![]]);
+    assert_eq!(
+        [7, 8, 9].map(|seconds| closes(&mut ledger, seconds * SECOND_US)),
+        [vec![], vec![Spent::NO_SHARE], vec![]]
+    );
     assert!(ledger.is_empty());
 }
 
