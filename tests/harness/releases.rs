@@ -1,11 +1,10 @@
 //! The previous release. Its programs are built once from the git history, into `quorate-releases` in cargo's home or the
-//! folder in `QUORATE_RELEASES_DIR`.
+//! folder in `QUORATE_RELEASES_DIR`. All releases share its folder `build`, because they share most dependencies.
 
 use std::{
     fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    sync::Mutex,
 };
 
 /// A past release.
@@ -14,9 +13,6 @@ pub struct Release {
     /// The commit that it was built from.
     pub commit: String,
 }
-
-/// One build at a time.
-static BUILDING: Mutex<()> = Mutex::new(());
 
 impl Release {
     /// The newest release that is frozen in `tests/releases`, or the one whose commit is in `QUORATE_RELEASE`.
@@ -31,18 +27,23 @@ impl Release {
 
     /// The release's gateway binary. It is built on first use, which takes minutes.
     pub fn quorate(&self) -> PathBuf {
-        let _building = BUILDING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let folder = std::env::var_os("QUORATE_RELEASES_DIR")
-            .map_or_else(|| prerequisites::cargo_home().join("quorate-releases"), PathBuf::from)
-            .join(&self.commit);
+        let releases = std::env::var_os("QUORATE_RELEASES_DIR")
+            .map_or_else(|| prerequisites::cargo_home().join("quorate-releases"), PathBuf::from);
+        let folder = releases.join(&self.commit);
         let program = folder.join("quorate");
         if !program.is_file() {
-            self.build(&folder);
+            fs::create_dir_all(&releases).expect("a folder for the releases");
+            // One build at a time, also across processes.
+            let lock = fs::File::create(releases.join("lock")).expect("a lock file");
+            lock.lock().expect("the lock");
+            if !program.is_file() {
+                self.build(&folder, &releases.join("build"));
+            }
         }
         program
     }
 
-    fn build(&self, folder: &Path) {
+    fn build(&self, folder: &Path, build: &Path) {
         let source = folder.join("source");
         fs::create_dir_all(&source).expect("a folder for the source");
         let mut archive = Command::new("git")
@@ -51,8 +52,9 @@ impl Release {
             .stdout(Stdio::piped())
             .spawn()
             .expect("git runs");
+        // With their own times, cargo could take these files for those of the last build.
         let unpacked = Command::new("tar")
-            .arg("-xC")
+            .args(["--touch", "-xC"])
             .arg(&source)
             .stdin(archive.stdout.take().expect("piped"))
             .status()
@@ -61,15 +63,15 @@ impl Release {
         let built = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
             .args(["build", "--quiet", "--locked", "--package", "quorate", "--package", "quoratectl"])
             .current_dir(&source)
-            .env("CARGO_TARGET_DIR", folder.join("build"))
+            .env("CARGO_TARGET_DIR", build)
+            .env("CARGO_INCREMENTAL", "0")
             .status()
             .expect("cargo runs");
         assert!(built.success(), "cargo could not build {self:?}");
         // Rename into place, and the gateway last, so that both are complete if it exists.
         for program in ["quoratectl", "quorate"] {
-            fs::rename(folder.join("build/debug").join(program), folder.join(program)).expect("a program was built");
+            fs::rename(build.join("debug").join(program), folder.join(program)).expect("a program was built");
         }
-        fs::remove_dir_all(folder.join("build")).expect("the build folder can be removed");
     }
 }
 
