@@ -14,3 +14,7 @@ pub(crate) mod random;
 pub(crate) mod secret;
 pub(crate) mod silence;
 pub(crate) mod upstream_socket;
+
+/// How much of a long body one system call reads or writes. With the overhead of TLS, it still fits into two of the
+/// kernel's packets of 64 KiB. A client that stops reading holds up to twice as much memory.
+pub(crate) const LONG_PIECE_BYTES: usize = 120 * 1024;

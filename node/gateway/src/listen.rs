@@ -18,6 +18,7 @@ pub use proxy_protocol::skip_proxy_header;
 
 use crate::{
     io::{
+        LONG_PIECE_BYTES,
         client_socket::{ClientListener, ClientSocket},
         coalesced_writer::CoalescedWriter,
         silence,
@@ -59,6 +60,8 @@ const NO_NEW_CONNECTIONS: [SockFilter; 4] = [
     // Otherwise accept it.
     SockFilter::new(0x06, 0, 0, u32::MAX),
 ];
+/// How much is encrypted for one write: a piece of a body, with a head or a chunk's framing.
+const ENCRYPTED_BYTES_MAX: usize = LONG_PIECE_BYTES + 4096;
 /// The first bytes of an HTTP/2 connection. Without TLS, only they show which protocol the client speaks.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -306,6 +309,7 @@ async fn secured(
     let identity = identity.map_err(|error| failed(Reason::ExpiredCertificate, &error)).ok()?;
     let protocol = if session.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
     let shown = tls.shown(session.server_name(), identity);
+    stream.get_mut().1.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
     // Boxed, because the stream is large and moved several times.
     Some(serving::serve(place, peer, Some(shown), protocol, Box::new(stream), BytesMut::new()))
 }

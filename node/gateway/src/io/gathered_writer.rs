@@ -1,7 +1,7 @@
 //! Buffers the writes of an HTTP/2 connection and sends them when the connection has nothing more to write. `h2`
 //! flushes after each body frame, so eight streams that respond at the same time would otherwise cause eight writes.
 
-use crate::io::memory::PooledBuffer;
+use crate::io::memory::{PooledBuffer, SPARE_BYTES_MAX};
 use parking_lot::Mutex;
 use std::{
     io::{self, IoSlice},
@@ -11,8 +11,9 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Maximum bytes buffered: one TLS record. A write of more than half this size is sent without copying.
-const GATHERED_BYTES_MAX: usize = 16 * 1024;
+/// Maximum bytes buffered. Copying a frame of 16 KiB costs less than its own system call, and than the second TLS record
+/// that its header would need. A write of more than half this size is sent without copying.
+const GATHERED_BYTES_MAX: usize = 64 * 1024;
 
 /// The transport of an HTTP/2 connection. `h2` holds one handle to it, [`Gathering`] the other.
 pub(crate) struct GatheredWriter<S>(Arc<Mutex<GatherBuffer<S>>>);
@@ -94,8 +95,13 @@ impl<S: AsyncWrite + Unpin> GatherBuffer<S> {
         if is_long {
             return Pin::new(&mut self.stream).poll_write_vectored(cx, pieces);
         }
+        let bytes = self.bytes.allocated();
+        // Growing in steps would copy the frames again.
+        if bytes.len() + length > SPARE_BYTES_MAX {
+            bytes.reserve_exact(GATHERED_BYTES_MAX - bytes.len());
+        }
         for piece in pieces {
-            self.bytes.allocated().extend_from_slice(piece);
+            bytes.extend_from_slice(piece);
         }
         Poll::Ready(Ok(length))
     }
@@ -212,11 +218,17 @@ mod tests {
         assert_eq!(written(&answers, usize::MAX), [answers.concat()]);
     }
 
+    #[test]
+    fn frames_of_a_long_body_share_writes() {
+        let frames = vec![vec![7; 9 + 16 * 1024]; 6];
+        assert_eq!(written(&frames, usize::MAX).len(), 2);
+    }
+
     proptest! {
         #[test]
         fn everything_is_sent_in_order(
-            pieces in prop::collection::vec((any::<u8>(), 1..20_000_usize), 0..12),
-            room in 1000..40_000_usize,
+            pieces in prop::collection::vec((any::<u8>(), 1..GATHERED_BYTES_MAX * 5 / 4), 0..12),
+            room in 1000..GATHERED_BYTES_MAX * 2,
         ) {
             let pieces: Vec<Vec<u8>> = pieces.iter().map(|(byte, length)| vec![*byte; *length]).collect();
             prop_assert!(written(&pieces, room).concat() == pieces.concat());

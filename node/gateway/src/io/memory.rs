@@ -8,7 +8,7 @@ use std::{
 /// The capacity of a new buffer: enough for a head and a short body.
 const BUFFER_BYTES: usize = 2048;
 /// A buffer that has grown beyond this is freed.
-const SPARE_BYTES_MAX: usize = 16 * 1024;
+pub(super) const SPARE_BYTES_MAX: usize = 16 * 1024;
 /// Maximum unused buffers that a worker keeps: enough for one batch, and at most 4 MiB.
 const SPARES_MAX: usize = 256;
 

@@ -2,6 +2,7 @@
 //! copied out, so only their actual size stays allocated, however long the client takes. Long bodies are read into a
 //! heap buffer.
 
+use crate::io::LONG_PIECE_BYTES;
 use bytes::{Bytes, BytesMut};
 use std::{
     io,
@@ -15,8 +16,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 const SHORT_BYTES: usize = 16 * 1024;
 /// The first read size for a response whose body will probably be spliced: enough for most heads.
 const HEAD_BYTES: usize = 2 * 1024;
-/// The read size for long bodies.
-const LONG_BYTES: usize = 64 * 1024;
 
 #[derive(Default)]
 pub(super) struct Inbox {
@@ -36,7 +35,7 @@ impl Inbox {
     ) -> Poll<io::Result<bool>> {
         let more = match &mut self.long {
             Some(room) => {
-                room.reserve(LONG_BYTES);
+                room.reserve(LONG_PIECE_BYTES);
                 let count = ready!(pin!(stream.read_buf(room)).poll(cx))?;
                 let more = room.split().freeze();
                 if count < SHORT_BYTES {
