@@ -291,6 +291,8 @@ impl<S: Seller> Judge<S> {
             Verdict::Rejected(_) if fits(room.saturating_sub(self.withheld)) => {
                 Err("Rejection: the call fits".to_owned())
             }
+            // A node rejects such a call without asking, so it does not know the next month's amount.
+            Verdict::Rejected(None) if self.shop.exceeds_short_month(call.reserves) => Ok(()),
             Verdict::Rejected(told) if is_alone && side_fits && self.withheld == 0 => {
                 // A node keeps a denial until the next step. Later overruns and spent credit can make its date too early.
                 let [first, last] =

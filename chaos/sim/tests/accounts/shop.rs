@@ -127,6 +127,12 @@ impl Shop {
         Self { since: [0; 2], ..self.clone() }.returns_ms(cost)
     }
 
+    /// Whether a cost exceeds the whole capacity of a month that a new billing day has shortened.
+    pub fn exceeds_short_month(&self, cost: u64) -> bool {
+        let (terms, book) = (self.terms(), self.book());
+        self.shortened_ms.is_some() && cost > terms.amount + terms.overage + book.granted + book.balance
+    }
+
     /// Whether the window is not yet a whole month from the billing day.
     pub fn is_moving(&self) -> bool {
         self.shortened_ms.is_some() || self.end_ms != self.window_end_ms()
