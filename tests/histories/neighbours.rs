@@ -72,6 +72,23 @@ fn generated_neighbours_gain_only_what_was_announced() {
     assert!(!gains.is_empty() || seeds_or(FIXED_SEEDS) != FIXED_SEEDS, "no request gained anything");
 }
 
+/// Whether a probe is respelled, and a note names a route of its usual spelling. A route for other methods guards it too.
+fn names_guard(note: &str, file: &Value, probe: Probe) -> bool {
+    let (written, usual) = probe.path;
+    let matches = |pattern: &Value| {
+        let mut segments = usual.split('/');
+        let mut parts = pattern.as_str().unwrap().split('/').peekable();
+        while let Some(part) = parts.next_if(|part| *part != "{*rest}") {
+            if !segments.next().is_some_and(|segment| segment == part || part.starts_with('{')) {
+                return false;
+            }
+        }
+        parts.next().is_some() == segments.next().is_some()
+    };
+    let paths_of = |name: &str| file["routes"][name]["paths"].as_array().into_iter().flatten();
+    written != usual && ROUTES.iter().filter(|name| note.contains(**name)).any(|name| paths_of(name).any(matches))
+}
+
 /// Returns the kind of each gain.
 fn run(seed: u64) -> Result<Vec<&'static str>, String> {
     let servers = UPSTREAMS.map(|name| {
@@ -97,7 +114,7 @@ fn run(seed: u64) -> Result<Vec<&'static str>, String> {
                 let notes = list(&preview, "access_notes").iter().filter_map(Value::as_str);
                 let is_uncompared = notes.clone().any(|it| {
                     (it.contains("may move to or from") && names_caller(it, probe))
-                        || (it.starts_with("other spellings") && route != named && it.contains(&named))
+                        || (it.starts_with("other spellings") && names_guard(it, &file, probe))
                 });
                 let mut notes = notes.filter(|note| note.contains(&format!("route {route}")));
                 let is_announced = match gain {
