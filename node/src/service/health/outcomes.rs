@@ -30,6 +30,9 @@ const STEP: Duration = Duration::from_secs(20);
 /// Maximum former routes, and requests without a route, that are compared with each other in one report.
 const LOSSES_MAX: usize = 200;
 const UNROUTED_MAX: usize = 2_000;
+/// The shortest time over which the rate of failures before a change is measured. A request that meets the change can
+/// seem a little older than it: the request may have waited, and a node only estimates the cluster's time.
+const BACKGROUND_MS_MIN: u64 = 1_000;
 
 /// Requests by their cause of failure; `None` for those that were served.
 type CauseCounts = BTreeMap<Option<FailureCause>, u64>;
@@ -254,7 +257,8 @@ fn beyond_background(times: &[u64], change_ms: u64, is_ambiguous: bool) -> u64 {
     let (after, before) = times.split_at(times.partition_point(|at_ms| *at_ms >= change_ms));
     let background = match (after.first(), before.last()) {
         (Some(newest), Some(oldest)) if is_ambiguous => {
-            (2 * before.len() as u64).saturating_mul(newest - change_ms).div_ceil(change_ms - oldest)
+            let measured_ms = (change_ms - oldest).max(BACKGROUND_MS_MIN);
+            (2 * before.len() as u64).saturating_mul(newest - change_ms).div_ceil(measured_ms)
         }
         _ => 0,
     };
@@ -294,5 +298,16 @@ mod tests {
         assert_eq!(beyond_background(&steady, 10_500, true), 0);
         assert_eq!(beyond_background(&steady, 10_500, false), 10);
         assert_eq!(beyond_background(&steady, 500, true), 20);
+    }
+
+    #[test]
+    fn lost_requests_that_seem_a_little_older_than_the_change_do_not_hide_the_others() {
+        for pause_ms in [1, 10, 100] {
+            let lost: Vec<u64> = (0..200).rev().map(|number| number * pause_ms).collect();
+            for early_ms in 0..=100.min(20 * pause_ms) {
+                let counted = beyond_background(&lost, early_ms, true);
+                assert!(counted >= 100, "{counted} of 200, {pause_ms} ms apart, {early_ms} ms early");
+            }
+        }
     }
 }
