@@ -185,6 +185,12 @@ const UNLISTED: &str = "unlisted hosts get 404";
 /// The remark for a rewrite that treats `/ab` like `/a/b`.
 const JOINED: &str = "/apix now gets 403";
 
+/// Its end, for the routes of `/a/b` that list methods.
+const JOINED_METHODS: &str = "400 if the routes for /api/x list methods";
+
+/// The remark for `//a` and `/a%2Fb` on a route for all paths.
+const UNMERGED: &str = "no longer routed like /api/x";
+
 /// The remark for the segments in [`AMBIGUOUS`].
 const REJECTED_PATHS: &str = "now get 400 unless their route has `allow_in_path`";
 
@@ -393,6 +399,9 @@ impl ProxyPair {
                 last = Some(remark);
             }
         }
+        let is_joined = path.split('/').any(|one| one.len() > 1 && one.starts_with('a'));
+        // No remark excuses a request that a guard of the old gateway rejected.
+        let was_admitted = !matches!(old["status"].as_str(), "401" | "403");
         let is_own = |url: &String| url.starts_with(&format!("https://{}/", probe.host));
         match new.get("problem").map(String::as_str) {
             _ if is_same(&old, &new) => Ok(last),
@@ -414,10 +423,20 @@ impl ProxyPair {
             None if new["status"] == "401" && new.contains_key("body") && is_reported("closed: ") => {
                 Ok(Some("closed: "))
             }
-            Some("forbidden")
-                if is_reported(JOINED) && path.split('/').any(|one| one.len() > 1 && one.starts_with('a')) =>
+            Some("forbidden") if is_reported(JOINED) && is_joined => Ok(Some(JOINED)),
+            _ if is_reported(JOINED_METHODS)
+                && is_joined
+                && new["status"] == "400"
+                && self.description.contains("\n    methods:") =>
             {
-                Ok(Some(JOINED))
+                Ok(Some(JOINED_METHODS))
+            }
+            _ if is_reported(UNMERGED)
+                && ["//", "%2F"].iter().any(|slash| probe.target.contains(slash))
+                && was_admitted
+                && new.get("target").is_some_and(|target| respelled(target) == path) =>
+            {
+                Ok(Some(UNMERGED))
             }
             _ if is_reported(UNLISTED) && new["status"] == "404" && old.get("location").is_some_and(is_own) => {
                 Ok(Some(UNLISTED))

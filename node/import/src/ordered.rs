@@ -198,7 +198,8 @@ impl OrderedRoutes {
         let first = joined.by_ref().take(JOINED_MAX).find(is_affected).or_else(|| joined.next());
         if let Some(OrderedAction { route, .. }) = first.and_then(action).and_then(|action| self.actions.get(action)) {
             let message = "where a rewrite sends /apix and /api/x to the same place, /apix now gets 403 if /api/x has \
-                           another route with other guards (docs/routes.md)";
+                           another route with other guards, and can get 400 if the routes for /api/x list methods \
+                           (docs/routes.md)";
             draft.remark_once(remark(draft, route, RemarkKind::Changed, message));
         }
     }

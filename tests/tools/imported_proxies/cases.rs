@@ -195,3 +195,22 @@ fn a_slow_response_outlasts_the_default_timeout() {
         }
     });
 }
+
+#[test]
+fn paths_that_only_nginx_routes_like_another_are_reported() {
+    let Some(program) = programs::installed("nginx") else { return };
+    let text = "http { server {
+        listen 80; server_name shop.test;
+        location / { proxy_pass ONE; }
+        location /a { proxy_pass ONE/; }
+        location /a/ { limit_except GET { deny all; } proxy_pass TWO; }
+        location /c/ { proxy_pass THREE; }
+    } }";
+    let mut bench = ImportBench::start();
+    let pair = bench.import("nginx", &program, nginx::start, text);
+    for (target, remark) in [("//c/x", super::UNMERGED), ("/c%2Fx", super::UNMERGED), ("/ab", super::JOINED_METHODS)] {
+        let probe = ProxyProbe { method: "GET", host: "shop.test", target: target.to_owned(), ..ProxyProbe::default() };
+        let [old, new] = pair.send(&probe);
+        assert_eq!(pair.difference(&probe, &old, &new), Ok(Some(remark)), "{old:?}\n{new:?}\n{}", pair.description);
+    }
+}

@@ -16,6 +16,8 @@ const TIMEOUTS: [&str; 3] = ["connect_timeout", "response_timeout", "idle_timeou
 const PATHS: &str = "paths with %2F, %5C, %25 before two hex digits, ; or // now get 400 unless their route has \
                      `allow_in_path`, and dot segments always do; the upstream may get another spelling of a path \
                      (docs/import.md)";
+const UNMERGED: &str = "//api/x and /api%2Fx are no longer routed like /api/x, so they can reach the upstream of a route for \
+                        all paths: to reject them, remove `empty-segment` and `encoded-slash` from its `allow_in_path`";
 const SPELLINGS: &str = "a path that differs from a better guarded one only in letter case or a final slash now gets 403: \
                          set `exact_paths: true` on upstreams whose servers tell such paths apart";
 const OVERRIDES: &str = "a POST with X-HTTP-Method-Override now gets 400: if the upstream obeys that header, set \
@@ -35,9 +37,11 @@ impl Draft {
             return;
         }
         self.keep_timeouts();
+        let routes_like_nginx = matches!(self.source, ImportSource::Nginx | ImportSource::Apisix);
         // Kong and Traefik merged slashes before they forwarded a path.
         let mut forms = vec!["encoded-slash", "encoded-backslash", "encoded-percent", "semicolon"];
-        forms.extend(matches!(self.source, ImportSource::Nginx | ImportSource::Apisix).then_some("empty-segment"));
+        forms.extend(routes_like_nginx.then_some("empty-segment"));
+        let mut has_lenient = false;
         let (mut route_count, mut has_upstream, mut has_unbounded, mut has_template) = (0, false, false, false);
         for (_, route) in self.fields_in(Section::Routes) {
             let forwards = route.contains_key("upstream") || route.contains_key("split");
@@ -50,12 +54,14 @@ impl Draft {
                 && route.get("match").is_none_or(|all| all.get("params").is_none());
             if forwards && takes_all && !route.contains_key("rewrite") {
                 route.insert("allow_in_path".to_owned(), json!(forms));
+                has_lenient = true;
             }
         }
         let has_several = self.fields_in(Section::Upstreams).any(|(_, one)| {
             one.contains_key("backup_targets") || one.get("targets").and_then(|all| all.get(1)).is_some()
         });
         self.report_if(route_count > 0, PATHS);
+        self.report_if(routes_like_nginx && has_lenient && route_count > 1, UNMERGED);
         self.report_if(has_upstream && route_count > 1, SPELLINGS);
         self.report_if(route_count > 0, OVERRIDES);
         self.report_if(has_unbounded && self.source != ImportSource::Nginx, BODIES);
