@@ -314,10 +314,7 @@ impl<'j> Judged<'j> {
 
     /// A held request goes on only if a new one would, and under the same guards.
     fn twins(&self, served: &Permitted<'_>) -> Result<(), Breach> {
-        let (Some(after), Some((edit, who, _))) = (&self.seen.released_into, &self.step.edit) else { return Ok(()) };
-        let mut after = after.clone();
-        // The request has the key of the deleted consumer.
-        after.consumers.get_mut(who).unwrap().has_key &= *edit != Edit::Recreate;
+        let (Some(after), Some(_)) = (&self.seen.released_into, &self.step.edit) else { return Ok(()) };
         let new =
             after.decide(&self.step.intent).map_err(|status| ("twins", format!("a new request gets {status}")))?;
         let (first, now) = (served.route, new.route);

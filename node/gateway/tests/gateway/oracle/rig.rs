@@ -249,7 +249,11 @@ impl OracleRig {
         if !is_paused {
             self.edit(step).await;
         }
-        let released_into = is_paused.then(|| self.state.clone());
+        let mut released_into = is_paused.then(|| self.state.clone());
+        if let (Some(after), Some((Edit::Recreate, who, _))) = (&mut released_into, &step.edit) {
+            // The request has the key of the deleted consumer.
+            after.consumers.get_mut(who).unwrap().has_key = false;
+        }
         Seen {
             state,
             released_into,
