@@ -342,6 +342,14 @@ impl ProxyPair {
         self.remarks.iter().any(|remark| remark.contains(text))
     }
 
+    /// Whether the old gateway sends a request that it rejected to another upstream than the node did, once its guard is
+    /// satisfied. No remark excuses a request that reaches the guarded upstream.
+    fn guarded_another_upstream(&self, probe: &ProxyProbe, new: &Observed) -> bool {
+        let headers = [probe.headers.as_slice(), &[("x-pass", "yes")]].concat();
+        let [passed, _] = self.send(&ProxyProbe { client: !probe.client, headers, ..probe.clone() });
+        passed.get("upstream").zip(new.get("upstream")).is_some_and(|(guarded, reached)| guarded != reached)
+    }
+
     /// The remark that explains how two responses differ, if they do. `Err` if there is none.
     fn difference(&self, probe: &ProxyProbe, old: &Observed, new: &Observed) -> Result<Option<&'static str>, ()> {
         type Change = fn(&mut Observed);
@@ -400,7 +408,6 @@ impl ProxyPair {
             }
         }
         let is_joined = path.split('/').any(|one| one.len() > 1 && one.starts_with('a'));
-        // No remark excuses a request that a guard of the old gateway rejected.
         let was_admitted = !matches!(old["status"].as_str(), "401" | "403");
         let is_own = |url: &String| url.starts_with(&format!("https://{}/", probe.host));
         match new.get("problem").map(String::as_str) {
@@ -433,8 +440,8 @@ impl ProxyPair {
             }
             _ if is_reported(UNMERGED)
                 && ["//", "%2F"].iter().any(|slash| probe.target.contains(slash))
-                && was_admitted
-                && new.get("target").is_some_and(|target| respelled(target) == path) =>
+                && new.get("target").map_or(new["status"] == "504", |target| respelled(target) == path)
+                && (was_admitted || self.guarded_another_upstream(probe, &new)) =>
             {
                 Ok(Some(UNMERGED))
             }

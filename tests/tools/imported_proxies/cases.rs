@@ -205,12 +205,24 @@ fn paths_that_only_nginx_routes_like_another_are_reported() {
         location /a { proxy_pass ONE/; }
         location /a/ { limit_except GET { deny all; } proxy_pass TWO; }
         location /c/ { proxy_pass THREE; }
+        location /other/ { auth_request /ask; proxy_pass TWO; }
+        location /same/ { auth_request /ask; proxy_pass ONE; }
+        location = /ask { internal; proxy_pass CHECK/check; }
     } }";
     let mut bench = ImportBench::start();
     let pair = bench.import("nginx", &program, nginx::start, text);
-    for (target, remark) in [("//c/x", super::UNMERGED), ("/c%2Fx", super::UNMERGED), ("/ab", super::JOINED_METHODS)] {
+    for (target, remark) in [
+        ("//c/x", super::UNMERGED),
+        ("/c%2Fx", super::UNMERGED),
+        ("/other%2Fx", super::UNMERGED),
+        ("/ab", super::JOINED_METHODS),
+    ] {
         let probe = ProxyProbe { method: "GET", host: "shop.test", target: target.to_owned(), ..ProxyProbe::default() };
         let [old, new] = pair.send(&probe);
         assert_eq!(pair.difference(&probe, &old, &new), Ok(Some(remark)), "{old:?}\n{new:?}\n{}", pair.description);
+    }
+    for target in ["/same%2Fx", "//same/x"] {
+        let probe = ProxyProbe { method: "GET", host: "shop.test", target: target.to_owned(), ..ProxyProbe::default() };
+        assert_eq!(pair.send(&probe).map(|seen| seen["status"].clone()), ["401", "400"], "{target}");
     }
 }
