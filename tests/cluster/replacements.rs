@@ -6,6 +6,7 @@ use tests::{
     cluster::Node,
     eventually,
     json::{list, text},
+    partition::Links,
 };
 
 fn names(cluster: &Cluster) -> Vec<String> {
@@ -50,23 +51,23 @@ fn a_dead_pool_member_yields_its_name_and_its_place_and_a_running_one_does_not()
 
 #[test]
 fn a_replacement_logs_its_progress_and_no_false_alarm() {
-    let mut cluster = Cluster::start(1);
-    cluster.add(&["--learner"]);
+    let (mut cluster, links) = (Cluster::start(1), Links::default());
+    cluster.add_changed(&["--learner"], |node| links.attach(node));
     cluster.node_mut(2).kill();
     let ctl = cluster.ctl();
     // The log is sent in parts of 2 MiB, so the new node sees its predecessor as a member for some time.
     ctl.json(["--no-wait", "consumers", "create", "acme"]);
-    let keys = (0..30_000).fold("sha256,consumer\n".to_owned(), |keys, key| keys + &format!("{key:064x},acme\n"));
+    let keys = (0..60_000).fold("sha256,consumer\n".to_owned(), |keys, key| keys + &format!("{key:064x},acme\n"));
     ctl.run_with_input(["-o", "json", "--timeout", "60s", "keys", "import", "-"], &keys).done();
     let replaced = ctl.json_soon(&["members", "replace", "n2"]);
     let (peer, node) = (cluster.peer(), cluster.node_mut(2));
     fs::remove_dir_all(node.data_dir()).unwrap();
     let joined = node.quorate("join", &["--peer", &peer, "--token", text(&replaced, "token")]);
     assert_eq!(joined.code, 0, "{joined}");
-    let faults = node.directory.join("faults.toml");
-    fs::write(&faults, "sync_delay_ms = 700").unwrap();
+    // The keys take several seconds at this speed, however fast the machine is.
+    links.throttle(node, 1 << 20);
     fs::remove_file(node.directory.join("run.err")).unwrap();
-    node.run_with(|command| _ = command.arg("--unsafe-test-faults").arg(&faults));
+    node.run();
     let log = eventually("it has caught up", || {
         let log = node.process.as_ref().unwrap().stderr();
         if log.contains("the routes are compiled") { Ok(log) } else { Err(log) }

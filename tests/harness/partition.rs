@@ -11,7 +11,7 @@ use tokio::{
     },
     sync::{mpsc, watch},
     task::{JoinSet, spawn_blocking},
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 
 /// The relays of one cluster, stopped when dropped.
@@ -28,8 +28,15 @@ struct CutNode {
     process: Option<u32>,
     /// Whether only new connections are cut.
     spares_open: bool,
-    /// The delay in each direction, if the connections are slow instead.
-    delay: Option<Duration>,
+    /// Set if the connections are slow instead.
+    slowness: Option<LinkSlowness>,
+}
+
+/// How slow each direction of a connection is.
+#[derive(Clone, Copy, Debug, Default)]
+struct LinkSlowness {
+    delay: Duration,
+    per_byte: Duration,
 }
 
 impl Links {
@@ -55,22 +62,39 @@ impl Links {
 
     /// Delays all traffic between a running node and the others, by this much in each direction.
     pub fn delay(&self, node: &Node, delay: Duration) {
-        self.disturb(node, Some(delay));
+        self.disturb(node, Some(LinkSlowness { delay, per_byte: Duration::ZERO }));
     }
 
-    fn disturb(&self, node: &Node, delay: Option<Duration>) {
+    /// Limits the speed of each connection to a node's port. The node need not run yet.
+    pub fn throttle(&self, node: &Node, bytes_per_second: u32) {
+        let slowness =
+            Some(LinkSlowness { delay: Duration::ZERO, per_byte: Duration::from_secs(1) / bytes_per_second });
+        self.cut.send_replace(Some(CutNode {
+            cluster: node.cluster.clone(),
+            process: None,
+            spares_open: false,
+            slowness,
+        }));
+    }
+
+    fn disturb(&self, node: &Node, slowness: Option<LinkSlowness>) {
         let process = node.process.as_ref().expect("it runs").pid();
         self.cut.send_replace(Some(CutNode {
             cluster: node.cluster.clone(),
             process: Some(process),
             spares_open: false,
-            delay,
+            slowness,
         }));
     }
 
     /// Closes a node's port, as a firewall does. The node still connects to the others.
     pub fn close(&self, node: &Node, spares_open: bool) {
-        self.cut.send_replace(Some(CutNode { cluster: node.cluster.clone(), process: None, spares_open, delay: None }));
+        self.cut.send_replace(Some(CutNode {
+            cluster: node.cluster.clone(),
+            process: None,
+            spares_open,
+            slowness: None,
+        }));
     }
 
     /// Ends the partition, and closes the connections that it has silenced.
@@ -84,20 +108,20 @@ async fn carry(mut near: TcpStream, target: String, mut cut: watch::Receiver<Opt
     let mut far = TcpStream::connect(&target).await?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
-    let ((from_near, to_near), (from_far, to_far), delay) = (near.split(), far.split(), watch::Sender::default());
-    let copy = async { tokio::try_join!(forward(from_near, to_far, &delay), forward(from_far, to_near, &delay)) };
+    let ((from_near, to_near), (from_far, to_far), slowness) = (near.split(), far.split(), watch::Sender::default());
+    let copy = async { tokio::try_join!(forward(from_near, to_far, &slowness), forward(from_far, to_near, &slowness)) };
     tokio::pin!(copy);
     let mut is_open = false;
     loop {
         let node = cut.borrow_and_update().clone().filter(|node| !(is_open && node.spares_open));
         is_open = true;
-        delay.send_replace(Duration::ZERO);
-        if let Some(CutNode { cluster, process, delay: wanted, .. }) = node
+        slowness.send_replace(LinkSlowness::default());
+        if let Some(CutNode { cluster, process, slowness: wanted, .. }) = node
             && (cluster == target
                 || spawn_blocking(move || process.is_some_and(|process| has_connection(process, ports))).await?)
         {
             let Some(wanted) = wanted else { return cut.changed().await.map_err(io::Error::other) };
-            delay.send_replace(wanted);
+            slowness.send_replace(wanted);
         }
         tokio::select! {
             copied = &mut copy => return copied.map(drop),
@@ -106,13 +130,20 @@ async fn carry(mut near: TcpStream, target: String, mut cut: watch::Receiver<Opt
     }
 }
 
-/// Copies one direction of a connection. Each piece arrives `delay` after it was read.
-async fn forward(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, delay: &watch::Sender<Duration>) -> io::Result<()> {
+/// Copies one direction of a connection. Each piece is delayed from the moment it was read.
+async fn forward(
+    mut from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    slowness: &watch::Sender<LinkSlowness>,
+) -> io::Result<()> {
     let (send, mut pieces) = mpsc::channel(256);
     let read = async move {
         let mut buffer = vec![0; 16 * 1024];
         while let length @ 1.. = from.read(&mut buffer).await? {
-            let delay = *delay.borrow();
+            let LinkSlowness { delay, per_byte } = *slowness.borrow();
+            if !per_byte.is_zero() {
+                sleep(per_byte * u32::try_from(length).expect("at most the buffer's length")).await;
+            }
             let due = (!delay.is_zero()).then(|| Instant::now() + delay);
             send.send((due, buffer[..length].to_vec())).await.map_err(io::Error::other)?;
         }
