@@ -116,7 +116,10 @@ impl Run {
     ) -> Checked {
         let mut corrected = parts.concat();
         corrected.retain(|(_, spec)| !matches!(spec, Spec::Route(route) if route.is_mistyped && !route.is_retired));
-        let matrices = [parts[0].to_vec(), corrected, parts.concat()].map(|resources| {
+        // Another policy of the same change can return what the named ones withdraw.
+        let other_policies = parts[1].iter().filter(|(_, spec)| matches!(spec, Spec::Policy(_)));
+        let access = Vec::from_iter(parts[0].iter().chain(other_policies).cloned());
+        let matrices = [parts[0].to_vec(), access, corrected, parts.concat()].map(|resources| {
             let step = Step { action: Action::Apply(File::of(owner, resources)), ..*step };
             self.model.after(&step).as_ref().unwrap_or(&self.model).matrix()
         });
@@ -135,12 +138,13 @@ impl Run {
             ensure!(is_admitted, Law::Watch, "lost traffic never passes", "{route} lost {lost} of {served} callers");
         }
         for (cell, new) in after {
-            let (old, [withdrawn, meant, changed]) = (self.matrix[&cell], matrices.each_ref().map(|it| it[&cell]));
-            if [withdrawn, meant].contains(&UNDEFINED) {
+            let (old, [withdrawn, by_policies, meant, changed]) =
+                (self.matrix[&cell], matrices.each_ref().map(|it| it[&cell]));
+            if [withdrawn, by_policies, meant].contains(&UNDEFINED) {
                 continue;
             }
             let seen = format!("{verdict}: {old}, {changed} after the change, then {new}: {}", self.shown(cell));
-            if old == 200 && withdrawn != 200 && meant != 200 {
+            if old == 200 && ![withdrawn, by_policies, meant].contains(&200) {
                 ensure!(new != 200, Law::Watch, "what is closed by name stays closed", "{seen}");
                 self.reach.count("a cell that a watched change closed by name");
             }
