@@ -169,6 +169,10 @@ impl<S: Seller> Judge<S> {
 
                 self.write(Write::DeleteConsumer);
                 self.write(Write::PutConsumer { is_pro: false, day });
+                // Level 20 deletes the override of a shared account too, if it was once the consumer's own.
+                if self.opening == Opening::Wild && self.shop.overridden.is_some() {
+                    self.write(Write::Override(None, offer.cycle));
+                }
             }
             Move::Latecomer { .. } if offer.is_shared || self.opening != Opening::Newest => {}
             Move::Latecomer { amount, refunded, with_limit, ref calls } => {
