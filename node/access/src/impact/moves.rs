@@ -255,14 +255,20 @@ impl<'c> MoveSearch<'c> {
 
     /// The search for readings sees a sample without headers or a caller, so it misses guards that have conditions.
     fn find_unknown_guards(&mut self, [from, to]: [&CompiledRoute; 2], sample: RoutedSample<'_>) {
-        let before = self.states[0].0;
+        let [before, after] = [self.states[0].0, self.states[1].0];
         if from.respelling == Respelling::None || !before.table.may_respell(sample.path) {
             return;
         }
         let is_changed = |name: &Name| self.edited.contains(name);
         for path in &before.spellings(sample.host, sample.path) {
-            let routes = conditional_routes(before, RoutedSample { path, ..sample }).into_iter();
-            let guards = routes.filter(|it| it.name != to.name && (is_changed(&to.name) || is_changed(&it.name)));
+            let respelled = RoutedSample { path, ..sample };
+            let now = LazyCell::new(|| conditional_routes(after, respelled));
+            // An unchanged guard stops guarding if another route now takes its requests.
+            let may_be_hidden =
+                |name: &Name| now.iter().all(|it| it.name != *name) || now.iter().any(|it| is_changed(&it.name));
+            let guards = conditional_routes(before, respelled).into_iter().filter(|it| {
+                it.name != to.name && (is_changed(&to.name) || is_changed(&it.name) || may_be_hidden(&it.name))
+            });
             self.unknown_guards.extend(guards.map(|guard| &guard.name));
         }
     }

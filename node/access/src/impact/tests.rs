@@ -332,3 +332,21 @@ fn a_guard_that_leaves_the_servers_of_its_neighbour_gets_a_note() {
     let notes = impact_of(&text, "v: { targets: [http://a]", "v: { targets: [http://b]").notes;
     assert!(notes.iter().any(|note| note.contains("guarded by admin, and now reach the route shop")), "{notes:#?}");
 }
+
+#[test]
+fn a_guard_with_conditions_that_another_route_now_hides_gets_a_note() {
+    let text = r"
+upstreams: { u: { targets: [http://a] } }
+routes:
+  site: { paths: ['/{*r}'], upstream: u }
+  staff: { paths: ['/a/{*r}'], match: { role: staff }, upstream: u, mask: [{ fields: [pan] }] }
+  item: { hosts: [www.test], paths: ['/a/{id}'], upstream: u }
+";
+    for (to, is_hidden) in
+        [("", true), ("match: { role: staff }, ", true), ("hosts: [www.test], policies: off, ", false)]
+    {
+        let notes = impact_of(text, "hosts: [www.test], ", to).notes;
+        let has_note = notes.iter().any(|note| note.starts_with("other spellings") && note.ends_with(": staff"));
+        assert_eq!(has_note, is_hidden, "{to}: {notes:?}");
+    }
+}
