@@ -17,7 +17,7 @@ pub struct Release {
 impl Release {
     /// The newest release that is frozen in `tests/releases`, or the one whose commit is in `QUORATE_RELEASE`.
     pub fn last() -> Self {
-        Self::of(&std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| "39fb95a".to_owned()))
+        Self::of(&std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| "1eb7e79".to_owned()))
     }
 
     /// The release of a commit.

@@ -19,7 +19,7 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: Some("39fb95a"), version: "0.14.0", level: 26 };
+const CURRENT: Release = Release { commit: Some("1eb7e79"), version: "0.14.0", level: 26 };
 
 /// All releases, oldest first.
 pub const RELEASES: [Release; 20] = [
