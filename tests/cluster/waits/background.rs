@@ -180,7 +180,8 @@ pub(super) fn slow_acme() -> Option<Outlived> {
 
 pub(super) fn silent_acme() -> Option<Outlived> {
     // One after the other, their attempts would outlast the wait for the other certificate.
-    acme(ServerFault::Silent, 6, Some("no response within 30s"))
+    // The handshake and the whole request both have 30 s, so either can expire first.
+    acme(ServerFault::Silent, 6, Some("/dir: no response within 30s | /dir: timed out"))
 }
 
 pub(super) fn gone_acme() -> Option<Outlived> {
