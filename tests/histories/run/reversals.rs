@@ -140,7 +140,7 @@ impl Run {
         for (cell, new) in after {
             let (old, [withdrawn, by_policies, meant, changed]) =
                 (self.matrix[&cell], matrices.each_ref().map(|it| it[&cell]));
-            if [withdrawn, by_policies, meant].contains(&UNDEFINED) {
+            if [withdrawn, meant].contains(&UNDEFINED) {
                 continue;
             }
             let seen = format!("{verdict}: {old}, {changed} after the change, then {new}: {}", self.shown(cell));
