@@ -193,8 +193,16 @@ fn plan_with(
     let mut findings = callers.check(&resource_set, index, &mut budget);
     findings.warnings.extend(sharing::findings(&callers, &resource_set, &draft.changes));
     resource_set::check_wildcards(file, registry.feature_level, &mut findings);
-    let Findings { mut errors, unresolved, warnings: suspicions } = findings;
+    let Findings { mut errors, unresolved, unprotected, warnings: mut suspicions } = findings;
     errors.extend(unresolved);
+    let changed: BTreeSet<(ResourceKind, &Name)> =
+        draft.listing.iter().map(|one| (one.resource_kind, &one.name)).collect();
+    for one in unprotected {
+        let other = one.other.as_ref().map(|(resource_kind, name)| (*resource_kind, name));
+        let is_changed =
+            changed.contains(&(one.resource_kind, &one.name)) || other.is_some_and(|it| changed.contains(&it));
+        if is_changed { &mut errors } else { &mut suspicions }.push(one);
+    }
     if is_partial {
         // Other teams are missing too, so `accept_teams` is left to the plan for the whole cluster.
         errors.retain(|one| owners.after(one.resource_kind, &one.name) == claim.owner() && !is_of_accepted_team(one));

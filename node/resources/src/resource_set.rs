@@ -89,6 +89,9 @@ pub struct Findings {
     /// Errors that a resource outside the set could cure, such as an unknown name. They block the change too, but a
     /// check without a cluster cannot report them.
     pub unresolved: Vec<Finding>,
+    /// Protections that do not apply as they are written. Each blocks only the change that writes its resource or the
+    /// other one involved, because an earlier release may have stored it.
+    pub unprotected: Vec<Finding>,
     /// Warnings, which do not block the change.
     pub warnings: Vec<Finding>,
 }
@@ -493,6 +496,11 @@ impl Findings {
 
     fn missing(&mut self, kind: Kind, name: &Name, field: &str, message: String) {
         self.unresolved.push(finding(kind, name, field, message));
+    }
+
+    #[allow(dead_code)]
+    fn unprotected(&mut self, kind: Kind, name: &Name, field: &str, message: String) {
+        self.unprotected.push(finding(kind, name, field, message));
     }
 
     fn warning(&mut self, kind: Kind, name: &Name, field: &str, message: String) {

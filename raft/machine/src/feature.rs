@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: Some("1eb7e79"), version: "0.14.0", level: 26 };
+const CURRENT: Release = Release { commit: None, version: "0.15.0", level: 27 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 20] = [
+pub const RELEASES: [Release; 21] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -42,6 +42,7 @@ pub const RELEASES: [Release; 20] = [
     Release { commit: Some("55192f4"), version: "0.11.0", level: 23 },
     Release { commit: Some("192e8d8"), version: "0.12.0", level: 24 },
     Release { commit: Some("218d570"), version: "0.13.0", level: 25 },
+    Release { commit: Some("1eb7e79"), version: "0.14.0", level: 26 },
     CURRENT,
 ];
 
@@ -224,6 +225,14 @@ features! {
     AppendedHeaders: 26, "`append` in [header rules](headers.md)";
     Listeners: 26, "[`listeners`](listeners.md), and routes and certificates that are bound to them";
     OlderLimitHeaders: 26, "[`X-RateLimit-*` headers](rate-limit-headers.md)";
+    BarredNames: 27, "The tokens of a [deleted consumer](leaving.md) stay rejected", "They pass as subjects.";
+    OperatorSubjects: 27, "An operator from [single sign-on](operators.md#single-sign-on) is its issuer and subject",
+        "It is known by its name alone.";
+    StrictTokens: 27, "An [address](tokens.md) names a consumer only if it is marked as verified, and ID tokens are rejected",
+        "An address without the mark names a consumer.";
+    ConsumerAuthorities: 27, "A name in a [client certificate](authentication.md) counts only under its consumer's CA",
+        "Every CA in `client_ca` can sign for every consumer.";
+    SeveralSuspensions: 27, "Each rule [suspends](suspensions.md) a caller on its own", "A caller has one suspension at a time.";
 }
 
 impl Feature {
@@ -273,7 +282,7 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 12] = [
+    const PUBLISHED: [(&str, u32); 13] = [
         ("0.3.0", 15),
         ("0.4.0", 16),
         ("0.5.0", 17),
@@ -286,6 +295,7 @@ mod tests {
         ("0.12.0", 24),
         ("0.13.0", 25),
         ("0.14.0", 26),
+        ("0.15.0", 27),
     ];
 
     #[test]

@@ -25,7 +25,8 @@ impl ResourceFile {
         }
         let callers =
             PlannedCallers { registry, file: self, removal, teams: None, roles: OnceCell::new(), is_offline: true };
-        let found = callers.check(&set, None, &mut budget).errors.into_iter().enumerate();
+        let findings = callers.check(&set, None, &mut budget);
+        let found = findings.errors.into_iter().chain(findings.unprotected).enumerate();
         let placed = found.map(|(index, one)| {
             let offset = one.offset.filter(|_| index < OFFSETS_MAX);
             self.place(one.resource_kind, &one.name, &one.field, offset, one.message)
