@@ -57,7 +57,7 @@ const NEVER: [(&str, &[&str]); 29] = [
 ];
 
 /// Words that the sources of a folder must not hold, with the files that may all the same.
-const BANNED: [(&str, &[&str], &str, &[&str]); 7] = [
+const BANNED: [(&str, &[&str], &str, &[&str]); 9] = [
     (
         "raft/machine/src",
         &["HashMap", "HashSet", "f32", "f64", "std::time", "std::thread", "std::fs", "std::net", "std::env"],
@@ -88,6 +88,8 @@ const BANNED: [(&str, &[&str], &str, &[&str]); 7] = [
         "a file in a data directory is written through `PrivateFiles`, which encrypts it",
         &["dev", "init.rs", "migrate.rs", "order.rs"],
     ),
+    ("node", &["PemObject", "iter_from_buffer"], "PEM is read by `pem_blocks`", &["pem-blocks", "tests"]),
+    ("admin-cli", &["PemObject", "iter_from_buffer"], "PEM is read by `pem_blocks`", &["tests"]),
     ("node/src", &["openraft::", "sled::"], "node knows neither by name", &[]),
     ("node", &["clock_gettime", "SystemTime::now"], "clocks are read in `clock` alone", &["clock"]),
 ];

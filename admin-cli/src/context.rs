@@ -9,7 +9,6 @@ pub use voters::keep_voters;
 use crate::client::{Voters, transport};
 use crate::exit::Failure;
 use crate::file::{self, StagedFile};
-use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
@@ -136,7 +135,7 @@ impl Context {
         let certificate_pem =
             pem(name, "certificate", base, file.certificate_pem.map(Zeroizing::new), file.certificate)?;
         let key_pem = pem(name, "key", base, file.key_pem.map(Zeroizing::new), file.key)?;
-        let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
+        let key = pem_blocks::first::<PrivateKeyDer<'_>>(key_pem.as_bytes())
             .map_err(|_| Failure::usage(format!("the key of {name} is not a private key in PEM"), ""))?;
         Ok(Self {
             path: path.to_owned(),
@@ -355,19 +354,14 @@ fn pem(
 
 fn certificates(context: &str, what: &str, text: &str) -> Result<Vec<CertificateDer<'static>>, Failure> {
     let wrong = || Failure::usage(format!("`{what}` of {context} contains no PEM certificate"), "");
-    let found: Vec<_> =
-        CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>().map_err(|_| wrong())?;
+    let found: Vec<_> = pem_blocks::all(text.as_bytes()).map_err(|_| wrong())?;
     if found.is_empty() { Err(wrong()) } else { Ok(found) }
 }
 
 /// The certificates of a bundle, each with its text.
 fn blocks(text: &str) -> Vec<(CertificateDer<'static>, String)> {
-    const END: &str = "-----END CERTIFICATE-----";
-    text.split_inclusive(END)
-        .filter_map(|piece| {
-            let block = piece.get(piece.find("-----BEGIN CERTIFICATE-----")?..)?;
-            Some((CertificateDer::from_pem_slice(block.as_bytes()).ok()?, format!("{block}\n")))
-        })
+    pem_blocks::split(text.as_bytes())
+        .filter_map(|block| Some((pem_blocks::first(&block).ok()?, String::from_utf8(block.to_vec()).ok()?)))
         .collect()
 }
 

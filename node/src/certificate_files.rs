@@ -1,4 +1,4 @@
-//! The files of the HTTPS listener: certificates, their keys, and the CAs and revocation lists for client certificates.
+//! The files of the TLS ports: certificates, their keys, and the CAs and revocation lists for client certificates.
 //! `quorate run`, reloads and `quorate check` all load them here, so they always agree on what is valid.
 
 use crate::{
@@ -9,7 +9,7 @@ use gateway::listen::{CertificateError, Certificates, ClientAuthorities, ServerC
 use jiff::Timestamp;
 use metrics::gauge;
 use pki::PkiError;
-use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -141,7 +141,7 @@ fn load_certificate(
     files: &config::value::CertificateFiles,
 ) -> Result<ServerCertificate, PkiError> {
     let chain = certificates(contents, &files.certificate)?;
-    let key = PrivateKeyDer::from_pem_slice(read(contents, &files.key)?)
+    let key = pem_blocks::first::<PrivateKeyDer<'_>>(read(contents, &files.key)?)
         .map_err(|_| damaged(&files.key, "holds no private key in PEM"))?;
     ServerCertificate::new(chain, key).map_err(|error| match error {
         CertificateError::Key(_) => damaged(&files.key, &error.to_string()),
@@ -163,22 +163,19 @@ fn load_clients(contents: &CertificateContents, files: &config::ClientFiles) -> 
         |file: &Path, clients: &ClientAuthorities| clients.check().map_err(|error| damaged(file, &error.to_string()));
     check(&files.authorities, &clients)?;
     for file in &files.revoked {
-        let before = clients.revoked.len();
-        for list in CertificateRevocationListDer::pem_slice_iter(read(contents, file)?) {
-            let list = list.map_err(|error| damaged(file, &format!("is not a revocation list in PEM: {error}")))?;
-            clients.revoked.push(list);
-        }
-        if clients.revoked.len() == before {
+        let lists = pem_blocks::all::<CertificateRevocationListDer<'_>>(read(contents, file)?)
+            .map_err(|error| damaged(file, &format!("is not a revocation list in PEM: {error}")))?;
+        if lists.is_empty() {
             return Err(damaged(file, "holds no revocation list in PEM"));
         }
+        clients.revoked.extend(lists);
         check(file, &clients)?;
     }
     Ok(clients)
 }
 
 fn certificates(contents: &CertificateContents, file: &Path) -> Result<Vec<CertificateDer<'static>>, PkiError> {
-    let certificates: Vec<_> = CertificateDer::pem_slice_iter(read(contents, file)?)
-        .collect::<Result<_, _>>()
+    let certificates: Vec<_> = pem_blocks::all(read(contents, file)?)
         .map_err(|error| damaged(file, &format!("is not a list of certificates in PEM: {error}")))?;
     if certificates.is_empty() { Err(damaged(file, "holds no certificate in PEM")) } else { Ok(certificates) }
 }

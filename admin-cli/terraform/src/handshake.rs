@@ -13,7 +13,7 @@ use rustls::{
     crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
     server::danger::{ClientCertVerified, ClientCertVerifier},
 };
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use std::{
     io::{self, Write},
     net::Ipv4Addr,
@@ -83,7 +83,7 @@ pub async fn serve(schemas: Schemas, questions: mpsc::Sender<ProviderCall>) -> R
     let _ignored = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let parent = parent_id();
     let client = std::env::var("PLUGIN_CLIENT_CERT").map_err(|_| ServeError::NoCertificate)?;
-    let client = CertificateDer::from_pem_slice(client.as_bytes()).map_err(|_| ServeError::NoCertificate)?;
+    let client = pem_blocks::first::<CertificateDer<'_>>(client.as_bytes()).map_err(|_| ServeError::NoCertificate)?;
     let own = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()])?;
     let tls = TlsAcceptor::from(Arc::new(tls(client, own.cert.der().clone(), own.signing_key.serialize_der())?));
 

@@ -13,7 +13,7 @@ use machine::{Name, Registry, key::KeyId, outcome::ObjectKind};
 use pki::problem::Problem;
 use proto::admin::{ExplainReply, ExplainRequest, LimitUse};
 use resources::compile::Compiled;
-use rustls_pki_types::{CertificateDer, pem::PemObject};
+use rustls_pki_types::CertificateDer;
 use std::sync::Arc;
 use units::credentials::redacted;
 
@@ -38,7 +38,7 @@ impl Admin {
         let certificate = match request.certificate.as_str() {
             "" => None,
             pem => {
-                let read = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| error.to_string());
+                let read = pem_blocks::first::<CertificateDer<'_>>(pem.as_bytes()).map_err(|error| error.to_string());
                 let read = read.and_then(|der| ClientCertificate::read(&der));
                 Some(Arc::new(
                     read.map_err(|error| Problem::invalid(format!("the certificate cannot be read: {error}")))?,

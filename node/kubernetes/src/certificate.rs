@@ -11,7 +11,7 @@ use crate::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use machine::cap::SECRET_BYTES_MAX;
 use rustls::{crypto::aws_lc_rs, sign::CertifiedKey};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, fmt, sync::OnceLock};
 
@@ -53,8 +53,8 @@ struct LeafFacts {
 
 impl LeafFacts {
     fn new(chain: &str, key: &PrivateKeyPem) -> Option<Self> {
-        let chain: Vec<_> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>().ok()?;
-        let key = PrivateKeyDer::from_pem_slice(key.0.as_bytes()).ok()?;
+        let chain: Vec<_> = pem_blocks::all(chain.as_bytes()).ok()?;
+        let key = pem_blocks::first::<PrivateKeyDer<'_>>(key.0.as_bytes()).ok()?;
         let pair = CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()).ok()?;
         let (_, leaf) = x509_parser::parse_x509_certificate(pair.cert.first()?).ok()?;
         let mut names = Vec::new();

@@ -12,7 +12,7 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData,
     SerialNumber, SigningKey, date_time_ymd,
 };
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::{fmt, net::IpAddr, time::Duration};
 use zeroize::Zeroizing;
 
@@ -308,7 +308,7 @@ pub fn sign(key_pem: &str, message: &[u8]) -> Result<Vec<u8>, PkiError> {
 
 pub(super) fn read_key(pem: &str) -> Result<KeyPair, PkiError> {
     let unreadable = || PkiError::Certificate("the private key cannot be read".to_owned());
-    let der = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| unreadable())?;
+    let der = pem_blocks::first::<PrivateKeyDer<'_>>(pem.as_bytes()).map_err(|_| unreadable())?;
     KeyPair::try_from(&der).map_err(|_| unreadable())
 }
 
@@ -394,7 +394,7 @@ mod tests {
         let authority = SigningAuthority::create([7; 16], NOW).unwrap();
         let (_, request) = request().unwrap();
         let node = authority.sign_node(&request, [7; 16], 3, NOW).unwrap();
-        let der = CertificateDer::from_pem_slice(node.pem.as_bytes()).unwrap();
+        let der = pem_blocks::first::<CertificateDer<'_>>(node.pem.as_bytes()).unwrap();
         assert_eq!(speaker(&der), Some(CertificateSubject::Node { cluster: [7; 16], id: 3 }));
         assert_eq!(node.sha256, sha256(&der));
         assert_eq!(node.not_after_ms, NOW + 30 * 24 * 60 * 60 * 1000);
@@ -403,7 +403,7 @@ mod tests {
         let minute = Duration::from_secs(60);
         for (life, is_fixed) in [(OperatorLife::Renewable(minute), false), (OperatorLife::Fixed(minute), true)] {
             let operator = authority.sign_operator(&request, &name, life, NOW).unwrap();
-            let der = CertificateDer::from_pem_slice(operator.pem.as_bytes()).unwrap();
+            let der = pem_blocks::first::<CertificateDer<'_>>(operator.pem.as_bytes()).unwrap();
             assert_eq!(speaker(&der), Some(CertificateSubject::Operator { name: name.clone() }));
             assert_eq!(validity(&der).unwrap().life(), minute, "renewals do not make it longer");
             assert_eq!(has_fixed_end(&der), is_fixed);

@@ -5,7 +5,7 @@ use super::{BACKDATE, PkiError, node_server_name};
 use data_encoding::BASE64;
 use machine::{Name, member::NodeId};
 use rustls::{InconsistentKeys, sign::CertifiedKey};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::time::Duration;
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, oid_registry::OID_X509_DESCRIPTION};
 
@@ -130,7 +130,7 @@ pub(super) fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<(&'a [u8], X509Ce
 /// Why a chain cannot be served with a private key, both in PEM. The reason contains nothing of the key.
 #[must_use]
 pub fn key_problem(chain_pem: &str, key_pem: &[u8]) -> Option<&'static str> {
-    let key = PrivateKeyDer::from_pem_slice(key_pem).ok();
+    let key = pem_blocks::first::<PrivateKeyDer<'_>>(key_pem).ok();
     let Some(key) = key.and_then(|key| crate::trust::provider().key_provider.load_private_key(key).ok()) else {
         return Some("holds no usable private key in PEM");
     };
@@ -144,8 +144,7 @@ pub fn key_problem(chain_pem: &str, key_pem: &[u8]) -> Option<&'static str> {
 /// # Errors
 /// A certificate cannot be parsed.
 pub fn read_all(pem: &str) -> Result<Vec<CertificateDer<'static>>, PkiError> {
-    CertificateDer::pem_slice_iter(pem.as_bytes())
-        .collect::<Result<_, _>>()
+    pem_blocks::all(pem.as_bytes())
         .map_err(|error| PkiError::Certificate(format!("the certificates cannot be read: {error}")))
 }
 

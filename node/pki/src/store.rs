@@ -11,7 +11,7 @@ use super::{
 };
 use raft::DirectoryCipher;
 use rustls::RootCertStore;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::{
     fs::{self, File, OpenOptions},
     io::Write,
@@ -78,8 +78,10 @@ impl Store {
         let file = self.folder.join(NODE);
         let Some(text) = self.read(NODE)? else { return Ok(None) };
         let damaged = |what: &str| PkiError::Damaged { file: file.clone(), what: what.to_owned() };
-        let leaf = CertificateDer::from_pem_slice(text.as_bytes()).map_err(|_| damaged("contains no certificate"))?;
-        let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| damaged("contains no private key"))?;
+        let leaf =
+            pem_blocks::first::<CertificateDer<'_>>(text.as_bytes()).map_err(|_| damaged("contains no certificate"))?;
+        let key =
+            pem_blocks::first::<PrivateKeyDer<'_>>(text.as_bytes()).map_err(|_| damaged("contains no private key"))?;
         Ok(Some(NodeCertificate { leaf, key, endorsements: self.endorsements()? }))
     }
 

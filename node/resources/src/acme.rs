@@ -3,7 +3,7 @@
 
 use crate::document::AcmeChallenge;
 use machine::{Name, Registry, resource::Kind};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
@@ -77,9 +77,9 @@ impl IssuedCertificate {
     /// # Errors
     /// One of the texts is invalid. The message never contains part of the key.
     pub fn from_pem(chain: &str, key: &str) -> Result<Self, &'static str> {
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
-        let key =
-            PrivatePkcs8KeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "the private key is not in PKCS #8")?;
+        let chain = pem_blocks::all::<CertificateDer<'_>>(chain.as_bytes());
+        let key = pem_blocks::first::<PrivatePkcs8KeyDer<'_>>(key.as_bytes())
+            .map_err(|_| "the private key is not in PKCS #8")?;
         Ok(Self {
             key: Zeroizing::new(key.secret_pkcs8_der().to_vec()),
             chain: chain.map_err(|_| "the CA returned an invalid certificate")?,

@@ -134,9 +134,9 @@ fn check_signature(
     certificates_pem: &str,
 ) -> Result<(), AssertionError> {
     let mut keys = KeysManager::new();
-    for certificate in certificates_pem.split_inclusive("-----END CERTIFICATE-----").filter(|pem| pem.contains("BEGIN"))
-    {
-        keys.add_key(load_x509_cert_pem(certificate.trim().as_bytes()).map_err(|_| AssertionError::Certificates)?);
+    let blocks = pem_blocks::split(certificates_pem.as_bytes());
+    for certificate in blocks.filter(|block| block.starts_with(b"-----BEGIN CERTIFICATE-----")) {
+        keys.add_key(load_x509_cert_pem(&certificate).map_err(|_| AssertionError::Certificates)?);
     }
     // The context trusts only these keys, never keys embedded in the document.
     let context = DsigContext::new(keys);

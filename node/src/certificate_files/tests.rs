@@ -139,6 +139,7 @@ fn common_pem_variants_are_accepted() {
     for (chain, key) in [
         (format!("{certificate}{authority}").replace('\n', "\r\n"), key.replace('\n', "\r\n")),
         (format!("subject=x\n{certificate}\n \nsubject=y\n{}", authority.trim_end()), key.trim_end().to_owned()),
+        (format!("\u{feff}{certificate}"), format!("{}{key}", certificate.trim_end())),
         (all.clone(), all),
     ] {
         folder.write_pair("a", &(chain, key));

@@ -4,7 +4,7 @@ use crate::algorithm::Curve;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 use x509_parser::{
-    pem::Pem,
+    pem::{Pem, parse_x509_pem},
     prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate},
     public_key::RSAPublicKey,
 };
@@ -17,9 +17,7 @@ pub(crate) fn web_keys(text: &str) -> Result<Vec<Value>, &'static str> {
     if text.contains("PRIVATE KEY-----") {
         return Err("it is a private key: give the public key (openssl pkey -pubout)");
     }
-    let lines: Vec<&str> = text.lines().map(str::trim).collect();
-    let text = lines.join("\n");
-    Pem::iter_from_buffer(text.as_bytes()).map(|block| web_key(&block.map_err(|_| DAMAGED)?)).collect()
+    pem_blocks::split(text.as_bytes()).map(|block| web_key(&parse_x509_pem(&block).map_err(|_| DAMAGED)?.1)).collect()
 }
 
 fn web_key(block: &Pem) -> Result<Value, &'static str> {

@@ -16,7 +16,7 @@ use resources::{
     compile::Compiled,
     document::{CertificateDocument, ListenerList, ListenerName, SecretReference},
 };
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -307,8 +307,9 @@ fn digest_of(document: &CertificateDocument, secret: &[u8]) -> Vec<u8> {
 fn read(document: &CertificateDocument, secret: &[u8]) -> Result<ServerCertificate, String> {
     let (chain, key) = match document {
         CertificateDocument::Uploaded { chain, .. } => {
-            let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
-            let key = PrivateKeyDer::from_pem_slice(secret).map_err(|_| "its secret holds no private key in PEM")?;
+            let chain = pem_blocks::all::<CertificateDer<'_>>(chain.as_bytes());
+            let key =
+                pem_blocks::first::<PrivateKeyDer<'_>>(secret).map_err(|_| "its secret holds no private key in PEM")?;
             (chain.map_err(|_| "its chain is not valid PEM")?, key)
         }
         CertificateDocument::Ordered(_) => {

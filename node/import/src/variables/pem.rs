@@ -19,6 +19,7 @@ pub fn folded(value: String) -> Option<String> {
     if !value.contains(['\n', '\r']) {
         return Some(value);
     }
+    let value = value.replace('\u{feff}', "");
     is_pem(&value).then(|| value.split_ascii_whitespace().collect::<Vec<_>>().join(" "))
 }
 

@@ -3,7 +3,7 @@
 
 use crate::document::SecretReference;
 use rustls::{SignatureScheme, client::ResolvesClientCert, crypto::aws_lc_rs, sign::CertifiedKey};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::{
     fmt,
     sync::{Arc, PoisonError, RwLock},
@@ -39,12 +39,12 @@ impl ClientIdentity {
 }
 
 fn read(pem: &[u8]) -> Result<CertifiedKey, String> {
-    let chain: Result<Vec<CertificateDer<'static>>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let chain = pem_blocks::all::<CertificateDer<'_>>(pem);
     let chain = chain.map_err(|_| "a certificate is not valid PEM")?;
     if chain.is_empty() {
         return Err("no certificate found: put the certificate and its key into one PEM text".to_owned());
     }
-    let key = PrivateKeyDer::from_pem_slice(pem)
+    let key = pem_blocks::first::<PrivateKeyDer<'_>>(pem)
         .map_err(|_| "no private key found: put the certificate and its key into one PEM text")?;
     CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider())
         .map_err(|_| "the private key does not belong to the certificate".to_owned())

@@ -14,7 +14,7 @@ use rustls::{
     crypto::{self, WebPkiSupportedAlgorithms, aws_lc_rs},
     server::ParsedCertificate,
 };
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
@@ -27,7 +27,7 @@ pub(super) struct ListedCertificates {
 
 impl ListedCertificates {
     pub(super) fn read(pem: &str) -> Result<Self, String> {
-        let listed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+        let listed = pem_blocks::all::<CertificateDer<'_>>(pem.as_bytes());
         let (listed, mut roots) = (listed.map_err(|_| "ca: contains invalid PEM")?, RootCertStore::empty());
         for certificate in &listed {
             roots.add(certificate.clone()).map_err(|error| format!("ca: {error}"))?;

@@ -9,7 +9,7 @@ use crate::{
 };
 use machine::Feature;
 use rustls::server::ParsedCertificate;
-use rustls_pki_types::{CertificateDer, DnsName, pem::PemObject};
+use rustls_pki_types::{CertificateDer, DnsName};
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 
@@ -148,7 +148,7 @@ impl CertificateDocument {
 /// The alternative names of the first certificate of a chain. `None` if one cannot be read.
 fn names_in(chain: &str) -> Option<Vec<String>> {
     use x509_parser::extensions::GeneralName;
-    let der = CertificateDer::pem_slice_iter(chain.as_bytes()).next()?.ok()?;
+    let der = pem_blocks::first::<CertificateDer<'_>>(chain.as_bytes()).ok()?;
     let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
     let mut names = Vec::new();
     for name in &certificate.subject_alternative_name().ok()??.value.general_names {
@@ -294,18 +294,13 @@ impl DocumentReader<'_> {
 
     pub(crate) fn certificates(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<String> {
         self.pem(node, path, |text| {
-            let mut count = 0;
-            for certificate in CertificateDer::pem_slice_iter(text.as_bytes()) {
-                let is_fine = certificate.ok().is_some_and(|der| rustls::RootCertStore::empty().add(der).is_ok());
-                if !is_fine {
-                    return Err("contains an invalid CA certificate".to_owned());
-                }
-                count += 1;
-            }
+            let is_fine = |der: &CertificateDer<'_>| rustls::RootCertStore::empty().add(der.clone()).is_ok();
+            let all = pem_blocks::all(text.as_bytes()).ok().filter(|all| all.iter().all(is_fine));
+            let all = all.ok_or("contains an invalid CA certificate")?;
             if text.contains("PRIVATE KEY") {
                 return Err("contains a private key: list only certificates here".to_owned());
             }
-            if count == 0 { Err("contains no PEM certificate".to_owned()) } else { Ok(text.to_owned()) }
+            if all.is_empty() { Err("contains no PEM certificate".to_owned()) } else { Ok(text.to_owned()) }
         })
     }
 }
@@ -314,14 +309,10 @@ fn chain(text: &str) -> Result<String, String> {
     if text.contains("PRIVATE KEY") {
         return Err("contains a private key: list only certificates here, and store the key in a secret".to_owned());
     }
-    let mut count = 0;
-    for certificate in CertificateDer::pem_slice_iter(text.as_bytes()) {
-        if !certificate.is_ok_and(|der| ParsedCertificate::try_from(&der).is_ok()) {
-            return Err("contains an invalid certificate".to_owned());
-        }
-        count += 1;
-    }
-    if count == 0 { Err("contains no PEM certificate".to_owned()) } else { Ok(text.to_owned()) }
+    let is_fine = |der: &CertificateDer<'_>| ParsedCertificate::try_from(der).is_ok();
+    let all = pem_blocks::all(text.as_bytes()).ok().filter(|all| all.iter().all(is_fine));
+    let all = all.ok_or("contains an invalid certificate")?;
+    if all.is_empty() { Err("contains no PEM certificate".to_owned()) } else { Ok(text.to_owned()) }
 }
 
 fn domain(text: &str) -> Result<String, String> {

@@ -108,6 +108,18 @@ mod tests {
     }
 
     #[test]
+    fn every_pem_field_reads_the_block_that_follows_a_joined_file() {
+        let damaged = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
+        for path in pem_paths(&FieldShape::Table(&crate::kind::FILE), "") {
+            let is_valid = |text: String| read(&file_with(&path, &json!(text)), "").is_ok();
+            assert!(is_valid(format!("\u{feff}{}", certificate().replace('\n', "\r\n"))), "{path}");
+            for between in ["", "\n\u{feff}"] {
+                assert!(!is_valid(format!("{}{between}{damaged}", certificate().trim_end())), "{path}: {between:?}");
+            }
+        }
+    }
+
+    #[test]
     fn a_field_that_mentions_pem_has_that_shape() {
         for field in tables().into_iter().flat_map(|table| table.fields) {
             let is_text = matches!(field.shape, FieldShape::Text | FieldShape::List(FieldShape::Text));

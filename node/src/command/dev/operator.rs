@@ -14,7 +14,7 @@ use proto::admin::{
     requests_client::RequestsClient, resources_client::ResourcesClient,
 };
 use rustls::ClientConfig;
-use rustls_pki_types::{PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::PrivateKeyDer;
 use std::{path::PathBuf, time::Duration};
 use tonic::{Code, Status, transport::Channel};
 
@@ -39,7 +39,7 @@ impl DevOperator {
         let authorities = read_all(&read(folder.join("ca.pem"))?)?;
         let certificates = read_all(&read(folder.join("operator.pem"))?)?;
         let key_file = folder.join("operator.key");
-        let key = PrivateKeyDer::from_pem_slice(read(key_file.clone())?.as_bytes())
+        let key = pem_blocks::first::<PrivateKeyDer<'_>>(read(key_file.clone())?.as_bytes())
             .map_err(|_| PkiError::Damaged { file: key_file, what: "holds no private key".to_owned() })?;
         let addresses = layout.nodes.iter().map(|node| node.cluster.to_string()).collect();
         Ok(Self { addresses, config: client_config(&authorities, certificates, key)? })
