@@ -1,6 +1,7 @@
 //! The credentials of callers and operators, and their revocation.
 
 mod browser_login;
+mod client_authorities;
 mod client_certificates;
 mod key_life;
 mod operator_changes;

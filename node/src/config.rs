@@ -10,6 +10,7 @@ mod encryption;
 mod login;
 mod position;
 mod telemetry;
+mod tls;
 pub mod value;
 mod variables;
 pub mod written;
@@ -28,8 +29,9 @@ use std::{
     time::Duration,
 };
 pub use telemetry::TelemetrySettings;
+pub use tls::{ClientFiles, TlsListener};
 use units::Span;
-use value::{AccessLog, Address, Bind, CertificateFiles, ClientCertificates, LogFormat, TimingProfile};
+use value::{AccessLog, Address, Bind, LogFormat, TimingProfile};
 pub use variables::ignored_variables;
 pub use written::{WrittenEncryption, WrittenSettings};
 use written::{WrittenGateway, WrittenGatewayTls, WrittenTelemetry, bounds};
@@ -115,7 +117,7 @@ pub struct ListenerSettings {
 pub struct GatewaySettings {
     /// Plain HTTP.
     pub plain: Option<ListenerSettings>,
-    /// HTTPS, and TLS for decisions.
+    /// HTTPS, and the files of all TLS ports.
     pub tls: Option<TlsListener>,
     /// Decisions for other proxies and applications.
     pub decisions: Option<DecisionSettings>,
@@ -141,28 +143,6 @@ pub struct GatewaySettings {
     pub secret_files: PathBuf,
     /// The DNS servers for the names of targets. Empty means only the system's servers.
     pub dns_servers: Vec<SocketAddr>,
-}
-
-/// The HTTPS listener.
-#[derive(Clone, Debug)]
-pub struct TlsListener {
-    /// The listener's addresses. `None` if only the decisions listener uses TLS.
-    pub listener: Option<ListenerSettings>,
-    /// The node's own certificates. It also serves those that the cluster stores.
-    pub certificates: Vec<CertificateFiles>,
-    /// The files for verifying client certificates.
-    pub clients: Option<ClientFiles>,
-}
-
-/// The files for verifying client certificates.
-#[derive(Clone, Debug)]
-pub struct ClientFiles {
-    /// The trusted CAs, in PEM.
-    pub authorities: PathBuf,
-    /// Revocation lists, in PEM.
-    pub revoked: Vec<PathBuf>,
-    /// Whether clients must present a certificate.
-    pub required: bool,
 }
 
 impl NodeConfig {
@@ -362,6 +342,7 @@ pub fn settle(written: WrittenSettings) -> Result<NodeConfig, ConfigError> {
         operator_login: login::settle(written.operator_login)?,
     };
     refuse_shared_addresses(&settings)?;
+    written.gateway_tls.reject_unused(&settings)?;
     Ok(NodeConfig { encryption: written.encryption.settle(&settings)?, ..settings })
 }
 
@@ -427,27 +408,8 @@ fn settle_gateway(
     cluster: &ListenerSettings,
 ) -> Result<GatewaySettings, ConfigError> {
     let certificates = tls.certificates.clone().unwrap_or_default();
-    let clients = match (tls.client_ca.clone(), tls.client_certificates, tls.client_revoked.clone()) {
-        (Some(authorities), wish, revoked) => Some(ClientFiles {
-            authorities,
-            revoked: revoked.unwrap_or_default(),
-            required: wish.unwrap_or_default() == ClientCertificates::Required,
-        }),
-        (None, None, None) => None,
-        (None, ..) => {
-            return Err(setting(
-                "gateway_tls.client_ca",
-                "is required to verify client certificates: set it, or leave out the other client certificate settings"
-                    .to_owned(),
-            ));
-        }
-    };
-    let tls_bind = match tls.bind {
-        Some(bind) => bind,
-        None if certificates.is_empty() => Bind::Off,
-        None => every_address(8443),
-    };
-    if tls_bind != Bind::Off && written.bind.is_none() && clients.as_ref().is_some_and(|clients| clients.required) {
+    let (clients, tls_bind) = (tls.client_files()?, tls.address());
+    if written.bind.is_none() && clients.as_ref().is_some_and(|clients| clients.required) {
         return Err(setting(
             "gateway.bind",
             "must be set where clients need a certificate (gateway_tls.client_ca): plain HTTP asks for none; write \
@@ -475,12 +437,14 @@ fn settle_gateway(
         return Err(setting("gateway.proxy_protocol", message));
     }
     let bind = written.bind()?;
+    // A listener of the resources can have TLS without the HTTPS port.
+    let uses_tls = tls_bind != Bind::Off || decides_over_tls || !certificates.is_empty() || clients.is_some();
     let served_address =
         [bind, tls_bind].into_iter().find_map(|bind| if let Bind::At(at) = bind { Some(at.ip()) } else { None });
     Ok(GatewaySettings {
         plain: listener(bind, written.advertise.clone(), cluster),
         decisions,
-        tls: (tls_bind != Bind::Off || decides_over_tls).then(|| TlsListener {
+        tls: uses_tls.then(|| TlsListener {
             listener: listener(tls_bind, tls.advertise, cluster),
             certificates,
             clients,

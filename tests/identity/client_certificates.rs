@@ -20,7 +20,7 @@ use tests::{
 };
 
 /// The certificate identities that are configured for the consumer.
-const LISTED: &str = "'uri:spiffe://prod/orders', 'dns:orders.internal', 'cn:orders'";
+const LISTED: [&str; 3] = ["uri:spiffe://prod/orders", "dns:orders.internal", "cn:orders"];
 const LISTED_URI: &str = "subjectAltName=URI:spiffe://prod/orders\n";
 const AUTHORITY: &str = "basicConstraints=critical,CA:TRUE\n";
 /// Extensions without a subject alternative name. With no extension at all, the certificate would be X.509 v1.
@@ -295,9 +295,10 @@ fn hostile_certificates_are_refused_each_for_its_reason() {
         ],
     );
     let upstream = Upstream::echo();
+    let listed = LISTED.map(|name| format!("'ca:{}/{name}'", openssl.fingerprint("root"))).join(", ");
     cluster.ctl().apply(&format!(
         "upstreams: {{ u: {{ targets: ['{}'] }} }}
-consumers: {{ orders: {{ certificates: [{LISTED}, 'sha256:{}'] }} }}
+consumers: {{ orders: {{ certificates: [{listed}, 'sha256:{}'] }} }}
 routes: {{ orders: {{ paths: [/orders], upstream: u, authenticate: [client_certificate], policies: off }} }}",
         upstream.url(),
         openssl.fingerprint("own")

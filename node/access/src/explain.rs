@@ -226,7 +226,11 @@ fn explained(
         }
         Err(denied) => {
             let identity = denied.identity.clone();
-            let explanation = rejected(compiled, &target, *denied);
+            let unbound = certificate.filter(|_| denied.rejection.reason == Reason::CertificateWithoutCa);
+            let mut explanation = rejected(compiled, &target, *denied);
+            if let Some(name) = unbound.and_then(|it| it.name_to_list(compiled)) {
+                explanation.reason.push_str(&format!("; if the consumer's own CA signed it, list {name:?}"));
+            }
             let (identity, route) = (identity.as_ref(), explanation.route.clone());
             let caller = ExplainedCaller { client: request.client, identity, route: route.as_ref(), base, team };
             caller.unless_suspended(registry, compiled, now, explanation)

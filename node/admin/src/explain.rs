@@ -37,13 +37,7 @@ impl Admin {
         };
         let certificate = match request.certificate.as_str() {
             "" => None,
-            pem => {
-                let read = pem_blocks::first::<CertificateDer<'_>>(pem.as_bytes()).map_err(|error| error.to_string());
-                let read = read.and_then(|der| ClientCertificate::read(&der));
-                Some(Arc::new(
-                    read.map_err(|error| Problem::invalid(format!("the certificate cannot be read: {error}")))?,
-                ))
-            }
+            pem => Some(Arc::new(self.client_certificate(pem).map_err(Problem::invalid)?)),
         };
         let client = match request.client.as_str() {
             "" => None,
@@ -90,6 +84,20 @@ impl Admin {
             return Err(Problem::invalid(redacted(&explained.reason)));
         }
         Ok(self.with_live_state(explained).await)
+    }
+
+    /// The identity in a chain. Its CA is part of that, so the chain is verified if this node has CAs for clients.
+    fn client_certificate(&self, pem: &str) -> Result<ClientCertificate, String> {
+        let unreadable = |error: &str| format!("the certificate cannot be read: {error}");
+        let chain: Vec<CertificateDer<'_>> =
+            pem_blocks::all(pem.as_bytes()).map_err(|_| unreadable("its PEM is damaged"))?;
+        let own = chain.first().ok_or_else(|| unreadable("it is not PEM"))?;
+        let unverified = ClientCertificate::read(own).map_err(|error| unreadable(&error))?;
+        self.health.identify_client(&chain).unwrap_or(Ok(unverified)).map_err(|error| {
+            format!(
+                "the certificate fails the TLS handshake ({error}): give a valid one, followed by its intermediate CAs"
+            )
+        })
     }
 }
 

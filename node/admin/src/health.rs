@@ -16,6 +16,7 @@ use proto::{
     peer::{NodeHealthReport, NodeHealthRequest, node_health_client::NodeHealthClient},
 };
 use raft::Observation;
+use rustls_pki_types::CertificateDer;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -34,6 +35,8 @@ pub trait HealthSource: Send + Sync + 'static {
     fn own_route_use(&self, routes: Vec<String>) -> BoxFuture<'static, Vec<u64>>;
     /// How the requests of these routes have ended on this node. Without a watched revision (0), no routes means all.
     fn own_outcomes(&self, routes: Vec<String>, watched_revision: u64) -> BoxFuture<'static, NodeOutcomes>;
+    /// The identity of a client with this chain, or why its handshake fails. `None` if this node has no CAs for clients.
+    fn identify_client(&self, chain: &[CertificateDer<'_>]) -> Option<Result<access::ClientCertificate, String>>;
 }
 
 /// The verdict, and the newest revision that took a route away from current traffic.

@@ -8,12 +8,15 @@ pub(crate) mod deferral;
 pub(crate) mod http1;
 mod http2;
 pub(crate) mod proxy_protocol;
+mod recheck;
 mod serving;
 mod streams;
 pub(crate) mod watch;
 mod wire;
 
-pub use crate::tls::{CertificateError, Certificates, ClientAuthorities, Expiry, ServerCertificate, server_config};
+pub use crate::tls::{
+    CertificateError, Certificates, ClientAuthorities, ClientVerifier, Expiry, ServerCertificate, server_config,
+};
 pub use proxy_protocol::skip_proxy_header;
 
 use crate::{
@@ -305,13 +308,17 @@ async fn secured(
         return None;
     }
     let (_, session) = stream.get_ref();
-    let identity = tls.identity(session, shared.clock.presumed());
-    let identity = identity.map_err(|error| failed(Reason::ExpiredCertificate, &error)).ok()?;
+    let client = tls.client(session, shared.clock.presumed()).map_err(io::Error::other);
+    let client = client.map_err(|error| failed(tls::failure_reason(&error), &error)).ok()?;
     let protocol = if session.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
-    let shown = tls.shown(session.server_name(), identity);
+    let shown = tls.shown(session.server_name(), client.as_ref().map(|client| Arc::clone(&client.identity)));
     stream.get_mut().1.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
     // Boxed, because the stream is large and moved several times.
-    Some(serving::serve(place, peer, Some(shown), protocol, Box::new(stream), BytesMut::new()))
+    let served = serving::serve(place, peer, Some(shown), protocol, Box::new(stream), BytesMut::new());
+    Some(match client {
+        Some(client) => recheck::while_trusted(place, client, served),
+        None => served,
+    })
 }
 
 /// Performs the handshake. `challenges` is the configuration for CAs that validate a domain, while ACME challenges are

@@ -121,6 +121,8 @@ pub struct ListenerOptions {
     /// The ports of the node's settings, each with its setting. A listener that took one while it is closed would keep
     /// the node from starting.
     pub reserved: Vec<(&'static str, u16)>,
+    /// The certificates, for a node on which no port of the settings has TLS.
+    pub tls: Option<Certificates>,
 }
 
 /// The options of the decisions listener.

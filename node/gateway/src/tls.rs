@@ -6,7 +6,9 @@ mod certificate;
 mod certificates;
 mod client;
 mod failure;
+mod revocation;
 mod shown;
+mod verified;
 mod verifier;
 
 pub use certificate::ServerCertificate;
@@ -14,6 +16,8 @@ pub(crate) use certificates::ListenerCertificates;
 pub use client::ClientAuthorities;
 pub(crate) use failure::reason as failure_reason;
 pub(crate) use shown::PresentedCertificate;
+pub(crate) use verified::VerifiedClient;
+pub use verifier::ClientVerifier;
 
 use access::ClientCertificate;
 use machine::Wall;
@@ -26,7 +30,7 @@ use rustls::{
 };
 use shown::CertificatesByName;
 use std::{fmt, sync::Arc};
-use verifier::{ClientVerifier, ConstrainedAuthorities};
+use verified::VerifierUpdates;
 
 /// Session tickets sent after a TLS 1.3 handshake. Each costs an encryption and a few hundred bytes on the wire. A
 /// client that opens several connections at once may reuse the same ticket.
@@ -36,8 +40,8 @@ const TICKETS: usize = 1;
 pub(crate) struct WorkerTls {
     pub(super) config: Arc<ServerConfig>,
     chosen: Arc<CertificatesByName>,
-    clients: Option<ClientAuthorities>,
-    constrained: ConstrainedAuthorities,
+    verifier: Option<Arc<ClientVerifier>>,
+    verifiers: VerifierUpdates,
 }
 
 /// A certificate of the gateway, and when it expires.
@@ -56,7 +60,8 @@ impl WorkerTls {
     /// any certificate, every handshake fails.
     fn new(
         chosen: CertificatesByName,
-        clients: Option<&ClientAuthorities>,
+        verifier: Option<Arc<ClientVerifier>>,
+        verifiers: VerifierUpdates,
         before: Option<&Self>,
     ) -> Result<Self, CertificateError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
@@ -64,22 +69,22 @@ impl WorkerTls {
         let builder = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&version::TLS13, &version::TLS12])
             .map_err(|error| unusable(&error))?;
-        let builder = match clients {
+        let builder = match verifier.clone() {
             None => builder.with_no_client_auth(),
-            Some(clients) => builder.with_client_cert_verifier(ClientVerifier::of(clients)?),
+            Some(verifier) => builder.with_client_cert_verifier(verifier),
         };
         let mut config = builder.with_cert_resolver(Arc::clone(&chosen) as Arc<dyn ResolvesServerCert>);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         config.send_tls13_tickets = TICKETS;
-        // Sessions resume on any worker. A ticket carries the client's certificate, which is not verified again. So if
-        // the verification rules have changed, older tickets must be rejected.
+        // Sessions resume on any worker. A ticket carries the client's certificate. If the verification rules have
+        // changed, older tickets are rejected, so that the client can present another.
         config.ticketer = match before {
-            Some(before) if before.clients.as_ref() == clients => Arc::clone(&before.config.ticketer),
+            Some(before) if before.verifier.as_ref().map(Arc::as_ptr) == verifier.as_ref().map(Arc::as_ptr) => {
+                Arc::clone(&before.config.ticketer)
+            }
             _ => ticketer()?,
         };
-        let authorities = clients.map_or(&[][..], |clients| clients.authorities.as_slice());
-        let constrained = ConstrainedAuthorities::new(authorities);
-        Ok(Self { config: Arc::new(config), chosen, clients: clients.cloned(), constrained })
+        Ok(Self { config: Arc::new(config), chosen, verifier, verifiers })
     }
 
     /// Whether this configuration presents these certificates.
@@ -88,27 +93,23 @@ impl WorkerTls {
     }
 
     /// Records the certificate presented for this server name, and the client's identity.
-    pub(super) fn shown(&self, name: Option<&str>, identity: Option<ClientCertificate>) -> PresentedCertificate {
+    pub(super) fn shown(&self, name: Option<&str>, identity: Option<Arc<ClientCertificate>>) -> PresentedCertificate {
         PresentedCertificate::new(&self.chosen, name, identity)
     }
 
-    /// The client's identity, if it presented a certificate. Rustls has verified it, but for a resumed session that was
-    /// in the original handshake, and the certificate may have expired since.
-    pub(super) fn identity(
+    /// The client, if it presented a certificate. That is verified again, because rustls does not return the path to its
+    /// CA, and verifies nothing for a resumed session.
+    pub(super) fn client(
         &self,
         session: &ServerConnection,
         now: Wall,
-    ) -> Result<Option<ClientCertificate>, CertificateError> {
-        let chain = self.clients.as_ref().and_then(|_| session.peer_certificates()).unwrap_or_default();
-        let Some(own) = chain.first() else { return Ok(None) };
-        let mut identity = ClientCertificate::read(own).map_err(|error| unusable(&error))?;
-        if self.constrained.may_be_in_chain(chain) {
-            identity.forget_common_name();
+    ) -> Result<Option<VerifiedClient>, rustls::Error> {
+        let Some(chain) = session.peer_certificates().filter(|chain| !chain.is_empty()) else { return Ok(None) };
+        let client = VerifiedClient::new(chain, self.verifiers.clone())?;
+        if client.identity.not_after < now {
+            return Err(rustls::CertificateError::Expired.into());
         }
-        if identity.not_after < now {
-            return Err(unusable(&"it has expired since its TLS session began"));
-        }
-        Ok(Some(identity))
+        Ok(Some(client))
     }
 
     /// When each certificate expires.
@@ -200,7 +201,13 @@ mod tests {
         let key = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
         let private = rustls_pki_types::PrivatePkcs8KeyDer::from(key.signing_key.serialize_der());
         let certificate = ServerCertificate::new(vec![key.cert.der().clone()], private.into()).unwrap();
-        let tls = WorkerTls::new(CertificatesByName::new(vec![Arc::new(certificate)], 0), None, None).unwrap();
+        let tls = WorkerTls::new(
+            CertificatesByName::new(vec![Arc::new(certificate)], 0),
+            None,
+            tokio::sync::watch::channel(None).1,
+            None,
+        )
+        .unwrap();
         let mut suites: Vec<String> = tls
             .config
             .crypto_provider()

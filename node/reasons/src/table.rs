@@ -149,6 +149,9 @@ reasons! {
             "No key has this user name.", "Create one with `keys create --basic-user`.";
         UnknownCertificate: "unknown-certificate", "401", Line(Consumer, "certificates: [IDENTITY]"),
             "No consumer lists the client certificate.", "Send a listed certificate.";
+        CertificateWithoutCa: "certificate-without-ca", "401", NoSetting,
+            "`client_ca` has several roots, and the consumer lists the certificate's name without its CA.",
+            "List it as `ca:SHA256/NAME`, with the fingerprint of the consumer's own CA.";
         OtherTeamKey: "other-team-key", "401", Line(Route, "accept_teams: [TEAM]"),
             "The key or user name belongs to a team that the route does not accept.",
             "Use another credential.";

@@ -6,6 +6,7 @@
 
 pub mod acme;
 mod budget;
+pub mod certificate_identity;
 mod common_path;
 pub mod compile;
 pub mod compliance;

@@ -59,10 +59,11 @@ pub(super) fn gateway_settings(
             clients: decisions.clients.clone(),
             tls: certificates.clone().filter(|_| decisions.uses_tls),
         }),
-        tls: of.tls.as_ref().and_then(|tls| Some(tls.listener.as_ref()?.bind)).zip(certificates),
+        tls: of.tls.as_ref().and_then(|tls| Some(tls.listener.as_ref()?.bind)).zip(certificates.clone()),
         listeners: of.listeners_bind.map(|address| gateway::ListenerOptions {
             address,
             reserved: config::fixed_binds(settings).map(|(setting, bind)| (setting, bind.port())).collect(),
+            tls: certificates,
         }),
         workers: of.workers,
         drain_delay: settings.drain_delay,

@@ -176,6 +176,12 @@ fn invalid_or_contradictory_settings_are_rejected() {
             "name = 'a'\n[gateway_tls]\ncertificates = [{ certificate = 'a', key = 'b' }]\nclient_ca = 'c'",
             "gateway.bind: must be set where clients need a certificate",
         ),
+        ("name = 'a'\n[gateway_tls]\nclient_ca = 'c'", "gateway.bind: must be set where clients need a certificate"),
+        ("name = 'a'\n[gateway_tls]\nadvertise = 'a:443'", "gateway_tls.advertise: applies to no port"),
+        (
+            "name = 'a'\n[gateway]\nbind = 'off'\n[gateway_tls]\nclient_ca = 'c'",
+            "gateway_tls.client_ca: applies to no port",
+        ),
         ("name = 'a'\n[backup]\nkeep = 3", "backup.folder: is required for backups"),
         (
             "name = 'a'\n[backup]\nfolder = 'b'\nbucket = 'https://s3/b'",

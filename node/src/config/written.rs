@@ -142,7 +142,7 @@ settings! {
 }
 
 settings! {
-    /// `[gateway_tls]`: the HTTPS listener. It is enabled if it has an address or certificates.
+    /// `[gateway_tls]`: the HTTPS port, which is open if it has an address or certificates, and TLS on other ports.
     WrittenGatewayTls, "gateway_tls." {
         /// Listen address for HTTPS, or `off`. Without certificate files, the node serves the certificates stored in
         /// the cluster. [default: 0.0.0.0:8443 with certificates, else off]
@@ -153,14 +153,14 @@ settings! {
         /// Server certificates, selected by SNI. The first one is the default. In the settings file, a list of tables
         /// `{ certificate = "chain.pem", key = "key.pem" }`. Reloaded when they change. [default: none]
         certificates: Vec<CertificateFiles> as "CHAIN.pem:KEY.pem,…";
-        /// CA certificates (PEM) for verifying client certificates. If set, clients are asked for a certificate.
-        /// Reloaded when it changes. [default: none]
+        /// CA certificates (PEM) for verifying client certificates. If set, every TLS port of the gateway asks
+        /// for a certificate. Reloaded when it changes. [default: none]
         client_ca: PathBuf as "FILE";
         /// Whether a client without a certificate is rejected (`required`) or served (`optional`).
         /// [default: required with `client_ca`]
         client_certificates: ClientCertificates as "required|optional";
-        /// Certificate revocation lists (PEM), one for each CA that signs client certificates. Reloaded when they
-        /// change. [default: none]
+        /// Certificate revocation lists (PEM), at least one for each CA that signs client certificates. Reloaded when
+        /// they change. [default: none]
         client_revoked: Vec<PathBuf> as "FILE,…";
         /// Maximum TLS handshakes in progress. The oldest are dropped to admit new ones.
         handshakes_max: u32 as "NUMBER" = CAPS.handshakes_max, positive;

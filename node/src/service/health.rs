@@ -31,6 +31,7 @@ use proto::peer::{
 };
 use resources::document::CertificateDocument;
 use routes::RouteWatch;
+use rustls_pki_types::CertificateDer;
 use std::{
     collections::BTreeSet,
     sync::{Arc, OnceLock},
@@ -230,6 +231,10 @@ impl HealthSource for LocalGateway {
             let failed = |_| NodeHealthReport { rejects_requests: true, ..NodeHealthReport::default() };
             spawn_blocking(move || this.health_report()).await.unwrap_or_else(failed)
         })
+    }
+
+    fn identify_client(&self, chain: &[CertificateDer<'_>]) -> Option<Result<access::ClientCertificate, String>> {
+        Some(self.running()?.client_verifier()?.identify(chain).map_err(|error| error.to_string()))
     }
 
     fn own_route_use(&self, routes: Vec<String>) -> BoxFuture<'static, Vec<u64>> {

@@ -100,6 +100,7 @@ impl Explainer {
                 Arc::new(ClientCertificate {
                     subject: String::new(),
                     names: consumer.certificates.iter().cloned().collect(),
+                    has_several_roots: false,
                     sha256: [0; 32],
                     not_after: Wall(u64::MAX),
                 })

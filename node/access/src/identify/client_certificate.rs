@@ -1,11 +1,15 @@
 //! Client certificates as identities: a consumer lists the names or fingerprints of its certificates. The TLS handshake
 //! has already verified that the certificate chains to a trusted CA and that the client holds its key.
+//!
+//! Any trusted CA can sign any name. So if the node trusts several roots, a name counts only under the CA that the
+//! consumer lists with it: `ca:SHA256/dns:orders.example`.
 
 use super::{Caller, CredentialRef, Identity, ProvenCredential, Unidentified};
 use crate::decide::Rules;
-use machine::{Name, View, Wall};
+use machine::{Feature, Name, Registry, View, Wall};
 use reasons::Reason;
 use resources::{
+    certificate_identity::{lacks_authority, under_authority, with_lowercase_domain},
     compile::{Compiled, CompiledRoute},
     document::Method,
 };
@@ -22,8 +26,10 @@ pub struct ClientCertificate {
     /// The subject, in RFC 4514 format.
     pub subject: String,
     /// The names that a consumer may list, most specific first: `sha256:…`, then the alternative names (`uri:…`,
-    /// `dns:…`, `email:…`), then `cn:…` if there is exactly one common name.
+    /// `dns:…`, `email:…`), then `cn:…` if there is exactly one common name. See also [`Self::under`].
     pub names: Vec<String>,
+    /// Whether the node also trusts another root than the certificate's.
+    pub has_several_roots: bool,
     /// SHA-256 of the certificate.
     pub sha256: [u8; 32],
     /// When the certificate expires.
@@ -51,8 +57,10 @@ impl ClientCertificate {
         });
         let sha256: [u8; 32] = Sha256::digest(der).into();
         let fingerprint = data_encoding::HEXLOWER.encode(&sha256);
-        let mut names: Vec<String> =
-            iter::once(format!("sha256:{fingerprint}")).chain(alternative.take(NAMES_MAX)).collect();
+        // A stored consumer may list an address in the certificate's own spelling.
+        let alternative = alternative.take(NAMES_MAX).flat_map(|name| [name.clone(), with_lowercase_domain(&name)]);
+        let mut names: Vec<String> = iter::once(format!("sha256:{fingerprint}")).chain(alternative).collect();
+        names.dedup();
         let mut common = parsed.subject().iter_common_name().map(|name| name.as_str());
         if let (Some(Ok(name)), None) = (common.next(), common.next()) {
             names.push(format!("cn:{name}"));
@@ -61,6 +69,7 @@ impl ClientCertificate {
         Ok(Self {
             subject: parsed.subject().to_string(),
             names,
+            has_several_roots: false,
             sha256,
             not_after: Wall(not_after.saturating_mul(1000)),
         })
@@ -70,6 +79,33 @@ impl ClientCertificate {
     /// arbitrary common names.
     pub fn forget_common_name(&mut self) {
         self.names.retain(|name| !name.starts_with("cn:"));
+    }
+
+    /// Adds, after each name, that name under each of the CAs above the certificate.
+    #[must_use]
+    pub fn under(self, authorities: &[[u8; 32]], has_several_roots: bool) -> Self {
+        let authorities: Vec<_> = authorities.iter().map(|sha256| data_encoding::HEXLOWER.encode(sha256)).collect();
+        let mut names = Vec::new();
+        for name in &self.names {
+            names.push(name.clone());
+            names.extend(authorities.iter().filter(|_| lacks_authority(name)).map(|it| under_authority(it, name)));
+        }
+        Self { names, has_several_roots, ..self }
+    }
+
+    /// The names that count, and that a consumer lists.
+    pub fn listed_names(&self, registry: &Registry, compiled: &Compiled) -> impl Iterator<Item = &str> {
+        self.valid_names(registry).filter(|name| compiled.consumers_by_certificate.get(name).is_some())
+    }
+
+    /// What a consumer that lists one of its names without a CA must list instead.
+    pub(crate) fn name_to_list(&self, compiled: &Compiled) -> Option<&String> {
+        self.names.iter().skip_while(|name| compiled.consumers_by_certificate.get(name).is_none()).nth(1)
+    }
+
+    fn valid_names(&self, registry: &Registry) -> impl Iterator<Item = &str> {
+        let needs_authority = self.has_several_roots && registry.has(Feature::ConsumerAuthorities);
+        self.names.iter().map(String::as_str).filter(move |name| !(needs_authority && lacks_authority(name)))
     }
 }
 
@@ -85,9 +121,12 @@ pub(super) fn identify(
     now: impl Fn() -> Wall,
 ) -> Result<Identity, Unidentified> {
     let shown = shown.ok_or(Reason::NoCredential)?;
-    let names = &rules.compiled.consumers_by_certificate;
-    let consumer = shown.names.iter().find_map(|name| names.get(name.as_str())).ok_or(Reason::UnknownCertificate)?;
-    let consumer = if rules.compiled.has_teams() { accepted_consumer(rules.compiled, route, shown)? } else { consumer };
+    let owners = &rules.compiled.consumers_by_certificate;
+    let Some(consumer) = shown.valid_names(&rules.view.registry).find_map(|name| owners.get(name)) else {
+        let is_listed = shown.name_to_list(rules.compiled).is_some();
+        return Err(if is_listed { Reason::CertificateWithoutCa } else { Reason::UnknownCertificate }.into());
+    };
+    let consumer = if rules.compiled.has_teams() { accepted_consumer(rules, route, shown)? } else { consumer };
     let caller = check(rules.view, shown, consumer, now())?;
     let listed = ListedCertificate { certificate: Arc::clone(shown), consumer: consumer.clone() };
     Ok(Identity { caller, credential: CredentialRef::Other(Arc::new(listed)) })
@@ -96,11 +135,12 @@ pub(super) fn identify(
 /// The first consumer that lists a certificate and that the route accepts. One without a team comes first, then that of the
 /// route's team. Another could otherwise take its place by listing a more specific name.
 fn accepted_consumer<'c>(
-    compiled: &'c Compiled,
+    &Rules { view, compiled, .. }: &Rules<'c>,
     route: &CompiledRoute,
     shown: &ClientCertificate,
 ) -> Result<&'c Name, Reason> {
-    let listing = shown.names.iter().flat_map(|name| compiled.consumers_by_certificate.all(name).iter().rev());
+    let listing =
+        shown.valid_names(&view.registry).flat_map(|name| compiled.consumers_by_certificate.all(name).iter().rev());
     let accepted = listing.filter(|consumer| compiled.accepts_consumer(route, consumer));
     let rank = |consumer: &&Name| compiled.team_of_consumer(consumer).map(|team| route.is_guest(Some(team)));
     accepted.min_by_key(rank).ok_or(Reason::OtherTeamCertificate)
@@ -140,10 +180,37 @@ fn check(view: &View, certificate: &ClientCertificate, consumer: &Name, now: Wal
         return Err(Reason::ExpiredCertificate);
     }
     match view.registry.consumers.get(consumer) {
-        Some(consumer) if !certificate.names.iter().any(|name| consumer.certificates.contains(name)) => {
+        Some(consumer) if !certificate.valid_names(&view.registry).any(|name| consumer.certificates.contains(name)) => {
             Err(Reason::UnknownCertificate)
         }
         Some(consumer) if consumer.enabled => Ok(Caller::Consumer(Arc::clone(consumer))),
         _ => Err(Reason::DisabledConsumer),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_needs_its_ca_only_with_several_roots_and_the_feature() {
+        let level = Feature::ConsumerAuthorities.level();
+        let under_ca = format!("ca:{}/dns:a", "00".repeat(32));
+        for (feature_level, has_several_roots, counts) in
+            [(level - 1, true, true), (level, false, true), (level, true, false)]
+        {
+            let names = vec!["sha256:1".to_owned(), "dns:a".to_owned()];
+            let read = ClientCertificate {
+                subject: String::new(),
+                names,
+                has_several_roots: false,
+                sha256: [1; 32],
+                not_after: Wall(0),
+            };
+            let shown = read.under(&[[0; 32]], has_several_roots);
+            let registry = Registry { feature_level, ..Registry::default() };
+            let expected = ["sha256:1"].into_iter().chain(counts.then_some("dns:a")).chain([under_ca.as_str()]);
+            assert!(shown.valid_names(&registry).eq(expected), "{feature_level}, {has_several_roots}");
+        }
     }
 }

@@ -126,7 +126,8 @@ pub fn start(
     let count = settings.workers.max(1);
     let decisions = settings.decisions.as_ref();
     let files = settings.tls.as_ref().map(|(_, files)| files).or_else(|| decisions?.tls.as_ref());
-    let certificates = Arc::new(ListenerCertificates::new(files.cloned())?);
+    let of_listeners = || settings.listeners.as_ref()?.tls.as_ref();
+    let certificates = Arc::new(ListenerCertificates::new(files.or_else(of_listeners).cloned(), files.is_some())?);
     let tls = certificates.of_settings.clone();
     let mut addresses = ListenerAddresses::default();
     let mut listeners: Vec<Vec<Listener>> = Vec::new();
@@ -464,6 +465,12 @@ impl GatewayHandle {
     /// If the certificates cannot be used. The previous ones stay.
     pub fn reload_certificates(&self, certificates: Certificates) -> Result<(), CertificateError> {
         self.running().certificates.reload(certificates, self.running().shared.clock.presumed())
+    }
+
+    /// The verifier of client certificates, if the node has CAs for them.
+    #[must_use]
+    pub fn client_verifier(&self) -> Option<Arc<listen::ClientVerifier>> {
+        self.running().certificates.client_verifier()
     }
 
     /// When the listener's certificates expire.

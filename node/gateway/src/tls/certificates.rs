@@ -1,7 +1,9 @@
 //! The sources of the listeners' certificates: the node's own files, and the cluster, which stores uploaded and
 //! ordered certificates. `shown.rs` selects the one to present to a client.
 
-use super::{Expiry, ServerCertificate, WorkerTls, shown::CertificatesByName};
+use super::{
+    ClientVerifier, Expiry, ServerCertificate, WorkerTls, shown::CertificatesByName, verified::VerifierUpdates,
+};
 use crate::{
     io::secret::SecretSource,
     tls::{CertificateError, Certificates},
@@ -21,6 +23,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use tokio::sync::watch;
 
 /// The listeners' current certificates, and their sources.
 pub(crate) struct ListenerCertificates {
@@ -29,10 +32,15 @@ pub(crate) struct ListenerCertificates {
     /// Those of the listeners of the resources that have TLS. Outside the lock, which is held while secrets are read.
     further: ArcSwap<BTreeMap<Name, Arc<ArcSwap<WorkerTls>>>>,
     sources: Mutex<Sources>,
+    /// Outside the lock too. Open connections follow it.
+    verifier: watch::Sender<Option<Arc<ClientVerifier>>>,
 }
 
 struct Sources {
     files: Certificates,
+    /// Built from `files`, once for all listeners.
+    verifier: Option<Arc<ClientVerifier>>,
+    verifiers: VerifierUpdates,
     /// The cluster's certificates, by document name.
     kept: BTreeMap<Name, LastGoodCertificate>,
 }
@@ -55,13 +63,15 @@ struct LastGoodCertificate {
 }
 
 impl ListenerCertificates {
-    /// `files` is `None` if no port of the node's settings has TLS.
-    pub(crate) fn new(files: Option<Certificates>) -> Result<Self, CertificateError> {
-        let has_tls = files.is_some();
+    /// `has_tls` says whether a port of the node's settings has TLS.
+    pub(crate) fn new(files: Option<Certificates>, has_tls: bool) -> Result<Self, CertificateError> {
         let files = files.unwrap_or(Certificates { shown: Vec::new(), clients: None });
-        let sources = Sources { files, kept: BTreeMap::new() };
+        let verifier = files.clients.as_ref().map(ClientVerifier::new).transpose()?;
+        let (sender, verifiers) = watch::channel(verifier.clone());
+        let sources = Sources { files, verifier, verifiers, kept: BTreeMap::new() };
         let of_settings = has_tls.then(|| sources.new_tls(ListenerName::of_settings(), Wall(0))).transpose()?;
-        let certificates = Self { of_settings, further: ArcSwap::default(), sources: Mutex::new(sources) };
+        let certificates =
+            Self { of_settings, further: ArcSwap::default(), sources: Mutex::new(sources), verifier: sender };
         super::measure(&[], &certificates.expiries());
         Ok(certificates)
     }
@@ -69,6 +79,11 @@ impl ListenerCertificates {
     /// The configuration of a listener of the resources, if it had TLS at the last [`Self::find`].
     pub(crate) fn of_listener(&self, name: &Name) -> Option<Arc<ArcSwap<WorkerTls>>> {
         self.further.load().get(name).cloned()
+    }
+
+    /// See [`crate::GatewayHandle::client_verifier`].
+    pub(crate) fn client_verifier(&self) -> Option<Arc<ClientVerifier>> {
+        self.verifier.borrow().clone()
     }
 
     /// Whether any port has TLS.
@@ -79,17 +94,22 @@ impl ListenerCertificates {
     /// Switches to new certificate files. Keeps the previous ones if the new ones are unusable.
     pub(crate) fn reload(&self, files: Certificates, now: Wall) -> Result<(), CertificateError> {
         let mut sources = self.sources.lock();
-        if self.of_settings.is_none() {
-            return Ok(());
-        }
         if files.shown.is_empty() && !sources.files.shown.is_empty() {
             return Err(CertificateError::None);
         }
         let expiries = self.expiries();
-        let before = std::mem::replace(&mut sources.files, files);
+        let is_same = files.clients == sources.files.clients;
+        let verifier = if is_same {
+            sources.verifier.clone()
+        } else {
+            files.clients.as_ref().map(ClientVerifier::new).transpose()?
+        };
+        let before = (std::mem::replace(&mut sources.files, files), std::mem::replace(&mut sources.verifier, verifier));
         let taken = self.show(&sources, now, true);
         if taken.is_err() {
-            sources.files = before;
+            (sources.files, sources.verifier) = before;
+        } else if !is_same {
+            self.verifier.send_replace(sources.verifier.clone());
         }
         super::measure(&expiries, &self.expiries());
         taken
@@ -180,7 +200,10 @@ impl ListenerCertificates {
         for (listener, tls) in self.of_settings.iter().map(|tls| (ListenerName::default(), tls)).chain(further) {
             let (before, chosen) = (tls.load_full(), sources.chosen(&listener, now));
             if has_new_files || !before.shows(&chosen) {
-                updates.push((tls, WorkerTls::new(chosen, sources.files.clients.as_ref(), Some(&before))?));
+                updates.push((
+                    tls,
+                    WorkerTls::new(chosen, sources.verifier.clone(), sources.verifiers.clone(), Some(&before))?,
+                ));
             }
         }
         updates.into_iter().for_each(|(tls, new)| tls.store(Arc::new(new)));
@@ -191,7 +214,7 @@ impl ListenerCertificates {
 impl Sources {
     /// Each listener has its own keys for session tickets, so a session resumes only where it began.
     fn new_tls(&self, listener: &ListenerName, now: Wall) -> Result<Arc<ArcSwap<WorkerTls>>, CertificateError> {
-        let tls = WorkerTls::new(self.chosen(listener, now), self.files.clients.as_ref(), None)?;
+        let tls = WorkerTls::new(self.chosen(listener, now), self.verifier.clone(), self.verifiers.clone(), None)?;
         Ok(Arc::new(ArcSwap::from_pointee(tls)))
     }
 

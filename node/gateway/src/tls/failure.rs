@@ -9,7 +9,6 @@ use std::io;
 pub(crate) fn reason(error: &io::Error) -> Reason {
     match error.get_ref().and_then(|error| error.downcast_ref::<Error>()) {
         Some(Error::InvalidCertificate(error)) => of_certificate(error),
-        Some(Error::InvalidCertRevocationList(_)) => Reason::NoRevocationList,
         Some(Error::NoCertificatesPresented) => Reason::NoCertificate,
         Some(Error::AlertReceived(_)) => Reason::RefusedByClient,
         Some(Error::PeerIncompatible(_) | Error::NoApplicationProtocol) => Reason::NothingInCommon,

@@ -30,13 +30,17 @@ pub(super) struct CertificatesByName {
 }
 
 impl PresentedCertificate {
-    pub(super) fn new(chosen: &Arc<CertificatesByName>, name: Option<&str>, client: Option<ClientCertificate>) -> Self {
+    pub(super) fn new(
+        chosen: &Arc<CertificatesByName>,
+        name: Option<&str>,
+        client: Option<Arc<ClientCertificate>>,
+    ) -> Self {
         let name = name.map(str::to_ascii_lowercase);
         Self {
             index: chosen.index(name.as_deref()),
             certificates: Arc::clone(chosen),
             name: name.map(String::into_boxed_str),
-            client: client.map(Arc::new),
+            client,
         }
     }
 

@@ -95,7 +95,7 @@ pub fn settings() -> GatewayOptions {
         plain: Some("127.0.0.1:0".parse().unwrap()),
         tls: None,
         decisions: None,
-        listeners: Some(gateway::ListenerOptions { address: [127, 0, 0, 1].into(), reserved: Vec::new() }),
+        listeners: Some(gateway::ListenerOptions { address: [127, 0, 0, 1].into(), reserved: Vec::new(), tls: None }),
         workers: 2,
         drain_delay: Duration::from_secs(5),
         trusted_proxies: Vec::new(),

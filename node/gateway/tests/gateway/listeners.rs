@@ -135,7 +135,7 @@ async fn a_port_in_use_is_reported_and_opened_once_it_is_free() {
     // Another node on the same address must not share the port unnoticed.
     let other = Cluster::start(&json!({ "listeners": { "a": { "port": busy.number() } } }).to_string()).await;
     let reserved = vec![("console.bind", own.number())];
-    let listeners = Some(ListenerOptions { address: [127, 0, 0, 1].into(), reserved });
+    let listeners = Some(ListenerOptions { address: [127, 0, 0, 1].into(), reserved, tls: None });
     let cluster = Cluster::start_with(GatewayOptions { listeners, ..settings() }, &file.to_string()).await;
     let found = problems(&cluster);
     assert!(found[0].as_ref().unwrap().contains(&format!("cannot listen on {}", busy.address())), "{found:?}");

@@ -303,8 +303,8 @@ async fn a_revoked_certificate_is_refused_and_its_session_is_not_resumed() {
 #[tokio::test]
 async fn with_crls_a_certificate_whose_ca_has_no_crl_is_rejected() {
     let scene = Scene::start(true, AccessLogTarget::Off).await;
-    // This CA needs a different name, because CRLs are matched by issuer name.
-    let others = Authority::named("others");
+    // It has the same name, and another key.
+    let others = Authority::new();
     let with = |lists| {
         let authorities = vec![scene.clients.0.der().clone(), others.0.der().clone()];
         let clients = ClientAuthorities { authorities, revoked: lists, required: true };

@@ -1,6 +1,7 @@
 //! Consumers: named callers, with roles, attributes and client certificates.
 
 use crate::{
+    certificate_identity,
     field::{FieldShape as Is, FieldSpec, FieldTable},
     read::{DocumentReader, Path},
     tree::{TreeEntry, Value, YamlNode},
@@ -19,7 +20,7 @@ pub(crate) const CONSUMER: FieldTable = FieldTable {
             FieldSpec::new(
                 "certificates",
                 Is::List(&Is::Text),
-                "Identities in its client certificates: `uri:`, `dns:`, `email:`, `cn:` or `sha256:`.",
+                "Identities in its client certificates: `uri:`, `dns:`, `email:`, `cn:` or `sha256:`. A name can follow its CA: `ca:SHA256/dns:NAME`.",
             ),
         ],
     )
@@ -112,8 +113,9 @@ impl DocumentReader<'_> {
                     self.wrong(entry.value.position, &path, "duplicate role");
                 }
             } else if entry.key == "certificates" {
-                let listed =
-                    self.list(&entry.value, &path, |reader, node, path| reader.parsed(node, path, certificate));
+                let listed = self.list(&entry.value, &path, |reader, node, path| {
+                    reader.parsed(node, path, certificate_identity::parse)
+                });
                 let listed = listed.unwrap_or_default();
                 self.reject_duplicates(&entry.value, &path, &listed, |name| format!("{name:?}"));
                 spec.certificates = listed.into_iter().collect();
@@ -165,30 +167,5 @@ impl DocumentReader<'_> {
             return None;
         }
         Some((name, value.to_owned()))
-    }
-}
-
-/// Normalizes a consumer's certificate name to the form used for lookups.
-fn certificate(text: &str) -> Result<String, String> {
-    let wrong = || format!("{text:?} is not a certificate identity: write uri:…, dns:…, email:…, cn:… or sha256:…");
-    let (kind, name) = text.split_once(':').ok_or_else(wrong)?;
-    if name.is_empty() || name.len() > cap::LABEL_BYTES_MAX - "sha256:".len() {
-        return Err(wrong());
-    }
-    match kind {
-        "dns" if name.contains('*') => Err(format!("{text:?}: wildcards are not supported; write the full name")),
-        "dns" => Ok(text.to_ascii_lowercase()),
-        "uri" | "email" | "cn" => Ok(text.to_owned()),
-        "sha256" => {
-            // openssl writes it with colons and in capitals.
-            let digits = name.replace(':', "").to_ascii_lowercase();
-            let is_whole = digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-            if is_whole {
-                Ok(format!("sha256:{digits}"))
-            } else {
-                Err(format!("{text:?}: SHA-256 has 64 hexadecimal digits"))
-            }
-        }
-        _ => Err(wrong()),
     }
 }
