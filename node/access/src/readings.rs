@@ -66,7 +66,7 @@ pub(crate) fn find(
         Respelling::ByRoutes => lookup.rules.compiled.table.may_respell(&target.path),
         Respelling::ByPolicies => true,
     };
-    if may_respell || target.spelled.is_some() || own.rewrite().is_some() || target.path.contains('+') {
+    if may_respell || target.spelled.is_some() || own.rereads_paths || target.path.contains('+') {
         return search::all(lookup, own, found);
     }
     Ok(Vec::new())

@@ -143,6 +143,7 @@ impl Admin {
         view.registry.require(Feature::Owners)?;
         if !self.is_retry(write) {
             check(caller, &view.registry, &name, &edit)?;
+            check_attributes(caller, &view.registry, &name, &edit)?;
             if matches!(edit, ConsumerEdit::Delete { .. }) {
                 self.check_credit(caller, &view, &[Change::DeleteConsumer { name: name.clone() }], delete_credit)?;
             }
@@ -185,20 +186,34 @@ fn check(caller: &CallingOperator, registry: &Registry, name: &Name, edit: &Cons
     owners::check_own(registry, ResourceKind::Consumer, name, caller.team.as_ref().map_or(API, Name::as_str))
 }
 
+/// Rejects an attribute that looks like a setting and would have no effect.
+fn check_attributes(
+    caller: &CallingOperator,
+    registry: &Registry,
+    name: &Name,
+    edit: &ConsumerEdit,
+) -> Result<(), Problem> {
+    let team = caller.team.as_ref().or_else(|| registry.team_of_consumer(name));
+    let error = |attribute| Some(format!("`{attribute}` {}", resources::attribute_error(registry, team, attribute)?));
+    let first = written_attributes(edit).into_iter().flat_map(BTreeMap::keys).find_map(error);
+    first.map_or(Ok(()), |message| Err(Problem::invalid(message)))
+}
+
+const fn written_attributes(edit: &ConsumerEdit) -> Option<&BTreeMap<Name, String>> {
+    match edit {
+        ConsumerEdit::Create { attributes, .. } => Some(attributes),
+        ConsumerEdit::Update { patch, .. } => Some(&patch.set),
+        ConsumerEdit::Delete { .. } => None,
+    }
+}
+
 /// How many consumers a sign-up with an unlisted plan is compared with. The search runs for each such sign-up.
 const COMPARED_CONSUMERS_MAX: usize = 10_000;
 
-/// A warning for each attribute of the edit that looks like a setting, or names a plan or a day that no limit can use.
+/// A warning for each attribute of the edit that names a plan or a day that no limit can use.
 fn warnings(caller: &CallingOperator, registry: &Registry, edit: &ConsumerEdit) -> Vec<String> {
-    let (ConsumerEdit::Create { attributes, .. }
-    | ConsumerEdit::Update { patch: ConsumerPatch { set: attributes, .. }, .. }) = edit
-    else {
-        return Vec::new();
-    };
-    let documents = |kind| registry.documents_of(kind).filter(move |(name, _)| may_read(caller, registry, kind, name));
-    let policies = || documents(Kind::Policy).map(|(_, policy)| String::from_utf8_lossy(&policy.bytes));
-    let warning = |name| Some(format!("`{name}` {}", resources::attribute_warning(name, policies())?));
-    let limits = documents(Kind::Limit).filter(|(name, _)| registry.limit_plans.contains_key(*name));
+    let Some(attributes) = written_attributes(edit) else { return Vec::new() };
+    let limits = registry.limit_plans.iter().filter(|(name, _)| may_read(caller, registry, Kind::Limit, name));
     let limits: Vec<_> = limits.filter_map(|(name, _)| usage::find(registry, name).ok()).collect();
     let spec = ConsumerSpec { attributes: attributes.clone(), ..ConsumerSpec::default() };
     let unusable = resource_set::plan_warnings(&Vec::from_iter(&limits), &spec).into_iter();
@@ -210,7 +225,7 @@ fn warnings(caller: &CallingOperator, registry: &Registry, edit: &ConsumerEdit) 
     let selects_plan =
         |attribute: &Name| limits.iter().any(|limit| limit.plans.attribute().as_ref() == Some(attribute));
     let unusable = unusable.filter(|(attribute, _)| !(selects_plan(attribute) && is_in_use(attribute)));
-    attributes.keys().filter_map(warning).chain(unusable.map(|(name, text)| format!("`{name}`: {text}"))).collect()
+    unusable.map(|(name, text)| format!("`{name}`: {text}")).collect()
 }
 
 /// A warning for each bucket that the consumer shares, and whose consumers differ in their plan or billing day.

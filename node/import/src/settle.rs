@@ -1,5 +1,5 @@
 //! Turns the draft into a resource file and validates it as `quoratectl apply` would. Anything that `resources` rejects
-//! is removed, with the reason recorded. The output can therefore always be applied, whatever the input was.
+//! is removed or marked as intended, with the reason recorded. The output can therefore always be applied, whatever the input was.
 
 use crate::{
     CarriedSecret, Translation,
@@ -9,8 +9,8 @@ use crate::{
     yaml,
 };
 use machine::{Name, Registry, secret::StoredSecret};
-use resources::Diagnostic;
-use serde_json::Value;
+use resources::{Diagnostic, route::RouteIntent};
+use serde_json::{Value, json};
 use std::{collections::BTreeSet, fmt::Write, ops::RangeInclusive, sync::Arc};
 
 /// Line width for comments.
@@ -80,7 +80,9 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
             let found = rendered.places.get(at).filter(|(lines, ..)| lines.contains(&line));
             let Some((_, section, index)) = found else { continue };
             if seen.insert((*section, *index)) {
-                remove_rejected(&mut draft, *section, *index, place, round < FIELD_ROUNDS);
+                if mark_intended(&mut draft, *section, *index, place).is_none() {
+                    remove_rejected(&mut draft, *section, *index, place, round < FIELD_ROUNDS);
+                }
                 is_smaller = true;
             }
         }
@@ -104,6 +106,26 @@ pub fn cluster_with(secrets: &[CarriedSecret]) -> Registry {
         registry.secrets.insert(name, Arc::clone(&stored));
     }
     registry
+}
+
+/// Keeps a route that is rejected for a weakness of the original. Without the route, more requests would go unguarded.
+fn mark_intended(draft: &mut Draft, section: Section, index: usize, place: &Diagnostic) -> Option<()> {
+    let (intent, file) = (RouteIntent::offered_by(place)?, draft.file.clone());
+    let entry = draft.entries.get_mut(&section)?.get_mut(index)?;
+    let DraftBody::Fields(fields) = &mut entry.body else { return None };
+    let attributes = fields.entry("attributes").or_insert_with(|| json!({})).as_object_mut()?;
+    let earlier = attributes.get(RouteIntent::ATTRIBUTE).and_then(Value::as_str);
+    let words = Vec::from_iter(earlier.into_iter().chain([intent.as_str()])).join(" ");
+    attributes.insert(RouteIntent::ATTRIBUTE.to_owned(), words.into());
+    let weakness = match intent {
+        RouteIntent::Literal => "a `*` or `:name` in it matches only itself",
+        RouteIntent::Fallback => "a request that fails its conditions reaches the same upstream through an open route",
+        RouteIntent::ClientHeader => "a limit, condition or rule of it uses a header whose value the client chooses",
+    };
+    let message = format!("route {}: {weakness}: correct that, and remove `intended: {}`", entry.name, intent.as_str());
+    let line = entry.remarks.first().map_or(0, |first| first.line);
+    entry.remarks.push(Remark { kind: RemarkKind::Changed, file, line, message: remark::plain(&message) });
+    Some(())
 }
 
 /// Removes the rejected field if it is optional, otherwise the whole resource.

@@ -19,6 +19,7 @@ use crate::{
     names,
     route::{PathShape, RequestMatch, RequiredValues, RuleEffect, RuleMatch},
 };
+use resources::route::RouteIntent;
 use serde_json::{Map, Value, json};
 use slot::{CONDITIONAL_MAX, SlotMember, SlotRoutes};
 use std::{
@@ -275,6 +276,7 @@ fn write_route(
     own.extend(variant.target.as_deref().map(|target| action.field_for(target)));
     let mut fields: Map<String, Value> = own.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     fields.extend(action.fields.clone());
+    mark_intended(&mut fields, action.guard.is_some());
     if variant.is_watched {
         protection::watch(&mut fields, one.source, out);
     }
@@ -285,4 +287,21 @@ fn write_route(
         }
     }
     out.put("routes", name, &Value::Object(fields), one.source);
+}
+
+/// The standard defines what Quorate would reject as a mistake: paths and values are literal, a request that fails a match
+/// goes to the next rule, and filters run after the match.
+fn mark_intended(fields: &mut Map<String, Value>, is_guarded: bool) {
+    let texts = ["paths", "match"].into_iter().filter_map(|field| fields.get(field));
+    let texts = texts.map(Value::to_string).collect::<String>().replace("{*", "");
+    let has_match = fields.contains_key("match");
+    let intents = [
+        (RouteIntent::Literal, ["*", "/:", ".+"].iter().any(|sign| texts.contains(sign))),
+        (RouteIntent::Fallback, is_guarded && has_match),
+        (RouteIntent::ClientHeader, is_guarded && (has_match || fields.contains_key("headers"))),
+    ];
+    let words = Vec::from_iter(intents.iter().filter(|(_, is_needed)| *is_needed).map(|(intent, _)| intent.as_str()));
+    if !words.is_empty() {
+        fields.insert("attributes".to_owned(), json!({ RouteIntent::ATTRIBUTE: words.join(" ") }));
+    }
 }

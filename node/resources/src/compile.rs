@@ -126,6 +126,7 @@ impl Compiled {
             issuer::compile_all(registry, &index, before, next.problems_of(Kind::Issuer));
         let affects_all = changes.affects_all_policies
             || next.defaults != before.defaults
+            || index.table.has_mistaken_guards() != before.index.table.has_mistaken_guards()
             || next.has_lenient_paths != before.has_lenient_paths
             || next.separates_environments != before.separates_environments;
         next.compile_routes(registry, changes, affects_all);

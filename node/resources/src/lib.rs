@@ -38,12 +38,12 @@ pub mod webhook;
 
 pub use export::{document_json, export};
 pub use field::{field_reference, json_schema};
-pub use kind::consumer::{attribute_warning, is_consumer_field};
+pub use kind::consumer::is_consumer_field;
 pub use owner::{OwnerClaim, owner_of};
 pub use parse::{AttachedFile, ResourceFile, parse, parse_all};
 pub use plan::{
-    MassDeletion, PlanError, Removal, adjustments::deleted_credit, delete, for_team::plan_for_team, plan, plan_indexed,
-    plan_removing, secrets_in_use, sharing::sharing_warning,
+    MassDeletion, PlanError, Removal, adjustments::deleted_credit, attributes::attribute_error, delete,
+    for_team::plan_for_team, plan, plan_indexed, plan_removing, secrets_in_use, sharing::sharing_warning,
 };
 pub use tree::TEXT_BYTES_MAX;
 
@@ -276,7 +276,7 @@ pub struct ChangePlan {
 pub enum DeleteError {
     /// No resource has that name.
     NotFound,
-    /// Other resources refer to it. The diagnostics name them, with an empty file name.
+    /// Other resources refer to it, or would lose a protection. The diagnostics name them, with an empty file name.
     Referenced(Vec<Diagnostic>),
 }
 

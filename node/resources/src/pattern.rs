@@ -1,5 +1,7 @@
 //! The host and path patterns that routes match, and how their specificity is compared.
 
+mod mistaken;
+
 use std::fmt;
 use strict_http::path::{self, spelling::folded};
 

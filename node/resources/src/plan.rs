@@ -3,6 +3,7 @@
 //! it was validated against.
 
 pub(crate) mod adjustments;
+pub(crate) mod attributes;
 pub(crate) mod boundary;
 pub(crate) mod counts;
 pub(crate) mod for_team;
@@ -11,13 +12,13 @@ mod ownership;
 mod rival_issuers;
 pub(crate) mod sharing;
 mod taken_requests;
+mod unprotected;
 
 use super::{
     Action, ChangePlan, DeleteError, Diagnostic, Listing, ResourceKind,
     budget::WorkBudget,
     document::Resource,
     export,
-    kind::consumer::attribute_warning,
     owner::OwnerClaim,
     parse::{OFFSETS_MAX, ResourceFile, path_of},
     resource_set::{self, Callers, Finding, Findings, PolicyTextChange, ResourceIndex, ResourceSet},
@@ -27,7 +28,7 @@ use machine::{
     Name, Registry,
     consumer::{Consumer, ConsumerSpec},
     owner::{API, Ownable},
-    resource::{Change, Kind},
+    resource::{Change, Document, Kind},
 };
 use ownership::{PlannedOwners, resources_of};
 use std::{
@@ -133,18 +134,29 @@ pub fn plan_indexed(
     removal: &Removal,
     claim: &OwnerClaim,
 ) -> Result<ChangePlan, PlanError> {
-    plan_with(index, registry, file, (removal, claim), false)
+    plan_with(index, registry, file, (removal, claim), RegistryPart::Whole)
 }
 
-/// With `is_partial`, the registry is the [part that a team sees](crate::team::seen_by). Its shared documents can refer
-/// to what it lacks, so only the errors of the team's own resources count.
+/// What the registry of a plan holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RegistryPart {
+    Whole,
+    /// The [part that a team sees](crate::team::seen_by). Its shared documents can refer to what it lacks, so only the
+    /// errors of the team's own resources count. What it lacks can also complete a protection, so those are errors only
+    /// if the plan for the whole cluster `is_rejected`.
+    OfTeam {
+        is_rejected: bool,
+    },
+}
+
 fn plan_with(
     index: Option<&ResourceIndex>,
     registry: &Registry,
     file: &ResourceFile,
     (removal, claim): (&Removal, &OwnerClaim),
-    is_partial: bool,
+    part: RegistryPart,
 ) -> Result<ChangePlan, PlanError> {
+    let is_partial = part != RegistryPart::Whole;
     let owners = PlannedOwners { registry, file, claim };
     let has_teams = PlannedTeams::are_in_use(&owners);
     let removal = &owners.narrow(removal);
@@ -189,20 +201,17 @@ fn plan_with(
         return Err(PlanError::Outside(faults));
     }
     let teams = has_teams.then_some((&owners, &resource_set));
-    let callers = PlannedCallers { registry, file, removal, teams, roles: OnceCell::new(), is_offline: false };
+    let callers = PlannedCallers { registry, file, removal, teams, roles: OnceCell::new(), scope: CheckScope::Change };
     let mut findings = callers.check(&resource_set, index, &mut budget);
     findings.warnings.extend(sharing::findings(&callers, &resource_set, &draft.changes));
-    resource_set::check_wildcards(file, registry.feature_level, &mut findings);
     let Findings { mut errors, unresolved, unprotected, warnings: mut suspicions } = findings;
     errors.extend(unresolved);
-    let changed: BTreeSet<(ResourceKind, &Name)> =
-        draft.listing.iter().map(|one| (one.resource_kind, &one.name)).collect();
-    for one in unprotected {
-        let other = one.other.as_ref().map(|(resource_kind, name)| (*resource_kind, name));
-        let is_changed =
-            changed.contains(&(one.resource_kind, &one.name)) || other.is_some_and(|it| changed.contains(&it));
-        if is_changed { &mut errors } else { &mut suspicions }.push(one);
-    }
+    let (blocking, stored) = match part {
+        RegistryPart::OfTeam { is_rejected: false } => (Vec::new(), unprotected),
+        _ => unprotected::divide(registry, &draft.listing, unprotected),
+    };
+    errors.extend(blocking);
+    suspicions.extend(stored);
     if is_partial {
         // Other teams are missing too, so `accept_teams` is left to the plan for the whole cluster.
         errors.retain(|one| owners.after(one.resource_kind, &one.name) == claim.owner() && !is_of_accepted_team(one));
@@ -251,7 +260,6 @@ fn plan_with(
     warnings.splice(..0, recounted.map(|(name, field, message)| file.place(limit, &name, field, None, message)));
     warnings.splice(..0, adjustments::warnings(registry, file, &draft.changes));
     warnings.splice(..0, boundary.iter().flat_map(PlannedTeams::warnings));
-    warnings.extend(inert_attributes(file, &resource_set));
     warnings.extend(rival_issuers::warnings(&owners, &resource_set));
     if owners.are_in_use() {
         let written = PlannedOwners::written_routes(&draft.listing);
@@ -270,31 +278,10 @@ fn is_of_accepted_team(finding: &Finding) -> bool {
     finding.field.starts_with("accept_teams[")
 }
 
-/// Warns about the attributes of the file's consumers that look like settings.
-fn inert_attributes(file: &ResourceFile, resource_set: &ResourceSet) -> Vec<Diagnostic> {
-    let policies = || {
-        resource_set.documents.values().filter_map(|resource| match resource {
-            Ok(Resource::Policy(text)) => Some(&**text),
-            _ => None,
-        })
-    };
-    let mut known: BTreeMap<&Name, Option<String>> = BTreeMap::new();
-    let mut warnings = Vec::new();
-    for ((resource_kind, name), resource) in &file.resources {
-        let Resource::Consumer(spec) = resource else { continue };
-        for attribute in spec.attributes.keys() {
-            if let Some(message) = known.entry(attribute).or_insert_with(|| attribute_warning(attribute, policies())) {
-                warnings.push(file.place(*resource_kind, name, attribute.as_str(), None, message.clone()));
-            }
-        }
-    }
-    warnings
-}
-
 /// The changes that delete one resource.
 ///
 /// # Errors
-/// [`DeleteError`] if the resource does not exist or others refer to it.
+/// [`DeleteError`] if the resource does not exist, or others refer to it or need it for a protection.
 pub fn delete(registry: &Registry, resource_kind: ResourceKind, name: &str) -> Result<Vec<Change>, DeleteError> {
     let name = Name::new(name).map_err(|_| DeleteError::NotFound)?;
     let kind = match resource_kind {
@@ -318,11 +305,18 @@ pub fn delete(registry: &Registry, resource_kind: ResourceKind, name: &str) -> R
             message: format!("needs the {kind} {name:?}"),
         })
         .collect();
-    if needed_by.is_empty() {
-        Ok(vec![Change::DeleteDocument { kind, name }])
-    } else {
-        Err(DeleteError::Referenced(needed_by))
+    if !needed_by.is_empty() {
+        return Err(DeleteError::Referenced(needed_by));
     }
+    let changes = vec![Change::DeleteDocument { kind, name }];
+    let exposed = Vec::from_iter(unprotected::caused_by(registry, &changes).into_iter().map(|one| Diagnostic {
+        file: String::new(),
+        line: 0,
+        column: 0,
+        field: path_of(one.resource_kind, &one.name, &one.field),
+        message: format!("after the deletion: {}", one.message),
+    }));
+    if exposed.is_empty() { Ok(changes) } else { Err(DeleteError::Referenced(exposed)) }
 }
 
 /// The sealed secrets that resources refer to, each with the field: `upstreams.orders.credentials.bearer`.
@@ -522,8 +516,18 @@ struct PlannedCallers<'a> {
     teams: Option<(&'a PlannedOwners<'a>, &'a ResourceSet)>,
     /// The roles of all consumers, gathered when a policy first names one.
     roles: OnceCell<BTreeSet<&'a str>>,
-    /// Whether `registry` is empty because there is no cluster to ask.
-    is_offline: bool,
+    scope: CheckScope,
+}
+
+/// What is checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CheckScope {
+    /// A change of the registry.
+    Change,
+    /// A file alone. The registry is empty, because there is no cluster to ask.
+    Offline,
+    /// The registry itself. The file repeats its documents.
+    Stored,
 }
 
 impl PlannedCallers<'_> {
@@ -534,7 +538,31 @@ impl PlannedCallers<'_> {
         after.check_consumer_plans(self.file, &mut findings);
         after.check_shared_claims(self.file, &mut findings);
         findings.errors.extend(self.shared_certificates(index));
+        self.check_attributes(&mut findings);
+        resource_set::check_wildcards(self.file, self.registry.feature_level, &mut findings);
         findings
+    }
+
+    /// Whether the change writes or deletes a document.
+    fn replaces(&self, kind: Kind, name: &Name) -> bool {
+        self.names(kind, name) || self.removal.removes(self.file, ResourceKind::Document(kind), name)
+    }
+
+    /// The stored documents that the change writes or deletes.
+    fn replaced(&self) -> impl Iterator<Item = (Kind, &Name, &Document)> {
+        let written = self.file.resources.keys().filter_map(|(resource_kind, name)| match *resource_kind {
+            ResourceKind::Document(kind) => Some((kind, name, self.registry.document(kind, name)?)),
+            ResourceKind::Consumer => None,
+        });
+        let stored = self.registry.documents.iter().take_while(|_| *self.removal != Removal::Nothing);
+        let deleted =
+            stored.filter(|((kind, name), _)| self.removal.removes(self.file, ResourceKind::Document(*kind), name));
+        written.chain(deleted.map(|((kind, name), document)| (*kind, name, document)))
+    }
+
+    fn team_after(&self, resource_kind: ResourceKind, name: &Name) -> Option<&Name> {
+        let (owners, after) = self.teams?;
+        owners.after(resource_kind, name).filter(|owner| after.has(Kind::Team, owner))
     }
 
     /// Whether a consumer in the registry is neither deleted nor redefined by the file.
@@ -572,7 +600,12 @@ impl PlannedCallers<'_> {
 
 impl Callers for PlannedCallers<'_> {
     fn is_offline(&self) -> bool {
-        self.is_offline
+        self.scope == CheckScope::Offline
+    }
+
+    fn displaces_routes(&self) -> bool {
+        self.replaced()
+            .any(|(kind, name, document)| kind == Kind::Route && resource_set::is_displaced(self.file, name, document))
     }
 
     fn attributes(&self) -> Option<BTreeSet<&Name>> {
@@ -592,12 +625,11 @@ impl Callers for PlannedCallers<'_> {
     }
 
     fn team_of(&self, kind: Kind, name: &Name) -> Option<&Name> {
-        let (owners, after) = self.teams?;
-        owners.after(ResourceKind::Document(kind), name).filter(|owner| after.has(Kind::Team, owner))
+        self.team_after(ResourceKind::Document(kind), name)
     }
 
     fn text_change(&self, policy: &Name, text: &str) -> PolicyTextChange {
-        if !self.file.resources.contains_key(&(ResourceKind::Document(Kind::Policy), policy.clone())) {
+        if self.scope == CheckScope::Stored || !self.names(Kind::Policy, policy) {
             return PolicyTextChange::Absent;
         }
         let stored = self.registry.document(Kind::Policy, policy);

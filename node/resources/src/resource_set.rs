@@ -24,6 +24,8 @@ mod suspension;
 mod tests;
 mod wildcards;
 
+pub(crate) use conditions::is_open;
+pub(crate) use fallback::is_displaced;
 pub use index::{CertificateOwners, ResourceIndex};
 pub(crate) use index::{IndexChanges, IndexedRoute};
 pub(crate) use limit::named_by as limits_named_by;
@@ -39,6 +41,7 @@ use super::{
     is_internal_secret,
     plan::for_team::NO_PERMIT,
     read::{DocumentReader, Path},
+    route::RouteIntent,
     suggestion::policy_remedy,
     tree,
 };
@@ -89,8 +92,8 @@ pub struct Findings {
     /// Errors that a resource outside the set could cure, such as an unknown name. They block the change too, but a
     /// check without a cluster cannot report them.
     pub unresolved: Vec<Finding>,
-    /// Protections that do not apply as they are written. Each blocks only the change that writes its resource or the
-    /// other one involved, because an earlier release may have stored it.
+    /// Protections that do not apply as they are written. Each blocks only the change that causes it, or that writes its
+    /// resource or the other one involved, because an earlier release may have stored it.
     pub unprotected: Vec<Finding>,
     /// Warnings, which do not block the change.
     pub warnings: Vec<Finding>,
@@ -112,6 +115,10 @@ pub trait Callers {
     }
     /// Whether the cluster may have other routes and consumers than these.
     fn is_offline(&self) -> bool {
+        false
+    }
+    /// Whether the change deletes a route, or changes which requests one matches.
+    fn displaces_routes(&self) -> bool {
         false
     }
     /// What the change does to the text of a policy.
@@ -313,12 +320,13 @@ impl ResourceSet {
         }
     }
 
-    /// Warns about paths that would silently mask nothing.
+    /// Rejects paths that would silently mask nothing.
     fn check_masks(name: &Name, route: &Route, findings: &mut Findings) {
         for (index, mask) in route.mask.iter().enumerate() {
             for (field, path) in mask.rule.fields.iter().enumerate() {
                 if let Some(message) = path.warning() {
-                    findings.warning(Kind::Route, name, &format!("mask[{index}].fields[{field}]"), message);
+                    let found = finding(Kind::Route, name, &format!("mask[{index}].fields[{field}]"), message);
+                    findings.unless_intended(route, RouteIntent::Literal, found);
                 }
             }
         }
@@ -471,12 +479,12 @@ impl ResourceSet {
                 }
                 PolicyReference::Subject(id) => {
                     let issuer = id.split_once('/').and_then(|(issuer, _)| Name::new(issuer).ok());
-                    if !issuer.is_some_and(|issuer| self.has(Kind::Issuer, &issuer)) {
+                    if !issuer.is_some_and(|issuer| callers.is_offline() || self.has(Kind::Issuer, &issuer)) {
                         let message = format!(
                             "no token can have the subject {id:?}: write ISSUER/SUBJECT with the name of an \
                              existing issuer"
                         );
-                        findings.warnings.push(found(message));
+                        findings.unprotected.push(found(message));
                     }
                 }
                 // With issuers, any role may come from a token.
@@ -498,9 +506,15 @@ impl Findings {
         self.unresolved.push(finding(kind, name, field, message));
     }
 
-    #[allow(dead_code)]
     fn unprotected(&mut self, kind: Kind, name: &Name, field: &str, message: String) {
         self.unprotected.push(finding(kind, name, field, message));
+    }
+
+    /// Adds an unprotected finding about `route`, unless the route says that it is meant.
+    fn unless_intended(&mut self, route: &Route, intent: RouteIntent, found: Finding) {
+        if !route.intends(intent) {
+            self.unprotected.push(Finding { message: found.message + &intent.offer(), ..found });
+        }
     }
 
     fn warning(&mut self, kind: Kind, name: &Name, field: &str, message: String) {

@@ -17,6 +17,7 @@ pub(crate) mod firewall;
 pub(crate) mod forward_auth;
 pub mod guards;
 pub(crate) mod headers;
+mod intent;
 mod limit_headers;
 pub mod log;
 pub(crate) mod mask;
@@ -44,6 +45,7 @@ pub use destination::Destination;
 pub use firewall::{FirewallExclusion, RequestFirewall};
 pub use forward_auth::ForwardAuth;
 pub use headers::{HeaderAction, HeaderChanges, HeaderRules};
+pub use intent::RouteIntent;
 pub use limit_headers::LimitHeaders;
 pub use log::RouteLog;
 pub use mask::Mask;
@@ -575,6 +577,8 @@ pub struct CompiledRoute {
     pub paths_may_hold: Ambiguities,
     /// Which other spellings of a request's path must be permitted too.
     pub respelling: spellings::Respelling,
+    /// Whether any path may have another reading: by the route's `rewrite`, or for a mistaken guard in the table.
+    pub rereads_paths: bool,
     /// How long a request may wait for the cluster. With `None`, it waits through a short fault.
     pub allowance_wait: Option<Duration>,
     /// The upstream, or why the route is unavailable. For a split, its first upstream. `Ok(None)` if the gateway
@@ -687,6 +691,7 @@ pub(crate) fn compile_route(
         cost: route.cost.fixed(),
         paths_may_hold: route.paths_may_hold,
         respelling: spellings::Respelling::None,
+        rereads_paths: false,
         allowance_wait: defaults.allowance_wait.map(Span::duration),
         upstream,
         source: source.clone(),

@@ -16,6 +16,7 @@
 mod conflicts;
 mod hosts;
 mod mcp;
+mod mistaken;
 mod readings;
 mod spellings;
 mod text_map;
@@ -29,6 +30,7 @@ use super::{
 use hosts::ListenerTrees;
 use http::{HeaderValue, Method};
 use machine::Name;
+use mistaken::MistakenIndex;
 use spellings::SpellingIndex;
 use std::{
     cmp::Reverse,
@@ -37,6 +39,7 @@ use std::{
 };
 
 pub(crate) use mcp::PathRoutes;
+pub use mistaken::MistakenGuard;
 pub use readings::PatternPlace;
 
 /// Maximum routes with conditions on one host and path. A request may be tested against each of them.
@@ -54,6 +57,7 @@ const METHOD_BYTES: usize = 16;
 pub struct RouteTable {
     paths: ListenerTrees<Arc<MethodTable>>,
     spellings: SpellingIndex,
+    mistaken: MistakenIndex,
     /// The number of routes that have a condition on a header or on the caller.
     header_readers: usize,
     /// The number of routes that have a condition on the caller.
@@ -160,6 +164,7 @@ impl RouteTable {
         self.caller_readers += usize::from(reads_caller(route));
         self.mcp_routes += usize::from(route.mcp.is_some());
         self.spellings.insert(index, route);
+        self.mistaken.insert(index, route);
         let methods: Arc<[Method]> = route.methods.as_slice().into();
         for (place, path) in route.paths.iter().enumerate() {
             let conditional =
@@ -183,6 +188,7 @@ impl RouteTable {
         self.caller_readers = self.caller_readers.saturating_sub(usize::from(reads_caller(route)));
         self.mcp_routes = self.mcp_routes.saturating_sub(usize::from(route.mcp.is_some()));
         self.spellings.remove(index, route);
+        self.mistaken.remove(index, route);
         for path in &route.paths {
             self.paths.edit(route, path.shape(), &mut |slot| {
                 if let Some(MethodTable { choices, groups }) = slot.as_mut().map(Arc::make_mut) {

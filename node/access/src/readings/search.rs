@@ -52,6 +52,9 @@ pub(super) fn all(
     for (path, route) in readings.iter().map(|one| (&*one.path, one.route)).chain([(written, Some(own.index))]) {
         search.add_plus_signs(path, route, &mut more)?;
     }
+    for path in paths(&readings, written) {
+        search.add_mistaken_guards(path, &mut more)?;
+    }
     readings.append(&mut more);
     if own.respelling != Respelling::None {
         for path in paths(&readings, written) {
@@ -145,6 +148,23 @@ impl<'a, 's> ReadingSearch<'a, 's> {
             };
             if always_counts || is_named(self.route(route), &path) {
                 readings.push(PathReading { path, route, is_respelled: false });
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a path under the stored guards that were meant to cover it, such as one on `/admin/*`.
+    fn add_mistaken_guards(&mut self, read: &str, readings: &mut Vec<PathReading>) -> Result<(), ReadingError> {
+        let forwards = self.own.decides_only() || !matches!(self.own.upstream, Ok(None));
+        let guards = self.lookup.rules.compiled.mistaken_guards(self.lookup.request.target.route_host(), read);
+        for guard in guards.into_iter().filter(|_| forwards) {
+            self.count_spelling()?;
+            if let Some((RouteMatch::Route(_) | RouteMatch::Ambiguous(_), place)) =
+                self.find(&guard.literal, &|route| route.index == guard.route)?
+                && guard.route != self.found
+                && self.own_place().is_none_or(|own| place.guards_as_meant(&guard, &own))
+            {
+                readings.push(PathReading { path: read.to_owned(), route: Some(guard.route), is_respelled: false });
             }
         }
         Ok(())

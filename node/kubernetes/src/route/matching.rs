@@ -7,6 +7,7 @@ use crate::{
     check::PlannerChecks,
     spec::{MatchSpec, MethodMatch, ValueMatch},
 };
+use resources::route::RouteIntent;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -199,7 +200,9 @@ impl RequestMatch {
             } else if self.values.0.len() == CONDITIONS_MAX {
                 Err(format!("too many headers and query parameters (maximum {CONDITIONS_MAX})"))
             } else {
-                let route = json!({ "paths": ["/"], "respond": {}, "match": { field: { &name: &value } } });
+                let literal = json!({ RouteIntent::ATTRIBUTE: RouteIntent::Literal.as_str() });
+                let test = json!({ field: { &name: &value } });
+                let route = json!({ "paths": ["/"], "respond": {}, "match": test, "attributes": literal });
                 checks.file(&json!({ "routes": { "r": route } }))
             };
             self.values.0.extend(checked.is_ok().then_some(((field, name), value)));

@@ -60,6 +60,7 @@ impl Compiled {
                 if self.has_lenient_paths {
                     route.respelling = route.needed_respelling();
                 }
+                route.rereads_paths = route.rewrite().is_some() || self.index.table.has_mistaken_guards();
                 Arc::new(route)
             });
             if let Some(old) = self.routes.set(number, new.clone()) {

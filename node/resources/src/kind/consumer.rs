@@ -45,18 +45,24 @@ pub fn is_consumer_field(name: &Name) -> bool {
     CONSUMER.find(name.as_str()).is_some()
 }
 
-/// The warning for a consumer's attribute that looks like a setting. There is none if one of the `policies` reads it.
-pub fn attribute_warning(attribute: &Name, policies: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
-    let message = lookalike(attribute.as_str())?;
-    let readings = [format!("principal.{attribute}"), format!("principal has {attribute}")];
-    let is_read = policies.into_iter().any(|text| readings.iter().any(|reading| text.as_ref().contains(reading)));
-    (!is_read).then_some(message)
+/// The error for a consumer's attribute that looks like a setting, if no document reads it.
+pub(crate) fn lookalike(attribute: &str) -> Option<String> {
+    let is_alike = |name: &&str| {
+        let folded = |byte: u8| if byte == b'-' { b'_' } else { byte.to_ascii_lowercase() };
+        name.len() == attribute.len() && name.bytes().eq(attribute.bytes().map(folded))
+    };
+    let (_, remedy) = LOOKALIKES.iter().find(|(names, _)| names.iter().any(is_alike))?;
+    Some(format!(
+        "is an attribute, not a setting, and has no effect unless a policy, route or limit reads it: {remedy}, or \
+         rename the attribute"
+    ))
 }
 
-fn lookalike(attribute: &str) -> Option<String> {
-    let name = attribute.to_ascii_lowercase().replace('-', "_");
-    let (_, remedy) = LOOKALIKES.iter().find(|(names, _)| names.contains(&name.as_str()))?;
-    Some(format!("is an attribute, not a setting, and has no effect unless a policy reads it: {remedy}"))
+/// The error for `Env`, on a consumer or a route.
+pub(crate) fn misspelt_environment(attribute: &Name) -> Option<String> {
+    let name = attribute.as_str();
+    (name != policy::ENVIRONMENT && name.eq_ignore_ascii_case(policy::ENVIRONMENT))
+        .then(|| format!("does not separate environments: write {} in lower case", policy::ENVIRONMENT))
 }
 
 /// Turns the whole numbers among consumers' attributes into text, so that `billing_day: 17` needs no quotes. A number

@@ -1,7 +1,7 @@
 //! Plans the files of a team's operator. What the operator is told follows from the team's own data, except that a name
 //! is taken.
 
-use super::{PlanError, Removal, boundary, plan_indexed, plan_with, rival_issuers::TIED_ISSUERS};
+use super::{PlanError, RegistryPart, Removal, boundary, plan_indexed, plan_with, rival_issuers::TIED_ISSUERS};
 use crate::{
     ChangePlan, Diagnostic, OwnerClaim, ResourceFile, ResourceKind,
     document::Resource,
@@ -42,7 +42,8 @@ pub fn plan_for_team(
         Err(PlanError::Outside(places)) => return Err(PlanError::Outside(own_places(file, places))),
         whole => whole,
     };
-    let own = plan_with(None, &seen_by(registry, team, true), file, (removal, &claim), true);
+    let part = RegistryPart::OfTeam { is_rejected: whole.is_err() };
+    let own = plan_with(None, &seen_by(registry, team, true), file, (removal, &claim), part);
     match (whole, own) {
         (Ok(whole), Ok(own)) => {
             // A policy of the whole cluster can permit requests to the team's route.

@@ -1,6 +1,6 @@
 //! The errors of a file without a cluster: those of a plan for an empty one, less those that other resources could cure.
 
-use super::{PlanBuilder, PlannedCallers, Removal};
+use super::{CheckScope, PlanBuilder, PlannedCallers, Removal};
 use crate::{
     Diagnostic, ResourceFile, ResourceKind, budget::WorkBudget, parse::OFFSETS_MAX, resource_set::ResourceSet,
 };
@@ -23,8 +23,14 @@ impl ResourceFile {
                 set.put(kind, name.clone(), resource.clone());
             }
         }
-        let callers =
-            PlannedCallers { registry, file: self, removal, teams: None, roles: OnceCell::new(), is_offline: true };
+        let callers = PlannedCallers {
+            registry,
+            file: self,
+            removal,
+            teams: None,
+            roles: OnceCell::new(),
+            scope: CheckScope::Offline,
+        };
         let findings = callers.check(&set, None, &mut budget);
         let found = findings.errors.into_iter().chain(findings.unprotected).enumerate();
         let placed = found.map(|(index, one)| {

@@ -3,6 +3,7 @@
 use super::Findings;
 use crate::{
     document::Route,
+    route::RouteIntent,
     table::{CONDITIONAL_ROUTES_MAX, RouteTable},
 };
 use machine::{Name, resource::Kind};
@@ -19,12 +20,14 @@ pub(super) fn check(table: &RouteTable, routes: &[(&Name, &Route)], findings: &m
     }
 }
 
-/// Whether a route is protected, and has conditions that a caller can fail on purpose.
+/// Whether a route is protected, and has conditions that a caller can fail on purpose, against its intent.
 pub(super) fn is_avoidable(route: &Route) -> bool {
-    !is_open(route) && route.conditions.as_ref().is_some_and(|conditions| conditions.are_optional_for_callers())
+    !is_open(route)
+        && !route.intends(RouteIntent::Fallback)
+        && route.conditions.as_ref().is_some_and(|conditions| conditions.are_optional_for_callers())
 }
 
-pub(super) fn is_open(route: &Route) -> bool {
+pub(crate) fn is_open(route: &Route) -> bool {
     let admits_all = route.authenticate.is_open() || (route.authenticate.admits_anonymous() && !route.needs_permit());
     admits_all && route.forward_auth.is_none()
 }

@@ -1,19 +1,31 @@
-//! Warns when a caller can fail the conditions of a protected route, and so reach its upstream through an open route. For
-//! each such pair of routes, it makes up the requests that both could match and looks them up.
+//! Rejects a protected route whose conditions a caller can fail, and so reach its upstream through an open route. For each
+//! such pair of routes, it makes up the requests that both could match and looks them up.
 
 use super::{
-    Callers, Findings,
+    Callers, Finding, Findings,
     conditions::{is_avoidable, is_open},
+    finding,
 };
 use crate::{
+    ResourceFile, ResourceKind,
     common_path::{CATCH_ALL, PARAMETER, common_path},
-    document::Route,
-    route::conditions::{ConditionOutcome, ConditionalPath},
+    document::{Resource, Route},
+    lost_requests::stored_route,
+    route::{
+        RouteIntent,
+        conditions::{ConditionOutcome, ConditionalPath},
+    },
     table::{RouteHost, RouteMatch, RouteTable},
 };
 use http::Method;
-use machine::{Name, resource::Kind};
-use std::collections::{BTreeMap, BTreeSet};
+use machine::{
+    Name,
+    resource::{Document, Kind},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
+};
 
 /// Maximum steps for one plan: enough for 50 new routes beside 10,000 on the same upstream and host.
 const STEPS_MAX: usize = 1_000_000;
@@ -24,27 +36,30 @@ const DEEP_SEGMENTS: usize = 16;
 
 /// `table` was built from `routes`.
 pub(super) fn check(table: &RouteTable, routes: &[(&Name, &Route)], callers: &impl Callers, findings: &mut Findings) {
-    let mut search = FallbackSearch::new(routes, |name| callers.names(Kind::Route, name));
-    for (index, (name, _)) in routes.iter().enumerate() {
-        match search.find(index, |request| request.falls_through(table)) {
-            Ok(None) => {}
-            Ok(Some(open)) => {
-                let message = format!(
-                    "a request that fails the conditions of {name:?} reaches the same upstream without a credential, \
-                     through the route {open:?}: protect that route, or add one without `match` that rejects the request"
-                );
-                findings.warning(Kind::Route, name, "match", message.clone());
-                findings.warning(Kind::Route, open, "authenticate", message);
+    let is_moved = routes.iter().any(|(_, route)| is_avoidable(route)) && callers.displaces_routes();
+    let mut search = FallbackSearch::new(routes, |name| is_moved || callers.names(Kind::Route, name));
+    for (index, (name, route)) in routes.iter().enumerate() {
+        let mut found = BTreeSet::new();
+        let searched = search.find(index, |request| request.falls_through(table), &mut |open| {
+            found.insert(open);
+            ControlFlow::Continue(())
+        });
+        for open in found {
+            let message = format!(
+                "a request that fails the conditions of {name:?} reaches the same upstream without a credential, \
+                 through the route {open:?}: protect that route, or add one without `match` that rejects the request"
+            );
+            let other = Some((ResourceKind::Document(Kind::Route), open.clone()));
+            let found = Finding { other, ..finding(Kind::Route, name, "match", message) };
+            findings.unless_intended(route, RouteIntent::Fallback, found);
+        }
+        if searched.is_break() {
+            let message = "not all routes with `match` were compared with the open routes of their upstreams: apply \
+                fewer routes at a time";
+            if let Some((name, _)) = routes.iter().find(|(name, _)| callers.names(Kind::Route, name)) {
+                findings.warning(Kind::Route, name, "", message.to_owned());
             }
-            Err(OutOfSteps) => {
-                let message = "not all routes with `match` were compared with the open routes of their upstreams: \
-                    apply fewer routes at a time";
-                let mut written = routes.iter().zip(&search.is_written).filter(|(_, is_written)| **is_written);
-                if let Some(((name, _), _)) = written.next() {
-                    findings.warning(Kind::Route, name, "", message.to_owned());
-                }
-                return;
-            }
+            return;
         }
     }
 }
@@ -52,7 +67,15 @@ pub(super) fn check(table: &RouteTable, routes: &[(&Name, &Route)], callers: &im
 /// Whether [`check`] would look up a request. Any other route may take it, so the plan must then read them all.
 pub(super) fn may_occur(routes: &[(&Name, &Route)], is_written: impl Fn(&Name) -> bool) -> bool {
     let mut search = FallbackSearch::new(routes, is_written);
-    (0..routes.len()).any(|index| !matches!(search.find(index, |_| true), Ok(None)))
+    (0..routes.len()).any(|index| search.find(index, |_| true, &mut |_| ControlFlow::Break(())).is_break())
+}
+
+/// Whether a stored route that a change replaces or deletes may lose requests, which could then reach an open route.
+pub(crate) fn is_displaced(file: &ResourceFile, name: &Name, stored: &Document) -> bool {
+    let written = file.resources.get(&(ResourceKind::Document(Kind::Route), name.clone()));
+    let (Some(Resource::Route(new)), Some(old)) = (written, stored_route(name, stored)) else { return true };
+    (&old.listeners, &old.hosts, &old.paths, &old.methods, &old.conditions, old.tools())
+        != (&new.listeners, &new.hosts, &new.paths, &new.methods, &new.conditions, new.tools())
 }
 
 /// The indexes of open routes, by upstream and then by host pattern. Routes without hosts are under the empty one.
@@ -66,8 +89,6 @@ struct FallbackSearch<'r> {
     written_open: OpenRoutes<'r>,
     steps_left: usize,
 }
-
-struct OutOfSteps;
 
 /// A request that a protected and an open route could both match.
 struct SharedRequest<'r> {
@@ -97,18 +118,25 @@ impl<'r> FallbackSearch<'r> {
         Self { routes, is_written, open, written_open, steps_left: STEPS_MAX }
     }
 
-    /// The first open route that shares a request with the route at `protected` for which `is_found` holds.
+    /// Visits each open route that shares a request with the route at `protected` for which `is_found` holds. Breaks if
+    /// `visit` does, or if the steps run out.
     fn find(
         &mut self,
         protected: usize,
         is_found: impl Fn(&SharedRequest<'_>) -> bool,
-    ) -> Result<Option<&'r Name>, OutOfSteps> {
+        visit: &mut dyn FnMut(&'r Name) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
         let routes = self.routes;
-        let Some((_, route)) = routes.get(protected).filter(|(_, route)| is_avoidable(route)) else { return Ok(None) };
+        let Some((_, route)) = routes.get(protected).filter(|(_, route)| is_avoidable(route)) else {
+            return ControlFlow::Continue(());
+        };
         let candidates = if self.is_written.get(protected) == Some(&true) { &self.open } else { &self.written_open };
         let by_host: Vec<_> = upstreams_of(route).filter_map(|upstream| candidates.get(upstream)).collect();
         let steps_left = &mut self.steps_left;
-        let mut spend = |steps| steps_left.checked_sub(steps).map(|left| *steps_left = left).ok_or(OutOfSteps);
+        let mut spend = |steps| {
+            *steps_left = steps_left.saturating_sub(steps);
+            if *steps_left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
         for host in hosts_of(route).take_while(|_| !by_host.is_empty()) {
             // An open route with a more specific host gets the request whatever the conditions are.
             let patterns = including(&host);
@@ -116,19 +144,20 @@ impl<'r> FallbackSearch<'r> {
             for (open, (name, other)) in lists.flatten().filter_map(|open| Some((*open, routes.get(*open)?))) {
                 spend(route.paths.len() * other.paths.len() + route.methods.len() * other.methods.len())?;
                 let methods = common_methods(route, other);
-                for path in common_paths(route, other) {
+                'pair: for path in common_paths(route, other) {
                     let listeners = route.listeners.shared_with(&other.listeners);
                     for (listener, method) in listeners.flat_map(|it| methods.iter().map(move |method| (it, method))) {
                         spend(LOOKUP_STEPS)?;
                         let host = RouteHost { listener, name: &host };
                         if is_found(&SharedRequest { protected, open, host, path: &path, method }) {
-                            return Ok(Some(*name));
+                            visit(name)?;
+                            break 'pair;
                         }
                     }
                 }
             }
         }
-        Ok(None)
+        ControlFlow::Continue(())
     }
 }
 

@@ -1,11 +1,13 @@
-//! Warns about options of a route that are valid but do not do what they appear to: a later stage undoes them, or they are
-//! in another product's notation. `wildcards.rs` covers the `*`.
+//! Finds options of a route that are valid but do not do what they appear to: a later stage undoes them, or they are in
+//! another product's notation. Those that protect are errors. `wildcards.rs` covers the `*` outside paths.
 
 use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceKind,
     document::{HeaderAction, HeaderChanges, LimitHeaders, RequestVariable, Route, Upstream},
     header_pattern::{covers, is_spelling, removes},
+    kind::consumer::misspelt_environment,
+    route::RouteIntent,
 };
 use http::{HeaderName, header};
 use machine::{Name, resource::Kind};
@@ -89,6 +91,7 @@ fn reads(rules: &HeaderChanges, listed: &HeaderName) -> bool {
 }
 
 pub(super) fn check(name: &Name, route: &Route, findings: &mut Findings) {
+    check_protections(name, route, findings);
     let mut warn = |field: &str, message: String| findings.warning(Kind::Route, name, field, message);
     let skips = route.policies == crate::document::PolicyMode::Off && !route.authenticate.is_open();
     if skips && route.attributes.contains_key(policy::ENVIRONMENT) {
@@ -97,41 +100,57 @@ pub(super) fn check(name: &Name, route: &Route, findings: &mut Findings) {
             "`policies: off` also admits callers with another `env`: use policies to separate them".to_owned(),
         );
     }
-    check_notation(route, &mut warn);
     super::option_needs::check(route, &mut warn);
     check_request_rules(route, &mut warn);
     check_response_rules(route, &mut warn);
 }
 
-fn check_notation(route: &Route, warn: &mut impl FnMut(&str, String)) {
-    let is_name = |name: &str| name.trim_start_matches('_').starts_with(char::is_alphabetic);
-    let is_parameter = |segment: &&str| segment.strip_prefix(':').is_some_and(is_name);
+fn check_protections(name: &Name, route: &Route, findings: &mut Findings) {
+    let mut reject = |intent, field: &str, message: String| {
+        findings.unless_intended(route, intent, finding(Kind::Route, name, field, message));
+    };
     for (index, path) in route.paths.iter().enumerate() {
-        let text = path.to_string();
-        if let Some(segment) = text.split('/').find(|segment| is_parameter(segment) || segment.contains(".+")) {
+        if let Some(segment) = path.mistaken_segment() {
             let message =
                 format!("{segment:?} matches only itself: write {{name}} for one segment, {{*name}} for the rest");
-            warn(&format!("paths[{index}]"), message);
+            reject(RouteIntent::Literal, &format!("paths[{index}]"), message);
         }
     }
     if let Some(method) = route.methods.iter().find(|method| matches!(method.as_str(), "ALL" | "ANY")) {
-        warn("methods", format!("{method} matches only a method of this name: leave out `methods` to match all"));
+        let message = format!("{method} matches only a method of this name: leave out `methods` to match all");
+        reject(RouteIntent::Literal, "methods", message);
     }
+    for (field, rules) in request_rules(route) {
+        for (header, action) in &rules.0 {
+            if matches!(action, HeaderAction::Append(_)) && action.variables().any(RequestVariable::is_of_caller) {
+                let message = format!("the client's own {header} stays, so it can pose as another caller: use `set`");
+                reject(RouteIntent::ClientHeader, &format!("{field}.append"), message);
+            }
+        }
+    }
+    for (attribute, message) in route.attributes.keys().filter_map(|it| Some((it, misspelt_environment(it)?))) {
+        findings.unprotected(Kind::Route, name, &format!("attributes.{attribute}"), message);
+    }
+    if route.conditions.as_ref().is_some_and(|it| it.read_claims()) && !route.authenticate.takes_tokens() {
+        let message = "a claim never has a value, because the route takes no token: add token to `authenticate`";
+        findings.unprotected(Kind::Route, name, "match", message.to_owned());
+    }
+}
+
+/// The rules for the headers of the route's requests, each with its field.
+fn request_rules(route: &Route) -> impl Iterator<Item = (&'static str, &HeaderChanges)> {
+    let of_service = route.forward_auth.iter().map(|service| ("forward_auth.headers", &service.headers));
+    of_service.chain([("headers.request", &route.headers.request)])
 }
 
 fn check_request_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
     let rules = &route.headers.request;
-    let of_service = route.forward_auth.iter().map(|service| ("forward_auth.headers", &service.headers));
-    for (field, rules) in of_service.chain([("headers.request", rules)]) {
+    for (field, rules) in request_rules(route) {
         for (header, action) in &rules.0 {
             if matches!(action, HeaderAction::SetIfAbsent(_)) && ALWAYS_SET.contains(&header.as_str()) {
                 let message =
                     format!("the gateway sets {header} before the rules run, so it is never absent: use `set`");
                 warn(&format!("{field}.set_if_absent"), message);
-            }
-            if matches!(action, HeaderAction::Append(_)) && action.variables().any(RequestVariable::is_of_caller) {
-                let message = format!("the client's own {header} stays, so it can pose as another caller: use `set`");
-                warn(&format!("{field}.append"), message);
             }
         }
     }

@@ -140,6 +140,11 @@ impl ResourceIndex {
         self.avoidable.get(upstream).filter_map(|number| Some(&**self.routes.get(*number)?))
     }
 
+    /// The upstreams that have such routes.
+    pub(super) fn avoidable_upstreams(&self) -> impl Iterator<Item = &Name> {
+        self.avoidable.0.keys()
+    }
+
     /// Adds, replaces or removes a route. Returns its number, unless it matches no request before and after.
     fn set_route(&mut self, name: &Name, document: Option<&Document>) -> Option<usize> {
         let known = self.numbers.remove(name);

@@ -5,6 +5,7 @@ use super::{Callers, Finding, Findings, ResourceSet, fallback::upstreams_of, fin
 use crate::{
     ResourceKind,
     document::{Resource, Route, RouteLog},
+    route::RouteIntent,
     table::{CONDITIONAL_ROUTES_MAX, PathRoutes, RouteTable, SeenPaths},
 };
 use machine::{Name, resource::Kind};
@@ -37,7 +38,7 @@ impl ResourceSet {
         for (name, route) in routes.iter().filter(|(_, route)| route.mcp.is_some()) {
             self.check_relayed_token(name, route, findings);
             self.check_audience(name, route, callers, findings);
-            if route.tools().is_empty() && callers.names(Kind::Route, name) {
+            if route.tools().is_empty() {
                 let covering = Vec::from_iter(table.covering(route, &mut SeenPaths::default()));
                 check_other_ways((name, route), &named(&covering), findings);
             }
@@ -96,7 +97,7 @@ impl ResourceSet {
                 "the `audiences` of an issuer that this route accepts lack {url:?}, so its tokens for other services can \
                  call tools: add it, or accept only the other issuers with token:NAME"
             );
-            findings.warnings.push(involving((Kind::Issuer, issuer), name, "mcp.resource", message));
+            findings.unprotected.push(involving((Kind::Issuer, issuer), name, "mcp.resource", message));
         }
     }
 }
@@ -208,12 +209,12 @@ fn check_groups(path: &str, groups: &[NamedRoute<'_>], findings: &mut Findings) 
 fn check_other_ways((name, base): NamedRoute<'_>, covering: &[NamedRoute<'_>], findings: &mut Findings) {
     let shares_upstream = |other: &Route| upstreams_of(other).any(|one| upstreams_of(base).any(|own| own == one));
     let is_other_way = |other: &Route| other.mcp.is_none() && other.takes_post() && shares_upstream(other);
-    if let Some((other, _)) = covering.iter().find(|(_, other)| is_other_way(other)) {
+    for (other, _) in covering.iter().filter(|(_, other)| is_other_way(other)) {
         let message = format!(
             "the route {other:?} reaches the same upstream without checking tool calls, and the server may also accept \
              them on its hosts and paths: narrow that route, or add `mcp` to it"
         );
-        findings.warning(Kind::Route, name, "mcp", message);
+        findings.unless_intended(base, RouteIntent::Fallback, involving((Kind::Route, other), name, "mcp", message));
     }
 }
 

@@ -1,10 +1,9 @@
 //! The warnings about guards for a file without a cluster. They compare only the resources of the file.
 
 use super::{
-    Callers, Findings, PolicyTextChange, ResourceSet, check_wildcards, fallback, forbids::ParsedForbids, idle_guards,
-    overlaps,
+    Callers, Findings, PolicyTextChange, ResourceSet, check_wildcards, forbids::ParsedForbids, idle_guards, overlaps,
 };
-use crate::{Diagnostic, ResourceFile, ResourceKind, document::Route, table::RouteTable};
+use crate::{Diagnostic, ResourceFile, ResourceKind, document::Route};
 use machine::{FEATURE_LEVEL_MAX, Name, resource::Kind};
 use policy::Policy;
 use std::collections::BTreeSet;
@@ -22,13 +21,8 @@ impl ResourceFile {
         let mut findings = Findings::default();
         let routes: Vec<(&Name, &Route)> = set.routes().collect();
         for (name, route) in &routes {
-            ResourceSet::check_masks(name, route, &mut findings);
             overlaps::check_tested_headers(name, route, &mut findings);
             idle_guards::check(name, route, &mut findings);
-        }
-        if fallback::may_occur(&routes, |_| true) {
-            let (table, _) = RouteTable::build(routes.iter().map(|(_, route)| *route));
-            fallback::check(&table, &routes, &WholeFile, &mut findings);
         }
         set.check_supplied_headers(&mut findings);
         set.check_undone_headers(&mut findings);

@@ -101,7 +101,6 @@ pub(super) fn check(route: &Route, warn: &mut impl FnMut(&str, String)) {
 fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
     // Every field is named, so that a new one does not compile until it is classified here.
     let Route {
-        conditions,
         destination,
         split_by,
         headers,
@@ -128,6 +127,8 @@ fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
         response_timeout: _,
         priority: _,
         exact_paths: _,
+        // An error in `idle_guards.rs`.
+        conditions: _,
         // Compared with the limits' own settings in `limit.rs`.
         limits: _,
         cost: _,
@@ -153,12 +154,6 @@ fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
     let has_exemption = mask.iter().any(|mask| !mask.unless_roles.is_empty() || mask.unless_permitted.is_some());
     let is_exchange = matches!(destination, Destination::Exchange(_));
     let options = [
-        (
-            conditions.as_ref().is_some_and(|it| it.read_claims()),
-            "match",
-            "a claim never has a value",
-            OptionNeed::Token,
-        ),
         (split_by.is_some(), "split_by", IDLE, OptionNeed::SeveralUpstreams),
         (has_exemption, "mask", "no caller is exempt", OptionNeed::Caller),
         (cache.is_some(), "cache", IDLE, OptionNeed::Reads),
@@ -199,7 +194,6 @@ mod tests {
     fn an_option_is_reported_only_on_a_route_that_lacks_its_need() {
         let (open, token) = ("upstream: u, authenticate: [none]", "upstream: u, authenticate: [token]");
         for (option, idle, useful) in [
-            ("match: { claims: { a: b } }", "upstream: u", token),
             ("split_by: consumer", "split: { u: 1, v: 1 }, authenticate: [none]", "split: { u: 1, v: 1 }"),
             ("mask: [{ fields: [a], unless_roles: [b] }]", open, token),
             ("cache: {}", "upstream: u, methods: [POST]", open),

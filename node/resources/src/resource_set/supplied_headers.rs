@@ -1,5 +1,5 @@
-//! Warns about options that read a client's header although the route supplies a header of that name. They run before the
-//! route does so, and the client chooses the value that they see.
+//! Finds options that read a client's header although the route supplies a header of that name. They run before the route
+//! does so, and the client chooses the value that they see. That is an error for a limit, a cost or a condition.
 
 use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
@@ -8,6 +8,7 @@ use crate::{
         Balance, HeaderAction, HeaderChanges, Per, RequestVariable, Resource, Route, Upstream, UpstreamProtocol,
     },
     header_pattern::is_spelling,
+    route::RouteIntent,
 };
 use costs::Quantity;
 use http::{HeaderName, Method};
@@ -20,9 +21,9 @@ const OF_GATEWAY: [&str; 4] = ["host", "x-forwarded-for", "x-request-id", "trace
 impl ResourceSet {
     pub(super) fn check_supplied_headers(&self, findings: &mut Findings) {
         for (name, route) in self.routes() {
-            let mut warn = |field: &str, other: Option<(Kind, &Name)>, message: String| {
+            let about = |field: &str, other: Option<(Kind, &Name)>, message: String| {
                 let other = other.map(|(kind, name)| (ResourceKind::Document(kind), name.clone()));
-                findings.warnings.push(Finding { other, ..finding(Kind::Route, name, field, message) });
+                Finding { other, ..finding(Kind::Route, name, field, message) }
             };
             let rules = &route.headers.request;
             for (field, limit_name) in super::limit::named_by(route).filter(|(field, _)| !field.starts_with("usage")) {
@@ -34,7 +35,8 @@ impl ResourceSet {
                         "the limit {limit_name:?} counts by {problem}, so a client can choose its bucket: count by \
                          consumer, key, claim:NAME, forward_auth:NAME or ip"
                     );
-                    warn(&field, Some((Kind::Limit, limit_name)), message);
+                    let found = about(&field, Some((Kind::Limit, limit_name)), message);
+                    findings.unless_intended(route, RouteIntent::ClientHeader, found);
                 }
             }
             for (upstream, field, rules) in balanced(route) {
@@ -44,7 +46,7 @@ impl ResourceSet {
                     let message = format!(
                         "the upstream {upstream:?} is balanced by {problem}: hash by consumer, key, claim:NAME or ip"
                     );
-                    warn(field, Some((Kind::Upstream, upstream)), message);
+                    findings.warnings.push(about(field, Some((Kind::Upstream, upstream)), message));
                 }
             }
             for (upstream, _) in route.destination.parts().into_iter().filter(|_| masks_calls(route)) {
@@ -53,10 +55,17 @@ impl ResourceSet {
                         "masks cannot read gRPC messages, so gRPC calls to the HTTP/2 upstream {upstream:?} fail on this \
                          route: give them a route without `fields` and `find`"
                     );
-                    warn("mask", Some((Kind::Upstream, upstream)), message);
+                    findings.warnings.push(about("mask", Some((Kind::Upstream, upstream)), message));
                 }
             }
-            own_options(route).into_iter().for_each(|(field, message)| warn(field, None, message));
+            for (field, message) in own_options(route) {
+                match field {
+                    "cost" | "match" => {
+                        findings.unless_intended(route, RouteIntent::ClientHeader, about(field, None, message))
+                    }
+                    _ => findings.warnings.push(about(field, None, message)),
+                }
+            }
         }
     }
 
@@ -91,7 +100,7 @@ fn masks_calls(route: &Route) -> bool {
         && route.mask.iter().any(|mask| !mask.rule.fields.is_empty() || !mask.rule.find.is_empty())
 }
 
-/// The warnings about the route's own options, each with its field.
+/// The findings about the route's own options, each with its field.
 fn own_options(route: &Route) -> Vec<(&'static str, String)> {
     let rules = &route.headers.request;
     let mut warnings = Vec::new();

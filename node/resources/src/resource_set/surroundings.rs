@@ -61,11 +61,9 @@ impl ResourceSet {
                 keys.extend(registry.documents_of(kind).map(|(name, _)| (kind, name.clone())));
             }
         }
-        // Limits and policies give a consumer's attributes their meaning.
+        // Limits give a consumer's attributes their meaning.
         if file.resources.values().any(|one| matches!(one, Resource::Consumer(spec) if !spec.attributes.is_empty())) {
-            for kind in [Kind::Limit, Kind::Policy] {
-                keys.extend(registry.documents_of(kind).map(|(name, _)| (kind, name.clone())));
-            }
+            keys.extend(registry.documents_of(Kind::Limit).map(|(name, _)| (Kind::Limit, name.clone())));
         }
         let documents = keys.into_iter().filter_map(|(kind, name)| {
             let resource = stored(kind, &name, registry.document(kind, &name)?);
@@ -94,7 +92,8 @@ impl ResourceSet {
     }
 }
 
-/// Whether the file has one of a protected and an open route that share an upstream and may share requests.
+/// Whether a protected and an open route share an upstream and may share requests, and the file has one of them or may
+/// remove a route between them.
 fn may_fall_back(file: &ResourceFile, index: &ResourceIndex) -> bool {
     let mut routes: BTreeMap<&Name, &Route> = BTreeMap::new();
     let (mut of_protected, mut of_open) = (BTreeSet::new(), BTreeSet::new());
@@ -107,12 +106,22 @@ fn may_fall_back(file: &ResourceFile, index: &ResourceIndex) -> bool {
             of_protected.extend(fallback::upstreams_of(route));
         }
     }
+    let is_displaced = |name: &&Name| {
+        let stored = index.documents.get(&(Kind::Route, (*name).clone()));
+        stored.is_some_and(|stored| fallback::is_displaced(file, name, stored))
+    };
+    let is_moved = index.avoidable_upstreams().next().is_some() && routes.keys().any(is_displaced);
+    for upstream in index.avoidable_upstreams().take_while(|_| is_moved) {
+        of_protected.insert(upstream);
+        of_open.insert(upstream);
+    }
     let open = of_protected.into_iter().flat_map(|upstream| index.users_of(Kind::Upstream, upstream));
     let protected = of_open.into_iter().flat_map(|upstream| index.avoidable_routes(upstream));
     for route in open.filter(|route| conditions::is_open(&route.source.1)).chain(protected) {
         routes.entry(&route.name).or_insert(&route.source.1);
     }
-    let is_written = |name: &Name| file.resources.contains_key(&(ResourceKind::Document(Kind::Route), name.clone()));
+    let is_written =
+        |name: &Name| is_moved || file.resources.contains_key(&(ResourceKind::Document(Kind::Route), name.clone()));
     fallback::may_occur(&Vec::from_iter(routes), is_written)
 }
 
@@ -140,6 +149,9 @@ impl DocumentSelection<'_> {
             Resource::Route(route) => {
                 let replaced = || index.documents.get(&(kind, name.clone())).and_then(|it| stored_route(name, it));
                 self.has_mcp |= index.table.has_mcp() && replaced().is_some_and(|replaced| replaced.mcp.is_some());
+                let upstreams = fallback::upstreams_of(route).take_while(|_| index.table.has_mcp());
+                let mut sharing = upstreams.flat_map(|upstream| index.users_of(Kind::Upstream, upstream));
+                self.has_mcp |= sharing.any(|other| other.source.1.mcp.is_some());
                 self.add_references(route);
                 self.add_covering(route);
                 self.add_upstreams(route);

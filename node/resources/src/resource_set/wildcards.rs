@@ -1,12 +1,14 @@
-//! Warns about a `*` that reads like a wildcard but is an ordinary character. It is valid in header names, paths and
-//! values, so the readers accept it, and a guard with such a name would match nothing.
+//! Rejects a `*` that reads like a wildcard but is an ordinary character. It is valid in header names and values, so the
+//! readers accept it, and a guard with such a name would match nothing.
 
-use super::Findings;
+use super::{Findings, finding};
 use crate::{
     ResourceFile, ResourceKind,
+    document::Resource,
     field::{FieldShape, FieldTable},
     header_pattern,
     kind::FILE,
+    route::RouteIntent,
 };
 use machine::{Feature, resource::Kind};
 use serde_json::Value;
@@ -26,14 +28,12 @@ enum TextRole {
     Template,
     /// A map from exact names to exact values.
     Conditions,
-    /// Path patterns.
-    Paths,
 }
 
 /// The fields that take names of headers or the like, by their table.
 ///
 /// INVARIANT: no field that takes a header name is missing: `every_field_about_headers_has_a_role`.
-const ROLES: [(&str, &str, TextRole); 33] = [
+const ROLES: [(&str, &str, TextRole); 32] = [
     ("all_of", "all", TextRole::Names),
     ("cache", "vary", TextRole::Names),
     ("cors", "expose", TextRole::NamesOrAll),
@@ -63,13 +63,12 @@ const ROLES: [(&str, &str, TextRole); 33] = [
     ("respond", "headers", TextRole::Keys),
     ("route", "authenticate", TextRole::Names),
     ("route", "key_headers", TextRole::Names),
-    ("route", "paths", TextRole::Paths),
     ("route", "split_by", TextRole::Names),
     ("upstream", "balance", TextRole::Names),
     ("upstream", "remove_headers", TextRole::Patterns),
 ];
 
-/// Adds the warnings about the resources of a file, in a cluster at this feature level.
+/// Adds the findings about the resources of a file, in a cluster at this feature level.
 pub(crate) fn check_wildcards(file: &ResourceFile, level: u32, findings: &mut Findings) {
     for ((resource_kind, name), resource) in &file.resources {
         let ResourceKind::Document(kind @ (Kind::Defaults | Kind::Upstream | Kind::Route | Kind::Limit)) =
@@ -87,9 +86,17 @@ pub(crate) fn check_wildcards(file: &ResourceFile, level: u32, findings: &mut Fi
             && let Ok(document) = serde_json::from_str(&json)
         {
             visit(&FieldShape::Table(table), &document, "", &mut |field, role, value| {
-                role.warnings(value, level)
-                    .into_iter()
-                    .for_each(|message| findings.warning(*kind, name, field, message));
+                for message in role.literal_stars(value) {
+                    match resource {
+                        Resource::Route(route) => {
+                            findings.unless_intended(route, RouteIntent::Literal, finding(*kind, name, field, message));
+                        }
+                        _ => findings.unprotected(*kind, name, field, message),
+                    }
+                }
+                let patterns = texts(value).filter(|_| role == TextRole::Patterns);
+                let warnings = patterns.filter_map(|text| pattern_warning(text, header_pattern::prefix(text)?, level));
+                warnings.for_each(|message| findings.warning(*kind, name, field, message));
             });
         }
     }
@@ -123,7 +130,7 @@ fn role_of(table: &FieldTable, field: &str) -> Option<TextRole> {
 }
 
 impl TextRole {
-    fn warnings(self, value: &Value, level: u32) -> Vec<String> {
+    fn literal_stars(self, value: &Value) -> Vec<String> {
         const EXACT: &str = "this field takes exact names";
         let literal = |text: &str, remedy: &str| {
             text.contains('*')
@@ -133,7 +140,7 @@ impl TextRole {
         let keys = entries().filter_map(|(key, _)| literal(key, EXACT));
         let of_pattern = |text: &str| match header_pattern::prefix(text) {
             None => literal(text, "write it once, at the end of a prefix, as in X-Debug-*"),
-            Some(prefix) => pattern_warning(text, prefix, level),
+            Some(_) => None,
         };
         match self {
             Self::Patterns => texts(value).filter_map(of_pattern).collect(),
@@ -149,10 +156,6 @@ impl TextRole {
                 // `Accept: */*` is a usual value.
                 let values = entries().flat_map(|(_, test)| texts(test)).filter(|text| *text != "*/*");
                 keys.chain(values.filter_map(|text| literal(text, "use `regex` or `present`"))).collect()
-            }
-            Self::Paths => {
-                let starred = texts(value).filter(|text| text.matches('*').count() > text.matches("{*").count());
-                starred.filter_map(|text| literal(text, "write {name} for one segment, {*name} for the rest")).collect()
             }
         }
     }
@@ -233,7 +236,6 @@ mod tests {
             ("respond", _) => route("").replace("upstream: u,", "respond: { headers: { 'NAME': '*' } }"),
             ("route", "authenticate") => route("authenticate: ['token in NAME']"),
             ("route", "key_headers") => route("key_headers: ['NAME']"),
-            ("route", "paths") => route("").replace("{id}", "NAME/{*rest}"),
             ("route", _) => route("split_by: 'header:NAME'").replace("upstream: u", "split: { u: 1, v: 1 }"),
             ("upstream", "balance") => upstream("balance: 'hash:header:NAME'"),
             _ => upstream(&format!("{field}: ['NAME']")),
@@ -241,12 +243,15 @@ mod tests {
     }
 
     #[test]
-    fn a_star_matches_by_prefix_or_gets_a_warning() {
+    fn a_star_matches_by_prefix_or_is_reported() {
         for (table, field, role) in ROLES {
             let warnings = |name: &str, level| {
                 let text = example(table, field).replace("NAME", name);
                 let mut findings = Findings::default();
                 check_wildcards(&crate::parse("f", &text).expect(&text), level, &mut findings);
+                assert!(findings.warnings.is_empty() || role == TextRole::Patterns, "{text}");
+                assert!(name != "X-*-A" || findings.unprotected.len() == 1, "{text}");
+                findings.warnings.extend(findings.unprotected);
                 assert!(findings.warnings.iter().all(|warning| warning.field.ends_with(field)), "{text}");
                 findings.warnings.len()
             };

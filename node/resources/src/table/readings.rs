@@ -1,7 +1,7 @@
 //! Looks up another reading of a request's path, and compares the pattern that it matches with the request's own. Only a
 //! more specific pattern guards a reading. The crate `access` lists the readings and applies the guards.
 
-use super::{RouteHost, RouteMatch};
+use super::{MistakenGuard, RouteHost, RouteMatch};
 use crate::{
     compile::{Compiled, CompiledRoute},
     pattern::PathPattern,
@@ -72,6 +72,12 @@ impl PatternPlace<'_> {
         };
         // A fixed response on `/a/` beside a route for `/a` blocks that spelling, and not the resource.
         order == Ordering::Greater || (order == Ordering::Equal && is_taken)
+    }
+
+    /// Whether the guard at this place would have taken a request from `own`, with the pattern that it meant.
+    #[must_use]
+    pub fn guards_as_meant(&self, guard: &MistakenGuard, own: &Self) -> bool {
+        PatternPlace { host: self.host, pattern: &guard.meant, conditions: self.conditions }.rank() >= own.rank()
     }
 
     fn has_lost_to(&self, own: &Self, written: &str) -> bool {
