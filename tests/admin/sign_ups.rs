@@ -115,8 +115,11 @@ fn a_provisioner_manages_only_the_consumers_of_the_api() {
     );
     let signup = provisioner(&admin, folder.path());
     let run = |line: &str| signup.run_json(line.split(' '));
-    let created = run("consumers create acme --role customer --set plan=free --set quota=5/day").done();
-    assert!(list(&created, "notices")[0].as_str().unwrap().contains("`quota` is an attribute"), "{created}");
+    let idle = run("consumers create acme --set quota=5/day");
+    assert!(idle.code != 0 && idle.to_string().contains("`quota` is an attribute"), "{idle}");
+    run("consumers create acme --role customer --set plan=free").done();
+    let idle = run("consumers update acme --set Env=staging");
+    assert!(idle.code != 0 && idle.to_string().contains("does not separate environments"), "{idle}");
     run("consumers create acme").refused(5);
     let key = |ctl: &Ctl, consumer| text(&ctl.json(["keys", "create", "--consumer", consumer]), "id").to_owned();
     let (own, other) = (key(&signup, "acme"), key(&admin, "staff"));

@@ -246,6 +246,10 @@ impl Model {
                     require(route.accepts == self.as_team(route.accepts), "a route accepts a missing team")?;
                 }
                 (_, Spec::Policy(statements)) => {
+                    for who in statements.iter().flat_map(|statement| [statement.who, statement.except]) {
+                        let Some(Who::Subject(issuer, _)) = who else { continue };
+                        require(self.spec(Id::Issuer(issuer)).is_some(), "a policy names a missing issuer")?;
+                    }
                     for route in statements.iter().filter_map(|statement| statement.route.map(Id::Route)) {
                         require(self.spec(route).is_some(), "a policy names a missing route")?;
                         require(team.is_none() || team == self.team(route), "a team's policy names a route of others")?;

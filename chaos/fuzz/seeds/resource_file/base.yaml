@@ -11,7 +11,7 @@ limits:
 routes:
   orders:
     hosts: [shop.example, '*.shop.example']
-    paths: [/orders/*, '/orders']
+    paths: ['/orders/{*rest}', '/orders']
     methods: [GET, POST]
     upstream: orders
     limits: [each, daily]

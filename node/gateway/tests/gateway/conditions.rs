@@ -44,7 +44,7 @@ async fn conditions_select_the_route_as_explain_predicts() {
         settings(),
         &[
             ("v2", "paths: ['/o/{id}'], match: { headers: { X-Version: '2' }, params: { id: { regex: '[0-9]+' } } }"),
-            ("admin", "paths: ['/o/{id}'], match: { query: { mode: admin } }, authenticate: [api_key]"),
+            ("admin", "paths: ['/o/{id}'], match: { query: { mode: admin } }, authenticate: [api_key], attributes: { intended: fallback }"),
             ("rest", "paths: ['/{*rest}'], allow_in_path: [semicolon]"),
         ],
     )

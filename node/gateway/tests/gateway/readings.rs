@@ -3,7 +3,10 @@
 use crate::harness::*;
 use access::explain::{AssumedCaller, AssumedRequest, Explainer};
 use http::Request;
-use machine::{Feature, Wall};
+use machine::{
+    Command, Feature, Wall,
+    resource::{Change, Kind},
+};
 
 /// `u` and `same` name one server, and `apart` another. In `routes`, `OPEN` is an open route to `u`.
 struct Neighbours {
@@ -44,6 +47,37 @@ routes:\n{routes}",
     async fn declare_exact(&mut self) {
         let url = self.servers[0].url();
         self.cluster.apply(&format!("upstreams: {{ u: {{ targets: ['{url}'], exact_paths: true }} }}")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_stored_guard_with_a_mistaken_path_rejects_what_it_was_meant_to_cover() {
+    let mut scene = Neighbours::start(
+        "  all: { paths: ['/{*rest}', '/admin/help/{*rest}'], OPEN }
+  keyed: { paths: ['/keyed/{*rest}'], upstream: u }",
+        "",
+    )
+    .await;
+    // An earlier release accepted these.
+    let stored = "routes:
+  admin: { paths: ['/admin/*', '/users/:id/keys', '/keyed/admin/*'], upstream: u }
+  blocked: { paths: ['/debug*', '/*.php'], respond: { status: 404 }, authenticate: [none] }
+  public: { paths: ['/keyed/public/*', '/cached/*'], upstream: u, authenticate: [none], cache: {} }
+  literal: { paths: ['/jobs/:run'], upstream: u, attributes: { intended: literal } }";
+    let put = |((_, name), route): ((_, _), resources::document::Resource)| Change::PutDocument {
+        kind: Kind::Route,
+        name,
+        bytes: route.json().into_bytes().into(),
+    };
+    let changes = resources::parse("old", stored).unwrap().resources.into_iter().map(put).collect();
+    let validated_against = scene.cluster.state.registry.plan_revision();
+    scene.cluster.command(Command::ApplyResources { validated_against, changes }).await;
+    for _ in 0..2 {
+        scene.expect(false, 403, "/admin/7 /admin/a/b /ADMIN/7 POST:/users/7/keys /debug/vars").await;
+        scene.expect(false, 401, "/keyed/public/a").await;
+        scene.expect(false, 200, "/ /users/7 /admin/help/a /a.html /cached/a /jobs/7").await;
+        scene.expect(true, 200, "/keyed/admin/7 /keyed/public/a").await;
+        scene.declare_exact().await;
     }
 }
 

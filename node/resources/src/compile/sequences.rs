@@ -296,18 +296,15 @@ fn a_plan_reads_only_the_documents_around_its_file() {
     }
 }
 
-/// Random files rarely hit this: the warning is on the new route, but its cause is a more specific one.
+/// Random files rarely hit this: the new route causes an error on a more specific one.
 #[test]
 fn an_open_route_is_checked_against_the_protected_routes_that_fall_to_it() {
     let guarded = "routes: {guarded: {paths: [/a/b], upstream: u0, match: {query: {v: '1'}}}}";
     let open = crate::parse("f", "routes: {open: {paths: ['/{*r}'], upstream: u0, authenticate: [none]}}").unwrap();
     let mut registry = base();
-    for (text, warnings) in [(guarded, 1), ("routes: {between: {paths: ['/a/{x}'], upstream: u1}}", 0)] {
+    for (text, is_ok) in [(guarded, false), ("routes: {between: {paths: ['/a/{x}'], upstream: u1}}", true)] {
         force(&mut registry, &SequenceStep::Apply(text.to_owned()));
         let index = ResourceIndex::default().following(&registry);
-        assert_eq!(
-            plan_indexed(Some(&index), &registry, &open, &Removal::Nothing, &OwnerClaim::NONE).unwrap().warnings.len(),
-            warnings
-        );
+        assert_eq!(plan_indexed(Some(&index), &registry, &open, &Removal::Nothing, &OwnerClaim::NONE).is_ok(), is_ok);
     }
 }

@@ -1,4 +1,4 @@
-//! Plans with owners, and the warnings about consumers' attributes.
+//! Plans with owners, consumers' attributes, and the warnings about limits.
 
 use super::*;
 use crate::parse;
@@ -84,17 +84,7 @@ fn mistakes_in_the_owners_section_are_reported() {
 }
 
 #[test]
-fn an_attribute_that_looks_like_a_setting_gets_a_warning_unless_a_policy_reads_it() {
-    let text = "consumers: { acme: { disabled: 'true', quota: 50/month, plan: pro } }\n";
-    let fields = |text: &str| {
-        let plan = planned(&Registry::default(), text, None, &Removal::Nothing).unwrap();
-        Vec::from_iter(
-            plan.warnings.into_iter().map(|warning| warning.field).filter(|field| field.starts_with("consumers")),
-        )
-    };
-    assert_eq!(fields(text), ["consumers.acme.disabled", "consumers.acme.quota"]);
-    let policy = "policies: { a: 'forbid(principal, action, resource) when { principal has disabled };' }";
-    assert_eq!(fields(&format!("{text}{policy}")), ["consumers.acme.quota"]);
+fn a_switch_that_looks_like_a_setting_names_the_command() {
     let error = parse("a.yaml", "consumers: { acme: { disabled: true } }").unwrap_err();
     assert!(error[0].message.contains("quoratectl consumers disable"), "{error:?}");
 }

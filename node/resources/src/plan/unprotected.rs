@@ -68,3 +68,6 @@ impl StoredFindings {
         own.any(|old| old.field == one.field && (old.other == one.other || old.message == one.message))
     }
 }
+
+#[cfg(test)]
+mod tests;

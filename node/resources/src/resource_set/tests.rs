@@ -1,4 +1,4 @@
-//! The warnings about guards that do less than they say. They must appear whichever document is applied last.
+//! The errors and warnings about guards that do less than they say. They must appear whichever document is applied last.
 
 use super::ResourceIndex;
 use crate::{
@@ -10,22 +10,25 @@ use machine::{FEATURE_LEVEL_MAX, Registry, Tick};
 const BASE: &str = "upstreams: { u: { targets: [http://a] }, s: { targets: [http://b] } }
 limits: { l: { rate: 5/s, per: route } }";
 
-/// Applies the files in order, and returns whether the last one gets a warning with this text.
+/// Applies the files in order, and returns whether the last one gets an error or a warning with this text.
 fn warns(files: &[&str], text: &str) -> bool {
     let mut registry = Registry { feature_level: FEATURE_LEVEL_MAX, ..Registry::default() };
     let mut warnings = Vec::new();
     for file in [BASE].iter().chain(files) {
         let (file, index) = (crate::parse("f", file).expect(file), ResourceIndex::default().following(&registry));
-        let [part, whole] = [Some(&index), None]
-            .map(|index| plan_indexed(index, &registry, &file, &Removal::Nothing, &OwnerClaim::NONE).unwrap());
-        assert_eq!(part.warnings, whole.warnings);
-        registry = registry.preview(&whole.changes, Tick(0)).unwrap();
-        warnings = whole.warnings;
+        let [part, whole] = [Some(&index), None].map(|index| {
+            let plan = plan_indexed(index, &registry, &file, &Removal::Nothing, &OwnerClaim::NONE);
+            plan.map_or_else(|error| (error.into_places(), Vec::new()), |plan| (plan.warnings, plan.changes))
+        });
+        assert_eq!(part.0, whole.0);
+        registry = registry.preview(&whole.1, Tick(0)).unwrap();
+        warnings = whole.0;
     }
     let is_warned = warnings.iter().any(|warning| warning.message.contains(text));
     // `quorate check` gives the same warning if the file has all that is involved.
     if let [alone] = files {
-        let offline = crate::parse("f", alone).unwrap().guard_warnings();
+        let file = crate::parse("f", alone).unwrap();
+        let offline = [file.offline_errors(), file.guard_warnings()].concat();
         assert_eq!(offline.iter().any(|warning| warning.message.contains(text)), is_warned, "{alone}");
     }
     is_warned
@@ -47,7 +50,7 @@ fn an_environment_without_policies_gets_a_warning() {
 }
 
 #[test]
-fn an_option_that_reads_a_supplied_header_gets_a_warning() {
+fn an_option_that_reads_a_supplied_header_is_reported() {
     const TEXT: &str = "as the client sent it";
     let limit = "limits: { l: { rate: 5/s, per: [route, 'header:X-User'], scope: node } }";
     let upstream = "upstreams: { u: { targets: [http://a], balance: 'hash:header:X-User' } }";
@@ -164,12 +167,14 @@ fn an_open_fallback_is_found_for_every_method_host_and_path() {
 }
 
 #[test]
-fn an_option_without_its_apparent_effect_gets_a_warning() {
+fn an_option_without_its_apparent_effect_is_reported() {
     let copying = |copied: &str, rules: &str| {
         format!("forward_auth: {{ upstream: s, copy_headers: ['{copied}'] }}, headers: {{ request: {{ {rules} }} }}")
     };
     let removing = |header: &str, more: &str| format!("headers: {{ response: {{ remove: ['{header}'] }} }}, {more}");
     for (options, text, is_warned) in [
+        ("match: { claims: { a: b } }".to_owned(), "never has a value", true),
+        ("match: { claims: { a: b } }, authenticate: [token]".to_owned(), "never has a value", false),
         ("methods: [ANY]".to_owned(), "only a method", true),
         (copying("X-A", "set_if_absent: { X-Forwarded-Proto: https }"), "never absent", true),
         (copying("X-A", "set_if_absent: { X-Forwarded-Port: '443' }"), "never absent", false),

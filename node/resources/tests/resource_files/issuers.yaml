@@ -37,7 +37,6 @@ routes:
 policies:
   p: |
     permit(principal == Subject::"corp/alice", action, resource);
-    permit(principal == Subject::"crop/alice", action, resource);
     permit(principal in Role::"of-a-token", action, resource) when { context.claims.tenant == "a" };
 # --- step
 # The limit counts by what the first route does not ask for; the issuer of the second is gone, and others sign the tokens that the upstream wants.

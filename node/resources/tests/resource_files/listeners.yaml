@@ -30,7 +30,7 @@ certificates:
 upstreams:
   u: { targets: [http://a] }
 routes:
-  user: { paths: [/user], upstream: u, policies: off, headers: { request: { append: { X-User: { from: consumer } } } } }
+  user: { paths: [/user], upstream: u, policies: off, headers: { request: { append: { X-User: { from: ip } } } } }
 # --- step
 listeners:
   b: { port: 10443 }

@@ -206,6 +206,7 @@ pub fn file(state: &ModelState, [upstream, second, elsewhere, mirror, service]: 
             file["upstreams"][&route.name]["balance"] = "hash:cookie:auth".into();
         }
         file["routes"][&route.name] = fields(route);
+        file["routes"][&route.name]["attributes"]["intended"] = "fallback client_header".into();
         file["policies"][&route.name] = policy(route).into();
         if route.has(Opt::Schema) {
             file["schemas"]["order"] = json!({ "required": ["id"] });
