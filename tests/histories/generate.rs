@@ -422,7 +422,10 @@ impl Generator {
 
     fn who(&mut self) -> Option<Who> {
         let (name, issuer) = (self.name(), self.name());
-        let named = [Who::Consumer(name), Who::Subject(issuer, name), Who::Role(name)];
+        // A policy that names a missing issuer is rejected.
+        let is_named = self.model.spec(Id::Issuer(issuer)).is_some() || self.chance(10);
+        let subject = if is_named { Who::Subject(issuer, name) } else { Who::Consumer(name) };
+        let named = [Who::Consumer(name), subject, Who::Role(name)];
         let all = [&named[..], &named, &[Who::Plan(name), Who::Scope, Who::Claim(name), Who::Office]].concat();
         self.any(all).filter(|_| self.chance(95))
     }

@@ -346,10 +346,10 @@ fn errors_in_policies_are_found_without_a_cluster() {
 }
 
 #[test]
-fn a_mask_path_that_cannot_match_gets_a_warning() {
+fn a_mask_path_that_cannot_match_is_rejected() {
     let route = "{ paths: [/a], upstream: a, policies: off, mask: [{ fields: [$.ssn, items.0.ssn] }] }";
     let said = run("f", &format!("upstreams: {{ a: {{ targets: ['http://a.test'] }} }}\nroutes: {{ a: {route} }}"));
-    assert!(said.matches("warning:").count() == 1 && said.contains("routes.a.mask[0].fields[1]"), "{said}");
+    assert!(said.lines().count() == 1 && said.starts_with("f:2:82: routes.a.mask[0].fields[1]"), "{said}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! rollback restores.
 
 use super::{ADMIN, Entry, Model, Not, Revision, require, skip_if};
-use crate::step::{Consumer, File, Id, Name, Number, Owner, Payer, Rights, Role, Spec};
+use crate::step::{Consumer, File, Id, Name, Number, Owner, Payer, Rights, Role, Spec, Who};
 use std::collections::BTreeMap;
 
 type Edits = BTreeMap<Id, Option<Entry>>;
