@@ -128,7 +128,7 @@ impl Ctl {
 
     /// Applies a resource file given as text.
     pub fn apply(&self, text: &str) -> Value {
-        self.run_file("apply", text, &[]).done()
+        self.run_file("apply", text, &["--yes"]).done()
     }
 
     /// Runs `apply`, `diff` or `validate` with `-o json` on a resource file given as text, named `resources.yaml`.

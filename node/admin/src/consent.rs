@@ -1,12 +1,12 @@
-//! The deletions that need an operator's consent: most of the configuration, keys that are still valid, and credit. A
-//! request gives its consent as the number of deletions that the operator has seen. Credit has a field of its own,
-//! because programs that fill in that number know nothing of it.
+//! The deletions that need an operator's consent: most of the configuration, keys that are still valid, the counts of a
+//! quota, and credit. A request gives its consent as the number of deletions that the operator has seen. Credit has a
+//! field of its own, because programs that fill in that number know nothing of it.
 
 use super::{Admin, CallingOperator, cluster::now};
 use machine::{Name, View, allowance::BucketId, key::KeyState, resource::Change};
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{ApplyRequest, Place};
-use resources::{Action, ChangePlan, Diagnostic, Listing, MassDeletion, subject};
+use resources::{Action, ChangePlan, Diagnostic, Listing, MassDeletion, document::Scope, subject};
 
 /// Maximum balances that a message names; the rest are only counted.
 const BALANCES_NAMED_MAX: usize = 5;
@@ -22,6 +22,9 @@ impl Admin {
         owner: Option<&Name>,
     ) -> Result<(), Problem> {
         self.check_credit(caller, view, &plan.changes, request.delete_credit)?;
+        if plan.deletions() >= request.deletions_agreed {
+            self.check_keeps_counts(view, &plan.changes)?;
+        }
         if plan.deletions() <= request.deletions_agreed {
             return Ok(());
         }
@@ -46,6 +49,26 @@ impl Admin {
         let file = plan.warnings.first().map(|warning| warning.file.clone()).unwrap_or_default();
         plan.warnings.insert(0, Diagnostic { file, line: 0, column: 0, field: String::new(), message: message.into() });
         Ok(())
+    }
+
+    /// Rejects changes that can restart a quota which is in use. Only the nodes know the use of one with `scope: node`.
+    fn check_keeps_counts(&self, view: &View, changes: &[Change]) -> Result<(), Problem> {
+        let state = self.raft().state();
+        let is_used = |(limit, scope): &(&Name, Scope)| {
+            let first = BucketId { limit: (*limit).clone(), subject: std::sync::Arc::default() };
+            *scope == Scope::Node
+                || state.buckets.buckets.range(first..).next().is_some_and(|(id, _)| id.limit == **limit)
+        };
+        let Some((limit, _)) = resources::restarted_quotas(&view.registry, changes).find(is_used) else {
+            return Ok(());
+        };
+        let message = format!(
+            "nothing was changed: this can restart the counts of the quota {limit}, so callers get their amount again"
+        );
+        Err(Problem::refused("restarts_quota", message).hint(
+            "if that is intended, use `quoratectl apply --yes` (in the admin API, a `deletions_agreed` above the number \
+             of deletions)",
+        ))
     }
 
     /// Rejects changes that delete unspent credit, unless the request has `delete_credit`.

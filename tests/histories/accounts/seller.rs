@@ -56,6 +56,9 @@ impl NodeSeller {
         if matches!(method, "resources/apply" | "consumers/delete") {
             body["delete_credit"] = true.into();
         }
+        if method == "resources/apply" {
+            body["deletions_agreed"] = 1000.into();
+        }
         body["write"] = self.site.request_id();
         let (status, response) = self.site.call(FIRST_ADMIN, method, &body);
         assert_eq!(status, 200, "{method} {body}: {response}");

@@ -86,6 +86,19 @@ fn changes_that_lose_grants_or_overrides_get_a_warning() {
 }
 
 #[test]
+fn restarting_a_quota_that_is_in_use_needs_consent() {
+    let shop = Shop::start(1, "quota: 5/month, per: consumer");
+    let edit = |limit: &str, more| shop.ctl.run_file("apply", &format!("limits: {{ bill: {{ {limit} }} }}"), more);
+    edit("quota: 5/month, per: key", &[]).done();
+    shop.spend(&shop.customer("acme", &[]), 1);
+    edit("quota: 6/month, per: key", &[]).done();
+    for limit in ["quota: 6/month, per: consumer", "quota: 6/min, per: key", "rate: 6/s, per: key"] {
+        assert_eq!(text(&edit(limit, &[]).refused(1), "type"), "restarts_quota", "{limit}");
+    }
+    edit("quota: 6/day, per: key", &["--yes"]).done();
+}
+
+#[test]
 fn deleting_credit_needs_consent() {
     let (limit, consumers) = ("quota: 0/month, per: consumer", "consumers: { acme: {} }");
     let shop = Shop::start(1, limit);

@@ -1,8 +1,29 @@
 //! Warnings about changes of a limit that can lose or restart its counts. Any plan gets them, so `diff`, `apply` and
 //! `rollback` say the same.
 
-use crate::kind::limit::{LimitDocument, Scope};
-use machine::Name;
+use crate::{
+    document::Resource,
+    kind::limit::{LimitDocument, Scope},
+    resource_set::stored,
+};
+use machine::{
+    Name, Registry,
+    resource::{Change, Document, Kind},
+};
+use std::sync::Arc;
+
+/// The quotas whose counts `changes` can restart, each with its scope before.
+pub fn restarted_quotas<'c>(registry: &'c Registry, changes: &'c [Change]) -> impl Iterator<Item = (&'c Name, Scope)> {
+    changes.iter().filter_map(move |change| {
+        let (Change::PutLimit { name, bytes, .. } | Change::PutPlannedLimit { name, bytes, .. }) = change else {
+            return None;
+        };
+        let before = stored(Kind::Limit, name, registry.document(Kind::Limit, name)?);
+        let after = stored(Kind::Limit, name, &Document { bytes: Arc::clone(bytes), revision: 0 });
+        let (Ok(Resource::Limit(before)), Ok(Resource::Limit(after))) = (before, after) else { return None };
+        before.rule.window().and(warning(name, &before, &after)).map(|_| (name, before.scope))
+    })
+}
 
 /// The field whose change affects the counts, and the warning about it.
 pub(super) fn warning(name: &Name, before: &LimitDocument, after: &LimitDocument) -> Option<(&'static str, String)> {

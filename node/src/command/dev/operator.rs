@@ -58,7 +58,7 @@ impl DevOperator {
 
     /// Applies resource files, and deletes other resources in the same revision.
     pub(super) async fn apply(&self, files: ApplyRequest, delete: Vec<ResourceName>) -> Result<ApplyReply, DevError> {
-        let (write, deletions_agreed) = (Some(write()?), delete.len() as u64);
+        let (write, deletions_agreed) = (Some(write()?), u64::MAX);
         let request = ApplyRequest { write, delete, deletions_agreed, ..files };
         self.ask(async |channel| Ok(ResourcesClient::new(channel).apply(request.clone()).await?.into_inner())).await
     }
