@@ -174,9 +174,9 @@ fn exports_apply_without_a_change() {
 fn an_mcp_route_counts_only_the_audiences_of_issuers_that_it_accepts() {
     let issuer = "issuers: { i: { issuer: 'https://a.shop.internal', audiences: ['https://m.example/mcp'] } }";
     let registry = applied(&platform(), issuer, Some("shop"));
-    for (accepted, warns) in [("[token],", true), ("['token:i'], accept_teams: [shop],", false)] {
+    for (accepted, warns) in [("", true), ("accept_teams: [shop],", false)] {
         let text = format!(
-            "routes: {{ m: {{ hosts: [m.example], paths: [/mcp], respond: {{ status: 204 }}, authenticate: \
+            "routes: {{ m: {{ hosts: [m.example], paths: [/mcp], respond: {{ status: 204 }}, authenticate: [token], \
              {accepted} mcp: {{ resource: 'https://m.example/mcp' }} }} }}"
         );
         let warnings = as_admin(&registry, &text, None).unwrap().warnings;

@@ -97,7 +97,7 @@ impl ResourceSet {
                 "the `audiences` of an issuer that this route accepts lack {url:?}, so its tokens for other services can \
                  call tools: add it, or accept only the other issuers with token:NAME"
             );
-            findings.unprotected.push(involving((Kind::Issuer, issuer), name, "mcp.resource", message));
+            findings.warnings.push(involving((Kind::Issuer, issuer), name, "mcp.resource", message));
         }
     }
 }
