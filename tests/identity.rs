@@ -9,5 +9,6 @@ pub mod operator_login;
 mod passwords;
 mod revocation;
 mod suspended_responses;
+mod suspension_defaults;
 mod suspensions;
 mod tokens;

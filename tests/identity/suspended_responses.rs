@@ -106,6 +106,8 @@ fn guesses_on_three_nodes_are_suspended_across_a_change_of_leader() {
 fn a_broken_upstream_suspends_at_most_20_of_1000_keys() {
     let cluster = Cluster::start(1);
     let _upstream = add_routes(&cluster, "after: 1/day, per: key");
+    let consumers = Vec::from_iter((0..300).map(|number| format!("c{number}: {{}}")));
+    cluster.ctl().apply(&format!("consumers: {{ {} }}", consumers.join(", ")));
     let keys = Vec::from_iter((0..1_000).map(|number| format!("key-of-a-customer-{number:020}")));
     let row = |key: &String| {
         let hash = Vec::from_iter(digest(&SHA256, key.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")));

@@ -18,10 +18,7 @@ use crate::{
     target::RequestTarget,
 };
 use reasons::Reason;
-use resources::{
-    compile::CompiledRoute,
-    route::{guards::RouteGuard, spellings::Respelling},
-};
+use resources::{compile::CompiledRoute, route::spellings::Respelling};
 use std::collections::BTreeSet;
 use strict_http::path::PathError;
 
@@ -108,8 +105,7 @@ pub(crate) fn authorize(
         if !permits(own) || (route.index != own.index && !admits(route)) {
             return rejected(Reason::NotPermittedAsRead);
         }
-        if !own.has_guards_of(route, RouteGuard::OF_CONTENT) || own_masks.is_some_and(|own| masks_at(&path) & !own != 0)
-        {
+        if !compiled.may_serve_reading(own, route) || own_masks.is_some_and(|own| masks_at(&path) & !own != 0) {
             return rejected(Reason::GuardedAsRead);
         }
         paths.insert(path);

@@ -31,7 +31,7 @@ impl Suspensions for Admin {
         let (registry, now) = (&view.registry, now(&view, self.raft()));
         // Rules count the rejections on all routes, so their suspensions belong to no team.
         let shadows = registry.shadow_suspensions.iter().map(|((_, who), one)| (who, one, true));
-        let by_rule = registry.suspensions.iter().map(|(who, one)| (who, one, false)).chain(shadows);
+        let by_rule = registry.suspensions.iter().map(|((who, _), one)| (who, one, false)).chain(shadows);
         let by_rule = by_rule.filter(|(_, one, _)| caller.team.is_none() && one.until > now);
         let by_rule = by_rule.map(|(who, one, shadow)| Suspension {
             id: one.id,

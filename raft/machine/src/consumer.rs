@@ -236,7 +236,7 @@ pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), Proposa
     registry.manual_suspensions.remove(&crate::manual_suspension::SuspensionTarget::Consumer(name.clone()));
     registry.team_items.remove(&TeamItem::Disabled(name.clone()));
     if registry.has(Feature::Lifetimes) {
-        registry.end_suspension(&Suspended::Consumer(name.clone()));
+        registry.end_suspensions_of(&Suspended::Consumer(name.clone()));
         registry.lifetimes.end_consumer(name, registry.revision);
     }
     Ok(())

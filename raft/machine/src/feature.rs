@@ -232,7 +232,8 @@ features! {
         "An address without the mark names a consumer.";
     ConsumerAuthorities: 27, "A name in a [client certificate](authentication.md) counts only under its consumer's CA",
         "Every CA in `client_ca` can sign for every consumer.";
-    SeveralSuspensions: 27, "Each rule [suspends](suspensions.md) a caller on its own", "A caller has one suspension at a time.";
+    SeveralSuspensions: 27, "Each rule [suspends](suspensions.md) a caller on its own, and its default cap follows the number of consumers",
+        "A caller has one suspension at a time, the cap is 20, and the audit log has the digests of suspended keys and tokens.";
 }
 
 impl Feature {

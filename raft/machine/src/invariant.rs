@@ -367,11 +367,11 @@ fn suspensions(registry: &Registry) -> Result<(), BrokenInvariant> {
     let documents = registry.documents_of(Kind::Suspension).map(|(name, _)| name);
     rule("every suspension's document has a rule", registry.suspension_rules.keys().eq(documents), &"")?;
     cap("there are not too many suspensions", registry.suspensions.len(), SUSPENSIONS_MAX)?;
-    registry.suspensions.iter().try_for_each(|(who, suspension)| {
+    registry.suspensions.iter().try_for_each(|(key @ (who, _), suspension)| {
         revision(registry, suspension.id, who)?;
         let has_rule = registry.suspension_rules.get(&suspension.rule).is_some_and(|it| !it.options.is_shadow);
         rule("no suspension outlives its rule", has_rule, who)?;
-        let filed = registry.suspensions_by_end.contains(&(suspension.until, who.clone()));
+        let filed = registry.suspensions_by_end.contains(&(suspension.until, key.clone()));
         rule("a suspension is filed under its end", filed, who)
     })?;
     let filed = registry.suspensions_by_end.len();

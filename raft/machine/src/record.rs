@@ -30,7 +30,7 @@ use crate::{
     stage::StagedPart,
     state::State,
     suspension::{
-        Suspended, Suspension, SuspensionOptions, SuspensionRule,
+        Suspended, Suspension, SuspensionKey, SuspensionOptions, SuspensionRule,
         notice::{NoticeWindow, SuspensionNotice},
         shadow,
     },
@@ -135,6 +135,8 @@ pub enum RecordKey {
     NoticeWindow,
     /// The division of a rate.
     Division(Name),
+    /// A caller that this rule has suspended, as a [`Record::Suspension`].
+    RuleSuspension(Suspended, Name),
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -308,7 +310,7 @@ impl State {
             .chain(registry.secrets.iter().map(secret))
             .chain(registry.purges.iter().map(purges))
             .chain(registry.suspension_rules.iter().map(suspension_rule))
-            .chain(registry.suspensions.iter().map(suspension))
+            .chain(registry.suspensions.iter().filter(|((_, rule), _)| rule.is_none()).map(suspension))
             .chain(registry.notes.iter().map(note))
             .chain(registry.split_returns.iter().map(split_return))
             .chain(self.history.changes.iter().map(crate::history::record))
@@ -329,6 +331,7 @@ impl State {
             .chain(registry.shadow_suspensions.iter().map(shadow::record))
             .chain(self.suspension_notices.records())
             .chain(self.buckets.divisions.iter().map(division))
+            .chain(registry.suspensions.iter().filter(|((_, rule), _)| rule.is_some()).map(suspension))
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -572,8 +575,12 @@ fn suspension_rule((name, rule): (&Name, &SuspensionRule)) -> (RecordKey, Record
     (RecordKey::SuspensionRule(name.clone()), record)
 }
 
-fn suspension((who, suspension): (&Suspended, &Suspension)) -> (RecordKey, Record) {
-    (RecordKey::Suspension(who.clone()), Record::Suspension(suspension.clone()))
+fn suspension(((who, rule), suspension): (&SuspensionKey, &Suspension)) -> (RecordKey, Record) {
+    let key = match rule {
+        Some(rule) => RecordKey::RuleSuspension(who.clone(), rule.clone()),
+        None => RecordKey::Suspension(who.clone()),
+    };
+    (key, Record::Suspension(suspension.clone()))
 }
 
 fn note((name, note): (&Name, &Arc<StoredNote>)) -> (RecordKey, Record) {

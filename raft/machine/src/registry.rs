@@ -17,7 +17,7 @@ use crate::{
     revocation::{Revocation, Revoked},
     secret::StoredSecret,
     settings::Settings,
-    suspension::{Suspended, Suspension, SuspensionRule},
+    suspension::{Suspended, Suspension, SuspensionKey, SuspensionRule},
     time::Wall,
     token::StoredJoinToken,
     tree::{Keyed, Tree},
@@ -96,9 +96,9 @@ pub struct Registry {
     /// The settings of each suspension rule other than its limit.
     pub suspension_rules: OrdMap<Name, SuspensionRule>,
     /// Suspended callers. May include expired suspensions that have not been swept yet.
-    pub suspensions: OrdMap<Suspended, Suspension>,
+    pub suspensions: OrdMap<SuspensionKey, Suspension>,
     /// The suspensions, indexed by expiry.
-    pub suspensions_by_end: OrdSet<(Wall, Suspended)>,
+    pub suspensions_by_end: OrdSet<(Wall, SuspensionKey)>,
     /// The callers that shadow rules would suspend, by rule. May include expired entries.
     pub shadow_suspensions: OrdMap<(Name, Suspended), Suspension>,
     /// The stored state of the cluster's internal tasks, by task.

@@ -6,6 +6,9 @@
 //!
 //! With [`Feature::ResponseSuspensions`], a node gets tokens only for the rejections that it has seen. A node that dies
 //! then holds none in reserve, and cannot delay a suspension.
+//!
+//! With [`Feature::SeveralSuspensions`], each rule suspends a caller on its own. Otherwise a rule that exempts a route
+//! would keep every other rule from protecting that route.
 
 pub mod notice;
 mod options;
@@ -40,6 +43,10 @@ use std::{fmt, sync::Arc};
 const BEGIN: &str = "suspension.begin";
 /// At most [`SUSPENSIONS_AUDITED_MAX`] consecutive suspensions are written to the audit log within this time.
 const AUDITED_WITHIN_MS: u64 = 60_000;
+
+/// The key of a suspension: the caller and the rule. One from before [`Feature::SeveralSuspensions`] is stored under its
+/// caller alone.
+pub type SuspensionKey = (Suspended, Option<Name>);
 
 /// A suspended caller.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -127,7 +134,8 @@ impl Suspended {
     }
 }
 
-/// The caller without its kind: `192.0.2.1`, `2001:db8::/64`, `acme`.
+/// The caller without its kind: `192.0.2.1`, `2001:db8::/64`, `acme`. A credential's digest is not shown, because a
+/// reader could test guesses against it.
 impl fmt::Display for Suspended {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -148,31 +156,53 @@ impl fmt::Display for Suspended {
             Self::Key(id) => write!(f, "{id}"),
             Self::Consumer(name) => f.write_str(name.as_str()),
             Self::Subject(subject) => f.write_str(subject),
-            Self::Credential(hash) => write!(f, "{}", Hex(hash)),
+            Self::Credential(_) => f.write_str("(hidden)"),
         }
     }
 }
 
 impl Registry {
-    /// The suspension of a caller. Expiry is not checked.
-    #[must_use]
-    pub fn suspension(&self, who: &Suspended) -> Option<&Suspension> {
-        self.suspensions.get(who)
+    /// The suspensions of a caller, at most one for each rule. Expiry is not checked.
+    pub fn suspensions_of(&self, who: &Suspended) -> impl Iterator<Item = &Suspension> {
+        self.entries_of(who).map(|(_, suspension)| suspension)
     }
 
     /// Whether any rejected credential is suspended.
     #[must_use]
     pub fn suspends_credentials(&self) -> bool {
-        self.suspensions.get_max().is_some_and(|(who, _)| matches!(who, Suspended::Credential(_)))
+        self.suspensions.get_max().is_some_and(|((who, _), _)| matches!(who, Suspended::Credential(_)))
     }
 
-    /// Removes a suspension. Returns whether there was one.
-    pub(crate) fn end_suspension(&mut self, who: &Suspended) -> bool {
-        let ended = self.suspensions.remove(who);
-        if let Some(ended) = &ended {
-            self.suspensions_by_end.remove(&(ended.until, who.clone()));
+    /// Adds a suspension. Returns whether its key is new.
+    pub(crate) fn add_suspension(&mut self, key: SuspensionKey, suspension: Suspension) -> bool {
+        self.suspensions_by_end.insert((suspension.until, key.clone()));
+        self.suspensions.insert(key, suspension).is_none()
+    }
+
+    /// Removes all suspensions of a caller.
+    pub(crate) fn end_suspensions_of(&mut self, who: &Suspended) {
+        for key in Vec::from_iter(self.entries_of(who).map(|(key, _)| key.clone())) {
+            self.end_suspension(&key);
         }
-        ended.is_some()
+    }
+
+    fn end_suspension(&mut self, key: &SuspensionKey) {
+        if let Some(ended) = self.suspensions.remove(key) {
+            self.suspensions_by_end.remove(&(ended.until, key.clone()));
+        }
+    }
+
+    /// The entry whose place a new suspension of `who` by `rule` would take.
+    fn replaced_by(&self, rule: &Name, who: &Suspended) -> Option<(&SuspensionKey, &Suspension)> {
+        self.entries_of(who).find(|(_, one)| one.rule == *rule || !self.has(Feature::SeveralSuspensions))
+    }
+
+    fn entries_of(&self, who: &Suspended) -> impl Iterator<Item = (&SuspensionKey, &Suspension)> {
+        // Almost no caller is suspended, and one lookup costs less than a range.
+        let first = self.suspensions.get_next(&(who.clone(), None)).filter(|((found, _), _)| found == who);
+        first.into_iter().flat_map(|(first, _)| {
+            self.suspensions.range(first.clone()..).take_while(move |((found, _), _)| *found == first.0)
+        })
     }
 }
 
@@ -216,12 +246,12 @@ fn take_suspensions(
     registry: &mut Registry,
     is_taken: impl Fn(&Suspended, &Suspension) -> bool,
 ) -> Vec<(Suspended, Suspension)> {
-    let taken = registry.suspensions.iter().filter(|(who, one)| is_taken(who, one));
-    let taken: Vec<_> = taken.map(|(who, one)| (who.clone(), one.clone())).collect();
-    for (who, _) in &taken {
-        registry.end_suspension(who);
+    let taken = registry.suspensions.iter().filter(|((who, _), one)| is_taken(who, one));
+    let taken: Vec<_> = taken.map(|(key, one)| (key.clone(), one.clone())).collect();
+    for (key, _) in &taken {
+        registry.end_suspension(key);
     }
-    taken
+    taken.into_iter().map(|((who, _), one)| (who, one)).collect()
 }
 
 /// Lifts a suspension before it expires.
@@ -229,20 +259,30 @@ pub(crate) fn lift(registry: &mut Registry, id: u64) -> Result<Effect, ProposalR
     if let Some(effect) = crate::manual_suspension::lift(registry, id).or_else(|| shadow::lift(registry, id)) {
         return Ok(effect);
     }
-    let found = registry.suspensions.iter().find(|(_, one)| one.id == id).map(|(who, _)| who.clone());
-    let who = found.ok_or_else(|| ProposalRejection::not_found(ObjectKind::Suspension, &id))?;
-    registry.end_suspension(&who);
-    Ok(Effect::changed(format_args!("{} {who}", who.kind()), Some(id)))
+    let found = registry.suspensions.iter().find(|(_, one)| one.id == id).map(|(key, _)| key.clone());
+    let key = found.ok_or_else(|| ProposalRejection::not_found(ObjectKind::Suspension, &id))?;
+    registry.end_suspension(&key);
+    Ok(Effect::changed(audited(registry, &key.0), Some(id)))
+}
+
+/// A caller with its kind, for the audit log. The entries of earlier levels must replay with the same hash.
+fn audited(registry: &Registry, who: &Suspended) -> String {
+    match who {
+        Suspended::Credential(digest) if !registry.has(Feature::SeveralSuspensions) => {
+            format!("{} {}", who.kind(), Hex(digest))
+        }
+        _ => format!("{} {who}", who.kind()),
+    }
 }
 
 /// Drops at most `most` expired suspensions.
 pub(crate) fn forget_ended(registry: &mut Registry, now: Wall, most: usize) {
     for _ in 0..most {
-        let Some((until, who)) = registry.suspensions_by_end.get_min().cloned() else { return };
+        let Some((until, key)) = registry.suspensions_by_end.get_min().cloned() else { return };
         if until > now {
             return;
         }
-        registry.end_suspension(&who);
+        registry.end_suspension(&key);
     }
 }
 
@@ -327,7 +367,7 @@ impl State {
         let (registry, now) = (&mut self.registry, self.at.wall);
         let there = match options.is_shadow {
             true => registry.shadow_suspensions.get(&(name.clone(), who.clone())),
-            false => registry.suspensions.get(who),
+            false => registry.replaced_by(name, who).map(|(_, suspension)| suspension),
         };
         if there.is_some_and(|there| there.until > now) {
             return false;
@@ -339,8 +379,7 @@ impl State {
             shadow::forget(registry, |_, one| one.until <= now);
             SuspensionCounts::of(registry, now)
         });
-        options.suspended_max.is_none_or(|most| counts.get(name, who) < most)
-            && (!options.is_shadow || shadow::has_room(registry))
+        counts.has_room(registry, name, who) && (!options.is_shadow || shadow::has_room(registry))
     }
 
     /// Suspends a caller, or lists it for a shadow rule. At the cluster's cap, a suspension evicts the one that expires
@@ -357,16 +396,18 @@ impl State {
         if rule.options.is_shadow {
             return shadow::add(registry, who.clone(), suspension);
         }
-        registry.end_suspension(who);
+        if let Some(expired) = registry.replaced_by(name, who).map(|(key, _)| key.clone()) {
+            registry.end_suspension(&expired);
+        }
         if registry.suspensions.len() >= SUSPENSIONS_MAX
             && let Some((_, first)) = registry.suspensions_by_end.get_min().cloned()
         {
             registry.end_suspension(&first);
         }
-        registry.suspensions.insert(who.clone(), suspension);
-        registry.suspensions_by_end.insert((until, who.clone()));
+        let key = (who.clone(), registry.has(Feature::SeveralSuspensions).then(|| name.clone()));
+        registry.add_suspension(key, suspension);
         if !self.has_audited_enough() {
-            let subject = format!("{} {who} by {name}", who.kind());
+            let subject = format!("{} by {name}", audited(&self.registry, who));
             self.record(Actor::Node(node), BEGIN, &subject, None);
         }
     }
@@ -405,7 +446,7 @@ mod tests {
             (Suspended::Key(KeyId([0; 10])), "key", "aaaaaaaaaaaaaaaa"),
             (Suspended::Consumer(Name::new("acme").unwrap()), "consumer", "acme"),
             (Suspended::Subject("corp/alice".into()), "subject", "corp/alice"),
-            (Suspended::Credential([0xab; 16]), "credential", "abababababababababababababababab"),
+            (Suspended::Credential([0xab; 16]), "credential", "(hidden)"),
         ] {
             assert_eq!(Suspended::of_bucket(&who.bucket_subject()).as_ref(), Some(&who));
             assert_eq!((who.kind(), who.to_string().as_str()), (kind, text));

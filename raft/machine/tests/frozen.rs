@@ -137,6 +137,7 @@ fn encodings_match_the_frozen_files() {
             vec![zones::RECORD_KEY],
             suspensions::record_keys(),
             vec![crowds::record_key()],
+            vec![suspensions::rule_record_key()],
         ]
         .concat(),
     );

@@ -56,17 +56,24 @@ fn the_routes_of_a_team_get_only_its_own_callers_suspended() {
 }
 
 #[test]
-fn the_statuses_of_a_teams_upstream_count_only_against_its_own_callers() {
+fn the_statuses_of_a_teams_upstream_count_against_others_only_if_the_rule_names_the_route() {
     let (company, upstream) = (Company::start(), Upstream::with(|_| Reply { status: 404, ..Reply::default() }));
     company.as_shop(&format!("upstreams: {{ gone: {{ targets: ['{}'] }} }}", upstream.url()));
     company.as_shop("routes: { cart: { hosts: [shop.test], paths: [/cart], upstream: gone, policies: off } }");
-    let rule = "after: 2/day, statuses: [404], routes: [cart], for: 10min";
-    let applied =
-        company.ctl.apply(&format!("suspensions: {{ a: {{ {rule}, per: consumer }}, b: {{ {rule}, per: ip }} }}"));
-    assert!(applied.to_string().contains("the route belongs to the team shop"), "{applied}");
+    let rule = "after: 2/day, statuses: [404], for: 10min";
+    company.ctl.apply(&format!("suspensions: {{ a: {{ {rule}, per: consumer }}, b: {{ {rule}, per: ip }} }}"));
     let keys = ["acme", "buyer"].map(|name| company.key(name));
     let call = |key: &String| shop("/cart").key(key).header("x-forwarded-for", "192.0.2.1");
     let statuses = || keys.each_ref().map(|key| company.status(call(key)));
     eventually("the team's consumer is suspended", || (statuses()[1] == 429).then_some(()).ok_or("not yet"));
     assert_eq!((statuses(), list(&company.ctl.json(["suspensions", "list"]), "").len()), ([404, 429], 1));
+
+    for per in ["consumer", "ip"] {
+        company.ctl.apply(&format!("suspensions: {{ named-{per}: {{ {rule}, routes: [cart], per: {per} }} }}"));
+    }
+    eventually("the address and the other consumer are suspended", || {
+        statuses();
+        let listed = company.ctl.json(["suspensions", "list"]).to_string();
+        (listed.contains("\"192.0.2.1\"") && listed.contains("\"acme\"")).then_some(()).ok_or(listed)
+    });
 }

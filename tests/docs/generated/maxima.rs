@@ -143,7 +143,7 @@ fn tokens() -> Vec<String> {
 fn suspensions() -> Vec<String> {
     vec![
         row(&[
-            "Callers that rules have suspended",
+            "Suspensions by rules",
             &count(cap::SUSPENSIONS_MAX),
             "A new suspension replaces the one that expires first.",
         ]),

@@ -76,7 +76,8 @@ impl ExplainedCaller<'_> {
 
     fn by_rule<'r>(&self, registry: &'r Registry, compiled: &Compiled, now: Wall) -> Option<ExplainedSuspension<'r>> {
         self.callers().find_map(|who| {
-            let suspension = registry.suspension(&who).filter(|one| self.is_bound_by(one, compiled, now))?;
+            let binding = registry.suspensions_of(&who).filter(|one| self.is_bound_by(one, compiled, now));
+            let suspension = binding.max_by_key(|one| one.until)?;
             let by = if self.team.is_some() { FOREIGN_RULE } else { suspension.rule.as_str() };
             let (until, id) = (suspension.until, suspension.id);
             Some(ExplainedSuspension { kind: who.kind(), who: who.to_string(), by, until, id })

@@ -31,8 +31,8 @@ pub fn registry_of_team(registry: &Registry, team: &Name) -> Registry {
     let of_callers = registry
         .suspensions
         .iter()
-        .filter(|(who, _)| matches!(who, Suspended::Key(_) | Suspended::Consumer(_) | Suspended::Subject(_)));
-    seen.suspensions = of_callers.map(|(who, suspension)| (who.clone(), suspension.clone())).collect();
+        .filter(|((who, _), _)| matches!(who, Suspended::Key(_) | Suspended::Consumer(_) | Suspended::Subject(_)));
+    seen.suspensions = of_callers.map(|(key, suspension)| (key.clone(), suspension.clone())).collect();
     seen
 }
 

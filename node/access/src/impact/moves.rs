@@ -465,7 +465,7 @@ fn guards<'c>((state, view): &(&'c Compiled, View), own: &CompiledRoute, sample:
     for reading in readings.iter().filter(|reading| reading.route != Some(own.index)) {
         let guard = reading.route.and_then(|index| compiled.routes.get(index));
         let rejects = guard.is_none_or(|guard| {
-            !own.has_guards_of(guard, RouteGuard::OF_CONTENT)
+            !compiled.may_serve_reading(own, guard)
                 || (own.authenticate.is_open() && !guard.authenticate.may_lack_caller())
         });
         guards.is_rejected |= rejects;

@@ -100,20 +100,18 @@ fn check_client_by_rules(
         return Ok(());
     }
     let (registry, compiled) = (&record.snapshot.view.registry, &record.snapshot.plan.compiled);
-    if let Some(suspension) = registry.suspension(&suspended_address(facts.client))
-        && !worker.trusts(facts.client)
-        && !facts.is_proxy
-    {
-        let networks = rule(record, suspension).map(|rule| rule.document.except.networks.as_slice());
-        if !networks.unwrap_or_default().iter().any(|network| network.contains(&facts.client.to_canonical())) {
-            refuse(worker, record, suspension, is_exempt, Reason::SuspendedAddress)?;
-        }
-    }
+    let address = suspended_address(facts.client);
+    let of_address = registry.suspensions_of(&address).filter(|suspension| {
+        !worker.trusts(facts.client)
+            && !facts.is_proxy
+            && rule(record, suspension).is_none_or(|rule| !exempts_address(rule, facts))
+    });
+    refuse(worker, record, of_address, is_exempt, Reason::SuspendedAddress)?;
     if registry.suspends_credentials()
         && let Some(credential) = compiled.suspensions.credential(facts.uri.query(), headers)
-        && let Some(suspension) = registry.suspension(&Suspended::Credential(credential))
     {
-        refuse(worker, record, suspension, is_exempt, Reason::SuspendedCredential)?;
+        let who = Suspended::Credential(credential);
+        refuse(worker, record, registry.suspensions_of(&who), is_exempt, Reason::SuspendedCredential)?;
     }
     Ok(())
 }
@@ -145,8 +143,8 @@ pub(crate) fn check_caller(
     for (who, reason) in
         [(key, Reason::SuspendedKey), (consumer, Reason::SuspendedConsumer), (subject, Reason::SuspendedSubject)]
     {
-        if let Some(suspension) = who.and_then(|who| registry.suspension(&who)) {
-            refuse(worker, record, suspension, &|except| has_routes(except, facts, record), reason)?;
+        if let Some(who) = who {
+            refuse(worker, record, registry.suspensions_of(&who), &|except| has_routes(except, facts, record), reason)?;
         }
     }
     Ok(())
@@ -171,22 +169,28 @@ fn check_manual<'r>(
     Err(Rejection::new(ProblemType::Suspended, reason).retrying_after(left_ms.div_ceil(1_000)))
 }
 
-/// Rejects the request, unless the suspension has expired or `is_exempt` holds for its rule's `except.routes`.
-#[cold]
-fn refuse(
+/// Rejects the request until the last of `suspensions` expires. One does not count if `is_exempt` holds for its own rule's
+/// `except.routes`.
+fn refuse<'r>(
     worker: &Worker,
     record: &AccessRecord,
-    suspension: &Suspension,
+    suspensions: impl Iterator<Item = &'r Suspension>,
     is_exempt: &dyn Fn(&[Name]) -> bool,
     reason: Reason,
 ) -> Result<(), Rejection> {
-    let now = worker.shared.clock.time().wall;
-    let left_ms = suspension.until.0.saturating_sub(now.0);
-    let except = rule(record, suspension).map(|rule| rule.document.except.routes.as_slice()).unwrap_or_default();
-    if left_ms == 0 || (!except.is_empty() && is_exempt(except)) {
-        return Ok(());
+    let binding = suspensions.filter(|suspension| {
+        let except = rule(record, suspension).map(|rule| rule.document.except.routes.as_slice()).unwrap_or_default();
+        except.is_empty() || !is_exempt(except)
+    });
+    let Some(until) = binding.map(|suspension| suspension.until).max() else { return Ok(()) };
+    match until.0.saturating_sub(worker.shared.clock.time().wall.0) {
+        0 => Ok(()),
+        left_ms => Err(Rejection::new(ProblemType::Suspended, reason).retrying_after(left_ms.div_ceil(1_000))),
     }
-    Err(Rejection::new(ProblemType::Suspended, reason).retrying_after(left_ms.div_ceil(1_000)))
+}
+
+fn exempts_address(rule: &CompiledSuspension, facts: &AdmissionFacts) -> bool {
+    rule.document.except.networks.iter().any(|network| network.contains(&facts.client.to_canonical()))
 }
 
 pub(crate) fn rule<'r>(record: &'r AccessRecord, suspension: &Suspension) -> Option<&'r Arc<CompiledSuspension>> {
@@ -228,7 +232,8 @@ pub(crate) fn count_status(worker: &Worker, facts: &AdmissionFacts, record: &Acc
     }
     for rule in suspensions.rules.iter().filter(|rule| rule.document.statuses.contains(&status.as_u16())) {
         if covers(rule, facts, record)
-            && let Some(who) = caller(worker, facts, record, rule).filter(|who| may_count(record, who, false))
+            && let Some(who) =
+                caller(worker, facts, record, rule).filter(|who| may_count(rule, facts, record, who, false))
         {
             tell(worker, record, rule, RejectedRequest { who, once_per: None });
         }
@@ -259,10 +264,15 @@ fn count(
         let who = caller(worker, facts, record, rule);
         let (who, once_per) = match rule.document.per {
             SuspendedBy::Ip => (who.filter(|_| !is_unknown || rejection.may_be_guessed()), credential),
-            SuspendedBy::Key => (who.or_else(|| credential.filter(|_| is_unknown).map(Suspended::Credential)), None),
+            SuspendedBy::Key => {
+                let rejected = credential.filter(|_| is_unknown && !suspensions.has_password(headers));
+                (who.or(rejected.map(Suspended::Credential)), None)
+            }
             SuspendedBy::Consumer => (who, None),
         };
-        if let Some(who) = who.filter(|who| may_count(record, who, rejection.reason == Reason::WrongSecret)) {
+        if let Some(who) =
+            who.filter(|who| may_count(rule, facts, record, who, rejection.reason == Reason::WrongSecret))
+        {
             tell(worker, record, rule, RejectedRequest { who, once_per });
         }
     }
@@ -291,11 +301,8 @@ fn caller(
     let subject = || record.subject.clone().map(Suspended::Subject);
     match rule.document.per {
         SuspendedBy::Ip => {
-            let client = facts.client.to_canonical();
-            let is_exempt = worker.trusts(facts.client)
-                || facts.is_proxy
-                || rule.document.except.networks.iter().any(|network| network.contains(&client));
-            (!is_exempt).then(|| suspended_address(client))
+            let is_exempt = worker.trusts(facts.client) || facts.is_proxy || exempts_address(rule, facts);
+            (!is_exempt).then(|| suspended_address(facts.client.to_canonical()))
         }
         SuspendedBy::Key => record.key.map(Suspended::Key).or_else(subject),
         SuspendedBy::Consumer => record.consumer.clone().map(Suspended::Consumer).or_else(subject),
@@ -304,9 +311,20 @@ fn caller(
 
 /// Whether a rejection counts against `who`. A suspension applies on every route, and a team decides what its routes
 /// reject. So they count only against the team's own callers, except for a wrong secret, which only the client causes.
-fn may_count(record: &AccessRecord, who: &Suspended, is_wrong_secret: bool) -> bool {
+/// No team can write a rule, so one that names the route has entrusted it to that team.
+fn may_count(
+    rule: &CompiledSuspension,
+    facts: &AdmissionFacts,
+    record: &AccessRecord,
+    who: &Suspended,
+    is_wrong_secret: bool,
+) -> bool {
     let Some(team) = record.route().and_then(|route| route.team.as_ref()) else { return true };
     let registry = &record.snapshot.view.registry;
+    let mut named = route_names(facts, record).filter(|route| rule.document.routes.contains(route));
+    if named.any(|route| registry.team_of_document(Kind::Route, route) == Some(team)) {
+        return true;
+    }
     let of_caller = match who {
         Suspended::Key(id) => registry.team_of_key(*id),
         Suspended::Consumer(consumer) => registry.team_of_consumer(consumer),
@@ -369,7 +387,7 @@ pub(crate) fn announce(before: &Registry, after: &Registry, node: NodeId, now: W
         return;
     }
     for item in before.suspensions.diff(&after.suspensions) {
-        let (DiffItem::Add(who, new) | DiffItem::Update { new: (who, new), .. }) = item else { continue };
+        let (DiffItem::Add((who, _), new) | DiffItem::Update { new: ((who, _), new), .. }) = item else { continue };
         if new.node == node && new.until > now {
             let seconds = new.until.0.saturating_sub(new.since.0) / 1_000;
             // A token's subject may hold line breaks and escape sequences.
@@ -383,6 +401,8 @@ pub(crate) fn announce(before: &Registry, after: &Registry, node: NodeId, now: W
 /// Exports the number of suspended callers. An idle cluster does not remove expired suspensions, so they are filtered
 /// out here.
 pub(crate) fn show(registry: &Registry, now: Wall) {
-    let lasting = registry.suspensions.values().filter(|suspension| suspension.until > now).count();
-    gauge!(metric_names::SUSPENDED_CALLERS).set(u32::try_from(lasting).unwrap_or(u32::MAX));
+    let lasting = registry.suspensions.iter().filter(|(_, suspension)| suspension.until > now);
+    let mut callers = Vec::from_iter(lasting.map(|((who, _), _)| who));
+    callers.dedup();
+    gauge!(metric_names::SUSPENDED_CALLERS).set(u32::try_from(callers.len()).unwrap_or(u32::MAX));
 }

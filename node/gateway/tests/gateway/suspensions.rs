@@ -7,11 +7,7 @@ use crate::harness::*;
 use allowances::{AllowanceCaps, Allowances};
 use clock::SystemClock;
 use http::Request;
-use machine::{
-    At, Command, Entry, Tick, Wall,
-    bucket::Terms,
-    suspension::{Suspended, Suspension},
-};
+use machine::{At, Command, Entry, Tick, Wall, bucket::Terms, suspension::Suspension};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -96,7 +92,7 @@ suspensions: {{ {suspensions} }}
 
     fn suspended(&self) -> Vec<(String, Suspension)> {
         let suspensions = self.cluster.state.registry.suspensions.iter();
-        suspensions.map(|(who, one)| (format!("{} {who}", who.kind()), one.clone())).collect()
+        suspensions.map(|((who, _), one)| (format!("{} {who}", who.kind()), one.clone())).collect()
     }
 
     fn who(&self) -> Vec<String> {
@@ -179,7 +175,7 @@ async fn suspending_a_key_does_not_affect_other_keys() {
     let who = scene.who();
     assert_eq!(who.len(), 2, "{who:?}");
     assert_eq!(who[0], format!("key {}", key.id()));
-    assert!(who[1].starts_with("credential "), "{who:?}");
+    assert_eq!(who[1], "credential (hidden)");
     for method in ["GET", "POST"] {
         assert_eq!(scene.ask(client, method, "/a", &key.text()).await, "429 suspended");
     }
@@ -211,7 +207,7 @@ async fn explain_names_the_suspension() {
     for guess in ["a", "b"] {
         scene.ask("192.0.2.1", "GET", "/a", guess).await;
     }
-    assert!(scene.cluster.state.registry.suspensions.contains_key(&Suspended::Ipv4([192, 0, 2, 1])));
+    assert_eq!(scene.who(), ["ip 192.0.2.1"]);
     let explained = |client: Option<&str>| {
         let client = client.map(|client| client.parse().unwrap());
         let credential = Presented::Id(key.id());

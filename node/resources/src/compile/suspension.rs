@@ -1,8 +1,9 @@
 //! Compiled suspension rules, and the identifiers that callers are counted by.
 
 use crate::{
-    document::{CredentialPlace, Resource, SuspensionDocument},
+    document::{CredentialPlace, LimitMode, Resource, SuspensionDocument},
     resource_set,
+    route::CompiledRoute,
 };
 use connections::client_network::client_network;
 use http::{HeaderMap, HeaderName};
@@ -44,6 +45,20 @@ pub struct Suspensions {
     credential_headers: Vec<HeaderName>,
     /// The query parameters and cookies that can.
     credential_places: Vec<CredentialPlace>,
+}
+
+impl CompiledSuspension {
+    /// Whether the rule counts and rejects on the route `own` all that it does on `other`. A shadow rule rejects nothing.
+    pub(crate) fn binds_as_strictly(&self, own: &CompiledRoute, other: &CompiledRoute) -> bool {
+        let SuspensionDocument { routes, except, mode, .. } = &self.document;
+        let is_exempt = |route: &CompiledRoute| except.routes.contains(&route.name);
+        let counts_alike = match routes.is_empty() {
+            // On a team's route, such a rule counts only the team's callers.
+            true => own.team.is_none() || own.team == other.team,
+            false => routes.contains(&own.name) || !routes.contains(&other.name),
+        };
+        *mode == LimitMode::Shadow || is_exempt(other) || (counts_alike && !is_exempt(own))
+    }
 }
 
 impl Suspensions {
@@ -96,8 +111,16 @@ impl Suspensions {
         Self { rules, status_routes, has_statuses_everywhere, credential_headers, credential_places }
     }
 
+    /// Whether a request presents a password. Its [digest](Self::credential) must not leave the node: the cluster stores
+    /// passwords only as slow hashes.
+    #[must_use]
+    pub fn has_password(&self, headers: &HeaderMap) -> bool {
+        let mut values = self.credential_headers.iter().flat_map(|name| headers.get_all(name));
+        values.any(|value| value.as_bytes().get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"basic")))
+    }
+
     /// A digest of the credential that a request presents, of any kind, or `None` if it presents none. The digest is
-    /// the same on every node and reveals no more than any hash of a secret.
+    /// the same on every node. It can confirm a guess, so it is never shown.
     #[must_use]
     pub fn credential(&self, query: Option<&str>, headers: &HeaderMap) -> Option<[u8; 16]> {
         let mut hash = Sha256::new();

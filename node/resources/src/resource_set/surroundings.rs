@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     ResourceFile, ResourceKind,
-    document::{Resource, Route, Upstream},
+    document::{Destination, Resource, Route, Upstream},
     lost_requests::stored_route,
     table::SeenPaths,
 };
@@ -39,10 +39,11 @@ impl ResourceSet {
             seen: SeenPaths::default(),
             has_mcp: false,
         };
-        let mut has_listener = false;
+        let (mut has_listener, mut has_decision) = (false, false);
         for (kind, name, resource) in written {
             selection.add_written(kind, name, resource);
             has_listener |= kind == Kind::Listener;
+            has_decision |= matches!(resource, Resource::Route(route) if route.destination == Destination::DecideOnly);
             if matches!(resource, Resource::Defaults(defaults) if in_flight::can_warn(defaults)) {
                 selection.add_routes_with_places(registry);
             }
@@ -55,6 +56,10 @@ impl ResourceSet {
         // Listeners must not share a port, and those of certificates need TLS.
         for kind in [Kind::Listener, Kind::Certificate].into_iter().filter(|_| has_listener) {
             keys.extend(registry.documents_of(kind).map(|(name, _)| (kind, name.clone())));
+        }
+        // A suspension rule can count no statuses on a route that only decides.
+        if has_decision {
+            keys.extend(registry.documents_of(Kind::Suspension).map(|(name, _)| (Kind::Suspension, name.clone())));
         }
         if !keys.is_empty() {
             for kind in [Kind::Issuer, Kind::Defaults] {
@@ -169,6 +174,11 @@ impl DocumentSelection<'_> {
                 index.users_of(kind, name).for_each(|route| self.add_route(route));
             }
             Resource::Api(_) => index.users_of(kind, name).for_each(|route| self.add_route(route)),
+            Resource::Suspension(rule) => {
+                let routes = index.routes.iter().take_while(|_| !rule.routes.is_empty());
+                let deciding = routes.filter(|route| route.source.1.destination == Destination::DecideOnly);
+                deciding.filter(|route| rule.routes.contains(&route.name)).for_each(|route| self.add_route(route));
+            }
             Resource::Certificate(certificate) => {
                 self.keys.extend(certificate.listeners().documents().map(|(_, name)| (Kind::Listener, name.clone())));
             }
@@ -178,7 +188,6 @@ impl DocumentSelection<'_> {
             | Resource::Consumer(_)
             | Resource::Schema(_)
             | Resource::Policy(_)
-            | Resource::Suspension(_)
             | Resource::Listener(_)
             | Resource::Team(_) => {}
         }

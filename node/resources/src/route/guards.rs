@@ -2,7 +2,7 @@
 //! path is ambiguous, it fetches a tool's result, or the routes changed while it waited.
 
 use super::{CompiledRoute, HeaderChanges, Route};
-use crate::document::Mask;
+use crate::{compile::Compiled, document::Mask};
 use machine::Name;
 
 /// One way in which a route can be stricter than another.
@@ -28,6 +28,17 @@ impl RouteGuard {
     /// All but those of the caller, which the crate `access` decides for each request.
     pub const OF_CONTENT: &[Self] =
         &[Self::Blocking, Self::Message, Self::Service, Self::Revocation, Self::Log, Self::Options];
+}
+
+impl Compiled {
+    /// Whether `own` may serve a request that its upstream may read as one for `other`. The caller is checked separately.
+    #[must_use]
+    pub fn may_serve_reading(&self, own: &CompiledRoute, other: &CompiledRoute) -> bool {
+        // Suspension rules name their routes, so a route does not know them.
+        let is_watched_alike = || self.suspensions.rules.iter().all(|rule| rule.binds_as_strictly(own, other));
+        let responds_itself = matches!(own.upstream, Ok(None)) && !own.decides_only();
+        own.has_guards_of(other, RouteGuard::OF_CONTENT) && (responds_itself || is_watched_alike())
+    }
 }
 
 impl CompiledRoute {

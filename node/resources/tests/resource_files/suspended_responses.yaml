@@ -24,3 +24,9 @@ suspensions: { lost: { after: 5/min, statuses: [401], routes: [login, gone], per
 suspensions: { logins: { after: 20/min, statuses: [401], routes: [login], per: ip, for: 15min } }
 # --- step
 suspensions: { scrapers: { after: 300/min, statuses: [403, 404], per: key, for: 1h } }
+# --- step
+routes: { login: { paths: [/login], decide_only: true, authenticate: [none] } }
+# --- step
+routes: { asked: { paths: [/asked], decide_only: true, authenticate: [none] } }
+# --- step
+suspensions: { blind: { after: 5/min, statuses: [401], routes: [asked], per: ip, for: 1h } }

@@ -303,7 +303,7 @@ impl Comparison<'_> {
     fn suspensions(&self) -> impl Iterator<Item = String> {
         let begun =
             self.later.suspensions.iter().filter(|(_, one)| self.survivor.is_news(one.id) && self.now < one.until);
-        let by_rule = begun.map(|(who, one)| {
+        let by_rule = begun.map(|((who, _), one)| {
             let who = format!("{} {}", who.kind(), units::text::escaped(&who.to_string()));
             format!("suspended/{who} (by {} until {})", one.rule, time(one.until.0))
         });

@@ -120,9 +120,9 @@ impl State {
                 (RecordKey::NoticeWindow, Record::NoticeWindow(it)) => {
                     state.suspension_notices.window.replace(it).is_none()
                 }
-                (RecordKey::Suspension(who), Record::Suspension(it)) => {
-                    state.registry.suspensions_by_end.insert((it.until, who.clone()));
-                    state.registry.suspensions.insert(who, it).is_none()
+                (RecordKey::Suspension(who), Record::Suspension(it)) => state.registry.add_suspension((who, None), it),
+                (RecordKey::RuleSuspension(who, rule), Record::Suspension(it)) if it.rule == rule => {
+                    state.registry.add_suspension((who, Some(rule)), it)
                 }
                 (RecordKey::Note(name), Record::Note(it)) => state.registry.notes.insert(name, it).is_none(),
                 (RecordKey::SplitReturn(route), Record::SplitReturn(revision)) => {

@@ -7,10 +7,16 @@ use crate::{
     name::Name,
     outcome::{Field, ProposalRejection},
     registry::Registry,
+    resource::Kind,
     time::Wall,
 };
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::BTreeMap;
+
+/// A rule without a written `suspended_max` suspends one caller for this many consumers. The share is small because many
+/// consumers may be idle, and the active ones must not all fit.
+const CONSUMERS_PER_SUSPENSION: usize = 10;
 
 /// What a rule does with a caller that exceeds it. By default it suspends every such caller, and sends no notice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,7 +32,14 @@ pub struct SuspensionOptions {
 /// The number of unexpired suspensions of each rule. Rejected credentials are counted apart: any client can invent them,
 /// and must not use up the room for keys.
 #[derive(Default)]
-pub(super) struct SuspensionCounts(BTreeMap<(Name, bool), u32>);
+pub(super) struct SuspensionCounts {
+    counts: BTreeMap<CappedGroup, u32>,
+    /// The caps that were needed so far. Finding one can parse the rule's document.
+    caps: BTreeMap<CappedGroup, Option<u32>>,
+}
+
+/// The suspensions that share a cap: their rule, and whether they are of rejected credentials.
+type CappedGroup = (Name, bool);
 
 impl SuspensionOptions {
     pub(super) fn check(self, registry: &Registry) -> Result<(), ProposalRejection> {
@@ -44,23 +57,26 @@ impl SuspensionCounts {
     pub(super) fn of(registry: &Registry, now: Wall) -> Self {
         let shadows = registry.shadow_suspensions.iter().map(|((_, who), one)| (who, one));
         let mut counts = Self::default();
-        for (who, one) in registry.suspensions.iter().chain(shadows).filter(|(_, one)| one.until > now) {
+        let enforced = registry.suspensions.iter().map(|((who, _), one)| (who, one));
+        for (who, one) in enforced.chain(shadows).filter(|(_, one)| one.until > now) {
             counts.add(&one.rule, who);
         }
         counts
     }
 
-    /// The number of a rule's suspensions that share their cap with `who`.
-    pub(super) fn get(&self, rule: &Name, who: &Suspended) -> u32 {
-        self.0.get(&Self::key(rule, who)).copied().unwrap_or(0)
+    /// Whether the rule's cap allows it to suspend `who` too.
+    pub(super) fn has_room(&mut self, registry: &Registry, rule: &Name, who: &Suspended) -> bool {
+        let group = Self::key(rule, who);
+        let count = self.counts.get(&group).copied().unwrap_or(0);
+        self.caps.entry(group).or_insert_with_key(|group| registry.suspended_max(group)).is_none_or(|most| count < most)
     }
 
     pub(super) fn add(&mut self, rule: &Name, who: &Suspended) {
-        let count = self.0.entry(Self::key(rule, who)).or_default();
+        let count = self.counts.entry(Self::key(rule, who)).or_default();
         *count = count.saturating_add(1);
     }
 
-    fn key(rule: &Name, who: &Suspended) -> (Name, bool) {
+    fn key(rule: &Name, who: &Suspended) -> CappedGroup {
         (rule.clone(), matches!(who, Suspended::Credential(_)))
     }
 }
@@ -69,10 +85,27 @@ impl Registry {
     /// The enforced rules that have reached their `suspended_max`, each with that number.
     #[must_use]
     pub fn capped_suspension_rules(&self, now: Wall) -> BTreeMap<Name, u32> {
-        let capped = SuspensionCounts::of(self, now).0.into_iter().filter_map(|((name, _), count)| {
-            let options = self.suspension_rules.get(&name)?.options;
-            Some((name, options.suspended_max.filter(|most| count >= *most && !options.is_shadow)?))
+        let capped = SuspensionCounts::of(self, now).counts.into_iter().filter_map(|(group, count)| {
+            let is_shadow = self.suspension_rules.get(&group.0)?.options.is_shadow;
+            let most = self.suspended_max(&group).filter(|most| count >= *most && !is_shadow)?;
+            Some((group.0, most))
         });
         capped.collect()
+    }
+
+    /// The cap that applies now. The default for identified callers follows the number of consumers, because a fixed one
+    /// would cover all customers of a small API. Only the document tells a default from a written number.
+    fn suspended_max(&self, (rule, is_of_credentials): &CappedGroup) -> Option<u32> {
+        let stored = self.suspension_rules.get(rule)?.options.suspended_max?;
+        if *is_of_credentials || !self.has(Feature::SeveralSuspensions) {
+            return Some(stored);
+        }
+        let document: Value = serde_json::from_slice(&self.document(Kind::Suspension, rule)?.bytes).unwrap_or_default();
+        let is_of_identified = matches!(document.get("per").and_then(Value::as_str), Some("key" | "consumer"));
+        if !is_of_identified || document.get("suspended_max").is_some() {
+            return Some(stored);
+        }
+        let share = self.consumers.len().div_ceil(CONSUMERS_PER_SUSPENSION).max(1);
+        Some(u32::try_from(share).map_or(stored, |share| share.min(stored)))
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn lift(registry: &mut Registry, id: u64) -> Option<Effect> {
     let key = registry.shadow_suspensions.iter().find(|(_, one)| one.id == id)?.0.clone();
     registry.shadow_suspensions.remove(&key);
     let (_, who) = key;
-    Some(Effect::changed(format_args!("{} {who} (shadow)", who.kind()), Some(id)))
+    Some(Effect::changed(format_args!("{} (shadow)", super::audited(registry, &who)), Some(id)))
 }
 
 pub(crate) fn record(((rule, who), entry): (&(Name, Suspended), &Suspension)) -> (RecordKey, Record) {

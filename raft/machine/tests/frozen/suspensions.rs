@@ -31,6 +31,10 @@ pub(super) fn record_keys() -> Vec<RecordKey> {
     vec![RecordKey::ShadowSuspension(name("logins"), WHO), RecordKey::SuspensionNotice(136), RecordKey::NoticeWindow]
 }
 
+pub(super) fn rule_record_key() -> RecordKey {
+    RecordKey::RuleSuspension(WHO, name("logins"))
+}
+
 pub(super) fn records() -> Vec<Record> {
     vec![
         Record::SuspensionRuleWithOptions(SuspensionRule { lasts_ms: 137, options: <_>::default() }, OPTIONS),

@@ -130,7 +130,7 @@ pub(crate) fn show(state: &State, part: &str, out: &mut String) -> Result<(), St
         "split_returns" => registry.split_returns.iter().for_each(|(route, revision)| {
             line(out, format_args!("{route} of revision {revision}"));
         }),
-        "suspensions" => registry.suspensions.iter().for_each(|(who, one)| {
+        "suspensions" => registry.suspensions.iter().for_each(|((who, _), one)| {
             let (since, until) = (instant(one.since), instant(one.until));
             let (id, kind, rule, node) = (one.id, who.kind(), &one.rule, one.node);
             line(out, format_args!("{id} {kind} {who} by {rule}, from {since} until {until}, seen by node {node}"));

@@ -63,7 +63,7 @@ fn an_automatic_suspension_and_its_count_end_with_their_consumer() {
             let bucket = BucketId { limit: name("rule"), subject: who.bucket_subject() };
             let want = Want { parts: vec![Part { bucket, cost: 1 }], waiting, ahead: 0 };
             let is_denied = !shop.ask(Vec::new(), vec![want]).answers[0].denied.is_empty();
-            [is_denied, shop.state.registry.suspension(&who).is_some()]
+            [is_denied, shop.state.registry.suspensions_of(&who).next().is_some()]
         };
         assert_eq!([reject(&mut shop, "acme", 11), reject(&mut shop, "other", 11)], [[true; 2]; 2]);
         shop.change(Change::DeleteConsumer { name: name("acme") });

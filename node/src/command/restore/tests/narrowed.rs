@@ -134,7 +134,7 @@ fn suspensions_issuer_keys_and_settings_are_named() {
     for (consumer, until) in [("acme", START.plus_ms(HOUR_MS)), ("ended", START)] {
         let suspension =
             Suspension { id: survivor.registry.revision, rule: name("abuse"), since: START, until, node: 1 };
-        survivor.registry.suspensions.insert(Suspended::Consumer(name(consumer)), suspension);
+        survivor.registry.suspensions.insert((Suspended::Consumer(name(consumer)), None), suspension);
     }
     let lost = lost_changes(&backup, &[survivor]);
     let subjects: Vec<&str> = lost.iter().map(|line| line.split(" (").next().unwrap()).collect();
