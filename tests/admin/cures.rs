@@ -212,24 +212,20 @@ impl CureBench {
     fn tokens(&mut self) {
         for (reason, algorithm, token) in [
             (Reason::AlgorithmNotAllowed, "HS384", token("app", "api", [0, 3600])),
-            (Reason::OtherAudience, "HS256", token("app", "other", [0, 3600])),
             (Reason::TokenNotYetValid, "HS256", token("app", "api", [280, 3600])),
             (Reason::TokenLivesTooLong, "HS256", token("app", "api", [0, 500 * 86_400])),
             (Reason::OtherTeamToken, "HS256", token("guests", "api", [0, 3600])),
         ] {
-            self.with(&["routes.authenticate: [token]", &format!("issuers.algorithms: [{algorithm}]")]);
+            let methods = "routes.authenticate: ['token:it', 'token:guests']";
+            self.with(&[methods, &format!("issuers.algorithms: [{algorithm}]")]);
             self.cure(reason, &get("/a").bearer(&token));
         }
         let (by_token, valid) = ("routes.authenticate: [token]", token("app", "api", [0, 3600]));
         self.with(&[by_token, "issuers.bound_tokens: true"]).cure(Reason::UnboundToken, &get("/a").bearer(&valid));
         self.with(&[by_token]).cure(Reason::NoCredential, &get(&format!("/a?t={valid}")));
         let url = self.upstream.url();
-        for (reason, token) in
-            [(Reason::SharedSecretAlgorithm, &*token(&url, "api", [0, 3600])), (Reason::MalformedToken, "opaque")]
-        {
-            self.with(&[by_token, &format!("issuers.issuer: '{url}'"), "issuers.shared_secret: "]);
-            self.cure(reason, &get("/a").bearer(token));
-        }
+        self.with(&[by_token, &format!("issuers.issuer: '{url}'"), "issuers.shared_secret: "]);
+        self.cure(Reason::MalformedToken, &get("/a").bearer("opaque"));
         let cookie = post(String::new()).header("cookie", &format!("t={}", token("app", "api", [0, 3600])));
         self.with(&["routes.authenticate: ['token in cookie:t']"]);
         self.cure(Reason::CrossSiteCookie, &cookie.header("origin", "https://app.test"));
@@ -368,7 +364,6 @@ routes: { own: { paths: [/own], authenticate: [none], respond: { body: the end }
             ("TOOL", "find"),
             ("DURATION", "5min"),
             ("ALGORITHM", "HS256"),
-            ("AUDIENCE", "other"),
             ("IDENTITY", "'dns:own'"),
             ("COUNT", "50"),
             ("SIZE", "32KiB"),

@@ -158,7 +158,7 @@ routes:
         ("ann: {}", "ann: { certificates: ['dns:a.test'] }", "gains the access of the consumer ann"),
         ("[api]", "[api, app]", "tokens of id may gain every route"),
         ("Role::\"a", "Role::\"b", "tokens of id may gain the route api"),
-        ("[token]", "[token], accept_teams: [shop]", "tokens of id, own may gain the route api"),
+        ("[token]", "['token:id', 'token:own'], accept_teams: [shop]", "tokens of id, own may gain the route api"),
         ("[token]", "[token, api_key]", "with `api_key` may gain the route api"),
         ("/api/x", "/x", "GET /api/x move from api to the route rest"),
         ("1MiB", "1KiB", restricted),
@@ -169,7 +169,11 @@ routes:
     ] {
         assert_says(&typed(&ctl, "diff --prune", &file.replace(from, to)), 0, said);
     }
-    let moved = typed(&ctl, "diff --take-over", of_shop);
+    let widened = typed(&ctl, "diff --take-over", of_shop);
+    assert!(widened.stderr.contains("routes.api.authenticate: plain `token`"), "{widened}");
+    let named =
+        "routes: { api: { paths: [/api/x], respond: { status: 200 }, authenticate: ['token:id', 'token:own'] } }";
+    let moved = typed(&ctl, "diff --take-over", &format!("{of_shop}\n{named}"));
     assert_says(&moved, 0, "buyer gains rest");
     assert_says(&moved, 0, "tokens of own may gain the route api");
     let wider = typed(&ctl, "diff", &file.replace("1MiB", "2MiB"));

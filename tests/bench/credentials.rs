@@ -107,7 +107,7 @@ policies: {{ all: 'permit(principal, action, resource);' }}
 routes:
   opaque: {{ paths: ['/opaque'], upstream: u, authenticate: ['token:opaque'] }}
   key: {{ paths: ['/key'], upstream: u }}
-  token: {{ paths: ['/token'], upstream: u, authenticate: [token] }}
+  token: {{ paths: ['/token'], upstream: u, authenticate: ['token:corp'] }}
   password: {{ paths: ['/password'], upstream: u, authenticate: [basic] }}
   certificate: {{ paths: ['/certificate'], upstream: u, authenticate: [client_certificate] }}
 ",

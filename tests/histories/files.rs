@@ -31,8 +31,10 @@ pub fn file(resources: &[(Id, Spec)]) -> String {
     for (id, spec) in resources {
         let (_, name) = id.kind_and_name();
         let (section, value) = match spec {
-            Spec::Team(secrets) => {
-                let uses: Vec<_> = secrets.iter().map(|secret| format!("secret/{secret}")).collect();
+            Spec::Team(secrets, issuers) => {
+                let mut uses: Vec<_> = secrets.iter().map(|secret| format!("secret/{secret}")).collect();
+                uses.extend(issuers.iter().map(|issuer| format!("issuer/{issuer}")));
+                uses.push("issuer/gateway".to_owned());
                 ("teams", json!({ "hosts": [format!("{name}.example.com")], "uses": uses }))
             }
             Spec::Consumer(consumer) => {
@@ -73,12 +75,12 @@ pub fn file(resources: &[(Id, Spec)]) -> String {
 }
 
 fn route(name: &str, route: &Route) -> Value {
-    let authenticate = match (route.takes_keys, route.takes_tokens) {
-        (true, true) => json!(["api_key", "token"]),
-        (true, false) => json!(["api_key"]),
-        (false, true) => json!(["token"]),
-        (false, false) => json!(["none"]),
-    };
+    let mut authenticate = Vec::from_iter(route.takes_keys.then(|| "api_key".to_owned()));
+    authenticate.extend(route.named_issuers().map(|issuer| format!("token:{issuer}")));
+    authenticate.extend(route.takes_tokens.then(|| "token:gateway".to_owned()));
+    if authenticate.is_empty() {
+        authenticate.push("none".to_owned());
+    }
     let path = format!("/{name}{}", if route.is_mistyped { "x" } else { "" });
     let paths = Vec::from_iter((!route.is_retired).then_some(path).into_iter().chain([format!("/{name}/spare")]));
     let mut value = json!({ "hosts": [host(route.site)], "paths": paths, "authenticate": authenticate });

@@ -84,12 +84,20 @@ impl Generator {
         issuers.iter().for_each(|name| self.add(None, Action::SetSecret(*name)));
         if self.has(Topic::Teams) {
             let teams = TEAMS.into_iter().filter(|_| self.chance(85));
-            let teams = teams.map(|team| (Id::Team(team), Spec::Team(issuers.clone()))).collect();
+            let teams = teams.map(|team| (Id::Team(team), Spec::Team(issuers.clone(), Vec::new()))).collect();
             self.add(None, Action::Apply(File::of(None, teams)));
         }
-        let mut ids = Vec::from_iter(
-            Name::ALL.iter().map(|name| Id::Route(*name)).chain(issuers.iter().map(|name| Id::Issuer(*name))),
-        );
+        for id in issuers.iter().map(|name| Id::Issuer(*name)) {
+            let owner = self.owner_for(id);
+            let spec = self.spec(id, owner);
+            self.add(None, Action::Apply(File::of(owner, vec![(id, spec)])));
+        }
+        let teams = TEAMS.into_iter().map(Id::Team).filter(|id| self.model.spec(*id).is_some());
+        let teams = Vec::from_iter(teams.map(|id| (id, Spec::Team(issuers.clone(), issuers.clone()))));
+        if !teams.is_empty() {
+            self.add(None, Action::Apply(File::of(None, teams)));
+        }
+        let mut ids = Vec::from_iter(Name::ALL.iter().map(|name| Id::Route(*name)));
         ids.extend(Name::ALL.iter().filter(|_| self.chance(70)).map(|name| Id::Consumer(*name)));
         ids.extend(self.has(Topic::Tokens).then_some(Id::Exchange));
         ids.extend(self.has(Topic::Usage).then_some(Id::Limit(self.favourite)));
@@ -383,11 +391,22 @@ impl Generator {
         (!matches!(id, Id::Limit(_) | Id::Exchange) && self.chance(percent)).then_some(owner)
     }
 
+    /// Most of the issuers that a route of this owner can name.
+    fn issuers(&mut self, owner: Option<Owner>) -> [Option<Name>; 3] {
+        std::array::from_fn(|index| {
+            let name = Name::ALL[index];
+            (self.model.may_name(self.model.as_team(owner), name) && self.chance(85)).then_some(name)
+        })
+    }
+
     fn spec(&mut self, id: Id, owner: Option<Owner>) -> Spec {
         match id {
-            Id::Team(_) => Spec::Team(self.model.secrets.clone().into_keys().filter(|_| self.chance(70)).collect()),
+            Id::Team(_) => {
+                let secrets = self.model.secrets.clone().into_keys().filter(|_| self.chance(70)).collect();
+                Spec::Team(secrets, self.issuers(None).into_iter().flatten().collect())
+            }
             Id::Consumer(_) => Spec::Consumer(self.consumer()),
-            Id::Exchange => Spec::Route(Route { accepts: self.team(), ..Route::PLAIN }),
+            Id::Exchange => Spec::Route(Route { accepts: self.team(), issuers: self.issuers(None), ..Route::PLAIN }),
             Id::Route(_) => {
                 let is_edit = self.model.spec(id).is_some();
                 let (takes_keys, takes_tokens) =
@@ -398,6 +417,7 @@ impl Generator {
                     is_retired: false,
                     takes_keys,
                     takes_tokens,
+                    issuers: if takes_tokens { self.issuers(owner) } else { [None; 3] },
                     uses_policies: (takes_keys || takes_tokens) && self.chance(70),
                     accepts: self
                         .team()

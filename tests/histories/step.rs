@@ -171,8 +171,8 @@ pub enum Id {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Spec {
-    /// The secrets in its `uses`.
-    Team(Vec<Name>),
+    /// The secrets and the issuers in its `uses`.
+    Team(Vec<Name>, Vec<Name>),
     Consumer(Consumer),
     Route(Route),
     Policy(Vec<Statement>),
@@ -205,6 +205,9 @@ pub struct Route {
     /// A route that takes neither is open.
     pub takes_keys: bool,
     pub takes_tokens: bool,
+    /// With `takes_tokens`: the issuers that it names beside the cluster's own.
+    #[serde(default)]
+    pub issuers: [Option<Name>; 3],
     pub uses_policies: bool,
     pub accepts: Option<Owner>,
 }
@@ -298,9 +301,14 @@ impl Route {
         is_retired: false,
         takes_keys: true,
         takes_tokens: true,
+        issuers: [None; 3],
         uses_policies: false,
         accepts: None,
     };
+
+    pub fn named_issuers(self) -> impl Iterator<Item = Name> {
+        self.issuers.into_iter().flatten().filter(move |_| self.takes_tokens)
+    }
 }
 
 impl File {

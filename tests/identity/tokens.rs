@@ -1,6 +1,7 @@
 //! Tokens from a real identity provider on a real cluster. Every node accepts its tokens even while the provider is
 //! down, and rejects a revoked token by the time the command returns.
 
+mod defaults;
 mod unpublished_keys;
 
 use aws_lc_rs::{
@@ -415,7 +416,7 @@ fn introspecting(subject: &str, more: &str) -> (Cluster, Upstream) {
         Upstream::with(move |_| tests::upstream::Reply { body: answer.to_string().into(), ..Default::default() });
     let (cluster, url) = (Cluster::start_with(1, &[("IDP_SECRET", "secret")]), provider.url());
     cluster.ctl().apply(&format!(
-        "issuers: {{ corp: {{ issuer: '{url}', introspection: {{ url: '{url}/i', client_id: a, client_secret: 'env:IDP_SECRET' }} }} }}
+        "issuers: {{ corp: {{ issuer: '{url}', any_audience: true, introspection: {{ url: '{url}/i', client_id: a, client_secret: 'env:IDP_SECRET' }} }} }}
 upstreams: {{ backend: {{ targets: ['{url}'] }} }}
 routes: {{ orders: {{ paths: [/orders], upstream: backend, authenticate: [token] }} }}
 policies: {{ ann: 'permit(principal == Subject::\"corp/ann\", action, resource);' }}

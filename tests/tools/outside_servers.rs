@@ -20,7 +20,8 @@ const ACTIVE: &str = r#"{"active":true,"token_type":"Bearer","sub":"ann"}"#;
 /// An issuer that introspects at `url`, and a route `/NAME` for its tokens.
 fn introspecting(name: &str, url: &str, ca: Option<&str>, upstream: &Upstream) -> String {
     let introspection = json!({ "url": url, "client_id": "a", "client_secret": "env:IDP_SECRET" });
-    let mut issuer = json!({ "issuer": format!("https://{name}.test"), "introspection": introspection });
+    let mut issuer =
+        json!({ "issuer": format!("https://{name}.test"), "any_audience": true, "introspection": introspection });
     if let Some(ca) = ca {
         issuer["ca"] = json!(ca);
     }

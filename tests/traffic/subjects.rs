@@ -127,7 +127,12 @@ fn with_token(issuer: &str, subject: &str) -> Call {
 
 #[test]
 fn consumers_of_one_organisation_share_its_quota() {
-    let shop = Shop::start_with(3, "quota: 4/month, per: 'attribute:org'", ", authenticate: [api_key, token]", ISSUERS);
+    let shop = Shop::start_with(
+        3,
+        "quota: 4/month, per: 'attribute:org'",
+        ", authenticate: [api_key, 'token:one', 'token:two']",
+        ISSUERS,
+    );
     let (ann, bob_key) = (shop.customer("ann", &["org=acme"]), shop.key("bob", &["org=acme"]));
     let bob = get("/api").key(&bob_key);
     shop.spend(&ann, 3);
@@ -202,7 +207,7 @@ fn a_provisioner_adjusts_the_own_bucket_of_a_sign_up_but_no_organisation() {
 #[test]
 fn the_same_claim_of_two_issuers_is_counted_apart_by_issuer() {
     let limit = "quota: 2/month, per: [issuer, 'claim:org']";
-    let shop = Shop::start_with(1, limit, ", authenticate: [api_key, token]", ISSUERS);
+    let shop = Shop::start_with(1, limit, ", authenticate: [api_key, 'token:one', 'token:two']", ISSUERS);
     shop.spend_all(&with_token("one", "ann"), 2);
     shop.assert_rejected(&with_token("one", "bob"));
     shop.spend_all(&with_token("two", "ann"), 2);

@@ -379,6 +379,7 @@ policies:
     fn bearer(claims: serde_json::Value) -> Identity {
         let serde_json::Value::Object(claims) = claims else { panic!() };
         let settings = IssuerSettings::new(Name::new("corp").unwrap(), "https://id.test", Vec::new());
+        let settings = IssuerSettings { any_audience: true, ..settings };
         let issuer = TrustedIssuer { settings, keys: KeySet::default() };
         let known = KnownToken::new(
             tokens::assume(claims.clone(), &issuer, Wall(0)).unwrap(),
@@ -467,6 +468,7 @@ forbid(principal == Consumer::\"evil\", action, resource);",
     #[test]
     fn a_token_that_is_introspected_again_is_decided_by_the_new_response() {
         let settings = IssuerSettings::new(Name::new("corp").unwrap(), "https://id.test", Vec::new());
+        let settings = IssuerSettings { any_audience: true, ..settings };
         let introspection = Arc::new(CompiledIntrospection {
             issuer: Arc::new(TrustedIssuer { settings, keys: KeySet::default() }),
             source: ClaimSource::Saml("".into()),

@@ -100,7 +100,7 @@ pub trait ProvenCredential: fmt::Debug + Send + Sync {
 }
 
 /// The reasons that indicate a guessed or forged credential.
-pub(crate) const GUESSES: [Reason; 13] = [
+pub(crate) const GUESSES: [Reason; 14] = [
     Reason::MistypedKey,
     Reason::UnknownKey,
     Reason::UnknownUser,
@@ -114,6 +114,7 @@ pub(crate) const GUESSES: [Reason; 13] = [
     TokenError::EmbeddedKey.reason(),
     TokenError::Signature.reason(),
     TokenError::Inactive.reason(),
+    TokenError::Assertion.reason(),
 ];
 
 /// A failure to identify the caller.
@@ -226,11 +227,11 @@ fn identify_by<'r>(
             outside_headers::check_key_length(request)?;
             Ok(teams::check_key(rules, route, api_key::identify(rules.view, rules.keys, request.presented, [], now))?.0)
         }),
-        Method::TokenAt(issuer, place) => outside_headers::identify(place, route, request, |request| {
-            Ok(token::identify(rules, route, issuer.as_ref(), None, request, now)?.0)
+        Method::TokenAt(_, place) => outside_headers::identify(place, route, request, |request| {
+            Ok(token::identify(rules, route, method, None, request, now)?.0)
         }),
-        Method::Token(issuer) => token::identify(rules, route, issuer.as_ref(), None, request, now),
-        Method::TokenIn(issuer, name) => token::identify(rules, route, issuer.as_ref(), Some(name), request, now),
+        Method::Token(_) => token::identify(rules, route, method, None, request, now),
+        Method::TokenIn(_, name) => token::identify(rules, route, method, Some(name), request, now),
         Method::Basic => teams::check_key(rules, route, basic::identify(rules, route, request.presented, now)),
         Method::ClientCertificate => {
             let identity = client_certificate::identify(rules, route, request.certificate, now)?;
@@ -258,14 +259,15 @@ impl Unidentified {
         }
     }
 
-    /// The rejection for the client: the same problem type for every reason that lies with the credential.
+    /// The rejection for the client: the same problem type for every invalid credential.
     pub(crate) const fn rejection(&self) -> Rejection {
         // A 401 would make the client discard a token that may be valid.
-        let is_ours = matches!(self.token, Some(TokenError::SecretUnavailable));
-        Rejection::new(
-            if is_ours { ProblemType::IdentityUnavailable } else { ProblemType::Unauthenticated },
-            self.reason,
-        )
+        let problem = match self.token {
+            Some(TokenError::SecretUnavailable) => ProblemType::IdentityUnavailable,
+            Some(TokenError::UnverifiedAddress) => ProblemType::Forbidden,
+            _ => ProblemType::Unauthenticated,
+        };
+        Rejection::new(problem, self.reason)
     }
 }
 

@@ -228,13 +228,17 @@ impl ResolvedCredentials {
     /// Caches an issuer's introspection response.
     pub fn record_introspection(&self, question: &TokenQuestion, answer: &[u8], now: Wall) {
         let TokenQuestion { introspection, digest, .. } = question;
+        let is_assertion = matches!(introspection.source, ClaimSource::Saml(_));
         // Policy decisions are cached under this hash, and the issuer may report other claims for the same token later.
         let fingerprint = Fingerprint::of([digest.as_slice(), answer]);
         let said = tokens::introspected(answer, &introspection.issuer, now).map(|token| {
             let mut known = KnownToken::new(token, fingerprint);
-            known.question = matches!(introspection.source, ClaimSource::Server(_)).then(|| Box::new(question.clone()));
+            known.question = (!is_assertion).then(|| Box::new(question.clone()));
             Arc::new(known)
         });
+        // No issuer was asked: the node reports an assertion that it rejects as inactive.
+        let said = said
+            .map_err(|error| if is_assertion && error == TokenError::Inactive { TokenError::Assertion } else { error });
         let holds = if said.is_ok() { introspection.cache } else { REFUSED_FOR.min(introspection.cache) };
         let until = KeptUntil::new(now, u64::try_from(holds.as_millis()).unwrap_or(u64::MAX));
         let bytes = if said.is_ok() { answer.len() + question.token.len() + TOKEN_BYTES } else { TOKEN_BYTES };

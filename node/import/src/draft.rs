@@ -398,7 +398,15 @@ impl Draft {
     }
 
     /// Like [`Self::token_method`], with all fields of the issuer.
-    pub fn issuer_method(&mut self, issuer: &str, fields: Value) -> String {
+    pub fn issuer_method(&mut self, issuer: &str, mut fields: Value) -> String {
+        let fetched = fields.get("issuer").filter(|_| fields.get("public_keys").is_none());
+        let contacted = fields.pointer("/introspection/url").or(fetched).and_then(Value::as_str);
+        // The other gateway did not use TLS either.
+        if contacted.is_some_and(|url| url.starts_with("http://"))
+            && let Some(fields) = fields.as_object_mut()
+        {
+            fields.insert("allow_http".to_owned(), json!(true));
+        }
         let host = issuer.split('/').nth(2).unwrap_or("issuer");
         format!("token:{}", self.shared(Section::Issuers, host, fields, Vec::new()))
     }

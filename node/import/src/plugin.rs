@@ -198,7 +198,7 @@ impl<'a> PluginUse<'a> {
             let text = "no consumer has a JWT credential, or the plugin reads none: add an issuer under `issuers` \
                         (docs/tokens.md)";
             self.close(draft, route, text);
-            return vec!["token".to_owned()];
+            return Vec::new();
         }
         for claim in config.get("claims_to_verify").texts() {
             if matches!(claim.as_str(), "exp" | "nbf") {

@@ -8,7 +8,6 @@ const EFFECTS: &[(&str, &str)] = &[
     ("accept_teams", "The route then accepts every key, certificate and token of that team."),
     ("algorithms", OF_ISSUER),
     ("any_lifetime", OF_ISSUER),
-    ("audiences", OF_ISSUER),
     ("authenticate", "The route then identifies every caller that has such a credential."),
     ("bound_tokens", OF_ISSUER),
     ("certificates", "That certificate then identifies the consumer on every route."),
@@ -26,7 +25,6 @@ const EFFECTS: &[(&str, &str)] = &[
     ("method_override", "Every POST to the route can then name another method."),
     ("methods", "The route then serves this method to all its callers."),
     ("on_revoke", "No revocation then ends a request in flight on the route."),
-    ("shared_secret", "Every holder of the secret can then sign tokens of the issuer."),
     ("targets", "Every upstream of the team can then reach that network."),
 ];
 

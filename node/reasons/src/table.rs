@@ -188,9 +188,9 @@ reasons! {
             "The token's header or claims repeat a member.", "Correct the issuer.";
         UnsignedToken: "unsigned-token", "401", NoSetting,
             "The token is not signed: its `alg` is `none`.", "Have the issuer sign its tokens.";
-        SharedSecretAlgorithm: "shared-secret-algorithm", "401", Line(Issuer, "shared_secret: SECRET"),
+        SharedSecretAlgorithm: "shared-secret-algorithm", "401", Judgement,
             "The token is signed with a shared secret, and names no issuer that has `shared_secret`.",
-            "Have the issuer sign with a private key.";
+            "Send an access token: this may be a refresh token. Set `shared_secret` only for an application that signs its own tokens.";
         UnknownAlgorithm: "unknown-algorithm", "401", NoSetting,
             "The token's `alg` is missing or unknown.", "Have the issuer sign with a supported algorithm.";
         SharedSecretUnavailable: "shared-secret-unavailable", "503", NoSetting,
@@ -204,16 +204,23 @@ reasons! {
             "The header has `crit`, `b64` or `zip`.", "Turn the extension off at the issuer.";
         EmbeddedKey: "embedded-key", "401", NoSetting,
             "The token carries its own key.", "Sign with a key that the issuer publishes.";
-        OtherTokenType: "other-token-type", "401", NoSetting,
-            "`typ` names another kind of token.", "Send an access token.";
+        OtherTokenType: "other-token-type", "401", Judgement,
+            "`typ` or `token_use` names another kind of token, such as an ID token.",
+            "Send an access token. For clients that have only ID tokens, set `allow_id_tokens`.";
+        UnverifiedAddress: "unverified-address", "403", Judgement,
+            "The token names a consumer by an address that is not marked as verified.",
+            "Verify the address at the provider. If users cannot choose theirs, set `trust_addresses`.";
+        InvalidAssertion: "invalid-assertion", "401", NoSetting,
+            "The SAML assertion is malformed, wrongly signed or expired.", "Correct it: the node's log has the cause.";
         ClaimMissing: "claim-missing", "401", NoSetting,
-            "The token lacks a required claim.", "Check the claims that the issuer's settings name.";
+            "The token lacks a required claim, such as `aud`.", "Have the provider add it: `explain` names the claim.";
         ClaimType: "claim-type", "401", NoSetting,
             "A claim of the token has the wrong type.", "Check the claims that the issuer's settings name.";
         UnknownIssuer: "unknown-issuer", "401", NoSetting,
             "`iss` is not a trusted issuer.", "Add it under `issuers`.";
-        OtherAudience: "other-audience", "401", Line(Issuer, "audiences: [AUDIENCE]"),
-            "`aud` names none of the issuer's `audiences`, or not the `resource` of an MCP server.", "Request a token for this gateway.";
+        OtherAudience: "other-audience", "401", NoSetting,
+            "`aud` names none of the issuer's `audiences`, or not the `resource` of an MCP server.",
+            "Request a token for this gateway, or have the provider add its audience.";
         ExpiredToken: "expired-token", "401", NoSetting,
             "The token has expired.", "Get a new token.";
         RevokedToken: "revoked-token", "401", NoSetting,

@@ -176,6 +176,7 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
         route::conditions::patterns_level(&json),
         document::Authenticate::level(&json),
         document::Balance::level(&json),
+        document::Issuer::level(&json),
         if kind == Kind::Limit { document::LimitDocument::level(&json) } else { 0 },
         if kind == Kind::Suspension { document::SuspensionDocument::level(&json) } else { 0 },
     ];

@@ -9,7 +9,6 @@ pub(crate) mod counts;
 pub(crate) mod for_team;
 mod offline;
 mod ownership;
-mod rival_issuers;
 pub(crate) mod sharing;
 mod taken_requests;
 mod unprotected;
@@ -17,7 +16,7 @@ mod unprotected;
 use super::{
     Action, ChangePlan, DeleteError, Diagnostic, Listing, ResourceKind,
     budget::WorkBudget,
-    document::Resource,
+    document::{Issuer, Resource},
     export,
     owner::OwnerClaim,
     parse::{OFFSETS_MAX, ResourceFile, path_of},
@@ -260,7 +259,6 @@ fn plan_with(
     warnings.splice(..0, recounted.map(|(name, field, message)| file.place(limit, &name, field, None, message)));
     warnings.splice(..0, adjustments::warnings(registry, file, &draft.changes));
     warnings.splice(..0, boundary.iter().flat_map(PlannedTeams::warnings));
-    warnings.extend(rival_issuers::warnings(&owners, &resource_set));
     if owners.are_in_use() {
         let written = PlannedOwners::written_routes(&draft.listing);
         warnings.extend(taken_requests::warnings(&owners, &resource_set, &written));
@@ -625,7 +623,21 @@ impl Callers for PlannedCallers<'_> {
     }
 
     fn team_of(&self, kind: Kind, name: &Name) -> Option<&Name> {
+        if self.is_offline() {
+            let owner = self.file.owners.get(&(ResourceKind::Document(kind), name.clone()));
+            return owner.filter(|owner| self.names(Kind::Team, owner));
+        }
         self.team_after(ResourceKind::Document(kind), name)
+    }
+
+    fn adds_issuer(&self, name: &Name, issuer: &Issuer) -> bool {
+        let endpoint = |issuer: &Issuer| issuer.introspection.as_ref().map(|it| it.url.clone());
+        let is_kept = |document| {
+            self.registry.team_of_document(Kind::Issuer, name) == self.team_of(Kind::Issuer, name)
+                && matches!(resource_set::stored(Kind::Issuer, name, document),
+                    Ok(Resource::Issuer(stored)) if endpoint(&stored) == endpoint(issuer))
+        };
+        self.names(Kind::Issuer, name) && !self.registry.document(Kind::Issuer, name).is_some_and(is_kept)
     }
 
     fn text_change(&self, policy: &Name, text: &str) -> PolicyTextChange {

@@ -7,6 +7,7 @@ mod forbids;
 mod idle_guards;
 mod in_flight;
 mod index;
+mod issuers;
 mod limit;
 mod listeners;
 mod mcp;
@@ -28,6 +29,7 @@ pub(crate) use conditions::is_open;
 pub(crate) use fallback::is_displaced;
 pub use index::{CertificateOwners, ResourceIndex};
 pub(crate) use index::{IndexChanges, IndexedRoute};
+pub(crate) use issuers::UNNAMED_ISSUERS;
 pub(crate) use limit::named_by as limits_named_by;
 pub use limit::plan_warnings;
 pub use policy_text::PolicyTextChange;
@@ -37,7 +39,7 @@ pub(crate) use wildcards::check_wildcards;
 use super::{
     ResourceKind,
     budget::WorkBudget,
-    document::{CertificateDocument, OWN_KEYS, RequestValidation, Resource, Route, ValidationMode},
+    document::{CertificateDocument, Issuer, OWN_KEYS, RequestValidation, Resource, Route, ValidationMode},
     is_internal_secret,
     plan::for_team::NO_PERMIT,
     read::{DocumentReader, Path},
@@ -113,6 +115,10 @@ pub trait Callers {
     fn team_of(&self, _kind: Kind, _name: &Name) -> Option<&Name> {
         None
     }
+    /// Whether the change creates this issuer, moves it to another team, or gives it another introspection endpoint.
+    fn adds_issuer(&self, _name: &Name, _issuer: &Issuer) -> bool {
+        false
+    }
     /// Whether the cluster may have other routes and consumers than these.
     fn is_offline(&self) -> bool {
         false
@@ -187,7 +193,7 @@ impl ResourceSet {
         let mut findings = Findings::default();
         self.check_references(&mut findings);
         self.check_response_rules(callers, budget, &mut findings);
-        self.check_issuers(&mut findings);
+        self.check_issuers(callers, &mut findings);
         self.check_overlaps(callers, budget, &mut findings);
         self.check_limits(&mut findings);
         self.check_in_flight(callers, &mut findings);
@@ -202,26 +208,6 @@ impl ResourceSet {
 
     fn has_issuers(&self) -> bool {
         self.of_kind(Kind::Issuer).next().is_some()
-    }
-
-    /// Warns about issuers contacted without TLS, where an on-path attacker can replace keys or read tokens.
-    fn check_issuers(&self, findings: &mut Findings) {
-        for (name, resource) in self.of_kind(Kind::Issuer) {
-            let Ok(Resource::Issuer(issuer)) = resource else { continue };
-            issuer.warnings().for_each(|(field, text)| findings.warning(Kind::Issuer, name, field, text.to_owned()));
-            if let Some(introspection) = &issuer.introspection {
-                if introspection.url.starts_with("http://") {
-                    let message = "the introspection endpoint does not use TLS: an attacker on the network can read tokens and the client secret";
-                    findings.warning(Kind::Issuer, name, "introspection.url", message.to_owned());
-                }
-            } else if issuer.has_plain_key_source() {
-                let field = if issuer.jwks_url.is_some() { "jwks_url" } else { "issuer" };
-                let message =
-                    "its keys are fetched without TLS: an attacker on the network can replace them, and then sign tokens"
-                        .to_owned();
-                findings.warning(Kind::Issuer, name, field, message);
-            }
-        }
     }
 
     fn check_certificates(&self, findings: &mut Findings) {

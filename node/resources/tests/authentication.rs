@@ -61,3 +61,54 @@ fn the_new_forms_need_feature_level_13() {
         assert_eq!(resources::fields_level(kind, document.to_string().as_bytes()), level, "{document}");
     }
 }
+
+#[test]
+fn no_place_carries_the_opaque_tokens_of_two_providers() {
+    let issuer = |name: &str, host: &str| {
+        let introspection = format!("{{ url: 'https://{host}/i', client_id: a, client_secret: 'env:A' }}");
+        format!("{name}: {{ issuer: {name}, audiences: [a], introspection: {introspection} }}")
+    };
+    let issuers = [issuer("a", "a.test"), issuer("twin", "a.test"), issuer("b", "b.test")].join(", ");
+    let route =
+        |name: &str, methods: &str, more: &str| format!("{name}: {{ paths: [/], authenticate: [{methods}], {more} }}");
+    let beside = |one, other| [route("r", "'token:a'", one), route("s", "'token:b'", other)].join(", ");
+    for (routes, is_rejected) in [
+        (route("r", "'token:a', 'token:b'", "respond: {}"), true),
+        (route("r", "'token:a', 'token:twin', 'token:own'", "respond: {}"), false),
+        (route("r", "'token:a', 'token:b in X-B'", "respond: {}"), false),
+        (route("r", "'token:a', 'token:b in X-B'", "exchange: { issuer: own }"), true),
+        (beside("respond: {}, match: { role: gold }", "respond: {}"), true),
+        (
+            beside(
+                "respond: {}, match: { role: gold, headers: { x: a } }",
+                "respond: {}, match: { headers: { x: b } }",
+            ),
+            false,
+        ),
+    ] {
+        let own = "own: { issuer: own, audiences: [a], jwks_url: cluster }";
+        let file = resources::parse("f", &format!("issuers: {{ {issuers}, {own} }}\nroutes: {{ {routes} }}")).unwrap();
+        let errors = file.offline_errors();
+        assert_eq!(errors.iter().any(|one| one.message.contains("opaque token")), is_rejected, "{routes}: {errors:?}");
+    }
+}
+
+#[test]
+fn introspection_without_audiences_accepts_any_only_until_it_can_say_so() {
+    use machine::{
+        Feature, Name, Registry, Tick,
+        resource::{Change, Kind},
+    };
+    use resources::compile::Compiled;
+    let stored = r#"{"issuer":"a","introspection":{"url":"https://a.test/i","client_id":"a","client_secret":"env:A"}}"#;
+    let put =
+        Change::PutDocument { kind: Kind::Issuer, name: Name::new("a").unwrap(), bytes: stored.as_bytes().into() };
+    let level = Feature::StrictTokens.level();
+    let mut registry = Registry { feature_level: level - 1, ..Registry::default() }.preview(&[put], Tick(0)).unwrap();
+    let before = Compiled::new(&registry, &Compiled::default());
+    registry.feature_level = level;
+    let after = Compiled::new(&registry, &before);
+    assert_eq!([before, after].map(|compiled| compiled.issuers.first().unwrap().settings.any_audience), [true, false]);
+    let opted_out = stored.replacen('{', r#"{"any_audience":true,"#, 1);
+    assert_eq!(resources::fields_level(Kind::Issuer, opted_out.as_bytes()), level);
+}

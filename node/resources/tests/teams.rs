@@ -2,7 +2,12 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
-use machine::{FEATURE_LEVEL_MAX, Name, Registry, Tick, Wall, resource::Kind, secret::StoredSecret, team::TeamItem};
+use machine::{
+    FEATURE_LEVEL_MAX, Name, Registry, Tick, Wall,
+    resource::{Change, Kind},
+    secret::StoredSecret,
+    team::TeamItem,
+};
 use resources::{ChangePlan, OwnerClaim, PlanError, Removal, ResourceKind};
 use std::sync::Arc;
 
@@ -176,7 +181,7 @@ fn an_mcp_route_counts_only_the_audiences_of_issuers_that_it_accepts() {
     let registry = applied(&platform(), issuer, Some("shop"));
     for (accepted, warns) in [("", true), ("accept_teams: [shop],", false)] {
         let text = format!(
-            "routes: {{ m: {{ hosts: [m.example], paths: [/mcp], respond: {{ status: 204 }}, authenticate: [token], \
+            "routes: {{ m: {{ hosts: [m.example], paths: [/mcp], respond: {{ status: 204 }}, authenticate: ['token:i'], \
              {accepted} mcp: {{ resource: 'https://m.example/mcp' }} }} }}"
         );
         let warnings = as_admin(&registry, &text, None).unwrap().warnings;
@@ -188,24 +193,60 @@ fn warnings_with(planned: Result<ChangePlan, PlanError>, words: &str) -> Vec<Str
     planned.unwrap().warnings.iter().map(ToString::to_string).filter(|text| text.contains(words)).collect()
 }
 
-#[test]
-fn issuers_of_one_rank_that_fit_one_token_get_a_warning() {
-    let issuer = |name: &str, host: &str| {
-        format!("issuers: {{ {name}: {{ issuer: id, audiences: [a], jwks_url: 'https://{host}/keys' }} }}")
-    };
-    let route = |fields: &str| format!("routes: {{ r: {{ {ROUTE}, {fields} }} }}");
-    let ties = |planned| warnings_with(planned, "the first by name");
-    let (of_shop, guests) = (issuer("second", "10.1.0.1"), route("authenticate: [token], accept_teams: [shop, bank]"));
-    let one = applied(&platform(), &issuer("hidden", "10.2.0.1"), Some("bank"));
-    let both = applied(&one, &of_shop, Some("shop"));
-    assert!(ties(as_admin(&both, &guests, None))[0].contains(r#"tries "hidden" before "second""#));
-    assert!(ties(as_shop(&both, &route("authenticate: [token], accept_teams: [bank]"))).is_empty());
-    assert!(ties(as_admin(&both, &guests.replace("[token]", "['token:second', 'token:hidden']"), None)).is_empty());
-    assert!(!ties(as_shop(&applied(&one, &guests, None), &of_shop))[0].contains("hidden"));
+/// A registry with a route that an earlier release has stored.
+fn with_stored_route(registry: &Registry, json: &str) -> Registry {
+    let put = Change::PutDocument { kind: Kind::Route, name: name("stored"), bytes: json.as_bytes().into() };
+    registry.preview(&[put], Tick(0)).unwrap()
+}
 
-    let without_teams = Registry { feature_level: FEATURE_LEVEL_MAX, ..Registry::default() };
-    let one = applied(&without_teams, &format!("{of_shop}\n{}", route("authenticate: [token]")), None);
-    assert_eq!(ties(as_admin(&one, &issuer("third", "id.example"), None)).len(), 1);
+fn rejection(planned: Result<ChangePlan, PlanError>) -> String {
+    planned.unwrap_err().into_places().iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn a_team_is_not_blocked_by_the_routes_of_others() {
+    let issuer = "issuers: { second: { issuer: 'https://a.shop.internal', audiences: [a] } }";
+    let guests = format!("routes: {{ r: {{ {ROUTE}, authenticate: [token], accept_teams: [shop] }} }}");
+    assert!(rejection(as_admin(&platform(), &guests, None)).contains("a team in `accept_teams`"));
+    for more in ["", r#","accept_teams":["shop"]"#] {
+        let route = format!(r#"{{"paths":["/x"],"respond":{{}},"authenticate":["token"]{more}}}"#);
+        assert_eq!(as_shop(&with_stored_route(&platform(), &route), issuer).unwrap().warnings, []);
+    }
+}
+
+#[test]
+fn a_team_learns_which_of_its_routes_a_second_issuer_would_open() {
+    let hidden = "issuers: { hidden: { issuer: 'https://hidden.example', audiences: [a] } }";
+    let empty = Registry { feature_level: FEATURE_LEVEL_MAX, ..Registry::default() };
+    let registry = applied(
+        &empty,
+        &format!("{}\n{hidden}", "teams: { shop: { hosts: [a.shop.example], targets: [id.example] } }"),
+        None,
+    );
+    let registry = applied(&registry, &format!("routes: {{ r: {{ {ROUTE}, authenticate: [token] }} }}"), Some("shop"));
+    let second = "issuers: { second: { issuer: 'https://id.example', audiences: [a] } }";
+    let said = rejection(as_shop(&registry, second));
+    assert!(said.contains("routes.r.authenticate: plain `token`") && !said.contains("hidden"), "{said}");
+    assert!(rejection(as_admin(&registry, second, None)).contains("routes.r.authenticate"));
+}
+
+#[test]
+fn a_stored_route_blocks_only_a_further_issuer() {
+    let issuer =
+        |name: &str, audience: &str| format!("{name}: {{ issuer: 'https://{name}.example', audiences: [{audience}] }}");
+    let registry = applied(&platform(), &format!("issuers: {{ {} }}", issuer("corp", "a")), None);
+    let registry = with_stored_route(&registry, r#"{"paths":["/x"],"respond":{},"authenticate":["token"]}"#);
+    as_admin(&registry, &format!("issuers: {{ {} }}", issuer("corp", "b")), None).unwrap();
+    let further = format!("issuers: {{ {}, {} }}", issuer("corp", "a"), issuer("partner", "a"));
+    assert!(rejection(as_admin(&registry, &further, None)).contains("routes.stored.authenticate"));
+}
+
+#[test]
+fn an_export_is_checked_with_the_teams_of_its_issuers() {
+    let registry =
+        applied(&platform(), "issuers: { i: { issuer: 'https://a.shop.internal', audiences: [a] } }", Some("shop"));
+    let registry = applied(&registry, "routes: { r: { paths: [/x], respond: {}, authenticate: [token] } }", None);
+    assert_eq!(resources::parse("f", &resources::export(&registry)).unwrap().offline_errors(), []);
 }
 
 #[test]

@@ -17,6 +17,7 @@ use bergshamra::{
 };
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 const SAML: &str = "urn:oasis:names:tc:SAML:2.0:assertion";
 const DSIG: &str = "http://www.w3.org/2000/09/xmldsig#";
@@ -58,9 +59,14 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// Why an assertion is rejected, for operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AssertionError {
-    /// The input is too large, or is not base64url-encoded XML.
+    /// The input is too large, or is not base64url-encoded text.
     #[error("it is not a base64url-encoded SAML 2.0 assertion of at most 48 KiB")]
     Malformed,
+    /// The input cannot be parsed. An assertion that was cut out of a response often lacks its namespaces.
+    #[error(
+        "it is not well-formed XML without a DTD: check that the assertion declares its own namespaces (xmlns:saml)"
+    )]
+    Xml,
     /// The document does not have the required structure, so it could be read in two ways.
     #[error("its structure is not supported: {0}")]
     Form(&'static str),
@@ -90,7 +96,7 @@ pub fn read(text: &str, certificates_pem: &str, now_ms: u64) -> Result<Map<Strin
     let bytes = BASE64.decode(text).map_err(|_| AssertionError::Malformed)?;
     let text = str::from_utf8(&bytes).map_err(|_| AssertionError::Malformed)?;
     let parser = Parser::new().with_forbid_dtd(true).with_max_depth(DEPTH_MAX);
-    let document = parser.parse(text).map_err(|_| AssertionError::Malformed)?;
+    let document = parser.parse(text).map_err(|_| AssertionError::Xml)?;
     let xml = Xml(&document);
     let assertion = check_form(&xml)?;
     check_signature(&document, text, assertion, certificates_pem)?;
@@ -208,18 +214,18 @@ fn during(xml: &Xml<'_, '_>, node: NodeId, now_ms: i64) -> Result<Option<i64>, A
     Ok(end)
 }
 
-/// The subject's attributes as claims. Each is a string, or a list if it has several values.
+/// The subject's attributes as claims. Each is a string, or a list if it has several values. Keycloak repeats an
+/// attribute for each of its values.
 fn attributes(xml: &Xml<'_, '_>, assertion: NodeId) -> Map<String, Value> {
-    let mut claims = Map::new();
+    let mut all: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let statements = xml.elements(assertion).filter(|node| xml.is(*node, SAML, "AttributeStatement"));
     for attribute in statements.flat_map(|statement| xml.elements(statement)) {
         let name = xml.attribute(attribute, "Name").filter(|name| !RESERVED.contains(name));
         let Some(name) = name.filter(|_| xml.is(attribute, SAML, "Attribute")) else { continue };
-        let values: Vec<String> = xml.elements(attribute).filter_map(|value| xml.text(value)).collect();
-        let value = if let [one] = values.as_slice() { json!(one) } else { json!(values) };
-        claims.insert(name.to_owned(), value);
+        all.entry(name).or_default().extend(xml.elements(attribute).filter_map(|value| xml.text(value)));
     }
-    claims
+    let claim = |values: Vec<String>| if let [one] = values.as_slice() { json!(one) } else { json!(values) };
+    all.into_iter().map(|(name, values)| (name.to_owned(), claim(values))).collect()
 }
 
 fn moment(text: &str) -> Option<i64> {
@@ -266,5 +272,26 @@ impl<'d> Xml<'d, '_> {
         }
         let text = text.trim();
         (!text.is_empty()).then(|| text.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_attributes_add_up() {
+        let role = |name| format!("<Attribute Name='Role'><AttributeValue>{name}</AttributeValue></Attribute>");
+        let statements = [role("barred") + &role("reader"), role("auditor")];
+        let statements = statements.map(|inner| format!("<AttributeStatement>{inner}</AttributeStatement>")).concat();
+        let text = format!("<Assertion xmlns='{SAML}'>{statements}</Assertion>");
+        let document = Parser::new().parse(&text).unwrap();
+        let claims = attributes(&Xml(&document), document.document_element().unwrap());
+        assert_eq!(Value::Object(claims), json!({ "Role": ["barred", "reader", "auditor"] }));
+    }
+
+    #[test]
+    fn a_lost_namespace_is_named() {
+        assert_eq!(read(&BASE64.encode("<saml:Assertion Version='2.0'/>"), "", 0), Err(AssertionError::Xml));
     }
 }

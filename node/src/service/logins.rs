@@ -267,6 +267,7 @@ impl OperatorLogins {
         let issuer = TrustedIssuer {
             settings: IssuerSettings {
                 roles: ClaimPath::new(&settings.groups),
+                allows_id_tokens: true,
                 ..IssuerSettings::new(name, &settings.issuer, vec![settings.client_id.clone()])
             },
             keys,

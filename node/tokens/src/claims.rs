@@ -2,6 +2,7 @@
 
 use crate::{
     IssuerSettings, TokenError, TokenProfile,
+    address::AddressMark,
     json::{self, Json, Members},
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -233,33 +234,36 @@ fn texts<'v>(value: &'v Json<'_>) -> Option<Vec<&'v str>> {
     }
 }
 
-/// The consumer that the token names. An unverified address names none.
+/// The consumer that the token names.
 pub(crate) fn consumer(claims: &Members<'_>, settings: &IssuerSettings) -> Result<Option<Box<str>>, TokenError> {
     let Some(path) = &settings.consumer else {
         return Ok(settings.as_consumer.as_ref().map(|name| name.as_str().into()));
     };
     match path.find(claims) {
         None | Some(Json::Null) => Ok(None),
-        Some(Json::Text(name)) => Ok((!is_unverified(claims, path.as_str(), name)).then(|| (**name).into())),
+        Some(Json::Text(name)) => Ok(Some((**name).into())),
         Some(_) => Err(TokenError::MappedClaimType),
     }
 }
 
-/// Whether `value`, the claim at `path`, is an address or phone number that the provider marks as unverified. It is then
-/// only what the user typed (OpenID Connect Core, sections 5.1 and 5.7).
-pub(crate) fn is_unverified(claims: &Members<'_>, path: &str, value: &str) -> bool {
-    // Some providers omit the mark, and some send it as a string.
-    let denies = |mark: Option<&Json<'_>>| match mark {
-        None | Some(Json::Null | Json::Bool(true)) => false,
-        Some(Json::Text(text)) => !text.eq_ignore_ascii_case("true"),
-        Some(_) => true,
-    };
-    // Providers copy the address into claims such as `preferred_username`. They vouch for `sub` whatever it holds.
-    let is_copy = || claims.get("email").and_then(Json::as_text).is_some_and(|email| email.eq_ignore_ascii_case(value));
-    let is_address = path.ends_with("email") || (path != "sub" && value.contains('@') && is_copy());
-    let own_mark = || ClaimPath::new(&format!("{path}_verified")).find(claims);
-    (is_address && denies(claims.get("email_verified")))
-        || ((is_address || path.ends_with("phone_number")) && denies(own_mark()))
+/// Whether the name of the token's `consumer` is an address that the user may have chosen.
+pub(crate) fn is_consumer_unverified(claims: &Members<'_>, settings: &IssuerSettings, consumer: Option<&str>) -> bool {
+    // The cluster writes a consumer's name only after it has identified that consumer.
+    let path = settings.consumer.as_ref().filter(|_| !settings.is_cluster);
+    match path.zip(consumer).and_then(|(path, name)| AddressMark::of(claims, path.as_str(), name)) {
+        None | Some(AddressMark::Verified) => false,
+        Some(AddressMark::Missing) => !settings.trusts_addresses,
+        Some(AddressMark::Unverified) => true,
+    }
+}
+
+/// Rejects an ID token, as Keycloak and Amazon Cognito mark it. It appears in URLs, and may lack the roles that a
+/// `forbid` reads.
+pub(crate) fn check_purpose(claims: &Members<'_>, settings: &IssuerSettings) -> Result<(), TokenError> {
+    let says_id = |name| claims.get(name).and_then(Json::as_text).is_some_and(|kind| kind.eq_ignore_ascii_case("id"));
+    // An exchanged token can inherit these claims from a source that was allowed.
+    let is_allowed = settings.allows_id_tokens || settings.is_cluster;
+    if !is_allowed && (says_id("typ") || says_id("token_use")) { Err(TokenError::IdToken) } else { Ok(()) }
 }
 
 /// The roles that the token lists.

@@ -27,7 +27,9 @@ pub enum TokenError {
     #[error("the token is not signed: its algorithm is \"none\"")]
     Unsigned,
     /// `alg` names a shared secret, and the token names no issuer that has one.
-    #[error("the token is signed with a shared secret (HS256 and the like), but names no issuer with `shared_secret`")]
+    #[error(
+        "the token is signed with a shared secret (HS256 and the like), which its issuer does not have here: if it is a refresh token, send the access token"
+    )]
     SharedSecret,
     /// The issuer's shared secret is not loaded.
     #[error(
@@ -49,11 +51,20 @@ pub enum TokenError {
     /// `typ` says that this is not an access token.
     #[error("the token's `typ` is not accepted for this use")]
     OtherType,
+    /// A claim marks the token as an ID token.
+    #[error("the token is an ID token: send the access token")]
+    IdToken,
+    /// The token names an existing consumer by an address that the provider has not verified.
+    #[error("the token names a consumer by an address that is not marked as verified (`email_verified`)")]
+    UnverifiedAddress,
+    /// A SAML assertion is rejected before its claims are read.
+    #[error("the SAML assertion is invalid: see the node's log")]
+    Assertion,
     /// A claim that the gateway interprets has the wrong type or is out of range.
     #[error("the claim `{0}` has the wrong type")]
     ClaimType(&'static str),
     /// A required claim is missing.
-    #[error("the claim `{0}` is missing")]
+    #[error("the claim `{0}` is missing: have the provider add it")]
     ClaimMissing(&'static str),
     /// A claim that the issuer's settings name has the wrong type.
     #[error("a claim named in the issuer's settings (consumer, roles or scopes) is not a string")]
@@ -63,7 +74,7 @@ pub enum TokenError {
     UnknownIssuer,
     /// `aud` names none of the issuer's audiences.
     #[error(
-        "the token is for another audience: add its `aud` to the issuer's `audiences` if it is meant for this gateway"
+        "the token is for another audience: have the provider add one of the issuer's `audiences` to the tokens for this gateway"
     )]
     Audience,
     /// The token has expired.
@@ -118,7 +129,9 @@ impl TokenError {
             Self::AlgorithmNotAllowed => Reason::AlgorithmNotAllowed,
             Self::Extension => Reason::UnknownExtension,
             Self::EmbeddedKey => Reason::EmbeddedKey,
-            Self::OtherType => Reason::OtherTokenType,
+            Self::OtherType | Self::IdToken => Reason::OtherTokenType,
+            Self::UnverifiedAddress => Reason::UnverifiedAddress,
+            Self::Assertion => Reason::InvalidAssertion,
             Self::ClaimType(_) | Self::MappedClaimType => Reason::ClaimType,
             Self::ClaimMissing(_) => Reason::ClaimMissing,
             Self::UnknownIssuer => Reason::UnknownIssuer,

@@ -38,8 +38,8 @@ pub fn introspected(answer: &[u8], issuer: &TrustedIssuer, now: Wall) -> Result<
     if claims::text(&claims, "iss")? != Some(&*settings.issuer) {
         return Err(TokenError::UnknownIssuer);
     }
-    check_kind(&claims, !settings.audiences.is_empty())?;
-    if !settings.audiences.is_empty() {
+    check_kind(&claims, !settings.any_audience)?;
+    if !settings.any_audience {
         claims::check_audience(&claims, &settings.audiences)?;
     }
     let mut token = read_claims(&claims, issuer, now)?;
@@ -84,8 +84,10 @@ mod tests {
     const NOW: Wall = Wall(1_800_000_000_000);
 
     fn told(audiences: &[&str], answer: &Value) -> String {
+        let any_audience = audiences.is_empty();
         let audiences = audiences.iter().map(|audience| (*audience).to_owned()).collect();
         let settings = IssuerSettings::new(Name::new("opaque").unwrap(), "https://id.example.com", audiences);
+        let settings = IssuerSettings { any_audience, ..settings };
         let issuer = TrustedIssuer { settings, keys: KeySet::default() };
         match introspected(answer.to_string().as_bytes(), &issuer, NOW) {
             Ok(token) => {

@@ -28,6 +28,10 @@ pub struct IssuerSettings {
     pub clock_skew: Duration,
     /// How access tokens are distinguished from other tokens.
     pub profile: TokenProfile,
+    /// Whether tokens that are marked as ID tokens are accepted.
+    pub allows_id_tokens: bool,
+    /// Whether an address without a mark counts as verified.
+    pub trusts_addresses: bool,
     /// Whether tokens must be bound to a client's key or certificate, which makes stolen tokens useless.
     pub bound_only: bool,
     /// Whether the cluster signs this issuer's tokens.
@@ -77,6 +81,8 @@ impl IssuerSettings {
             algorithms: Vec::new(),
             clock_skew: CLOCK_SKEW_DEFAULT,
             profile: TokenProfile::default(),
+            allows_id_tokens: false,
+            trusts_addresses: false,
             bound_only: false,
             is_cluster: false,
             consumer: None,

@@ -14,6 +14,7 @@
 //! The signature library receives a key, an algorithm and bytes. This crate decides which keys and algorithms are
 //! acceptable, from the issuer's keys and its settings, never from what the token requests.
 
+mod address;
 mod algorithm;
 pub mod certificate;
 mod claims;

@@ -2,6 +2,7 @@
 
 use crate::{
     ClaimPath, Confirmation, IssuerSettings, TOKEN_BYTES_MAX, TokenError, TokenProfile, TrustedIssuer,
+    address::AddressMark,
     claims::{self, Claims, TokenClaims},
     json::{self, Json, Members},
     jws::{self, EmbeddedKey, Jws, JwsHeader},
@@ -36,6 +37,8 @@ pub struct VerifiedToken {
     pub refused_from: Wall,
     /// The consumer that the token names, if the issuer's settings specify a claim for it.
     pub consumer: Option<Box<str>>,
+    /// Whether that name is an unverified address. The token must then not stand for the consumer.
+    pub is_consumer_unverified: bool,
     /// Whether the token is valid only as that consumer, because its issuer stands for it.
     pub needs_consumer: bool,
     /// The token's roles.
@@ -165,8 +168,8 @@ pub fn assume(mut claims: Claims, issuer: &TrustedIssuer, now: Wall) -> Result<V
     if !is_named(settings, &claims, None) {
         return Err(TokenError::UnknownIssuer);
     }
-    // Issuers that use introspection may have no audiences.
-    if !settings.audiences.is_empty() {
+    claims::check_purpose(&claims, settings)?;
+    if !settings.any_audience {
         claims::check_audience(&claims, &settings.audiences)?;
     }
     let mut token = read_claims(&claims, issuer, now)?;
@@ -190,6 +193,7 @@ fn check(jws: &Jws<'_>, claims: &Members<'_>, issuer: &TrustedIssuer, now: Wall)
     if !settings.allows(header.algorithm) || header.algorithm.is_shared() != issuer.keys.secrets().is_some() {
         return Err(TokenError::AlgorithmNotAllowed);
     }
+    claims::check_purpose(claims, settings)?;
     if !settings.any_audience {
         claims::check_audience(claims, &settings.audiences)?;
     }
@@ -209,6 +213,7 @@ pub(crate) fn read_claims(
     let settings = &issuer.settings;
     let registered = claims::check(claims, settings, now)?;
     let skew = u64::try_from(settings.clock_skew.as_millis()).unwrap_or(u64::MAX);
+    let consumer = claims::consumer(claims, settings)?;
     Ok(VerifiedToken {
         issuer: settings.name.clone(),
         issuer_url: Arc::clone(&settings.issuer),
@@ -217,7 +222,8 @@ pub(crate) fn read_claims(
         issued_at: registered.issued_at,
         expires: registered.expires,
         refused_from: registered.expires.plus_ms(skew),
-        consumer: claims::consumer(claims, settings)?,
+        is_consumer_unverified: claims::is_consumer_unverified(claims, settings, consumer.as_deref()),
+        consumer,
         needs_consumer: settings.as_consumer.is_some(),
         roles: claims::roles(claims, settings)?,
         scopes: claims::scopes(claims, settings)?,
@@ -259,8 +265,9 @@ impl VerifiedToken {
         let is_signed =
             signature.is_none_or(|(key, header)| settings.allows(header.algorithm) && keys.still_has(key, header));
         let fits_claims = |claims: &Members<'_>| {
-            signature.is_none_or(|(_, header)| is_named(settings, claims, header.key_id.as_deref()))
-                && (settings.audiences.is_empty() || claims::check_audience(claims, &settings.audiences).is_ok())
+            signature.is_none_or(|(_, header)| {
+                is_named(settings, claims, header.key_id.as_deref()) && claims::check_purpose(claims, settings).is_ok()
+            }) && (settings.any_audience || claims::check_audience(claims, &settings.audiences).is_ok())
         };
         is_signed
             && self.issuer_url == settings.issuer
@@ -280,7 +287,8 @@ impl VerifiedToken {
     /// Whether `value`, the claim `name`, is an address or phone number that the provider marks as unverified.
     #[must_use]
     pub fn is_unverified(&self, name: &str, value: &str) -> bool {
-        json::members(&self.claims.text).map_or(true, |claims| claims::is_unverified(&claims, name, value))
+        let is_denied = |claims: Members<'_>| AddressMark::of(&claims, name, value) == Some(AddressMark::Unverified);
+        json::members(&self.claims.text).map_or(true, is_denied)
     }
 
     /// Looks up a claim that a limit counts by. An exchanged token has its source's value.

@@ -332,10 +332,18 @@ fn token_with(more: &Value) -> String {
 }
 
 #[test]
-fn an_unverified_address_names_no_consumer() {
+fn an_address_is_verified_only_by_its_own_mark() {
     let (mut issuer, ann) = (corp(&SIGNER.key_set()), "ann@example.com");
     for (path, more, is_named) in [
-        ("email", json!({ "email": ann }), true),
+        ("email", json!({ "email": ann }), false),
+        ("username", json!({ "username": ann }), false),
+        ("username", json!({ "username": ann, "email": "eve@example.com", "email_verified": true }), false),
+        ("username", json!({ "username": ann, "email": ann, "email_verified": true }), true),
+        ("ext.username", json!({ "ext": { "username": ann, "email": ann, "email_verified": false } }), false),
+        ("ext.username", json!({ "ext": { "username": ann, "email": ann, "email_verified": true } }), true),
+        ("email", json!({ "email": ann, "profile": { "email": ann, "email_verified": true } }), false),
+        ("backup_email", json!({ "backup_email": ann, "email": "eve@example.com", "email_verified": true }), false),
+        ("client_id", json!({ "client_id": "4711@shop" }), true),
         ("email", json!({ "email": ann, "email_verified": "True" }), true),
         ("email", json!({ "email": ann, "email_verified": false }), false),
         ("email", json!({ "email": ann, "email_verified": "false" }), false),
@@ -348,9 +356,7 @@ fn an_unverified_address_names_no_consumer() {
     ] {
         issuer.settings.consumer = Some(ClaimPath::new(path));
         let token = judge(&issuer, &token_with(&more)).unwrap();
-        assert_eq!(token.consumer.is_some(), is_named, "{more}");
-        let value = token.claim(&ClaimPath::new(path)).unwrap().as_str().unwrap();
-        assert_eq!(token.is_unverified(path, value), !is_named, "{more}");
+        assert_eq!(token.is_consumer_unverified, !is_named, "{more}");
     }
 }
 

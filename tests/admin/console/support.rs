@@ -188,7 +188,7 @@ fn the_warning_of_no_access_agrees_with_the_gateway(company: &Company, browser: 
         ("methods: [POST]", "GET", 405),
         ("methods: [OPTIONS]", "OPTIONS", 200),
         ("authenticate: [api_key]", "OPTIONS", 200),
-        ("authenticate: [token]", "GET", 401),
+        ("authenticate: ['token:staff']", "GET", 401),
         ("authenticate: [client_certificate]", "GET", 401),
         ("match: { role: customer }", "GET", 404),
     ] {

@@ -24,7 +24,7 @@ fn a_withdrawn_address_is_not_reached_over_open_connections() {
     );
     company.as_shop(&format!(
         "upstreams: {{ till: {{ targets: ['{url}'] }} }}
-issuers: {{ own: {{ issuer: 'https://id.test', introspection: {{ url: '{}/i', client_id: a, client_secret: 'secret:app' }} }} }}",
+issuers: {{ own: {{ issuer: 'https://id.test', any_audience: true, introspection: {{ url: '{}/i', client_id: a, client_secret: 'secret:app' }} }} }}",
         by_name(&provider)
     ));
     company.shop_route("cart", "authenticate: [token, anonymous], policies: off");

@@ -98,12 +98,13 @@ fn a_route_for_a_role_is_absent_for_the_callers_of_other_teams() {
 fn a_team_cannot_shadow_the_tokens_of_others() {
     let company = Company::start();
     company.ctl.apply(&issuer("corp", "corp"));
-    let methods = "authenticate: [token], policies: off";
-    company.route("orders", methods);
-    company.route("shared", &format!("{methods}, accept_teams: [shop]"));
-    company.shop_route("cart", methods);
+    company.ctl.apply("teams: { shop: { hosts: [shop.test], uses: [secret/app, issuer/corp] } }");
     company.as_shop(&issuer("own", "own"));
     company.as_shop(&issuer("a-twin", "corp"));
+    let methods = "authenticate: ['token:corp', 'token:a-twin', 'token:own'], policies: off";
+    company.route("orders", "authenticate: [token], policies: off");
+    company.route("shared", &format!("{methods}, accept_teams: [shop]"));
+    company.shop_route("cart", methods);
 
     // The team's consumer has the name of a subject.
     let of_corp = token("corp", "buyer");
@@ -126,9 +127,10 @@ fn a_caller_depends_neither_on_a_guest_nor_on_earlier_requests() {
         company.ctl.run_file("apply", &issuer(name, claim), &["--owner", "bank"]).done();
     }
     ["own", "second"].into_iter().for_each(|name| company.as_shop(&issuer(name, "id")));
-    company.shop_route("cart", "authenticate: [token], policies: off, accept_teams: [bank]");
+    company.shop_route("cart", "authenticate: ['token:own', 'token:second'], policies: off, accept_teams: [bank]");
     company.shop_route("second", "authenticate: ['token:second'], policies: off");
-    company.route("guests", "authenticate: [token], policies: off, accept_teams: [bank]");
+    let guests = "authenticate: ['token:a-guest', 'token:z-guest', 'token:visitor']";
+    company.route("guests", &format!("{guests}, policies: off, accept_teams: [bank]"));
     let subject = |path: &str, token: &str| {
         assert_eq!(company.status(shop(path).bearer(token)), 200, "{path}");
         company.upstream.seen().pop().unwrap().headers["x-quorate-subject"].clone()
@@ -138,7 +140,7 @@ fn a_caller_depends_neither_on_a_guest_nor_on_earlier_requests() {
     for (path, expected) in routes.iter().flat_map(|first| routes.iter().flat_map(move |second| [first, second])) {
         assert_eq!(subject(path, &token), expected, "{path}");
     }
-    assert_eq!(subject("/cart", &of_guest), "visitor/ann");
+    assert_eq!(subject("/guests", &of_guest), "visitor/ann");
 }
 
 #[test]
@@ -160,12 +162,12 @@ fn a_disabled_consumer_does_not_return_through_a_team() {
 fn only_an_operator_outside_the_team_disables_or_suspends_on_the_routes_of_others() {
     let company = Company::start();
     company.ctl.apply(&issuer("corp", "corp"));
-    company.route("orders", "authenticate: [token], policies: off");
     company.as_shop("consumers: { taken: {} }");
     company.ctl.apply(
         "issuers: { gateway: { issuer: 'https://gateway.test', audiences: [api], jwks_url: cluster } }
-routes: { token: { paths: [/token], exchange: { issuer: gateway }, authenticate: [token], policies: off } }",
+routes: { token: { paths: [/token], exchange: { issuer: gateway }, authenticate: ['token:corp'], policies: off } }",
     );
+    company.route("orders", "authenticate: ['token:corp', 'token:gateway'], policies: off");
     let context = company.cluster.node(1).directory.join("shop.toml");
     company.ctl.json([
         "operators",
@@ -201,7 +203,7 @@ fn the_introspection_endpoint_of_a_team_gets_no_tokens_of_other_routes() {
     let provider = Upstream::with(move |_| Reply { body: active.to_string().into(), ..Reply::default() });
     let url = provider.url();
     company.as_shop(&format!(
-        "issuers: {{ own: {{ issuer: '{url}', introspection: {{ url: '{url}/i', client_id: a, client_secret: 'secret:app' }} }} }}"
+        "issuers: {{ own: {{ issuer: '{url}', any_audience: true, introspection: {{ url: '{url}/i', client_id: a, client_secret: 'secret:app' }} }} }}"
     ));
     company.route("orders", "authenticate: [token], policies: off");
     company.shop_route("cart", "authenticate: [token], policies: off");

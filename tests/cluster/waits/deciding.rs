@@ -69,7 +69,7 @@ impl ProviderSite {
 
     fn add_introspecting(&self, name: &str, url: &str) {
         let introspection = json!({ "url": url, "client_id": "a", "client_secret": "env:IDP_SECRET", "cache": "5min" });
-        self.add(name, json!({ "introspection": introspection }));
+        self.add(name, json!({ "any_audience": true, "introspection": introspection }));
     }
 
     /// Adds an issuer, and the route `/NAME` for its tokens.

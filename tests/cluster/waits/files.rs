@@ -118,7 +118,7 @@ pub(super) fn gone_secret() -> Option<Outlived> {
     fs::remove_file(site.file("first")).unwrap();
     // An issuer's secret is reported before any token has needed it.
     site.cluster.ctl().apply(&format!(
-        "issuers: {{ corp: {{ issuer: 'https://corp.test', \
+        "issuers: {{ corp: {{ issuer: 'https://corp.test', audiences: [api], \
          introspection: {{ url: '{}', client_id: a, client_secret: 'file:{}' }} }} }}",
         site.upstream.url(),
         site.file("corp").display()

@@ -160,7 +160,8 @@ impl Model {
                 let Some(&Spec::Issuer { names_consumers, has_audience: true }) = self.spec(issuer) else {
                     return Err(401);
                 };
-                reject_unless(gate.0.takes_tokens && !self.revoked_tokens.contains(&number), 401)?;
+                reject_unless(gate.0.named_issuers().any(|it| it == claims.issuer), 401)?;
+                reject_unless(!self.revoked_tokens.contains(&number), 401)?;
                 reject_unless(self.secrets.get(&claims.issuer).is_some_and(|it| it.0 == secret), 401)?;
                 let (team, team_of) = (self.team(issuer), |name| self.team(Id::Consumer(name)));
                 let named = claims.consumer.filter(|name| names_consumers && self.consumer(*name).is_some());

@@ -233,17 +233,31 @@ impl Model {
         Ok(())
     }
 
+    /// Whether a route of this team can name an issuer.
+    pub fn may_name(&self, team: Option<Owner>, issuer: Name) -> bool {
+        let uses = |team| matches!(self.spec(Id::Team(team)), Some(Spec::Team(_, it)) if it.contains(&issuer));
+        self.spec(Id::Issuer(issuer)).is_some() && (team == self.team(Id::Issuer(issuer)) || team.is_none_or(uses))
+    }
+
     /// Requires that every reference exists, and stays inside its team.
     pub(super) fn validate(&self) -> Result<(), Not> {
         for (id, entry) in &self.resources {
             let team = self.team(*id);
             match (id, &entry.spec) {
-                (_, Spec::Team(uses)) => {
+                (_, Spec::Team(uses, issuers)) => {
+                    require(
+                        issuers.iter().all(|name| self.spec(Id::Issuer(*name)).is_some()),
+                        "a team uses a missing issuer",
+                    )?;
                     require(uses.iter().all(|name| self.secrets.contains_key(name)), "a team uses a missing secret")?;
                 }
                 (_, Spec::Route(route)) => {
                     require(team.is_none() || team == route.site, "a route is outside its territory")?;
                     require(route.accepts == self.as_team(route.accepts), "a route accepts a missing team")?;
+                    require(
+                        route.named_issuers().all(|it| self.may_name(team, it)),
+                        "a route names a missing or foreign issuer",
+                    )?;
                 }
                 (_, Spec::Policy(statements)) => {
                     for who in statements.iter().flat_map(|statement| [statement.who, statement.except]) {
@@ -257,7 +271,7 @@ impl Model {
                 }
                 (Id::Issuer(name), _) => {
                     let secret = self.secrets.get(name).ok_or(Not::Accepted("an issuer lacks its secret"))?;
-                    let uses = |team| matches!(self.spec(Id::Team(team)), Some(Spec::Team(it)) if it.contains(name));
+                    let uses = |team| matches!(self.spec(Id::Team(team)), Some(Spec::Team(it, _)) if it.contains(name));
                     require(team == secret.1 || team.is_none_or(uses), "an issuer has a secret of others")?;
                 }
                 _ => {}

@@ -32,14 +32,15 @@ fn tokens_are_verified_with_a_sealed_secret_or_with_keys_in_the_file() {
     let set_secret = |value: &str| ctl.run_with_input(["-o", "json", "secrets", "set", "app"], value).done();
     set_secret(SECRET);
     signed["issuers"]["shared"] = json!({ "issuer": "shared", "audiences": ["orders"], "shared_secret": "secret:app" });
+    let all = Vec::from_iter(signed["issuers"].as_object().unwrap().keys().map(|name| format!("token:{name}")));
     let route = |path, methods| json!({ "paths": [path], "upstream": "u", "authenticate": methods, "policies": "off" });
     let resources = json!({
         "issuers": signed["issuers"],
         "upstreams": { "u": { "targets": [upstream.url()] } },
         "consumers": { "acme": {} },
         "routes": {
-            "orders": route("/orders", json!(["token"])),
-            "both": route("/both", json!({ "all": ["api_key", "token"] })),
+            "orders": route("/orders", json!(all)),
+            "both": route("/both", json!({ "all": ["api_key", "token:shared"] })),
         },
     });
     ctl.apply(&resources.to_string());

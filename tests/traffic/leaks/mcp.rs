@@ -82,13 +82,14 @@ fn a_token_for_another_service_calls_no_tool() {
   tools: {{ issuer: app, audiences: ['{url}', '{url}/', '{url}2'], shared_secret: 'env:APP_SECRET' }}
   plain: {{ issuer: plain, audiences: [client-id], shared_secret: 'env:APP_SECRET' }}"
     ));
-    for base in ["none", "token"] {
+    let both = "'token:tools', 'token:plain'";
+    for base in ["none", both] {
         let fields = format!("mcp: {{ resource: '{url}' }}, policies: off, authenticate: [{base}]");
-        let applied = site.server(&fields, "policies: off, authenticate: [token]");
+        let applied = site.server(&fields, &format!("policies: off, authenticate: [{both}]"));
         let audiences = [url, &format!("{url}/"), &format!("{url}2"), "api"];
         assert_eq!(audiences.map(|one| site.send(tool_call().bearer(&token("app", one))).status), [200, 200, 401, 401]);
         site.send(tool_call().bearer(&token("plain", "client-id"))).ok();
-        assert_eq!(applied.to_string().contains("tokens for other services"), base == "token", "{applied}");
+        assert_eq!(applied.to_string().contains("tokens for other services"), base == both, "{applied}");
     }
     let rejected = site.send(message("initialize", "{}").bearer(&token("app", "api")));
     assert!(rejected.header("www-authenticate").is_some_and(|it| it.contains("resource_metadata")), "{rejected}");

@@ -33,7 +33,9 @@ pub(super) fn run(rig: &McpRig) {
     let targets = ["a", "b", "c", "d"].map(server);
     let urls = targets.each_ref().map(Upstream::url);
     let apply = |destination: &str, own: &[String], more: &str| {
-        let on = format!("hosts: [lazy.test], paths: [/mcp], {destination}, authenticate: [api_key, token");
+        let on = format!(
+            "hosts: [lazy.test], paths: [/mcp], {destination}, authenticate: [api_key, 'token:corp', 'token:builds'"
+        );
         let routes =
             RESOURCES.replace("OPEN", &format!("{on}, anonymous], policies: off")).replace("CLOSED", &format!("{on}]"));
         rig.dev.ctl().apply(&format!("{routes}upstreams: {{ lazy: {{ targets: {own:?}, {more} }} }}"));

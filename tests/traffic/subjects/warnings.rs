@@ -25,10 +25,10 @@ fn a_claim_of_several_issuers_gets_a_warning() {
     const WARNING: &str = "limits.bill.per: the limit's routes accept tokens of several issuers";
     let shop = Shop::start_with(1, "quota: 2/month, per: 'claim:org'", ", authenticate: ['token:one']", ISSUERS);
     for (per, method, is_mixed) in [
-        ("'claim:org'", "token", true),
+        ("'claim:org'", "'token:one', 'token:two'", true),
         ("'claim:org'", "'token:one'", false),
-        ("[issuer, 'claim:org']", "token", false),
-        ("[consumer, 'claim:org']", "token", false),
+        ("[issuer, 'claim:org']", "'token:one', 'token:two'", false),
+        ("[consumer, 'claim:org']", "'token:one', 'token:two'", false),
     ] {
         let file =
             shop.resources("bill", &format!("quota: 3/month, per: {per}"), &format!(", authenticate: [{method}]"));

@@ -17,7 +17,10 @@ use machine::{Feature, Name, View, Wall, key::KeyId, resource::Kind, revocation:
 use parking_lot::Mutex;
 use policy::ContextUse;
 use reasons::Reason;
-use resources::compile::{Compiled, CompiledRoute};
+use resources::{
+    compile::{Compiled, CompiledIntrospection, CompiledRoute},
+    document::Method,
+};
 use std::{
     str,
     sync::{Arc, OnceLock},
@@ -65,12 +68,12 @@ struct CachedToken {
     known: Arc<KnownToken>,
 }
 
-/// Verifies the presented token against the issuer `only`, or against any trusted issuer. `header` is where the token is,
+/// Verifies the presented token against the issuers of `method`. `header` is where the token is,
 /// if not in `Authorization`.
 pub(super) fn identify<'r>(
     rules: &Rules<'_>,
     route: &CompiledRoute,
-    only: Option<&Name>,
+    method: &Method,
     header: Option<&'r HeaderName>,
     request: &AccessRequest<'_>,
     now: impl Fn() -> Wall,
@@ -89,14 +92,14 @@ pub(super) fn identify<'r>(
             return Err(Reason::NoCredential.into());
         }
     };
-    let compiled = rules.compiled;
-    let is_imported_key = || teams::imported_key(&rules.view.registry, compiled, route, text).is_some();
+    let (compiled, only) = (rules.compiled, method.issuer());
+    let may_ask = |asked: &CompiledIntrospection| introspected::may_ask(rules, (route, method), asked, text);
     let now = now();
     let known_to = |of_guests: bool| {
         let is_trusted =
             |name: &Name| only.is_none_or(|only| name == only) && teams::has_issuer(compiled, route, name, of_guests);
         let issuers = compiled.issuers.iter().filter(|issuer| is_trusted(&issuer.settings.name));
-        known(rules, (text, matches!(scheme, Scheme::Saml)), issuers, &is_imported_key, now)
+        known(rules, (text, matches!(scheme, Scheme::Saml)), issuers, &may_ask, now)
     };
     let known = known_to(false)
         .or_else(|error| teams::try_guests(route, error, &|| known_to(true)))
@@ -206,7 +209,7 @@ fn known<'r>(
     rules: &Rules<'_>,
     (text, is_assertion): (&str, bool),
     issuers: impl Iterator<Item = &'r Arc<TrustedIssuer>> + Clone,
-    is_imported_key: &dyn Fn() -> bool,
+    may_ask: &dyn Fn(&CompiledIntrospection) -> bool,
     now: Wall,
 ) -> Result<Arc<KnownToken>, Unidentified> {
     let fingerprint = Fingerprint::of([text]);
@@ -228,11 +231,11 @@ fn known<'r>(
         Err(
             error @ (TokenError::Malformed | TokenError::Header | TokenError::Encrypted | TokenError::UnknownIssuer),
         ) if !asked.is_empty() => {
-            return introspected::identify(rules, text, is_imported_key, issuers, (error, is_assertion), now);
+            return introspected::identify(rules, text, may_ask, issuers, (error, is_assertion), now);
         }
         // Assertions have their own, larger bound, which their parser checks.
         Err(error @ TokenError::TooLong) if is_assertion => {
-            return introspected::identify(rules, text, is_imported_key, issuers, (error, is_assertion), now);
+            return introspected::identify(rules, text, may_ask, issuers, (error, is_assertion), now);
         }
         // A provider may sign with a key as soon as it is published, and a 401 makes clients discard their token.
         Err(error @ TokenError::UnknownKey) if rules.resolved.is_some_and(|known| known.may_wait_for_keys(now)) => {
@@ -257,6 +260,8 @@ fn is_rival(one: &TrustedIssuer, other: &TrustedIssuer) -> bool {
 /// The `consumer` that a token stands for if that consumer exists, otherwise the token's subject.
 fn caller(view: &View, known: &KnownToken, consumer: Option<&Name>) -> Result<Caller, Unidentified> {
     match consumer.and_then(|name| view.registry.consumers.get(name)) {
+        // As a subject, the token would escape what binds the consumer.
+        Some(_) if known.token.is_consumer_unverified => Err(TokenError::UnverifiedAddress.into()),
         Some(consumer) if consumer.enabled => Ok(Caller::Consumer(Arc::clone(consumer))),
         Some(_) => Err(Reason::DisabledConsumer.into()),
         None if known.token.needs_consumer || known.is_barred(&view.registry) => Err(Reason::DisabledConsumer.into()),
@@ -427,7 +432,7 @@ mod tests {
     use crate::pending::ResolvedCredentials;
     use data_encoding::BASE64URL_NOPAD;
     use resources::{
-        compile::{ClaimSource, CompiledIntrospection, CompiledTarget, IntrospectionServer},
+        compile::{ClaimSource, CompiledTarget, IntrospectionServer},
         document::{SecretReference, Target},
     };
     use std::time::Duration;
@@ -460,7 +465,7 @@ mod tests {
             is_exchange: is_assertion,
             has_lease: true,
         };
-        known(&rules, (text, is_assertion), compiled.issuers.iter(), &|| false, Wall(0)).unwrap_err().pending.is_some()
+        known(&rules, (text, is_assertion), compiled.issuers.iter(), &|_| true, Wall(0)).unwrap_err().pending.is_some()
     }
 
     #[test]

@@ -6,12 +6,17 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use gateway::{GatewayOptions, TokenIntrospector};
 use http::Request;
-use machine::{Command, revocation::Revoked};
+use machine::{
+    Command, Name,
+    owner::Ownable,
+    resource::{Change, Kind},
+    revocation::Revoked,
+};
 use resources::compile::IntrospectionServer;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
@@ -23,6 +28,8 @@ use zeroize::Zeroizing;
 #[derive(Debug, Default)]
 pub struct Issuer {
     asked: AtomicUsize,
+    /// The hosts of the endpoints that were asked.
+    hosts: Mutex<Vec<String>>,
     pub is_down: AtomicBool,
     pub has_revoked: AtomicBool,
 }
@@ -40,6 +47,7 @@ impl TokenIntrospector for Asked {
     ) -> BoxFuture<'static, Result<Bytes, String>> {
         assert_eq!((introspection.client_id.as_str(), secret.as_slice()), ("gateway", &b"IDP"[..]));
         self.0.asked.fetch_add(1, Ordering::SeqCst);
+        self.0.hosts.lock().unwrap().push(introspection.url.host().unwrap().to_owned());
         let answer = if token.starts_with("good") && !self.0.has_revoked.load(Ordering::SeqCst) {
             json!({
                 "active": true, "sub": "alice", "jti": token.as_str(), "token_type": "Bearer", "scope": "read",
@@ -66,7 +74,7 @@ async fn start(upstream: &Upstream) -> (Arc<Issuer>, Cluster) {
     let issuer = Arc::new(Issuer::default());
     let options = GatewayOptions { introspector: Arc::new(Asked(Arc::clone(&issuer))), ..settings() };
     let text = resources(&upstream.url()).replace("all: {", "all: { authenticate: [api_key, token],");
-    let issuers = "issuers: { opaque: { issuer: 'https://id.example.com', introspection: { url: 'https://id.example.com/introspect',
+    let issuers = "issuers: { opaque: { issuer: 'https://id.example.com', any_audience: true, introspection: { url: 'https://id.example.com/introspect',
   client_id: gateway, client_secret: 'env:IDP' } } }\n";
     (issuer, Cluster::start_with(options, &format!("{issuers}{text}")).await)
 }
@@ -154,4 +162,46 @@ async fn a_stream_survives_an_outage_and_ends_when_the_issuer_revokes_its_token(
     issuer.has_revoked.store(true, Ordering::SeqCst);
     issuer.is_down.store(false, Ordering::SeqCst);
     assert_cut(body).await;
+}
+
+#[tokio::test]
+async fn a_stored_route_sends_an_opaque_token_only_to_a_provider_that_must_own_it() {
+    let upstream = Upstream::echo().await;
+    let (issuer, mut cluster) = start(&upstream).await;
+    let provider = |host: &str| {
+        let introspection =
+            json!({ "url": format!("https://{host}/i"), "client_id": "gateway", "client_secret": "env:IDP" });
+        json!({ "issuer": format!("https://{host}"), "any_audience": true, "introspection": introspection })
+    };
+    let claims = crate::tokens::signer::base64(r#"{"iss":"https://agency.test"}"#);
+    let of_agency = format!("{}.{claims}.AA", crate::tokens::signer::base64(r#"{"alg":"ES256"}"#));
+    let (both, nobody) = (json!(["token:agency", "token:opaque"]), &[][..]);
+    for (team, methods, token, hosts) in [
+        (None, json!(["token"]), "good-1", nobody),
+        (None, both.clone(), "good-2", nobody),
+        (None, json!(["token:agency in x-token", "token:opaque"]), "good-3", &["id.example.com"]),
+        (Some("shop"), json!(["token"]), "unknown", &["id.example.com"]),
+        (Some("shop"), both.clone(), "good-4", &["id.example.com"]),
+        (Some("shop"), json!(["token:agency"]), "good-5", &["agency.test"]),
+        (None, both, &of_agency, &["agency.test"]),
+    ] {
+        // An earlier release accepted these routes, so they bypass the plan.
+        let name = |text| Name::new(text).unwrap();
+        let put = |kind, text, json: Value| Change::PutDocument {
+            kind,
+            name: name(text),
+            bytes: json.to_string().into_bytes().into(),
+        };
+        let route = json!({ "paths": ["/"], "respond": {}, "authenticate": methods, "policies": "off", "accept_teams": ["shop"] });
+        let changes = vec![
+            put(Kind::Team, "shop", json!({ "targets": ["agency.test"] })),
+            put(Kind::Issuer, "agency", provider("agency.test")),
+            Change::SetOwner { resource: Ownable::Document(Kind::Issuer, name("agency")), owner: team.map(name) },
+            put(Kind::Route, "all", route),
+        ];
+        let validated_against = cluster.state.registry.plan_revision();
+        cluster.command(Command::ApplyResources { validated_against, changes }).await;
+        ask(cluster.address(), call(token)).await;
+        assert_eq!(std::mem::take(&mut *issuer.hosts.lock().unwrap()), hosts, "{team:?} {methods} {token}");
+    }
 }

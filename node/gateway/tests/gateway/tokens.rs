@@ -21,11 +21,12 @@ use std::{
 use tokens::Algorithm;
 
 #[path = "../../../tokens/tests/support/signer.rs"]
-mod signer;
+pub mod signer;
 use signer::Signer;
 
 mod claim_headers;
 mod exchanged;
+mod marks;
 pub mod shared_secrets;
 mod two_methods;
 
@@ -59,11 +60,11 @@ upstreams: {{ u: {{ targets: ['{url}'] }}, trusting: {{ targets: ['{url}'], forw
 consumers: {{ acme: {{ roles: [partner] }} }}
 limits: {{ tenant: {{ rate: 1/hour, per: 'claim:tenant', scope: node }} }}
 routes:
-  all: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [api_key, token] }}
+  all: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [api_key, 'token:corp'] }}
   keys: {{ paths: ['/keys'], upstream: u }}
   corp: {{ paths: ['/corp'], upstream: trusting, authenticate: ['token:corp'], policies: off }}
-  scopes: {{ paths: ['/scopes'], upstream: u, authenticate: [token] }}
-  limited: {{ paths: ['/limited'], upstream: u, authenticate: [token], policies: off, limits: [tenant] }}
+  scopes: {{ paths: ['/scopes'], upstream: u, authenticate: ['token:corp'] }}
+  limited: {{ paths: ['/limited'], upstream: u, authenticate: ['token:corp'], policies: off, limits: [tenant] }}
 policies:
   readers: permit(principal in Role::\"reader\", action, resource == Route::\"all\");
   partners: permit(principal == Consumer::\"acme\", action, resource == Route::\"all\");

@@ -97,7 +97,7 @@ consumers: {{ acme: {{ roles: [reader, billing] }} }}
 schemas: {{ any: {{ type: object }} }}
 limits: {{ shared: {{ quota: 1000/day, per: route }}, own: {{ quota: 1000/day, per: route, scope: node }},
   parallel: {{ in_flight: 1, per: route }} }}
-issuers: {{ opaque: {{ issuer: '{ISSUER}', introspection: {{ url: '{ISSUER}/introspect', client_id: gateway, client_secret: 'env:IDP' }} }} }}
+issuers: {{ opaque: {{ issuer: '{ISSUER}', any_audience: true, introspection: {{ url: '{ISSUER}/introspect', client_id: gateway, client_secret: 'env:IDP' }} }} }}
 policies: {{ readers: 'permit(principal in Role::\"reader\", action, resource);' }}
 routes: {{ r: {{ paths: [/x], upstream: u, authenticate: [api_key, basic, token], on_revoke: finish,
   mask: [{{ headers: [X-A] }}], {route} }} }}"

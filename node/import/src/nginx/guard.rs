@@ -40,7 +40,7 @@ pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) 
                              file, set `authenticate: [basic]`, and permit the users in a policy"
             }
             "auth_jwt" | "auth_jwt_enabled" | "auth_oidc" => {
-                "JWT settings are not imported: add the issuer under `issuers`, and set `authenticate: [token]` \
+                "JWT settings are not imported: add the issuer under `issuers`, and set `authenticate: [token:NAME]` \
                  (docs/tokens.md)"
             }
             _ => "this authentication method is not supported: use API keys, tokens, passwords or client certificates",

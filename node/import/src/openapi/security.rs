@@ -229,7 +229,7 @@ impl<'a> SecurityRules<'a> {
             ("http", "bearer") | ("oauth2" | "openIdConnect", _) => match &self.token {
                 Some(method) => accept(method, None, None),
                 None => reject(
-                    Some("token"),
+                    None,
                     "bearer credentials are rejected, because their issuer is unknown: import again with --issuer, or \
                      with --bearer-keys if they are API keys",
                 ),

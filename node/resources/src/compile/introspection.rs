@@ -68,6 +68,15 @@ impl CompiledIntrospection {
         Ok(Self { issuer: Arc::clone(issuer), source: ClaimSource::Server(Arc::new(server)), cache })
     }
 
+    /// Where tokens are sent. `None` for SAML, whose assertions never leave the node.
+    #[must_use]
+    pub fn endpoint(&self) -> Option<&Uri> {
+        match &self.source {
+            ClaimSource::Server(server) => Some(&server.url),
+            ClaimSource::Saml(_) => None,
+        }
+    }
+
     /// Creates the settings for an issuer that signs SAML assertions.
     pub(super) fn saml(issuer: &Arc<TrustedIssuer>, certificates: String) -> Self {
         Self { issuer: Arc::clone(issuer), source: ClaimSource::Saml(certificates.into()), cache: CACHE }

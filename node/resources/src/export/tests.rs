@@ -83,6 +83,9 @@ fn issuer() -> impl Strategy<Value = Issuer> {
             algorithms: if bits[1] { vec![Algorithm::EdDsa, Algorithm::Es512] } else { Vec::new() },
             profile: if bits[2] { TokenProfile::Rfc9068 } else { TokenProfile::Any },
             bound_tokens: bits[3],
+            allow_http: bits[0],
+            allow_id_tokens: bits[1],
+            trust_addresses: bits[2],
             consumer: consumer.as_deref().map(ClaimPath::new),
             roles: roles.as_deref().map(ClaimPath::new),
             scopes: scopes.as_deref().map(ClaimPath::new),
@@ -289,7 +292,7 @@ fn route(index: usize, upstream: Name, limits: Vec<Name>) -> impl Strategy<Value
             }),
             authenticate: match bits {
                 [_, true, ..] => Authenticate::by(Vec::new()),
-                [true, ..] => Authenticate::by(vec![Method::Token(None), Method::ApiKey]),
+                [true, ..] => Authenticate::by(vec![Method::Token(Name::new("own").ok()), Method::ApiKey]),
                 _ => Authenticate::default(),
             },
             accept_teams: Vec::new(),

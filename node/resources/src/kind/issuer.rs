@@ -34,8 +34,8 @@ const CONFLICTS: [(&str, &[&str]); 6] = [
     ("any_audience", &["audiences"]),
     ("as_consumer", &["consumer"]),
 ];
-/// The fields that apply only to tokens that another party signs.
-const OPT_INS: [&str; 4] = ["issuer_claim", "any_audience", "any_lifetime", "as_consumer"];
+/// The fields that apply only to tokens that another party signs. Introspection allows `any_audience` too.
+const OPT_INS: [&str; 5] = ["issuer_claim", "any_audience", "any_lifetime", "as_consumer", "allow_id_tokens"];
 
 pub(crate) const ISSUER: FieldTable = FieldTable::new(
     "issuer",
@@ -71,7 +71,7 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
         FieldSpec::new(
             "audiences",
             Is::List(&Is::Text),
-            "One must be in a token's `aud`. Required without `introspection` or `any_audience`.",
+            "One must be in a token's `aud`. Required without `any_audience`.",
         ),
         FieldSpec::new("any_audience", Is::Switch, "Does not check `aud`.").or("`false`").since(Feature::IssuerOptions),
         FieldSpec::new("any_lifetime", Is::Switch, "Accepts tokens without `exp`, or that live longer than 400 days.")
@@ -92,6 +92,9 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
             "`rfc9068` accepts only tokens that are marked as access tokens.",
         )
         .or("`any`"),
+        FieldSpec::new("allow_id_tokens", Is::Switch, "Accepts tokens that are marked as ID tokens.")
+            .or("`false`")
+            .since(Feature::StrictTokens),
         FieldSpec::new(
             "bound_tokens",
             Is::Switch,
@@ -99,6 +102,9 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
         )
         .or("`false`"),
         FieldSpec::new("consumer", Is::Text, "The claim that names a consumer."),
+        FieldSpec::new("trust_addresses", Is::Switch, "Lets an address without `email_verified` name a consumer.")
+            .or("`false`")
+            .since(Feature::StrictTokens),
         FieldSpec::new("as_consumer", Is::Name, "The consumer that every token of this issuer stands for.")
             .since(Feature::IssuerOptions),
         FieldSpec::new("roles", Is::Text, "The claim that lists roles.").or("`roles`; none with `as_consumer`"),
@@ -106,6 +112,9 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
         FieldSpec::new("clock_skew", Is::Duration, "How far the issuer's clock and the cluster's may differ.")
             .or("30s"),
         FieldSpec::new("ca", Is::Pem, "PEM certificates that the issuer's server must chain to.").or("the system's"),
+        FieldSpec::new("allow_http", Is::Switch, "Fetches keys or introspects without TLS, also beyond loopback.")
+            .or("`false`")
+            .since(Feature::StrictTokens),
     ],
 );
 
@@ -132,7 +141,7 @@ pub struct Issuer {
     /// The PEM certificates with which the issuer signs SAML assertions, or `None` if it does not use SAML.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saml: Option<String>,
-    /// A token's `aud` must contain one of these. With introspection the list may be empty, which accepts any audience.
+    /// A token's `aud` must contain one of these. Earlier releases stored introspection without any.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub audiences: Vec<String>,
     /// Whether `aud` is not checked.
@@ -147,12 +156,18 @@ pub struct Issuer {
     /// How tokens must show that they are access tokens.
     #[serde(skip_serializing_if = "profile::is_default", with = "profile")]
     pub profile: TokenProfile,
+    /// Whether tokens that are marked as ID tokens are accepted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_id_tokens: bool,
     /// Whether tokens must be bound to a key or a certificate of their client.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub bound_tokens: bool,
     /// The claim that names the consumer.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_text")]
     pub consumer: Option<ClaimPath>,
+    /// Whether an address without a mark counts as verified.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub trust_addresses: bool,
     /// The consumer that every token stands for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub as_consumer: Option<Name>,
@@ -168,6 +183,9 @@ pub struct Issuer {
     /// PEM CA certificates for verifying the issuer's server. Defaults to the system's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
+    /// Whether the issuer's server may be contacted without TLS.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_http: bool,
 }
 
 impl Issuer {
@@ -187,7 +205,18 @@ impl Issuer {
 
     /// Whether the issuer's keys are fetched without TLS.
     pub(crate) fn has_plain_key_source(&self) -> bool {
-        self.shared_secret.is_none() && self.public_keys.is_empty() && self.key_source().starts_with("http://")
+        self.has_stored_keys() && self.key_source().starts_with("http://")
+    }
+
+    /// Whether the issuer neither lists audiences nor accepts any. Only one with introspection can be read so.
+    pub(crate) const fn lacks_audiences(&self) -> bool {
+        self.audiences.is_empty() && !self.any_audience
+    }
+
+    /// The feature level that a stored issuer needs for `any_audience` beside `introspection`.
+    pub(crate) fn level(document: &serde_json::Value) -> u32 {
+        let has_both = ["introspection", "any_audience"].into_iter().all(|field| document.get(field).is_some());
+        if has_both { Feature::StrictTokens.level() } else { 0 }
     }
 
     /// The secrets that the issuer needs, each with the field that names it.
@@ -201,7 +230,7 @@ impl Issuer {
         let short = "a short secret can be guessed from one token: replace it with 32 or more random bytes";
         let audience = "tokens that this provider issues for other services are accepted too: set audiences instead";
         let is_short = self.shared_secret.as_ref().is_some_and(|secret| secret.allow_short);
-        let is_open = self.any_audience && self.has_stored_keys();
+        let is_open = self.any_audience && (self.has_stored_keys() || self.introspection.is_some());
         [is_short.then_some(("shared_secret.allow_short", short)), is_open.then_some(("any_audience", audience))]
             .into_iter()
             .flatten()
@@ -302,8 +331,10 @@ impl DocumentReader<'_> {
             any_lifetime: self.field(&fields, path, "any_lifetime", Self::switch).unwrap_or_default(),
             algorithms: algorithms.unwrap_or_default(),
             profile: profile.unwrap_or_default(),
+            allow_id_tokens: self.field(&fields, path, "allow_id_tokens", Self::switch).unwrap_or_default(),
             bound_tokens: self.field(&fields, path, "bound_tokens", Self::switch).unwrap_or_default(),
             consumer,
+            trust_addresses: self.field(&fields, path, "trust_addresses", Self::switch).unwrap_or_default(),
             as_consumer: self.field(&fields, path, "as_consumer", Self::name),
             roles,
             scopes,
@@ -311,6 +342,7 @@ impl DocumentReader<'_> {
                 reader.span(node, path, Span::default(), Span::from_ms(CLOCK_SKEW_MAX_MS))
             }),
             ca: self.field(&fields, path, "ca", Self::certificates),
+            allow_http: self.field(&fields, path, "allow_http", Self::switch).unwrap_or_default(),
         };
         (self.places.len() == before).then_some(issuer)
     }
@@ -328,7 +360,11 @@ impl DocumentReader<'_> {
         }
         let source = ["saml", "introspection"].into_iter().find(|field| is_on(field));
         if let Some(source) = source.or(is_own.then_some("jwks_url: cluster")) {
-            OPT_INS.into_iter().filter(|field| is_on(field)).for_each(|field| reject(field, source));
+            let is_allowed = |field: &str| (field, source) == ("any_audience", "introspection");
+            OPT_INS
+                .into_iter()
+                .filter(|field| is_on(field) && !is_allowed(field))
+                .for_each(|field| reject(field, source));
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Plans the files of a team's operator. What the operator is told follows from the team's own data, except that a name
 //! is taken.
 
-use super::{PlanError, RegistryPart, Removal, boundary, plan_indexed, plan_with, rival_issuers::TIED_ISSUERS};
+use super::{PlanError, RegistryPart, Removal, boundary, plan_indexed, plan_with};
 use crate::{
     ChangePlan, Diagnostic, OwnerClaim, ResourceFile, ResourceKind,
     document::Resource,
     owner::ownable,
     owner_of,
     parse::path_of,
-    resource_set::ResourceIndex,
+    resource_set::{ResourceIndex, UNNAMED_ISSUERS},
     team::{seen_by, territory},
 };
 use machine::{Name, Registry, resource::Kind};
@@ -48,17 +48,14 @@ pub fn plan_for_team(
         (Ok(whole), Ok(own)) => {
             // A policy of the whole cluster can permit requests to the team's route.
             let applies = |one: &Diagnostic| !one.message.starts_with(NO_PERMIT) || whole.warnings.contains(one);
-            let mut warnings: Vec<Diagnostic> = own.warnings.into_iter().filter(applies).collect();
-            let is_tie = |one: &&Diagnostic| one.message.starts_with(TIED_ISSUERS);
-            for tie in whole.warnings.iter().filter(is_tie) {
-                if !warnings.iter().filter(is_tie).any(|own| own.field == tie.field) {
-                    let message = format!("{TIED_ISSUERS}: `quoratectl diff` shows an admin the details");
-                    warnings.push(Diagnostic { message, ..tie.clone() });
-                }
-            }
+            let warnings = own.warnings.into_iter().filter(applies).collect();
             Ok(ChangePlan { warnings, ..whole })
         }
         (_, Err(error)) => Err(error),
+        // Only the team's own routes can reject its change in this way.
+        (Err(PlanError::Invalid(places)), Ok(_)) if places.iter().all(|it| it.message.starts_with(UNNAMED_ISSUERS)) => {
+            Err(PlanError::Invalid(places))
+        }
         (Err(error), Ok(_)) => {
             let hidden = |place: Diagnostic| match place.field.contains(".accept_teams[") {
                 true => place,

@@ -29,7 +29,7 @@ impl ResourceSet {
         if written.clone().any(|(kind, ..)| kind == Kind::Issuer) || !index.policies.unreadable.is_empty() {
             return Self::of(registry);
         }
-        if may_fall_back(file, index) {
+        if may_fall_back(file, index) || may_mix_providers(file, registry) {
             return Self::of(registry);
         }
         let mut selection = DocumentSelection {
@@ -128,6 +128,13 @@ fn may_fall_back(file: &ResourceFile, index: &ResourceIndex) -> bool {
     let is_written =
         |name: &Name| is_moved || file.resources.contains_key(&(ResourceKind::Document(Kind::Route), name.clone()));
     fallback::may_occur(&Vec::from_iter(routes), is_written)
+}
+
+/// Whether the file has a route whose opaque tokens another route could send to a second provider.
+fn may_mix_providers(file: &ResourceFile, registry: &Registry) -> bool {
+    let introspects = |bytes: &[u8]| str::from_utf8(bytes).is_ok_and(|json| json.contains(r#""introspection":"#));
+    file.resources.values().any(|one| matches!(one, Resource::Route(route) if route.authenticate.takes_tokens()))
+        && registry.documents_of(Kind::Issuer).filter(|(_, issuer)| introspects(&issuer.bytes)).nth(1).is_some()
 }
 
 /// Whether a setting of the upstream can cause a warning about a route that uses it.

@@ -163,7 +163,7 @@ macro_rules! methods {
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum Method {
             $($(#[$doc])* $variant,)*
-            /// A token of this issuer, or of any issuer if `None`.
+            /// A token of this issuer, or of the only one if `None`. Earlier releases stored it beside several.
             Token(Option<Name>),
             /// Like [`Self::Token`], but in this header instead of `Authorization`.
             TokenIn(Option<Name>, HeaderName),
@@ -268,6 +268,11 @@ impl Method {
     /// Whether the method accepts this issuer's tokens.
     pub fn takes_tokens_of(&self, issuer: &Name) -> bool {
         self.is_token() && self.issuer().is_none_or(|only| only == issuer)
+    }
+
+    /// Whether two token methods read the same place. An exchange has one token for all headers.
+    pub fn reads_like(&self, other: &Self, is_exchange: bool) -> bool {
+        self.place() == other.place() && (is_exchange || self.header() == other.header())
     }
 
     /// The query parameter or cookie that the method reads.

@@ -11,11 +11,21 @@ issuers:
 routes:
   r: { paths: [/a], upstream: u, authenticate: [token, "token:a b", "mtls", api_key, api_key] }
 # --- step
+# Only the last two are protected as they are written.
+issuers:
+  keys: { issuer: x, jwks_url: "http://10.0.0.9/jwks.json", audiences: [a] }
+  discovered: { issuer: "HTTP://id.example.com", audiences: [a] }
+  asked: { issuer: x, introspection: { url: "http://10.0.0.9/introspect", client_id: gateway, client_secret: "env:IDP" } }
+  realm: { issuer: "https://id.example.com/realms/shop", audiences: [orders, account] }
+  local: { issuer: "http://localhost:8080/realms/shop", audiences: [a] }
+  any: { issuer: x, any_audience: true, introspection: { url: "http://[::1]/i", client_id: gateway, client_secret: "env:IDP" } }
+# --- step
 issuers:
   corp: { issuer: "https://id.example.com", audiences: [orders] }
   legacy:
     issuer: accounts.example.com
     jwks_url: "http://10.0.0.9/jwks.json"
+    allow_http: true
     audiences: [api, "https://api.example.com"]
     algorithms: [RS256, Ed25519]
     profile: rfc9068
@@ -25,7 +35,7 @@ issuers:
     scopes: scp
     clock_skew: 1m
   own: { issuer: "https://api.example.com", jwks_url: cluster, audiences: [api] }
-  opaque: { issuer: x, introspection: { url: "http://10.0.0.9/introspect", client_id: gateway, client_secret: "env:IDP" } }
+  opaque: { issuer: x, audiences: [api], allow_http: true, introspection: { url: "http://10.0.0.9/introspect", client_id: gateway, client_secret: "env:IDP" } }
 consumers:
   acme: { roles: [reader] }
 upstreams:

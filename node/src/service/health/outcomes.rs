@@ -166,7 +166,7 @@ fn cause_of(reason: Reason) -> FailureCause {
         | (R::DisabledConsumer | R::CredentialEnded, ..) => FailureCause::Revoked,
         _ if reason.code().starts_with("suspended-") => FailureCause::Revoked,
         (R::UnknownKey | R::WrongSecret | R::UnknownUser | R::UnknownCertificate, ..)
-        | (R::ExpiredToken | R::InactiveToken | R::UnknownSigningKey | R::WrongSignature, ..) => {
+        | (R::ExpiredToken | R::InactiveToken | R::InvalidAssertion | R::UnknownSigningKey | R::WrongSignature, ..) => {
             FailureCause::Credential
         }
         (R::NoLease | R::LeaseEnded | R::IsolatedMax | R::Removed | R::NoAllowance | R::ChangedWhileWaiting, ..)

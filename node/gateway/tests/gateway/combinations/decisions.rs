@@ -44,7 +44,9 @@ async fn an_option_is_refused_with_decide_only_or_decides_alike() {
 #[tokio::test]
 async fn a_decision_names_the_subject_of_a_token() {
     let mut rig = CombinationRig::start().await;
-    rig.cluster.apply("routes: { r: { paths: [/], decide_only: true, authenticate: [token], policies: off } }").await;
+    rig.cluster
+        .apply("routes: { r: { paths: [/], decide_only: true, authenticate: ['token:app'], policies: off } }")
+        .await;
     let token = signed(SECRET, &json!({ "iss": "app", "aud": "api", "sub": "ann b", "exp": NOW_MS / 1000 + 60 }));
     let request = Request::get("/ext-authz/").header("authorization", format!("Bearer {token}"));
     let reply = ask(rig.cluster.gateway.addresses().decisions.unwrap(), request.body(full("")).unwrap()).await;

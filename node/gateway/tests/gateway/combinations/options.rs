@@ -146,7 +146,7 @@ pub const OPTIONS: &[RouteOption] = &[
     option(&[("anonymous_limits", "[calls]"), GUESTS], &[
         GuardProbe { header: ("x-api-key", ""), holds: |r| has(r, "ratelimit", "calls"), ..GET },
     ]),
-    option(&[("authenticate", "[api_key, 'api_key in query:key', 'token in cookie:auth']"), UPSTREAM], &[
+    option(&[("authenticate", "[api_key, 'api_key in query:key', 'token:app in cookie:auth']"), UPSTREAM], &[
         GuardProbe { target: "x?key=KEY", header: ("x-api-key", ""), holds: |r| r.status == 200 && !has(r, "x-got", "key="), ..GET },
     ]),
     option(&[("match", "{ plan: { present: false } }"), KEYS], &[

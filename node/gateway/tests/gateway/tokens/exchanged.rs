@@ -23,7 +23,7 @@ impl SecretSource for UnsealedSecrets {
 /// A gateway with an exchange at `/token`. Its issuer `gateway` names no consumers.
 async fn exchanging(upstream: &Upstream) -> Cluster {
     let url = upstream.url();
-    let route = "upstream: u, authenticate: [api_key, token]";
+    let route = "upstream: u, authenticate: [api_key, 'token:corp', 'token:gateway']";
     let text = format!(
         "issuers:
   corp: {{ issuer: '{ISSUER}', audiences: [orders], clock_skew: 5s }}
@@ -35,7 +35,7 @@ limits:
   consumer: {{ rate: 1/hour, per: consumer, scope: node }}
   claim: {{ rate: 1/hour, per: 'claim:sub', scope: node }}
 routes:
-  token: {{ paths: [/token], methods: [POST], exchange: {{ issuer: gateway }}, authenticate: [api_key, token] }}
+  token: {{ paths: [/token], methods: [POST], exchange: {{ issuer: gateway }}, authenticate: [api_key, 'token:corp', 'token:gateway'] }}
   any: {{ paths: [/any], {route} }}
   key: {{ paths: [/key], {route}, limits: [key] }}
   consumer: {{ paths: [/consumer], {route}, limits: [consumer] }}
@@ -155,7 +155,7 @@ async fn a_mirror_gets_an_identity_token_of_its_own() {
     let upstream = Upstream::echo().await;
     let mut cluster = exchanging(&upstream).await;
     let upstreams = format!("upstreams: {{ m: {{ targets: ['{}'], identity_token: gateway }} }}", mirror.url());
-    let routes = "routes: { r: { paths: [/r], upstream: u, mirror: { upstream: m }, authenticate: [token] } }";
+    let routes = "routes: { r: { paths: [/r], upstream: u, mirror: { upstream: m }, authenticate: ['token:corp', 'token:gateway'] } }";
     cluster.apply(&format!("{upstreams}\n{routes}")).await;
     assert_eq!(status(&cluster, "/r", &token(json!({}))).await, 200);
     let copy = soon("the copy", copies.recv()).await.unwrap();
@@ -181,7 +181,7 @@ async fn a_second_issuer_does_not_widen_the_audience() {
     let mut cluster = exchanging(&upstream).await;
     let narrow = exchange(&cluster, &token(json!({})), "audience=a").await.unwrap();
     let text = "issuers: { second: { issuer: 'https://second.test', audiences: [a, b], jwks_url: cluster } }
-routes: { token: { paths: [/token], methods: [POST], exchange: { issuer: second }, authenticate: [token] } }";
+routes: { token: { paths: [/token], methods: [POST], exchange: { issuer: second }, authenticate: ['token:corp', 'token:gateway'] } }";
     cluster.apply(text).await;
     let (issuer, keys) = (Name::new("second").unwrap(), SIGNER.key_set().to_string().into_bytes().into());
     cluster.done(Actor::Node(1), Command::PutKeySet { issuer, source: "cluster".into(), keys }).await;

@@ -52,11 +52,11 @@ async fn both_credentials_are_required_and_removed_and_the_first_is_the_caller()
     let (alice, app) = (bearer(json!({})), signed(SECRET, &json!({ "iss": "app" })));
     let (alice, app) = (("authorization", alice.as_str()), ("x-app", app.as_str()));
     for (methods, headers, consumer) in [
-        ("api_key, token", [KEY, alice], Some("acme")),
-        ("token, api_key", [KEY, alice], None),
+        ("api_key, 'token:corp'", [KEY, alice], Some("acme")),
+        ("'token:corp', api_key", [KEY, alice], None),
         ("api_key, basic", [KEY, BASIC], Some("acme")),
         ("basic, api_key", [KEY, BASIC], Some("shop")),
-        ("basic, token in X-App", [BASIC, app], Some("shop")),
+        ("basic, 'token:app in X-App'", [BASIC, app], Some("shop")),
         ("'token:corp', 'token:app in X-App'", [alice, app], None),
         ("'token:app in X-App', 'token:corp'", [alice, app], Some("shop")),
     ] {
@@ -75,7 +75,7 @@ async fn both_credentials_are_required_and_removed_and_the_first_is_the_caller()
 async fn a_forwarded_token_does_not_take_the_key_along() {
     let upstream = Upstream::echo().await;
     let more = "upstream: trusting, policies: off, key_headers: ['Authorization: Bearer', X-Api-Key]";
-    let (cluster, alice) = (start(&upstream, "api_key, token", more).await, bearer(json!({})));
+    let (cluster, alice) = (start(&upstream, "api_key, 'token:corp'", more).await, bearer(json!({})));
     let reply = ask(cluster.address(), request(&[KEY, ("authorization", &alice)])).await;
     assert_eq!((reply.received(KEY.0), reply.received("authorization")), (None, Some(alice)));
 }
@@ -84,7 +84,7 @@ async fn a_forwarded_token_does_not_take_the_key_along() {
 async fn revoking_either_credential_ends_the_request() {
     let upstream = endless().await;
     for is_key_revoked in [true, false] {
-        let mut cluster = start(&upstream, "api_key, token", "upstream: u, policies: off").await;
+        let mut cluster = start(&upstream, "api_key, 'token:corp'", "upstream: u, policies: off").await;
         let both = || request(&[KEY, ("authorization", &bearer(json!({})))]);
         let mut body = Client::connect(cluster.address()).await.send(both()).await.unwrap().into_body();
         assert!(soon("a piece", body.frame()).await.unwrap().is_ok());
@@ -101,7 +101,7 @@ async fn revoking_either_credential_ends_the_request() {
 #[tokio::test]
 async fn policies_and_their_tests_see_the_consumer_and_the_claims() {
     let upstream = Upstream::echo().await;
-    let mut cluster = start(&upstream, "api_key, token", "upstream: u").await;
+    let mut cluster = start(&upstream, "api_key, 'token:corp'", "upstream: u").await;
     let policy = r#"permit(principal == Consumer::"acme", action, resource) when { context.claims.tenant == "blue" };"#;
     cluster.apply(&json!({ "policies": { "both": policy } }).to_string()).await;
     let explainer = Explainer::new(&cluster.state.registry, Wall(NOW_MS));
@@ -133,7 +133,7 @@ async fn users_behind_one_key_do_not_share_cached_responses() {
         response
     })
     .await;
-    let cluster = start(&upstream, "api_key, token", "upstream: u, policies: off, cache: {}").await;
+    let cluster = start(&upstream, "api_key, 'token:corp'", "upstream: u, policies: off, cache: {}").await;
     for (user, is_hit) in [("alice", false), ("alice", true), ("bob", false)] {
         let reply = ask(cluster.address(), request(&[KEY, ("authorization", &bearer(json!({ "sub": user })))])).await;
         assert_eq!(reply.headers["cache-status"].to_str().unwrap().contains("hit"), is_hit, "{reply:?}");
@@ -145,7 +145,7 @@ async fn users_behind_one_key_do_not_share_cached_responses() {
 async fn forward_key_forwards_the_key_and_not_the_token_beside_it() {
     let upstream = Upstream::echo().await;
     let alice = bearer(json!({}));
-    for methods in ["api_key, token", "token, api_key"] {
+    for methods in ["api_key, 'token:corp'", "'token:corp', api_key"] {
         let options =
             "upstream: u, policies: off, forward_key: true, key_headers: ['Authorization: Bearer', X-Api-Key]";
         let cluster = start(&upstream, methods, options).await;
@@ -166,7 +166,7 @@ async fn a_spare_credential_of_another_team_is_not_forwarded() {
 owners: { shop: [consumer/shop, issuer/shop] }
 consumers: { shop: {} }
 issuers: { app: { issuer: app, jwks_url: cluster, audiences: [a] }, shop: { issuer: shop, jwks_url: cluster, audiences: [a] } }
-routes: { r: { paths: [/r], upstream: u, policies: off, authenticate: [token, api_key, basic] } }";
+routes: { r: { paths: [/r], upstream: u, policies: off, authenticate: ['token:corp', api_key, basic] } }";
     cluster.apply(text).await;
     let (consumer, hash) = (Name::new("shop").unwrap(), access::credential::hash_of_text("of-the-shop"));
     let key = ImportedKey { id: KeyId([3; 10]), consumer, label: None, scopes: [].into(), hash, not_after: None };

@@ -32,8 +32,8 @@ pub fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
     let Some((issuer, chosen)) = plugin.issuer(draft, route, config.get("discovery").text()) else { return Vec::new() };
     let mut fields = Map::from_iter([("issuer".to_owned(), json!(issuer))]);
     let is_chosen = !chosen.is_empty();
-    let audiences = if is_chosen || endpoint.is_some() { chosen } else { config.get("client_id").texts() };
-    fields.extend((!audiences.is_empty()).then(|| ("audiences".to_owned(), json!(audiences))));
+    let audiences = if is_chosen { chosen } else { config.get("client_id").texts() };
+    fields.insert("audiences".to_owned(), json!(audiences));
     if let Some(url) = &endpoint {
         fields.insert("introspection".to_owned(), introspection(draft, plugin, route, url));
     } else {
@@ -60,7 +60,7 @@ pub fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraf
         return Vec::new();
     }
 
-    if endpoint.is_none() && !is_chosen {
+    if !is_chosen {
         let text = "tokens now need the `client_id` as their audience, which APISIX did not check: to name another \
                     audience, import with --issuer and --audience";
         plugin.remark_once(draft, route, RemarkKind::Changed, text);

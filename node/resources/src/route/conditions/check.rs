@@ -198,6 +198,15 @@ impl ConditionalPath {
 }
 
 impl RouteConditions {
+    /// Whether a header or the query tells the requests of two routes apart, before any caller is identified.
+    pub(crate) fn exclude_requests_of(&self, other: &Self) -> bool {
+        let is_of_request = |subject: &_| matches!(subject, ConditionSubject::Header(_) | ConditionSubject::Query(_));
+        self.0
+            .iter()
+            .filter(|own| is_of_request(&own.subject))
+            .any(|own| other.0.iter().any(|theirs| own.subject == theirs.subject && own.test.excludes(&theirs.test)))
+    }
+
     /// The first condition on a path parameter that a path fails.
     pub(crate) fn unmet_by_path(&self, pattern: &PathPattern, path: &str) -> Option<&RouteCondition> {
         self.0.iter().find(|condition| match &condition.subject {
