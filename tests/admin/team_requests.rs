@@ -105,19 +105,20 @@ fn the_policies_of_a_team_apply_only_to_its_routes() {
 }
 
 #[test]
-fn a_forbid_without_a_team_binds_a_team_that_turns_policies_off() {
+fn a_team_cannot_exempt_its_routes_from_a_forbid() {
     let company = Company::start();
     let key = company.key("buyer");
     company.shop_route("off", "policies: off");
     company.shop_route("open", "authenticate: [none]");
     company.route("free", "authenticate: [none]");
-    company.as_shop(&format!("policies: {{ own: {FORBID_ALL} }}"));
     let statuses =
         |method| ["/off", "/open", "/free"].map(|path| company.status(call(method, path).host("shop.test").key(&key)));
-    company.ctl.apply("policies: { keep: 'forbid(principal, action == Action::\"DELETE\", resource);' }");
+    company.ctl.apply("policies: { keep: 'forbid(principal, action == Action::\"DELETE\", resource) unless { principal has admin };' }");
     assert_eq!((statuses("GET"), statuses("DELETE")), ([200; 3], [403, 403, 200]));
     company.ctl.json(["--yes", "policies", "delete", "keep"]);
     assert_eq!(statuses("DELETE"), [200; 3]);
+    company.as_shop(&format!("policies: {{ own: {FORBID_ALL} }}"));
+    assert_eq!(statuses("GET"), [403, 403, 200]);
 }
 
 #[test]

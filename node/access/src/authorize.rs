@@ -75,7 +75,11 @@ pub(crate) fn is_permitted(
     // Combined credentials are not cached: the cache key would have to include each of them.
     let is_single = !matches!(identity.credential, CredentialRef::All(_));
     let cache = cache.filter(|_| is_single && policies.context() != ContextUse::Request);
-    let of_token = identity.token().map(|known| known.read_by(policies.context()));
+    let of_token = identity.token().map(|known| match known.origin {
+        // The exchanged tokens of one consumer can come from different subjects.
+        Some(_) if policies.singles_out_subjects() => known.read_by(ContextUse::Credential),
+        _ => known.read_by(policies.context()),
+    });
     let revision = consumer_revision(view, identity);
     let recall = |cache: &Mutex<DecisionCache>| {
         cache.lock().recall(identity, of_token, (policies, revision), facts.method, scopes)
@@ -95,8 +99,9 @@ pub(crate) fn is_permitted(
     };
     let decision =
         of_method(compiled, route, facts.method, &|action| evaluate(view, policies, identity, action, &request));
-    // A method with a hyphen can become the action of a mask while the policies stay the same.
-    if let Some(cache) = cache.filter(|_| !facts.method.as_str().contains('-')) {
+    // A method with a hyphen can become the action of a mask while the policies stay the same. A failed `forbid` is
+    // reported with each request.
+    if let Some(cache) = cache.filter(|_| !facts.method.as_str().contains('-') && decision.failed_forbid.is_none()) {
         let remembered = CachedDecision {
             policies: Arc::downgrade(policies),
             revision,
@@ -129,7 +134,7 @@ fn is_anonymous_permitted(
     let request = RequestAttributes { scopes: &[], claims: None, key_id: &"", host, path, scheme, client };
     let decision =
         of_method(compiled, route, facts.method, &|action| policies.evaluate(&Principal::ANONYMOUS, action, &request));
-    if let Some(mut cache) = cache.map(Mutex::lock) {
+    if let Some(mut cache) = cache.filter(|_| decision.failed_forbid.is_none()).map(Mutex::lock) {
         if cache.anonymous.len() >= REMEMBERED_MAX {
             cache.anonymous.clear();
         }
@@ -197,7 +202,7 @@ fn may(view: &View, policies: &RoutePolicies, identity: &Identity, action: &str,
 }
 
 /// Evaluates the policies for a caller. An exchange gives a caller a new principal, which must not escape a `forbid` or
-/// the environment of the principal that it had before.
+/// the environment of the principal that it had before. Nor may a subject escape one by naming a consumer.
 fn evaluate(
     view: &View,
     policies: &RoutePolicies,
@@ -205,12 +210,20 @@ fn evaluate(
     action: &str,
     request: &RequestAttributes<'_>,
 ) -> PolicyDecision {
-    let decision = policies.evaluate(&principal(identity), action, request);
-    let Some(former) = former_principal(view, identity).filter(|_| decision.allowed) else { return decision };
-    let of_former = policies.evaluate(&former, action, request);
+    let own = principal(identity);
+    let decision = policies.evaluate(&own, action, request);
+    if !decision.allowed {
+        return decision;
+    }
+    let former = former_principal(view, identity);
+    let of_former = former.as_ref().map(|former| policies.evaluate(former, action, request));
     // A denial that names no policy only lacks a `permit`, and that may name the new principal alone.
-    let is_forbidden = !of_former.allowed && (of_former.is_of_other_environment || !of_former.policies.is_empty());
-    if is_forbidden { of_former } else { decision }
+    let denial = of_former.filter(|it| !it.allowed && (it.is_of_other_environment || !it.policies.is_empty()));
+    let tokens = identity.credential.tokens().take_while(|_| policies.singles_out_subjects());
+    let subjects = tokens.flat_map(|known| [known.subject(), known.origin.as_ref().and_then(|it| it.subject.as_ref())]);
+    let mut subjects = subjects.flatten().filter(|subject| ***subject != *identity.caller.name());
+    let caller = former.as_ref().unwrap_or(&own);
+    denial.or_else(|| subjects.find_map(|it| policies.deny_subject(caller, it, action, request))).unwrap_or(decision)
 }
 
 /// The principal of the credential that the caller's token was exchanged for, if it differs from the token's.
@@ -238,8 +251,7 @@ fn principal(identity: &Identity) -> Principal<'_> {
 
 /// A token subject (`corp/alice`) as a policy principal. It has the attributes `issuer` and `subject`.
 pub(crate) fn subject_principal<'a>(name: &'a str, roles: Vec<&'a str>) -> Principal<'a> {
-    let (issuer, subject) = name.split_once('/').unwrap_or((name, ""));
-    Principal { id: PrincipalId::Subject(name), roles, attributes: vec![("issuer", issuer), ("subject", subject)] }
+    Principal { id: PrincipalId::Subject(name), roles, attributes: Principal::subject_attributes(name).into() }
 }
 
 /// A consumer as a policy principal, independent of its credential.
@@ -426,11 +438,11 @@ forbid(principal == Consumer::\"evil\", action, resource);",
         assert!(!gate.may(&identity("b", &[], "prod", &[]), "GET", "/a", ip));
         assert!(gate.may(&identity("c", &[], "orders", &[]), "DELETE", "/a", ip));
         assert!(!gate.may(&identity("evil", &["reader"], "orders", &[]), "GET", "/a", ip));
-        assert!(gate.may(&identity("evil", &[], "", &[]), "GET", "/off", ip));
-        assert_eq!(gate.remembered(), 5);
+        assert!(!gate.may(&identity("evil", &[], "", &[]), "GET", "/off", ip));
+        assert_eq!(gate.remembered(), 6);
         assert!(gate.may(&reader, "GET", "/a", ip));
         assert!(!gate.may(&reader, "POST", "/a", ip));
-        assert_eq!(gate.remembered(), 5);
+        assert_eq!(gate.remembered(), 6);
     }
 
     #[test]

@@ -277,7 +277,11 @@ pub(crate) fn decide_on<'s>(
             false => readings::authorize(lookup, route, readings, identity.as_ref(), &facts),
         }
     } else {
-        Err(Rejection::new(ProblemType::Forbidden, Reason::NotPermitted))
+        let has_failed = denied.policy.as_ref().is_some_and(|policy| policy.failed_forbid.is_some());
+        Err(Rejection::new(
+            ProblemType::Forbidden,
+            if has_failed { Reason::ForbidFailed } else { Reason::NotPermitted },
+        ))
     };
     match permitted {
         Ok(other_paths) => Ok(Access { route, identity, credential, other_paths, policy: denied.policy }),

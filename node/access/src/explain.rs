@@ -272,8 +272,10 @@ fn permitted(
 ) -> Explanation {
     let mut reason = match (&access.identity, &access.policy) {
         (None, _) if access.route.authenticate.is_open() => "the route is open".to_owned(),
-        (_, None) => "the route skips policies".to_owned(),
-        (_, Some(policy)) => format!("permitted by {}{}", policy.policies.join(", "), failures(policy)),
+        (_, Some(policy)) if !policy.policies.is_empty() => {
+            format!("permitted by {}{}", policy.policies.join(", "), failures(policy))
+        }
+        _ => "the route needs no permit".to_owned(),
     };
     if access.identity.is_none() && access.route.authenticate.admits_anonymous() {
         reason.push_str("; the caller is anonymous");
@@ -333,7 +335,11 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
             ": no-credential, and no policy permits it for `principal is Anonymous`".to_owned()
         }
         (ProblemType::Unauthenticated, Some(policy), _) if !policy.allowed => {
-            format!(": no-credential, and anonymous callers are forbidden by {}", policy.policies.join(", "))
+            format!(
+                ": no-credential, and anonymous callers are forbidden by {}{}",
+                policy.policies.join(", "),
+                failures(policy)
+            )
         }
         (ProblemType::NoRoute, ..) => {
             format!(": no route matches {:?} on the host {:?}{}", target.path, target.host, target.listener.suffix())

@@ -512,7 +512,7 @@ impl CredentialRef {
     }
 
     /// The same credential, with each opaque token as its issuer last described it.
-    fn with_latest_claims(&self, resolved: &ResolvedCredentials) -> Self {
+    pub(crate) fn with_latest_claims(&self, resolved: &ResolvedCredentials) -> Self {
         match self {
             Self::Token { known, names_consumer } => {
                 Self::Token { known: resolved.latest(known), names_consumer: *names_consumer }

@@ -25,6 +25,7 @@ mod pending;
 pub mod problem;
 mod readings;
 mod recent;
+mod running;
 pub mod target;
 mod traded;
 mod who_could;
@@ -42,5 +43,6 @@ pub use impact::{AccessDifference, AccessImpact, RollbackStates, access_impact, 
 pub use limits::{LimitSelection, billed_consumer, select_limits};
 pub use lookup::RouteLookup;
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};
+pub use running::{RequestLine, RunningCheck};
 pub use traded::{ExchangeOptions, exchange_claims, inherit_claims};
 pub use who_could::{MethodsAllowed, RouteAccess, RouteCaller, who_could};

@@ -83,18 +83,22 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
         return Some(access);
     };
     let authenticate = side.authenticate();
-    if authenticate.is_open() {
-        access.is_open = true;
-        return Some(access);
-    }
     access.notes.extend(side.untested_methods());
-    if authenticate.admits_anonymous() {
-        let MethodsAllowed { always, depends } = methods(&side, &Principal::ANONYMOUS);
+    if authenticate.may_lack_caller() {
+        let allowed = methods(&side, &Principal::ANONYMOUS);
+        access.is_open = authenticate.is_open() && !allowed.is_none();
+        let MethodsAllowed { always, depends } = allowed;
+        if access.is_open && always.len() == side.methods().len() {
+            return Some(access);
+        }
         for (methods, extent) in [(always, ""), (depends, " for some requests")] {
             if !methods.is_empty() {
                 access.notes.push(format!("anonymous callers could use {}{extent}", methods.join(", ")));
             }
         }
+    }
+    if authenticate.is_open() {
+        return Some(access);
     }
     if registry.consumers.len() > CONSUMERS_MAX {
         access.notes.push(format!("only the first {CONSUMERS_MAX} consumers were evaluated, in name order"));
@@ -309,6 +313,14 @@ policies:
         assert_eq!(told("orders", 30)[0], "acme GET ? by api_key, 1 keys", "a revoked key is refused at once");
         assert_eq!(told("orders", 40).len(), 1, "a key that has ended opens nothing");
         assert_eq!(told("open", 5), ["everyone"]);
+    }
+
+    #[test]
+    fn a_forbid_narrows_an_open_route() {
+        let told = |scope: &str| told_of(&format!("{RESOURCES}  more: forbid(principal, {scope});\n"), "open", 5);
+        assert_eq!(told(r#"action, resource == Route::"open""#), [""; 0]);
+        let expected = ["everyone", "anonymous callers could use GET, POST, PUT, PATCH"];
+        assert_eq!(told(r#"action == Action::"DELETE", resource"#), expected);
     }
 
     #[test]

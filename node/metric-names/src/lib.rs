@@ -68,8 +68,10 @@ metrics! {
             "Unix time at which this node, as leader, last fetched an issuer's keys; 0 if it is not the leader. Take the maximum over all nodes.";
         CREDENTIAL_CHECKS_TOTAL: "quorate_credential_checks_total", ["kind", "result"],
             "Expensive credential checks, `done` or `failed`: hashing a `password`, or asking the issuer about a `token`. A high rate means new clients, or guessing.";
+        FORBID_FAILURES_TOTAL: "quorate_forbid_failures_total", ["policy"],
+            "Requests that were denied because a `forbid` of this policy could not be evaluated.";
         REQUESTS_CUT_TOTAL: "quorate_requests_cut_total", [],
-            "In-flight requests cancelled because their credential became invalid or their node was cut off.";
+            "In-flight requests cancelled because their credential became invalid, the policies denied them or their node was cut off.";
         REQUESTS_IN_FLIGHT: "quorate_requests_in_flight", [],
             "Requests that the node is processing now.";
         UPSTREAM_REQUESTS_TOTAL: "quorate_upstream_requests_total", ["upstream", "status"],

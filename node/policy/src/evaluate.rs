@@ -1,15 +1,15 @@
 //! Evaluates the policies that can apply to a route.
 //!
-//! By Cedar's definition, a policy whose condition fails to evaluate (for example on a missing attribute) does not
-//! apply. Use `has` to test first. [`PolicyDecision::errors`] lists such failures.
+//! Cedar skips a statement whose condition fails, for example on a missing attribute. Here a `forbid` that fails denies,
+//! because otherwise one bad value would lift it. [`PolicyDecision::errors`] lists all failures.
 
 use super::{
     ContextUse, StatementGroup, action_uid, anonymous_uid, consumer_uid, group::StatementSet, names_anonymous,
     role_uid, route_uid, subject_uid,
 };
 use cedar_policy::{
-    Authorizer, Context, Decision, Entities, Entity, EntityUid, PolicyId, PolicySet, Request, RestrictedExpression,
-    Schema,
+    AuthorizationError, Authorizer, Context, Decision, Effect, Entities, Entity, EntityUid, PolicyId, PolicySet,
+    Request, RestrictedExpression, Schema,
 };
 use machine::Name;
 use serde_json::{Map, Value};
@@ -21,8 +21,7 @@ use std::{
 };
 
 /// Stack size of every thread that evaluates policies. Must be large enough for the deepest accepted policy. If Cedar
-/// runs out of stack it skips the policy, and a skipped `forbid` would allow the request. Unused stack costs only
-/// address space.
+/// runs out of stack, the statement fails. Unused stack costs only address space.
 pub const STACK_BYTES: usize = 8 << 20;
 
 /// The attribute that names the environment of a consumer or route.
@@ -41,6 +40,9 @@ pub struct RoutePolicies {
     pub(crate) entity: Arc<Entity>,
     /// The environment that callers are restricted to, or `None` if the route accepts all environments.
     pub(crate) environment: Option<String>,
+    /// False if only `forbid`s and the environment decide.
+    pub(crate) needs_permit: bool,
+    pub(crate) singles_out_subjects: bool,
 }
 
 /// The caller, as policies see it.
@@ -68,6 +70,13 @@ pub enum PrincipalId<'a> {
 impl Principal<'_> {
     /// A caller without a credential. It has no roles and no attributes.
     pub const ANONYMOUS: Self = Self { id: PrincipalId::Anonymous, roles: Vec::new(), attributes: Vec::new() };
+
+    /// The attributes of a token's subject, such as `corp/alice`.
+    #[must_use]
+    pub fn subject_attributes(name: &str) -> [(&str, &str); 2] {
+        let (issuer, subject) = name.split_once('/').unwrap_or((name, ""));
+        [("issuer", issuer), ("subject", subject)]
+    }
 }
 
 /// The request attributes that policies can read as `context`.
@@ -98,6 +107,8 @@ pub struct PolicyDecision {
     pub is_of_other_environment: bool,
     /// The policies that decided, by name.
     pub policies: Vec<String>,
+    /// The first by name of the `forbid`s that deny the request because they could not be evaluated.
+    pub failed_forbid: Option<String>,
     /// Policies that could not be evaluated, and why.
     pub errors: Vec<String>,
 }
@@ -134,7 +145,26 @@ impl RoutePolicies {
             context = context.max(reads);
             sets.extend((!set.cedar.is_empty()).then_some(set));
         }
-        Ok(Self { sets, context, route, entity, environment: None })
+        let singles_out_subjects = groups.iter().any(|group| group.singles_out_subjects);
+        Ok(Self { sets, context, route, entity, environment: None, needs_permit: true, singles_out_subjects })
+    }
+
+    /// Admits every request that no `forbid` and no environment denies.
+    #[must_use]
+    pub fn without_permits(self) -> Self {
+        Self { needs_permit: false, ..self }
+    }
+
+    /// Whether a request is denied unless a `permit` applies.
+    #[must_use]
+    pub const fn needs_permit(&self) -> bool {
+        self.needs_permit
+    }
+
+    /// Whether a `forbid` names a `Subject`, or reads the attributes of one.
+    #[must_use]
+    pub const fn singles_out_subjects(&self) -> bool {
+        self.singles_out_subjects
     }
 
     /// Denies callers from other environments, unless a policy with [`FROM_ENVIRONMENTS`] permits them. The environment
@@ -159,7 +189,7 @@ impl RoutePolicies {
     /// Decides a request. Nothing is permitted by default.
     #[must_use]
     pub fn evaluate(&self, principal: &Principal<'_>, method: &str, request: &RequestAttributes<'_>) -> PolicyDecision {
-        if self.sets.is_empty() {
+        if self.sets.is_empty() && self.needs_permit {
             return PolicyDecision::default();
         }
         // Converting names and strings to entities cannot fail. If it did, the request would be denied.
@@ -167,7 +197,7 @@ impl RoutePolicies {
             return PolicyDecision::default();
         };
         let other = self.other_environment(principal);
-        let (mut permits, mut forbids, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut permits, mut forbids, mut failed, mut errors) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let mut is_let_in = other.is_none();
         for set in self.sets.iter().map(|set| &set.cedar) {
             let response = Authorizer::new().is_authorized(&request, set, &entities);
@@ -183,15 +213,47 @@ impl RoutePolicies {
             } else {
                 forbids.extend(reasons().map(ToString::to_string));
             }
-            errors.extend(response.diagnostics().errors().map(ToString::to_string));
+            for error in response.diagnostics().errors() {
+                let AuthorizationError::PolicyEvaluationError(failure) = error;
+                let is_permit = set.policy(failure.policy_id()).is_some_and(|it| it.effect() == Effect::Permit);
+                failed.extend((!is_permit).then(|| failure.policy_id().to_string()));
+                errors.push(error.to_string());
+            }
         }
-        let allowed = forbids.is_empty() && !permits.is_empty();
+        let failed_forbid = failed.iter().min().cloned();
+        forbids.append(&mut failed);
+        let allowed = forbids.is_empty() && (!permits.is_empty() || !self.needs_permit);
         if allowed && !is_let_in {
             return PolicyDecision { is_of_other_environment: true, ..PolicyDecision::default() };
         }
         let mut policies = if allowed { permits } else { forbids };
         policies.sort();
-        PolicyDecision { allowed, is_of_other_environment: false, policies, errors }
+        PolicyDecision { allowed, is_of_other_environment: false, policies, failed_forbid, errors }
+    }
+
+    /// The denial of a `caller` that [`Self::evaluate`] allows, by a `forbid` on the `subject` of its token, such as
+    /// `corp/alice`. A `forbid` that would match any subject does not count: `principal is Subject` is meant for the
+    /// tokens that name no consumer.
+    #[must_use]
+    pub fn deny_subject(
+        &self,
+        caller: &Principal<'_>,
+        subject: &str,
+        method: &str,
+        request: &RequestAttributes<'_>,
+    ) -> Option<PolicyDecision> {
+        let denial = |id, subject: &str| {
+            let attributes = caller.attributes.iter().copied().chain(Principal::subject_attributes(subject)).collect();
+            let decision = self.evaluate(&Principal { id, roles: caller.roles.clone(), attributes }, method, request);
+            (!decision.allowed && !decision.policies.is_empty()).then_some(decision)
+        };
+        denial(caller.id, subject).or_else(|| {
+            let mut own = denial(PrincipalId::Subject(subject), subject)?;
+            let of_any = denial(PrincipalId::Subject(""), "").unwrap_or_default().policies;
+            own.policies.retain(|policy| !of_any.contains(policy));
+            own.failed_forbid.take_if(|policy| of_any.contains(policy));
+            (!own.policies.is_empty()).then_some(own)
+        })
     }
 
     /// All statements.

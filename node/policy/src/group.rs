@@ -1,13 +1,15 @@
 //! Statements that are gathered once and shared. The statements for every route form one group, so a route costs only
 //! its own statements, however many general ones there are.
 
-use super::{ContextUse, Policy, Statement, action_uid, denied_paths::DeniedPath};
+use super::{ContextUse, ForbidReach, RouteOutline, Statement, action_uid, denied_paths::DeniedPath};
 use cedar_policy::{ActionConstraint, Effect, EntityUid, PolicySet};
-use machine::Name;
 use std::{
     collections::{BTreeSet, HashMap},
-    sync::{Arc, LazyLock, OnceLock},
+    sync::{Arc, OnceLock},
 };
+
+/// Maximum steps that rule out a group's `forbid`s for one route. The remaining ones are evaluated with each request.
+const REACH_STEPS_MAX: usize = 10_000;
 
 /// The statements for every route, or those for one route.
 #[derive(Debug, Default)]
@@ -20,10 +22,24 @@ pub struct StatementGroup {
     context_of_forbids: ContextUse,
     /// All statements but the `permit`s for any action, gathered on first use.
     explicit: OnceLock<Result<Arc<StatementSet>, String>>,
-    /// Whether any statement is a `forbid`.
-    has_forbids: bool,
+    forbids: Vec<Statement>,
+    /// The `forbid`s for routes that need no `permit`, gathered on first use.
+    forbid_groups: OnceLock<Box<ForbidGroups>>,
+    /// Whether a `forbid` names a `Subject`, or reads the attributes of one.
+    pub(crate) singles_out_subjects: bool,
     /// Why a statement is missing.
     error: Option<String>,
+}
+
+/// A group's `forbid`s, divided so that all routes can share the parts.
+#[derive(Debug)]
+struct ForbidGroups {
+    /// Those that bind every route, even an open one.
+    of_requests: StatementGroup,
+    /// Those that bind every route that is not open.
+    of_callers: StatementGroup,
+    /// Each of the others alone.
+    by_reach: Vec<(Arc<ForbidReach>, StatementGroup)>,
 }
 
 /// Statements that Cedar evaluates together.
@@ -53,7 +69,8 @@ impl StatementGroup {
             denied_paths.extend(statement.denied_paths.iter().cloned());
             let raise = |context: &mut ContextUse| *context = statement.context.max(*context);
             raise(&mut group.context);
-            group.has_forbids |= !statement.permits();
+            group.forbids.extend((!statement.permits()).then(|| statement.clone()));
+            group.singles_out_subjects |= statement.singles_out_subjects;
             match statement.cedar.action_constraint() {
                 ActionConstraint::Any if statement.permits() => {}
                 ActionConstraint::Any => raise(&mut group.context_of_forbids),
@@ -70,21 +87,23 @@ impl StatementGroup {
         Self { all: Arc::new(all), ..group }
     }
 
-    /// Whether any statement is a `forbid`.
+    /// The `forbid`s that [bind](ForbidReach::binds) a route which needs no `permit`. No group is empty.
     #[must_use]
-    pub const fn has_forbids(&self) -> bool {
-        self.has_forbids
-    }
-
-    /// Permits every method to every caller, so that only the `forbid`s of other groups decide.
-    #[must_use]
-    pub fn permitting_all() -> &'static Self {
-        static GROUP: LazyLock<StatementGroup> = LazyLock::new(|| {
-            let text = "permit(principal, action, resource); permit(principal is Anonymous, action, resource);";
-            let policy = Name::new("unless-forbidden").ok().and_then(|name| Policy::read(&name, text).ok());
-            StatementGroup::new(policy.iter().flat_map(|policy| &policy.statements))
+    pub fn forbids_of(&self, route: &RouteOutline<'_>) -> Vec<&Self> {
+        let groups = self.forbid_groups.get_or_init(|| {
+            let all = || self.forbids.iter().filter_map(|one| Some((one.reach.as_ref()?, one)));
+            let shared = |reads_caller| {
+                let alike = all().filter(|(reach, _)| !reach.reads_route() && reach.reads_caller == reads_caller);
+                Self::new(alike.map(|(_, one)| one))
+            };
+            let others = all().filter(|(reach, _)| reach.reads_route());
+            let by_reach = others.map(|(reach, one)| (Arc::clone(reach), Self::new([one].into_iter()))).collect();
+            Box::new(ForbidGroups { of_requests: shared(false), of_callers: shared(true), by_reach })
         });
-        &GROUP
+        let mut steps_left = REACH_STEPS_MAX;
+        let binding = groups.by_reach.iter().filter(|(reach, _)| reach.binds(route, &mut steps_left));
+        let shared = [&groups.of_requests].into_iter().chain((!route.is_open).then_some(&groups.of_callers));
+        shared.filter(|group| !group.forbids.is_empty()).chain(binding.map(|(_, group)| group)).collect()
     }
 
     /// The statements that decide on HTTP methods, or else on this other action, and how much of a request they read.
@@ -110,7 +129,8 @@ impl StatementGroup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Principal, PrincipalId, RequestAttributes, RoutePolicies};
+    use crate::{Policy, Principal, PrincipalId, RequestAttributes, RoutePolicies};
+    use machine::Name;
     use std::collections::BTreeMap;
 
     #[test]
@@ -149,6 +169,8 @@ mod tests {
                 assert_eq!(decide(&[&own, &general], action, host, environment), expected, "{case:?}");
             }
         }
+        let failed = decide(&[&group(0b00001), &group(0b10000)], "PUT", "h", "prod");
+        assert_eq!((failed.allowed, failed.failed_forbid.as_deref()), (false, Some("p4")));
         assert!(!decide(&[&group(0b00101)], "SEE", "h", "prod").allowed, "a permit for any action covers only methods");
         assert!(decide(&[&group(0b00010), &group(0b01000)], "SEE", "h", "prod").allowed);
         assert!(!decide(&[&group(0b00010), &group(0b01000)], "SEE", "bad", "prod").allowed);

@@ -35,7 +35,10 @@ use cedar_policy::{
     ResourceConstraint, ffi::DetailedError,
 };
 use machine::Name;
-use std::{str::FromStr, sync::LazyLock};
+use std::{
+    str::FromStr,
+    sync::{Arc, LazyLock},
+};
 
 /// The entity type of a caller without a credential.
 pub const ANONYMOUS: &str = "Anonymous";
@@ -76,7 +79,9 @@ pub struct Statement {
     /// How much of a request the statement reads.
     pub context: ContextUse,
     /// The requests that it can match, if it is a `forbid`.
-    pub reach: Option<ForbidReach>,
+    pub reach: Option<Arc<ForbidReach>>,
+    /// Whether it is a `forbid` that names a `Subject`, or reads the `issuer` or `subject` of one.
+    singles_out_subjects: bool,
     denied_paths: Vec<denied_paths::DeniedPath>,
 }
 
@@ -254,10 +259,16 @@ impl Policy {
         for (index, policy) in policies.iter().enumerate() {
             let id = if alone { name.to_string() } else { format!("{name}#{}", index + 1) };
             let json = policy.to_json().map_err(|error| fault(&error.to_string()))?;
+            let forbids = policy.effect() == Effect::Forbid;
+            let reach = || {
+                let routes = policy.entity_literals().into_iter().filter(|uid| *uid.type_name() == TYPES.route);
+                Arc::new(ForbidReach::of(&json, routes.map(|uid| uid.id().unescaped().to_owned()).collect()))
+            };
             statements.push(Statement {
                 scope: scope(&policy.resource_constraint()),
                 context: context_use(&json),
-                reach: (policy.effect() == Effect::Forbid).then(|| ForbidReach::of(&json)),
+                reach: forbids.then(reach),
+                singles_out_subjects: forbids && named::singles_out_subjects(&json),
                 denied_paths: denied_paths::of(&json),
                 cedar: policy.new_id(PolicyId::new(id)),
             });

@@ -105,6 +105,13 @@ fn identifies(json: &Value) -> bool {
     read.is_some_and(|read| IDENTIFYING.contains(&read)) || children(json).any(identifies)
 }
 
+/// Whether a statement names a `Subject`, or reads an attribute that only subjects have.
+pub(crate) fn singles_out_subjects(json: &Value) -> bool {
+    (json.get("type").is_some_and(|name| name == "Subject") && json.get("id").is_some())
+        || matches!(super::reach::attribute(json), Some(("principal", "issuer" | "subject")))
+        || children(json).any(singles_out_subjects)
+}
+
 fn reads_route(json: &Value) -> bool {
     json.get("Var").is_some_and(|name| name == "resource") || children(json).any(reads_route)
 }

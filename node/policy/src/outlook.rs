@@ -43,6 +43,8 @@ impl PolicyOutlook {
             route: policies.route.clone(),
             entity: Arc::clone(&policies.entity),
             environment: policies.environment.clone(),
+            needs_permit: policies.needs_permit || part > 0,
+            singles_out_subjects: false,
         });
         Ok(Self { certain, may_permit, may_forbid })
     }

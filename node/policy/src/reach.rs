@@ -1,10 +1,11 @@
-//! Whether a `forbid` can match a request of a route, as far as the route's settings tell. It is used for warnings, so
-//! every expression that it does not understand may be true or false.
+//! Whether a `forbid` binds a route that needs no `permit`: one that is open, or has `policies: off`.
+//!
+//! INVARIANT: a statement is ruled out only if it can match no request of the route, in any reading of its path. So every
+//! expression that is not understood may be true or false (`a_forbid_binds_unless_the_route_rules_it_out`).
 
-use super::{ContextUse, context_use};
 use machine::Name;
 use serde_json::Value;
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What is known of all requests of a route.
 #[derive(Debug)]
@@ -17,21 +18,25 @@ pub struct RouteOutline<'r> {
     pub methods: Vec<&'r str>,
     /// Every path begins with one of these.
     pub path_prefixes: Vec<&'r str>,
-    /// Whether requests have no caller.
+    /// Whether the route is exempt from the `forbid`s that read the caller and do not name it.
     pub is_open: bool,
 }
 
 /// The actions, principals and conditions of a `forbid`. Its resource is the statement's `scope`.
-#[derive(Clone, Debug)]
-pub struct ForbidReach(Arc<ReachTest>);
+#[derive(Debug)]
+pub struct ForbidReach {
+    test: ReachTest,
+    /// The routes that its scope and its conditions name.
+    named: BTreeSet<String>,
+    /// Whether it reads the principal or its credential.
+    pub(crate) reads_caller: bool,
+}
 
 #[derive(Debug)]
 enum ReachTest {
     All(Vec<Self>),
     Any(Vec<Self>),
     Not(Box<Self>),
-    /// A test of the caller or its credential, which a request without a caller fails.
-    Caller,
     Action(String),
     Route(String),
     /// The route has this attribute, with this value if there is one.
@@ -43,11 +48,8 @@ enum ReachTest {
 
 impl ForbidReach {
     /// Reads Cedar's JSON form of a statement.
-    pub(crate) fn of(json: &Value) -> Self {
+    pub(crate) fn of(json: &Value, named: BTreeSet<String>) -> Self {
         let mut tests = Vec::new();
-        if text(json, "/principal/op") != Some("All") {
-            tests.push(ReachTest::Caller);
-        }
         if text(json, "/action/op") != Some("All") {
             let entities = items(json.pointer("/action/entities")).chain(json.pointer("/action/entity"));
             let ids = entities.filter_map(|entity| text(entity, "/id"));
@@ -57,13 +59,21 @@ impl ForbidReach {
             let test = condition.get("body").map_or(ReachTest::Unknown, ReachTest::of);
             tests.push(if text(condition, "/kind") == Some("unless") { ReachTest::Not(Box::new(test)) } else { test });
         }
-        Self(Arc::new(ReachTest::All(tests)))
+        let reads_caller =
+            text(json, "/principal/op") != Some("All") || items(json.get("conditions")).any(reads_caller);
+        Self { test: ReachTest::All(tests), named, reads_caller }
     }
 
-    /// False only if the statement matches no request of the route. Once `steps_left` is 0, it is always true.
+    /// Whether the statement binds a route in its scope. Once `steps_left` is 0, it is assumed to match some request.
     #[must_use]
-    pub fn may_match(&self, route: &RouteOutline<'_>, steps_left: &mut usize) -> bool {
-        self.0.holds(route, steps_left) != Some(false)
+    pub fn binds(&self, route: &RouteOutline<'_>, steps_left: &mut usize) -> bool {
+        (!route.is_open || !self.reads_caller || self.named.contains(route.name.as_str()))
+            && self.test.holds(route, steps_left) != Some(false)
+    }
+
+    /// Whether [`Self::binds`] reads more of a route than whether it is open.
+    pub(crate) fn reads_route(&self) -> bool {
+        !self.named.is_empty() || self.test.reads_route()
     }
 }
 
@@ -79,8 +89,7 @@ impl ReachTest {
             "&&" => Some(Self::All(vec![part("left"), part("right")])),
             "||" => Some(Self::Any(vec![part("left"), part("right")])),
             "!" => Some(Self::Not(Box::new(part("arg")))),
-            "if-then-else" => Some(Self::Unknown),
-            "!=" => Some(Self::Not(Box::new(Self::equal(left, right).unwrap_or_else(|| Self::opaque(json))))),
+            "!=" => Self::equal(left, right).map(|test| Self::Not(Box::new(test))),
             "in" if right.get("Set").is_some() => Self::one_of(left, right),
             "==" | "in" => Self::equal(left, right),
             "contains" => Self::one_of(right, left),
@@ -93,11 +102,16 @@ impl ReachTest {
             }
             _ => None,
         };
-        known.unwrap_or_else(|| Self::opaque(json))
+        known.unwrap_or(Self::Unknown)
     }
 
-    fn opaque(json: &Value) -> Self {
-        if reads_principal(json) || context_use(json) == ContextUse::Credential { Self::Caller } else { Self::Unknown }
+    fn reads_route(&self) -> bool {
+        match self {
+            Self::All(tests) | Self::Any(tests) => tests.iter().any(Self::reads_route),
+            Self::Not(test) => test.reads_route(),
+            Self::Action(_) | Self::Route(_) | Self::Attribute(..) | Self::PathPrefix(_) => true,
+            Self::Unknown => false,
+        }
     }
 
     fn one_of(value: &Value, set: &Value) -> Option<Self> {
@@ -108,9 +122,10 @@ impl ReachTest {
     fn equal(left: &Value, right: &Value) -> Option<Self> {
         let (read, literal) = if left.get("Value").is_some() { (right, left) } else { (left, right) };
         let owned = |pointer| text(literal, pointer).map(str::to_owned);
+        let id = |kind| owned("/Value/__entity/id").filter(|_| text(literal, "/Value/__entity/type") == Some(kind));
         match (text(read, "/Var"), attribute(read)) {
-            (Some("resource"), _) => owned("/Value/__entity/id").map(Self::Route),
-            (Some("action"), _) => owned("/Value/__entity/id").map(Self::Action),
+            (Some("resource"), _) => id("Route").map(Self::Route),
+            (Some("action"), _) => id("Action").map(Self::Action),
             (_, Some(("resource", name))) => Some(Self::Attribute(name.to_owned(), Some(owned("/Value")?))),
             (_, Some(("context", "path"))) => owned("/Value").map(Self::PathPrefix),
             _ => None,
@@ -143,21 +158,15 @@ impl ReachTest {
                 result
             }
             Self::Not(test) => test.holds(route, steps_left).map(|holds| !holds),
-            Self::Caller => unless_possible(!route.is_open),
-            Self::Action(action) => match route.methods.as_slice() {
-                // An action with a hyphen is one that a mask asks about.
-                [] => unless_possible(!action.contains('-')),
-                [only] => Some(only == action),
-                methods => unless_possible(methods.contains(&action.as_str())),
-            },
-            Self::Route(name) => Some(name == route.name.as_str()),
-            Self::Attribute(name, wanted) => {
-                let value = route.attributes.get(name.as_str());
-                Some(value.is_some_and(|value| wanted.as_ref().is_none_or(|wanted| wanted == value)))
-            }
-            Self::PathPrefix(prefix) => unless_possible(
-                route.path_prefixes.iter().any(|own| own.starts_with(prefix.as_str()) || prefix.starts_with(own)),
+            // A `POST` can name another method in its body.
+            Self::Action(action) => unless_possible(
+                route.methods.is_empty() || route.methods.iter().any(|own| own == action || *own == "POST"),
             ),
+            Self::Route(name) => Some(name == route.name.as_str()),
+            Self::Attribute(name, None) => Some(route.attributes.contains_key(name.as_str())),
+            // Reading a missing attribute fails, which denies.
+            Self::Attribute(name, Some(wanted)) => route.attributes.get(name.as_str()).map(|value| value == wanted),
+            Self::PathPrefix(prefix) => unless_possible(route.path_prefixes.iter().any(|own| may_overlap(own, prefix))),
             Self::Unknown => None,
         }
     }
@@ -176,12 +185,22 @@ pub(crate) fn attribute(json: &Value) -> Option<(&str, &str)> {
     text(json, "/./left/Var").zip(text(json, "/./attr"))
 }
 
-fn reads_principal(json: &Value) -> bool {
+/// Whether one path can be read as having both beginnings. Other readings ignore letter case, and decode or drop
+/// punctuation, so only the plain characters before it are compared.
+fn may_overlap(one: &str, other: &str) -> bool {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/-_".contains(byte);
+    let mut pairs = one.bytes().take_while(is_plain).zip(other.bytes().take_while(is_plain));
+    pairs.all(|(one, other)| one.eq_ignore_ascii_case(&other))
+}
+
+fn reads_caller(json: &Value) -> bool {
+    let read = attribute(json).or_else(|| text(json, "/has/left/Var").zip(text(json, "/has/attr")));
     match json {
+        _ if matches!(read, Some(("context", "client" | "host" | "path" | "scheme"))) => false,
         Value::Object(fields) => {
-            fields.get("Var").is_some_and(|name| name == "principal") || fields.values().any(reads_principal)
+            matches!(text(json, "/Var"), Some("principal" | "context")) || fields.values().any(reads_caller)
         }
-        Value::Array(items) => items.iter().any(reads_principal),
+        Value::Array(items) => items.iter().any(reads_caller),
         _ => false,
     }
 }
@@ -192,7 +211,7 @@ mod tests {
     use crate::Policy;
 
     #[test]
-    fn a_forbid_may_match_unless_the_route_rules_it_out() {
+    fn a_forbid_binds_unless_the_route_rules_it_out() {
         let name = |text: &str| Name::new(text).unwrap();
         let (route, attributes) = (name("r"), BTreeMap::from([(name("area"), "shop".to_owned())]));
         let all = |conditions: &str| format!("forbid(principal, action, resource) {conditions};");
@@ -201,7 +220,7 @@ mod tests {
             (all(""), true, true),
             (all(&format!("when {{ {address} }}")), true, true),
             (all(&format!("unless {{ {address} }}")), true, true),
-            (all(&format!("when {{ {address} || principal has banned }}")), true, true),
+            (all(&format!("when {{ {address} || principal has banned }}")), false, true),
             (all(&format!("when {{ {address} }} unless {{ resource == Route::\"r\" }}")), false, false),
             (all("unless { resource in [Route::\"q\", Route::\"r\"] }"), false, false),
             (all("when { resource != Route::\"q\" }"), true, true),
@@ -210,26 +229,33 @@ mod tests {
             (all("when { resource has other }"), false, false),
             (all("when { principal has banned }"), false, true),
             (all("when { context.scopes.contains(\"a\") }"), false, true),
-            (all("unless { principal in Role::\"a\" }"), true, true),
+            (all("unless { principal in Role::\"a\" }"), false, true),
+            (all("when { resource == Route::\"r\" } unless { principal in Role::\"a\" }"), true, true),
+            (all("when { context.key_id == \"a\" }"), false, true),
+            (all("when { context has host }"), true, true),
+            (all("when { resource.other == \"a\" }"), true, true),
+            (all("unless { resource == Role::\"r\" }"), true, true),
+            (all("when { context.path like \"/Shop/a*\" }"), true, true),
             (all("when { context.path like \"/admin/*\" }"), false, false),
             (all("when { context.path like \"/shop/admin/*\" }"), true, true),
             (all("when { context.path like \"*/admin\" }"), true, true),
             (all("unless { context.path == \"/shop/a\" }"), true, true),
             ("forbid(principal in Role::\"a\", action, resource);".to_owned(), false, true),
             ("forbid(principal, action == Action::\"DELETE\", resource);".to_owned(), false, false),
-            ("forbid(principal, action in [Action::\"PUT\", Action::\"POST\"], resource);".to_owned(), true, true),
+            ("forbid(principal is Anonymous, action, resource == Route::\"r\");".to_owned(), true, true),
+            ("forbid(principal, action in [Action::\"PUT\", Action::\"PATCH\"], resource);".to_owned(), true, true),
         ] {
             let reach = Policy::read(&name("p"), &text).unwrap().statements.remove(0).reach.unwrap();
             let outline = |is_open| RouteOutline {
                 name: &route,
                 attributes: &attributes,
-                methods: vec!["GET", "POST"],
+                methods: vec!["GET", "PUT"],
                 path_prefixes: vec!["/shop/"],
                 is_open,
             };
-            let found = [true, false].map(|is_open| reach.may_match(&outline(is_open), &mut 100));
+            let found = [true, false].map(|is_open| reach.binds(&outline(is_open), &mut 100));
             assert_eq!(found, [when_open, otherwise], "{text}");
-            assert!(reach.may_match(&outline(true), &mut 0), "{text}");
+            assert!(reach.binds(&outline(false), &mut 0), "{text}");
         }
     }
 }

@@ -8,7 +8,7 @@
 //!   policy itself reads. Errors in expressions that contain `context.claims` are ignored, because a claim can have any
 //!   type.
 //! - *Attributes are optional.* Reading one without testing `has` first is accepted: if it is missing, the statement
-//!   does not apply. For a `forbid` this is a warning, because a `forbid` that does not apply lets requests through.
+//!   fails. For a `forbid` this is a warning, because it then denies the request.
 
 use super::{ANONYMOUS, Policy, PolicyReference, PolicyTextError, READING_STACK_BYTES, nearest::nearest};
 use cedar_policy::{Effect, PolicySet, Schema, ValidationError, ValidationMode, Validator, ffi::DetailedError};
@@ -145,7 +145,7 @@ impl PolicyChecker {
                 FaultSeverity::Wrong(message) => report.errors.push(found.saying(message)),
                 FaultSeverity::MayBeMissing if forbids => {
                     let message = format!(
-                        "{} may be missing, and then this forbid does not apply: check for it first with `has`",
+                        "{} may be missing, and then this forbid denies the request: check for it first with `has`",
                         found.code
                     );
                     report.warnings.push(found.saying(message));

@@ -269,6 +269,9 @@ reasons! {
     "Policies, limits and suspensions" {
         NotPermitted: "not-permitted", "403", NoSetting,
             "No policy permits the request, or one forbids it.", "`quoratectl explain` names the policies.";
+        ForbidFailed: "forbid-failed", "403", NoSetting,
+            "A `forbid` could not be evaluated, for example because an attribute is missing.",
+            "`quoratectl explain` shows the error. Correct the attribute, or test for it with `has`.";
         NotPermittedAsRead: "not-permitted-as-read", "403", Judgement,
             "Another [reading of the path](http.md#ambiguous-paths) is not permitted, such as one in another letter case or with another ending.",
             "Send the plain path, or permit both. If the server tells paths apart by letter case and a final slash, set `exact_paths: true` on its upstream.";

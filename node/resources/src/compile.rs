@@ -5,7 +5,7 @@
 //! A document that this release cannot read (because a newer one wrote it) fails closed, as narrowly as possible. An
 //! unreadable route keeps matching its requests and rejects them (503 `route-unavailable`), even if only its hosts and
 //! paths can be read. An unreadable upstream or limit disables the routes that use it. An unreadable policy disables
-//! all routes that use policies, because it could be a `forbid` for any of them; a team's policy disables only that
+//! all routes, because it could be a `forbid` for any of them; a team's policy disables only that
 //! team's routes. Unreadable defaults disable every route. [`Compiled::unreadable`] lists such documents.
 
 mod certificate;

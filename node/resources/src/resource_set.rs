@@ -349,7 +349,6 @@ impl ResourceSet {
     fn check_policies(&self, callers: &impl Callers, findings: &mut Findings) {
         let (mut permits_all, mut permitted) = (self.has_indexed_permit(None, callers), BTreeSet::new());
         let (has_issuers, mut open_teams) = (self.has_issuers(), BTreeSet::new());
-        let mut forbids = forbids::ParsedForbids::default();
         let mut all_read = true;
         let mut documents: Vec<(&Name, &str)> = Vec::new();
         for (name, resource) in self.of_kind(Kind::Policy).filter(|(name, _)| !self.is_indexed(name, callers)) {
@@ -383,7 +382,6 @@ impl ResourceSet {
                 let checker = checker.get_or_insert_with(|| self.policy_checker(callers));
                 policy_text::check_schema(checker, name, text, &policy, change, findings);
             }
-            forbids.add(name, &policy.statements);
             for statement in policy.statements.into_iter().filter(|one| one.permits()) {
                 match statement.scope {
                     RouteScope::Any => match callers.team_of(Kind::Policy, name) {
@@ -398,7 +396,6 @@ impl ResourceSet {
         if !all_read {
             return;
         }
-        self.check_forbids(&forbids, callers, findings);
         for (name, route) in self.routes().filter(|_| !permits_all) {
             if route.needs_permit()
                 && !permitted.contains(name.as_str())

@@ -188,7 +188,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         FieldSpec::new(
             "policies",
             Is::Either(&[Is::Choice(&["on", "off"]), Is::Switch]),
-            "`off` admits every identified or anonymous caller.",
+            "`off` needs no `permit`. A `forbid` and `env` still apply.",
         )
         .or("`on`"),
         FieldSpec::new("attributes", Is::Map(&Is::Text), "Strings that policies read as `resource.NAME`."),

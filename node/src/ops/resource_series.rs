@@ -18,12 +18,13 @@ use std::{
 };
 
 /// The labels that name a resource. A metric has at most one, as its first label.
-const LABELS: [(&str, SeriesOwner); 6] = [
+const LABELS: [(&str, SeriesOwner); 7] = [
     ("route", SeriesOwner::Document(Kind::Route)),
     ("upstream", SeriesOwner::Document(Kind::Upstream)),
     ("limit", SeriesOwner::Document(Kind::Limit)),
     ("issuer", SeriesOwner::Document(Kind::Issuer)),
     ("suspension", SeriesOwner::Document(Kind::Suspension)),
+    ("policy", SeriesOwner::Document(Kind::Policy)),
     ("name", SeriesOwner::TargetName),
 ];
 

@@ -273,6 +273,9 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
     };
     advice::add(&mut request, failure.limit.as_ref().map(|limit| limit.rule), || origin(failure, registry));
     cure::add(&mut request, failure.reason, failure.clue);
+    if let Some(policy) = &failure.failed_forbid {
+        request.cause = format!("A `forbid` of the policy {policy} could not be evaluated.");
+    }
     if let Some(cause) = &failure.connect_cause {
         request.detail = cause.code().unwrap_or_default().to_owned();
         (request.cause, request.remedy) = unreachable_target::in_words(cause, &request.upstream);

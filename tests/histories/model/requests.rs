@@ -86,17 +86,26 @@ impl Model {
         }
         let mut is_permitted = !route.uses_policies;
         for (policy_team, statement) in self.statements() {
-            let binds = match policy_team {
-                None => route.uses_policies || team.is_some(),
-                Some(_) => route.uses_policies && policy_team == team,
-            };
+            let reads_caller =
+                [statement.who, statement.except].iter().flatten().any(|who| !matches!(who, Who::Office));
+            let is_exempt = is_open && policy_team == team && reads_caller && statement.route.is_none();
+            let binds = (policy_team.is_none() || policy_team == team) && !is_exempt;
             if binds && statement.route.is_none_or(|name| Id::Route(name) == id) {
                 let holds = |caller: Caller| {
                     let is = |who| self.is(caller, is_in_office(credential), who);
                     statement.who.is_none_or(is) && !statement.except.is_some_and(is)
                 };
                 let original = Caller { is_exchanged: false, ..caller };
-                reject_unless(statement.permits || !(holds(caller) || holds(original)), 403)?;
+                let holds_for = |subject| {
+                    let is = |who| match who {
+                        Who::Consumer(_) => false,
+                        Who::Subject(issuer, name) => subject == Some((issuer, name)),
+                        _ => self.is(caller, is_in_office(credential), who),
+                    };
+                    statement.who.is_none_or(is) && !statement.except.is_some_and(is)
+                };
+                let singles_out = holds_for(caller.subject) && !holds_for(None);
+                reject_unless(statement.permits || !(holds(caller) || holds(original) || singles_out), 403)?;
                 is_permitted |= holds(caller);
             }
         }

@@ -310,13 +310,17 @@ async fn applicable_policies(visit: &Visit, name: &str, route: &RouteSpec) -> Ve
 
 async fn policy_table(visit: &Visit, route: &RouteSpec, policies: &[ApplicablePolicy]) -> Html {
     if route.is_open() {
-        return html!("<p>{} Callers need no credential, so no policy is evaluated.</p>", route.open_badge());
+        return html!("<p>{} Callers need no credential, so only a forbid can deny them.</p>", route.open_badge());
     }
     if !route.has_policies() && route.methods().any(|method| method == "anonymous") {
-        return html!("<p>Policies are off: every caller is admitted, unless its credential is invalid.</p>");
+        return html!(
+            "<p>Policies are off: every caller is admitted, unless its credential is invalid or a forbid denies it.</p>"
+        );
     }
     if !route.has_policies() {
-        return html!("<p>Policies are off: every caller with a valid credential is admitted.</p>");
+        return html!(
+            "<p>Policies are off: every caller with a valid credential is admitted, unless a forbid or its environment denies it.</p>"
+        );
     }
     let mut rows = Vec::new();
     for policy in policies.iter().take(POLICIES_MAX) {

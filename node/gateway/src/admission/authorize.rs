@@ -2,7 +2,7 @@
 
 use super::{asked, facts::AdmissionFacts, isolation, record::AccessRecord, suspension};
 use crate::{
-    client::in_flight::RevocationGuard,
+    client::in_flight::{RevocationGuard, TrackedAccess},
     state::{
         filters::ActiveMasks,
         limit::kept::RouteLimits,
@@ -18,6 +18,7 @@ use http::HeaderMap;
 use machine::{Registry, suspension::Suspended};
 use reasons::Reason;
 use resources::{compile::CompiledRoute, document::Destination, subject::SubjectInputs};
+use std::sync::Arc;
 
 /// The rejection for a route that this release cannot serve.
 pub(crate) const UNREADABLE: Rejection = Rejection::new(ProblemType::RouteUnavailable, Reason::UnreadableDocument);
@@ -36,7 +37,7 @@ pub(crate) struct AuthorizedRequest<'s> {
     pub(crate) other_paths: Box<[String]>,
     /// The client's headers, if a later stage changes some that a decision or a credential's removal reads.
     pub(crate) arrived: Option<Box<HeaderMap>>,
-    /// Cancels the request when its credential becomes invalid, if the route enables that.
+    /// Cancels the request when it loses its access, if the route enables that.
     pub(crate) guard: Option<RevocationGuard>,
     /// The headers that `forward_auth` copies from its service's response.
     pub(crate) supplied: Option<Box<HeaderMap>>,
@@ -91,15 +92,23 @@ pub(crate) fn authorize<'s>(
     }
     // From here on, every revocation check on this worker finds the request. There is no await between reading the view
     // and this point.
-    let is_guarded = route.cuts_on_revoke && (identity.is_some() || facts.certificate.is_some());
-    let guard = is_guarded.then(|| {
-        let credential = identity.as_ref().map(|identity| identity.credential.clone());
-        let certificate = facts.certificate.as_ref().map(|shown| shown.sha256);
-        worker.in_flight.guard(route.name.clone(), credential, certificate, (facts.client, facts.connection_id))
-    });
-    // A node that is cut off must abort every request that holds a place of the cluster, whatever its credential.
-    let of_places = || worker.in_flight.guard(route.name.clone(), None, None, (facts.client, facts.connection_id));
-    let guard = guard.or_else(|| limits.has_cluster_places.then(of_places));
+    let has_credential = identity.is_some() || facts.certificate.is_some();
+    let is_revocable = route.cuts_on_revoke && (has_credential || route.policies.is_some());
+    let mut guard = None;
+    if is_revocable || limits.has_cluster_places {
+        let access = TrackedAccess {
+            route: Arc::clone(snapshot.plan.compiled.routes.get(route.index).ok_or(UNREADABLE)?),
+            credential: identity.as_ref().filter(|_| is_revocable).map(|identity| identity.credential.clone()),
+            certificate: facts.certificate.as_ref().filter(|_| is_revocable).map(|shown| shown.sha256),
+            client: facts.client,
+            is_revocable,
+            // A node that is cut off must abort every request that holds a place of the cluster, whatever its credential.
+            needs_lease: has_credential || limits.has_cluster_places,
+        };
+        let base = facts.mcp.as_ref().map(|mcp| &mcp.base_name);
+        guard =
+            Some(worker.in_flight.guard(access, facts.connection_id, |line| line.set(&request, &other_paths, base)));
+    }
     Ok(AuthorizedRequest {
         route,
         state,

@@ -98,6 +98,8 @@ pub(crate) struct AccessRecord {
 pub(crate) struct LogNotes {
     /// The firewall's findings as JSON, or `None` if no rule matched.
     pub(crate) firewall: Option<Box<str>>,
+    /// The policy whose `forbid` denied the request because it could not be evaluated.
+    pub(crate) failed_forbid: Option<Name>,
     /// The host as it arrived, if it is logged.
     pub(crate) host: Option<String>,
     /// The values of each logged header, as they arrived.
@@ -179,6 +181,14 @@ impl AccessRecord {
         self.invalid_key = denied.invalid_key;
         if let Some(identity) = &denied.identity {
             self.identified(worker, identity);
+        }
+        if let Some(statement) = denied.policy.and_then(|policy| policy.failed_forbid) {
+            // Cedar's message can quote a claim, so only `explain` shows it.
+            let route = self.route().map_or("", |route| route.name.as_str());
+            tracing::warn!(statement, route, "a forbid could not be evaluated, so it denies: see `quoratectl explain`");
+            let policy = policy::document_of(&statement);
+            metrics::counter!(metric_names::FORBID_FAILURES_TOTAL, "policy" => policy.to_owned()).increment(1);
+            self.notes.get_or_insert_default().failed_forbid = Name::new(policy).ok();
         }
         denied.rejection
     }

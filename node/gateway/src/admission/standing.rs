@@ -2,7 +2,7 @@
 //!
 //! After a wait, a request is decided again by [`authorize::permit`], which also decided it on arrival. A check that
 //! cannot be completed at once is waited for, and never counts as passed. A forwarded request runs while its
-//! credential is valid and its node could learn of a revocation: see [`check_running`].
+//! credential is valid, the policies permit it and its node could learn of a revocation: see [`check_running`].
 
 use super::{
     authorize::{self, AuthorizedRequest, Unauthorized},
@@ -77,6 +77,11 @@ pub(crate) fn check_running(worker: &Worker) -> Vec<Arc<KnownToken>> {
     if first_epoch > 0 {
         worker.in_flight.end_places(first_epoch);
     }
+    worker.in_flight.check_claims(&access::RunningCheck::new(
+        &published.view,
+        &published.compiled,
+        &shared.resolver.known,
+    ));
     worker.in_flight.check_expiry(&published.view, &shared.resolver.known, shared.clock.presumed())
 }
 
@@ -234,10 +239,11 @@ fn can_stand_for(
     };
     let is_identified = is_read && access::is_caller_of(current, identity);
     let has_same_destination = current.destination() == first.destination();
+    let strictness = |route: &CompiledRoute| route.policies.as_ref().map(|policies| policies.needs_permit());
     let is_equivalent = if current.name == first.name {
         let is_as_strict = current.authenticate.is_open() <= first.authenticate.is_open()
             && current.authenticate.may_lack_caller() <= first.authenticate.may_lack_caller()
-            && current.policies.is_some() >= first.policies.is_some();
+            && strictness(current) >= strictness(first);
         (has_same_destination || (is_as_strict && first.has_guards_of(current, &[RouteGuard::Blocking])))
             && first.has_guards_of(
                 current,

@@ -3,26 +3,27 @@
 //! is disabled or deleted. A token also ends when its issuer withdraws it or its signing key. A request is also
 //! cancelled when its node is cut off, and so cannot learn of a revocation, or when the cluster may no longer count
 //! its place under a limit on requests in flight. So is one whose route stops accepting its team, or whose consumer or
-//! address an operator suspends.
+//! address an operator suspends, and one that the policies now deny.
 //!
-//! A worker checks its list when a view with changed keys or consumers is published, before that view counts as
+//! A worker checks its list when a view with changed keys or resources is published, before that view counts as
 //! enforced. It checks for expiry and for the lease once a second. Both checks run on the worker's own thread, and a request reads its
 //! view and enters the list without an `await` in between. So at each check a request is either in the list or has not
-//! begun. Requests on routes with `on_revoke: finish` are in the list only for their places.
+//! begun. Requests on routes with `on_revoke: finish` are in the list only for their places. One without a
+//! credential is in it only if its route had policies when it began.
 //!
 //! A cancelled request is woken. If it has not ended after 100 ms, its connection is closed, because a request whose
 //! client reads nothing is blocked on the socket and would not notice.
 
 use crate::client::key_use::KeyUses;
 use access::{
-    CredentialRef, KnownToken, ResolvedCredentials, manual_suspension,
+    CredentialRef, KnownToken, RequestLine, ResolvedCredentials, RunningCheck, manual_suspension,
     problem::{ProblemType, Rejection},
 };
 use machine::{Name, View, Wall};
 use metrics::counter;
 use parking_lot::Mutex;
 use reasons::Reason;
-use resources::compile::Compiled;
+use resources::compile::{Compiled, CompiledRoute};
 use std::{
     net::IpAddr,
     pin::Pin,
@@ -46,6 +47,8 @@ pub(crate) const CREDENTIAL_ENDED: Rejection = Rejection::new(ProblemType::Unaut
 pub(crate) enum Cancellation {
     /// Its credential is no longer valid.
     CredentialEnded,
+    /// The policies now deny it.
+    Denied,
     /// The node is cut off from the cluster.
     LeaseEnded,
     /// An operator has suspended its consumer or its address, for this long.
@@ -68,17 +71,28 @@ pub(crate) struct RequestsInFlight {
 #[derive(Default)]
 struct RequestList {
     places: Vec<Option<TrackedRequest>>,
+    /// Indexed like `places`.
+    lines: Vec<RequestLine>,
     free: Vec<usize>,
     /// The number of cancelled requests still in the list.
     cancelled: usize,
 }
 
-struct TrackedRequest {
-    route: Name,
-    credential: Option<CredentialRef>,
+/// What the access of a request in flight rests on.
+pub(crate) struct TrackedAccess {
+    pub(crate) route: Arc<CompiledRoute>,
+    pub(crate) credential: Option<CredentialRef>,
     /// SHA-256 of the client's certificate.
-    certificate: Option<[u8; 32]>,
-    client: IpAddr,
+    pub(crate) certificate: Option<[u8; 32]>,
+    pub(crate) client: IpAddr,
+    /// False if the request is in the list only for its places.
+    pub(crate) is_revocable: bool,
+    /// Whether the request ends when its node is cut off.
+    pub(crate) needs_lease: bool,
+}
+
+struct TrackedRequest {
+    access: TrackedAccess,
     connection: u64,
     /// The number of guards: the request's, and that of its upload, which may outlive the response.
     holders: usize,
@@ -103,6 +117,7 @@ impl Cancellation {
     pub(crate) fn rejection(self) -> Rejection {
         match self {
             Self::CredentialEnded => CREDENTIAL_ENDED,
+            Self::Denied => Rejection::new(ProblemType::Forbidden, Reason::NotPermitted),
             Self::Suspended { reason, seconds } => {
                 Rejection::new(ProblemType::Suspended, reason).retrying_after(seconds.into())
             }
@@ -113,18 +128,15 @@ impl Cancellation {
 
 impl RequestsInFlight {
     /// Adds a request. There must be no await between reading the request's view and this call.
+    #[inline]
     pub(crate) fn guard(
         self: &Arc<Self>,
-        route: Name,
-        credential: Option<CredentialRef>,
-        certificate: Option<[u8; 32]>,
-        (client, connection): (IpAddr, u64),
+        access: TrackedAccess,
+        connection: u64,
+        describe: impl FnOnce(&mut RequestLine),
     ) -> RevocationGuard {
         let place = TrackedRequest {
-            route,
-            credential,
-            certificate,
-            client,
+            access,
             connection,
             holders: 1,
             cancellation: None,
@@ -138,11 +150,15 @@ impl RequestsInFlight {
             Some(index) => index,
             None => {
                 list.places.push(None);
+                list.lines.push(RequestLine::default());
                 list.places.len() - 1
             }
         };
         if let Some(free) = list.places.get_mut(index) {
             *free = Some(place);
+        }
+        if let Some(line) = list.lines.get_mut(index) {
+            describe(line);
         }
         RevocationGuard { in_flight: Arc::clone(self), index }
     }
@@ -151,10 +167,10 @@ impl RequestsInFlight {
     /// changed since the last check.
     pub(crate) fn check(&self, view: &View, changed: Option<&Compiled>, resolved: &ResolvedCredentials, now: Wall) {
         self.cancel(Cancellation::CredentialEnded, |place| {
-            if place.certificate.is_some_and(|sha256| view.registry.is_certificate_revoked(&sha256)) {
+            if place.access.certificate.is_some_and(|sha256| view.registry.is_certificate_revoked(&sha256)) {
                 return true;
             }
-            let Some(credential) = &mut place.credential else { return false };
+            let Some(credential) = &mut place.access.credential else { return false };
             let Some(renewed) = credential.confirmed(view, changed, resolved, now) else { return true };
             *credential = renewed;
             false
@@ -165,10 +181,31 @@ impl RequestsInFlight {
     pub(crate) fn check_teams(&self, compiled: &Compiled) {
         if compiled.has_teams() {
             self.cancel(Cancellation::CredentialEnded, |place| {
-                let known = place.credential.as_ref().zip(compiled.route_named(&place.route));
+                let known = place.access.credential.as_ref().zip(compiled.route_named(&place.access.route.name));
                 known.is_some_and(|(credential, route)| !credential.is_of_accepted_team(compiled, route))
             });
         }
+    }
+
+    /// Cancels the requests that the policies now deny. Evaluates them only if they or the caller's consumer have changed.
+    pub(crate) fn check_policies(&self, check: &RunningCheck<'_>, is_edited: impl Fn(&Name) -> bool) {
+        self.cancel_denied(check, |access, line| {
+            check.follow(&mut access.route, line)
+                || access.credential.as_ref().and_then(CredentialRef::counted_consumer).is_some_and(&is_edited)
+        });
+    }
+
+    /// Cancels the requests that the policies deny by what the issuer now says of their opaque token.
+    pub(crate) fn check_claims(&self, check: &RunningCheck<'_>) {
+        self.cancel_denied(check, |access, _| access.credential.as_ref().is_some_and(|it| check.has_other_claims(it)));
+    }
+
+    fn cancel_denied(&self, check: &RunningCheck<'_>, has_changed: impl Fn(&mut TrackedAccess, &RequestLine) -> bool) {
+        self.cancel_each(|TrackedRequest { access, .. }, line| {
+            let is_due = access.is_revocable && has_changed(access, line);
+            (is_due && check.denies(&access.route, line, access.credential.as_ref(), access.client))
+                .then_some(Cancellation::Denied)
+        });
     }
 
     /// Cancels the requests whose address or consumer an operator has suspended.
@@ -177,9 +214,9 @@ impl RequestsInFlight {
         if registry.manual_suspensions.is_empty() {
             return;
         }
-        self.cancel_each(|place| {
-            let credential = place.credential.as_ref();
-            let (reason, (_, suspension)) = match manual_suspension::of_address(registry, place.client, now) {
+        self.cancel_each(|place, _| {
+            let credential = place.access.credential.as_ref();
+            let (reason, (_, suspension)) = match manual_suspension::of_address(registry, place.access.client, now) {
                 Some(found) => (Reason::SuspendedAddress, found),
                 None => (Reason::SuspendedConsumer, manual_suspension::of_caller(registry, credential?, now)?),
             };
@@ -193,7 +230,7 @@ impl RequestsInFlight {
     pub(crate) fn check_expiry(&self, view: &View, resolved: &ResolvedCredentials, now: Wall) -> Vec<Arc<KnownToken>> {
         let mut introspected = Vec::new();
         self.cancel(Cancellation::CredentialEnded, |place| {
-            let Some(credential) = &place.credential else { return false };
+            let Some(credential) = &place.access.credential else { return false };
             let has_ended = credential.has_ended(view, resolved, now);
             introspected.extend(credential.tokens().filter(|known| !has_ended && known.is_introspected()).cloned());
             has_ended
@@ -203,7 +240,9 @@ impl RequestsInFlight {
 
     /// Cancels the requests of all routes but those that the node serves without a lease.
     pub(crate) fn cut_off(&self, is_served: impl Fn(&Name) -> bool) {
-        self.cancel(Cancellation::LeaseEnded, |place| !place.waits_for_tokens && !is_served(&place.route));
+        self.cancel(Cancellation::LeaseEnded, |place| {
+            place.access.needs_lease && !place.waits_for_tokens && !is_served(&place.access.route.name)
+        });
     }
 
     /// Cancels the requests that hold a place from before `first_epoch`.
@@ -213,8 +252,10 @@ impl RequestsInFlight {
         self.cancel(Cancellation::LeaseEnded, is_lost);
     }
 
-    /// Records that the periodic check runs.
+    /// Records that the periodic check runs, and frees what ended requests have left.
     pub(crate) fn note_check(&self) {
+        let RequestList { places, lines, .. } = &mut *self.list.lock();
+        places.iter().zip(lines).filter(|(place, _)| place.is_none()).for_each(|(_, line)| line.release());
         *self.checked.lock() = Some(Instant::now());
     }
 
@@ -226,22 +267,23 @@ impl RequestsInFlight {
     /// Records a use of the key of every request in flight.
     pub(crate) fn note_uses(&self, uses: &KeyUses, now_us: u64) {
         let list = self.list.lock();
-        let credentials = list.places.iter().flatten().filter_map(|place| place.credential.as_ref());
+        let credentials = list.places.iter().flatten().filter_map(|place| place.access.credential.as_ref());
         credentials.for_each(|credential| uses.note_all(credential, now_us));
     }
 
     fn cancel(&self, why: Cancellation, mut must_end: impl FnMut(&mut TrackedRequest) -> bool) {
-        self.cancel_each(|place| must_end(place).then_some(why));
+        self.cancel_each(|place, _| must_end(place).then_some(why));
     }
 
-    fn cancel_each(&self, mut cause: impl FnMut(&mut TrackedRequest) -> Option<Cancellation>) {
+    fn cancel_each(&self, mut cause: impl FnMut(&mut TrackedRequest, &RequestLine) -> Option<Cancellation>) {
         let mut list = self.list.lock();
         let mut wakers = Vec::new();
         let before = list.cancelled;
         let mut cancelled = before;
-        for place in list.places.iter_mut().flatten() {
-            if place.cancellation.is_none()
-                && let Some(why) = cause(place)
+        let RequestList { places, lines, .. } = &mut *list;
+        for (place, line) in places.iter_mut().zip(&*lines) {
+            if let Some(place) = place.as_mut().filter(|place| place.cancellation.is_none())
+                && let Some(why) = cause(place, line)
             {
                 place.cancellation = Some(why);
                 cancelled += 1;

@@ -157,7 +157,7 @@ pub(super) async fn check(
         }
     }
     service.admitted.increment(1);
-    // The guard does not cover a route with `on_revoke: finish`, a changed policy, or a lease that expired meanwhile.
+    // The guard does not cover a route with `on_revoke: finish`, a changed route, or a lease that expired meanwhile.
     context.confirm(routed.waiting(&parts.headers)).await?;
     if !settings.copy_headers.is_empty() {
         routed.access.supplied = Some(Box::new(supplied));

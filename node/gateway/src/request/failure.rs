@@ -81,6 +81,9 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
         upstream,
         target: record.upstream.clone(),
         limit,
+        failed_forbid: (record.notes.as_ref().and_then(|notes| notes.failed_forbid.clone())).filter(|policy| {
+            route.is_some_and(|it| registry.team_of_document(Kind::Policy, policy) == it.team.as_ref())
+        }),
         firewall_rules: record
             .notes
             .as_ref()

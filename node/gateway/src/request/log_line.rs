@@ -98,6 +98,9 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
         text(line, r#","invalid_request":"#, reported.code());
     }
     if let Some(notes) = &context.record.notes {
+        if let Some(policy) = &notes.failed_forbid {
+            text(line, r#","failed_forbid":"#, policy.as_str());
+        }
         if let Some(found) = &notes.firewall {
             line.extend_from_slice(br#","firewall":"#);
             line.extend_from_slice(found.as_bytes());

@@ -112,7 +112,9 @@ impl Tunnel {
         if let Poll::Ready(cancellation) = self.context.poll_cancelled(cx) {
             self.context.record.reason = Some(cancellation.rejection().reason);
             let code = match cancellation {
-                Cancellation::CredentialEnded | Cancellation::Suspended { .. } => POLICY_VIOLATION,
+                Cancellation::CredentialEnded | Cancellation::Denied | Cancellation::Suspended { .. } => {
+                    POLICY_VIOLATION
+                }
                 Cancellation::LeaseEnded => TRY_AGAIN_LATER,
             };
             self.close_gracefully(client, code, cx);

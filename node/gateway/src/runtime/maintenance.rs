@@ -12,7 +12,9 @@ use crate::{
         worker::{RevocationCheck, Worker},
     },
 };
+use access::RunningCheck;
 use connections::ConnectionState;
+use machine::Name;
 use metrics::gauge;
 use std::{
     collections::HashMap,
@@ -44,6 +46,7 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
     let mut count: u64 = 0;
     let mut rechecks = TokenRechecks::default();
     let mut issuers = Vec::new();
+    let mut consumers = worker.shared.published.load().view.registry.consumers.clone();
     loop {
         let settings = &worker.shared.settings;
         // This is when the node is cut off, or earlier if its places are in doubt.
@@ -52,35 +55,39 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
         let of_lease = settings.allowances.outage().patience_left(&settings.lease);
         let patience = [of_places, of_lease].into_iter().filter(|left| !left.is_zero()).min().unwrap_or_default();
         tokio::select! {
-                   check = asked.recv() => {
-                       let Some(done) = check else { return };
-                       let published = worker.shared.published.load_full();
-                       let compiled = &*published.compiled;
-                       let is_same = issuers.iter().map(Arc::as_ptr).eq(compiled.issuers.iter().map(Arc::as_ptr));
-                       issuers.clone_from(&compiled.issuers);
-                       let changed = (!is_same).then_some(compiled);
-                       let (resolved, now) = (&worker.shared.resolver.known, worker.shared.clock.presumed());
-                       worker.in_flight.check(&published.view, changed, resolved, now);
-        worker.in_flight.check_teams(compiled);
-        worker.in_flight.check_suspensions(&published.view, now);
-                       end(&worker).await;
-                       let _ = done.send(());
-                   }
-                   // The node is about to be cut off, which must not wait for the next tick.
-                   () = sleep(patience), if !patience.is_zero() && patience < CHECK_INTERVAL => {
-                       standing::check_running(&worker);
-                       end(&worker).await;
-                   }
-                   _ = ticks.tick() => {
-                       rechecks.start(&worker.shared, standing::check_running(&worker));
-                       end(&worker).await;
-                       count = count.wrapping_add(1);
-                       if count.is_multiple_of(CHECKS_PER_USE) {
-                           worker.in_flight.note_uses(&worker.shared.key_uses, worker.shared.clock.boot_us());
-                       }
-                       let_go(&worker, count);
-                   }
-               }
+            check = asked.recv() => {
+                let Some(done) = check else { return };
+                let published = worker.shared.published.load_full();
+                let compiled = &*published.compiled;
+                let is_same = issuers.iter().map(Arc::as_ptr).eq(compiled.issuers.iter().map(Arc::as_ptr));
+                issuers.clone_from(&compiled.issuers);
+                let changed = (!is_same).then_some(compiled);
+                let (resolved, now) = (&worker.shared.resolver.known, worker.shared.clock.presumed());
+                worker.in_flight.check(&published.view, changed, resolved, now);
+                worker.in_flight.check_teams(compiled);
+                worker.in_flight.check_suspensions(&published.view, now);
+                let current = &published.view.registry.consumers;
+                let is_edited = |name: &Name| consumers.get(name).map(Arc::as_ptr) != current.get(name).map(Arc::as_ptr);
+                worker.in_flight.check_policies(&RunningCheck::new(&published.view, compiled, resolved), is_edited);
+                consumers = current.clone();
+                end(&worker).await;
+                let _ = done.send(());
+            }
+            // The node is about to be cut off, which must not wait for the next tick.
+            () = sleep(patience), if !patience.is_zero() && patience < CHECK_INTERVAL => {
+                standing::check_running(&worker);
+                end(&worker).await;
+            }
+            _ = ticks.tick() => {
+                rechecks.start(&worker.shared, standing::check_running(&worker));
+                end(&worker).await;
+                count = count.wrapping_add(1);
+                if count.is_multiple_of(CHECKS_PER_USE) {
+                    worker.in_flight.note_uses(&worker.shared.key_uses, worker.shared.clock.boot_us());
+                }
+                let_go(&worker, count);
+            }
+        }
     }
 }
 

@@ -291,9 +291,9 @@ impl GatewayHandle {
                 || !registry.revocations.ptr_eq(&of_before.revocations)
                 || !registry.manual_suspensions.ptr_eq(&of_before.manual_suspensions)
                 // A route may no longer accept a caller's team.
-                || has_moved || (!has_same_rules && registry.has_teams())
-                // An issuer may no longer be trusted.
-                || (!has_same_rules && !before.compiled.issuers.is_empty());
+                || has_moved
+                // An issuer may no longer be trusted, or a policy may deny a request.
+                || !has_same_rules;
             let compiled = if !has_same_rules {
                 compile(&running.shared, Arc::clone(&view), Arc::clone(&before.compiled)).await
             } else if registry.consumers.ptr_eq(&of_before.consumers) && !has_moved {

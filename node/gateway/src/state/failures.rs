@@ -99,6 +99,8 @@ pub struct RequestFailure {
     pub limit: Option<Box<LimitRejection>>,
     /// The firewall rules that matched.
     pub firewall_rules: Box<[u64]>,
+    /// The policy whose `forbid` could not be evaluated, unless it is hidden from the route's team.
+    pub failed_forbid: Option<Name>,
 }
 
 /// The limit that rejected a request.
@@ -385,6 +387,7 @@ mod tests {
             target: None,
             limit: None,
             firewall_rules: Box::default(),
+            failed_forbid: None,
         }
     }
 

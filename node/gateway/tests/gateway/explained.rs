@@ -45,7 +45,7 @@ policies:
         ("GET", "/orders/1", unknown.as_str(), 401, "identify", "401 unauthenticated: unknown-key"),
         ("GET", "/orders/1", &key[..50], 401, "identify", "401 unauthenticated: mistyped-key"),
         ("GET", "/open", "", 200, "forward", "the route is open"),
-        ("GET", "/free", key.as_str(), 200, "forward", "the route skips policies"),
+        ("GET", "/free", key.as_str(), 200, "forward", "the route needs no permit"),
     ] {
         let credential = if shown.is_empty() { Presented::Nothing } else { Presented::Text(shown) };
         let url = format!("http://API.test:80{path}?query");

@@ -32,6 +32,7 @@ pub struct Issuer {
     hosts: Mutex<Vec<String>>,
     pub is_down: AtomicBool,
     pub has_revoked: AtomicBool,
+    has_demoted: AtomicBool,
 }
 
 /// The introspector through which the gateway calls the issuer.
@@ -51,7 +52,8 @@ impl TokenIntrospector for Asked {
         let answer = if token.starts_with("good") && !self.0.has_revoked.load(Ordering::SeqCst) {
             json!({
                 "active": true, "sub": "alice", "jti": token.as_str(), "token_type": "Bearer", "scope": "read",
-                "iat": NOW_MS / 1000, "exp": NOW_MS / 1000 + 600, "roles": ["reader"],
+                "iat": NOW_MS / 1000, "exp": NOW_MS / 1000 + 600,
+                "roles": [if self.0.has_demoted.load(Ordering::SeqCst) { "guest" } else { "reader" }],
             })
         } else if token.starts_with("old") {
             json!({
@@ -204,4 +206,15 @@ async fn a_stored_route_sends_an_opaque_token_only_to_a_provider_that_must_own_i
         ask(cluster.address(), call(token)).await;
         assert_eq!(std::mem::take(&mut *issuer.hosts.lock().unwrap()), hosts, "{team:?} {methods} {token}");
     }
+}
+
+#[tokio::test]
+async fn a_stream_ends_when_the_issuer_withdraws_its_role() {
+    use crate::tokens::{assert_cut, endless, stream};
+    let upstream = endless().await;
+    let (issuer, cluster) = start(&upstream).await;
+    let body = stream(&cluster, "/", "good-1").await;
+    issuer.has_demoted.store(true, Ordering::SeqCst);
+    cluster.clock.wall_ms.store(NOW_MS + 60_000, Ordering::SeqCst);
+    assert_cut(body).await;
 }

@@ -153,6 +153,8 @@ async fn edits_take_effect_without_dropping_a_connection() {
         .await;
     assert_eq!(client.get("/x", &key.text()).await.problem(), "403 forbidden");
     cluster.apply("routes: {all: {paths: ['/{*rest}'], upstream: u, policies: off}}").await;
+    assert_eq!(client.get("/x", &key.text()).await.problem(), "403 forbidden");
+    cluster.apply("policies: {scoped: 'forbid(principal is Subject, action, resource);'}").await;
     assert_eq!(client.get("/x", &key.text()).await.status, 200);
     assert_eq!(other.accepted.load(Ordering::SeqCst), 0);
     cluster.apply(&format!("upstreams: {{u: {{targets: ['{}']}}}}", other.url())).await;

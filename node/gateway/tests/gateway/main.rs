@@ -25,6 +25,7 @@ mod failures;
 mod filters;
 mod firewalled;
 mod floods;
+mod forbids;
 mod forward_auth;
 mod forwarding;
 mod harness;

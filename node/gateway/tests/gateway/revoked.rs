@@ -136,6 +136,40 @@ async fn a_revoked_key_has_nothing_in_flight_once_that_is_enforced() {
 }
 
 #[tokio::test]
+async fn a_stream_ends_when_the_policies_deny_it() {
+    let forbid = |test: &str| format!("policies: {{ no: 'forbid(principal, action, resource) when {{ {test} }};' }}");
+    let moved = "routes: { all: { paths: [/moved], upstream: u }, new: { paths: ['/{*rest}'], upstream: u } }";
+    // The streams are those of `/a`, `/b`, `/off`, `/stays` and `/open/a`.
+    for (changes, ended) in [
+        (vec!["consumers: { acme: { roles: [reader, other] } }".to_owned()], [false; 5]),
+        (vec!["consumers: { acme: {} }".to_owned()], [true, true, false, false, false]),
+        (vec![moved.to_owned()], [false; 5]),
+        (vec![moved.to_owned(), "consumers: { acme: {} }".to_owned()], [true, true, false, false, false]),
+        (vec![forbid(r#"context.path == "/b""#)], [false, true, false, false, false]),
+        (vec![forbid("context.client.isLoopback()")], [true, true, true, false, true]),
+    ] {
+        let mut feeding = Feeding::start().await;
+        let mut cluster = Cluster::start(&resources(&feeding.upstream.url())).await;
+        let routes = "routes:
+  off: { paths: [/off], upstream: u, policies: off }
+  stays: { paths: [/stays], upstream: u, on_revoke: finish }";
+        cluster.apply(&format!("{routes}\n{}", forbid("context.client.isMulticast()"))).await;
+        let (key, mut streams) = (cluster.create_key("acme", None, &[]).await, Vec::new());
+        for path in ["/a", "/b", "/off", "/stays", "/open/a"] {
+            let mut client = Client::connect(cluster.address()).await;
+            streams.push((feeding.stream(&mut client, path, &key).await, client));
+        }
+        for change in &changes {
+            cluster.apply(change).await;
+        }
+        for (((mut body, feed), _client), has_ended) in streams.into_iter().zip(ended) {
+            let _ = feed.send(data("more")).await;
+            assert_eq!(next(&mut body).await.is_none(), has_ended, "{changes:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_consumer_that_is_disabled_or_deleted_has_nothing_in_flight() {
     let mut feeding = Feeding::start().await;
     let mut cluster = feeding.cluster().await;

@@ -11,6 +11,7 @@ use http::{HeaderName, Method};
 use imbl::OrdMap;
 use machine::{Name, Registry, resource::Kind};
 use masking::MaskRules;
+use policy::{RoutePolicies, StatementGroup};
 use std::{collections::HashMap, sync::Arc};
 
 /// The options that at least one route uses.
@@ -93,9 +94,7 @@ impl Compiled {
         let parts = match (refusal, &self.defaults) {
             (Some(reason), _) => Err(reason.clone()),
             (None, None) => Err("the defaults cannot be read".into()),
-            (None, Some(_)) if !has_policies && (is_judged(route) || team.is_some()) => {
-                Err("a policy cannot be read".into())
-            }
+            (None, Some(_)) if !has_policies => Err("a policy cannot be read".into()),
             (None, Some(_)) => upstreams_of(route, &upstreams),
         };
         let (upstream, split) = match parts {
@@ -124,26 +123,36 @@ impl Compiled {
         let statements = Vec::from_iter(groups.iter().map(Arc::as_ref));
         let environment = self.separates_environments.then(|| route.attributes.get(policy::ENVIRONMENT)).flatten();
         let mut compiled = compile_route(number, name, source, inherited, upstream, (&statements, environment));
-        if team.is_some() && !is_judged(route) {
-            self.bind_to_forbids(&mut compiled);
+        if !is_judged(route) {
+            match forbids(name, route, team, &statements, environment) {
+                Ok(policies) => compiled.policies = policies.map(Arc::new),
+                Err(reason) => compiled.upstream = Err(reason.into()),
+            }
         }
         CompiledRoute { team: team.cloned(), split, mirror, limits, anonymous_limits, validation, ..compiled }
     }
+}
 
-    /// Makes the `forbid`s of the policies without a team apply to a team's route that is open or has `policies: off`.
-    /// Otherwise the team could exempt itself from them.
-    fn bind_to_forbids(&self, route: &mut CompiledRoute) {
-        let groups = self.index.policies.groups(&route.name, None);
-        let mut groups = Vec::from_iter(groups.iter().map(Arc::as_ref).filter(|group| group.has_forbids()));
-        if groups.is_empty() {
-            return;
-        }
-        groups.push(policy::StatementGroup::permitting_all());
-        match policy::RoutePolicies::new(&route.name, &route.source.1.attributes, &groups) {
-            Ok(policies) => route.policies = Some(Arc::new(policies)),
-            Err(reason) => route.upstream = Err(reason.into()),
-        }
+/// The `forbid`s and the environment that bind a route which is open or has `policies: off`. `None` if there are none, so
+/// that its requests evaluate nothing. The first of `groups` has the general statements without a team.
+fn forbids(
+    name: &Name,
+    route: &Route,
+    team: Option<&Name>,
+    groups: &[&StatementGroup],
+    environment: Option<&String>,
+) -> Result<Option<RoutePolicies>, String> {
+    let (mut outline, mut binding) = (route.outline(name), Vec::new());
+    for (index, group) in groups.iter().enumerate() {
+        // A team must not exempt itself from the cluster's `forbid`s by opening a route.
+        outline.is_open = route.authenticate.is_open() && (team.is_none() || index > 0);
+        binding.extend(group.forbids_of(&outline));
     }
+    let environment = environment.filter(|_| route.authenticate.identifies());
+    if binding.is_empty() && environment.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(RoutePolicies::new(name, &route.attributes, &binding)?.without_permits().within(environment)))
 }
 
 impl RouteFeatures {

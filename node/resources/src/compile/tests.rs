@@ -207,13 +207,13 @@ fn a_document_of_a_newer_release_closes_only_dependent_routes() {
     put(&mut registry, Kind::Upstream, "v", r#"{"targets":["quic://b"]}"#);
     let compiled = Compiled::new(&registry, &Compiled::default());
     assert!(state(&compiled, "/b").starts_with("b refused: upstream v"));
-    assert_eq!(state(&compiled, "/c"), "all to u None");
+    assert_eq!(state(&compiled, "/c"), "all to u Some(Policies(1, Request))");
 
     let mut registry = resource_set.clone();
     put(&mut registry, Kind::Policy, "any", r#""forbid everything on sundays;""#);
     let compiled = Compiled::new(&registry, &Compiled::default());
     assert_eq!(state(&compiled, "/a"), "a refused: a policy cannot be read");
-    assert_eq!(state(&compiled, "/b"), "b to v None");
+    assert_eq!(state(&compiled, "/b"), "b refused: a policy cannot be read");
 
     let mut registry = resource_set;
     put(&mut registry, Kind::Defaults, "defaults", r#"{"gravity":"off"}"#);

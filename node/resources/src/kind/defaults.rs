@@ -32,7 +32,7 @@ pub(crate) const ISOLATED_FOR: FieldSpec = FieldSpec::new(
 pub(crate) const ON_REVOKE: FieldSpec = FieldSpec::new(
     "on_revoke",
     Is::Choice(&["cut", "finish"]),
-    "What happens to requests in flight when their credential becomes invalid: `cut` aborts them \
+    "What happens to requests in flight when their credential becomes invalid or the policies deny them: `cut` aborts them \
          before the revocation is acknowledged, `finish` lets them complete.",
 )
 .or("`cut`");

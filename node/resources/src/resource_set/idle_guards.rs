@@ -93,13 +93,6 @@ fn reads(rules: &HeaderChanges, listed: &HeaderName) -> bool {
 pub(super) fn check(name: &Name, route: &Route, findings: &mut Findings) {
     check_protections(name, route, findings);
     let mut warn = |field: &str, message: String| findings.warning(Kind::Route, name, field, message);
-    let skips = route.policies == crate::document::PolicyMode::Off && !route.authenticate.is_open();
-    if skips && route.attributes.contains_key(policy::ENVIRONMENT) {
-        warn(
-            "policies",
-            "`policies: off` also admits callers with another `env`: use policies to separate them".to_owned(),
-        );
-    }
     super::option_needs::check(route, &mut warn);
     check_request_rules(route, &mut warn);
     check_response_rules(route, &mut warn);

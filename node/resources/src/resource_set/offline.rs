@@ -1,11 +1,8 @@
 //! The warnings about guards for a file without a cluster. They compare only the resources of the file.
 
-use super::{
-    Callers, Findings, PolicyTextChange, ResourceSet, check_wildcards, forbids::ParsedForbids, idle_guards, overlaps,
-};
+use super::{Callers, Findings, PolicyTextChange, ResourceSet, check_wildcards, idle_guards, overlaps};
 use crate::{Diagnostic, ResourceFile, ResourceKind, document::Route};
 use machine::{FEATURE_LEVEL_MAX, Name, resource::Kind};
-use policy::Policy;
 use std::collections::BTreeSet;
 
 impl ResourceFile {
@@ -26,15 +23,6 @@ impl ResourceFile {
         }
         set.check_supplied_headers(&mut findings);
         set.check_undone_headers(&mut findings);
-        let mut documents = self.policy_texts();
-        documents.retain(|(_, text)| text.contains("forbid"));
-        let mut forbids = ParsedForbids::default();
-        for ((name, _), policy) in documents.iter().zip(Policy::read_all(&documents)) {
-            if let Ok(policy) = policy {
-                forbids.add(name, &policy.statements);
-            }
-        }
-        set.check_forbids(&forbids, &WholeFile, &mut findings);
         check_wildcards(self, FEATURE_LEVEL_MAX, &mut findings);
         let warnings = findings.warnings.into_iter();
         warnings.map(|one| self.place(one.resource_kind, &one.name, &one.field, None, one.message)).collect()

@@ -44,12 +44,6 @@ fn route(options: &str) -> String {
 }
 
 #[test]
-fn an_environment_without_policies_gets_a_warning() {
-    assert!(warns(&[&route("attributes: { env: prod }, policies: off")], "another `env`"));
-    assert!(!warns(&[&route("attributes: { env: prod }")], "another `env`"));
-}
-
-#[test]
 fn an_option_that_reads_a_supplied_header_is_reported() {
     const TEXT: &str = "as the client sent it";
     let limit = "limits: { l: { rate: 5/s, per: [route, 'header:X-User'], scope: node } }";
@@ -120,23 +114,33 @@ fn a_mask_of_bodies_gets_a_warning_if_the_route_can_carry_grpc() {
 }
 
 #[test]
-fn a_forbid_that_a_route_skips_gets_a_warning() {
+fn the_listed_bound_routes_are_those_that_evaluate_policies() {
     let blocked = "forbid(principal, action, resource) when { context.client.isInRange(ip(\"192.0.2.0/24\")) }";
-    for (statement, options, is_warned) in [
-        (blocked.to_owned(), "authenticate: [none]", true),
-        (blocked.to_owned(), "policies: off", true),
-        (blocked.to_owned(), "authenticate: [none], forward_auth: { upstream: s }", true),
-        (blocked.to_owned(), "", false),
-        (format!("{blocked} unless {{ resource has public }}"), "policies: off, attributes: { public: 'yes' }", false),
-        ("forbid(principal in Role::\"a\", action, resource)".to_owned(), "policies: off", true),
-        ("forbid(principal in Role::\"a\", action, resource)".to_owned(), "authenticate: [none]", false),
+    let of_role = "forbid(principal in Role::\"a\", action, resource)";
+    for (statement, options, is_bound) in [
+        (blocked, "authenticate: [none]", true),
+        (blocked, "policies: off", true),
+        (&format!("{blocked} unless {{ resource == Route::\"r\" }}"), "policies: off", false),
+        (of_role, "policies: off", true),
+        (of_role, "authenticate: [none]", false),
+        (of_role, "authenticate: [none], attributes: { env: prod }", false),
+        ("forbid(principal is Anonymous, action, resource == Route::\"r\")", "authenticate: [none]", true),
+        ("forbid(principal, action == Action::\"HEAD\", resource)", "policies: off, methods: [GET]", true),
+        ("forbid(principal, action == Action::\"PUT\", resource)", "policies: off, methods: [GET]", false),
+        ("permit(principal, action, resource)", "policies: off", false),
+        ("permit(principal, action, resource)", "policies: off, attributes: { env: prod }", true),
     ] {
-        let policy = format!("policies: {{ p: '{statement};' }}");
-        assert_eq!(pair_warns(&route(options), &policy, "`forbid`"), [is_warned; 3], "{statement} with {options}");
+        let text = format!(
+            "upstreams: {{ u: {{ targets: [http://a] }} }}\n{}\npolicies: {{ p: '{statement};' }}",
+            route(options)
+        );
+        let empty = machine::Registry { feature_level: machine::FEATURE_LEVEL_MAX, ..Default::default() };
+        let plan = crate::plan(&empty, &crate::parse("f", &text).unwrap(), false).unwrap();
+        let registry = empty.preview(&plan.changes, machine::Tick(0)).unwrap();
+        let compiled = crate::compile::Compiled::new(&registry, &crate::compile::Compiled::default());
+        let is_listed = !super::ResourceSet::of(&registry).bound_routes(|_, _| None).is_empty();
+        assert_eq!([is_listed, compiled.routes[0].policies.is_some()], [is_bound; 2], "{statement} with {options}");
     }
-    let named = "policies: { p: 'forbid(principal, action, resource == Route::\"r\");' }";
-    assert!(warns(&[&route("authenticate: [none]"), named], "(\"r\")"));
-    assert!(warns(&[&route(""), named, &route("policies: off")], "`forbid` of the policy \"p\""));
 }
 
 #[test]

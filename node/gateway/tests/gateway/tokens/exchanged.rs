@@ -176,6 +176,34 @@ async fn a_forbid_on_the_original_principal_applies_to_its_tokens() {
 }
 
 #[tokio::test]
+async fn a_forbid_on_a_subject_applies_when_its_token_names_a_consumer() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = exchanging(&upstream).await;
+    let issuer = format!("corp: {{ issuer: '{ISSUER}', audiences: [orders], consumer: azp }}");
+    cluster.apply(&format!("issuers: {{ {issuer} }}\nconsumers: {{ acme: {{ tenant: blue }} }}")).await;
+    let mut callers = Vec::new();
+    for subject in ["bob", "alice"] {
+        let first = token(json!({ "sub": subject, "azp": "acme" }));
+        callers.push([exchange(&cluster, &first, "").await.unwrap(), first]);
+    }
+    for (conditions, expected) in [
+        (r#"when { [Subject::"corp/alice"].contains(principal) }"#, [200, 403]),
+        (r#"when { principal is Subject && principal.subject == "alice" }"#, [200, 403]),
+        (r#"when { principal has issuer && principal.issuer == "corp" }"#, [403, 403]),
+        (r#"when { principal has issuer && !["gateway", "staff"].contains(principal.issuer) }"#, [403, 403]),
+        (r#"unless { principal is Consumer || principal == Subject::"gateway/acme" }"#, [200, 200]),
+    ] {
+        let policy = format!("forbid(principal, action, resource == Route::\"any\") {conditions};");
+        cluster.apply(&format!("policies: {{ guests: '{policy}' }}")).await;
+        for (tokens, expected) in callers.iter().zip(expected) {
+            for token in tokens {
+                assert_eq!(status(&cluster, "/any", token).await, expected, "{conditions}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_second_issuer_does_not_widen_the_audience() {
     let upstream = Upstream::echo().await;
     let mut cluster = exchanging(&upstream).await;

@@ -56,7 +56,7 @@ impl PolicyIndex {
         self.unreadable.keys().all(|policy| self.teams.get(policy).is_some_and(|of| Some(of) != team))
     }
 
-    /// The statements that apply to a route of `team`.
+    /// The statements that apply to a route of `team`. The general ones without a team come first.
     pub(crate) fn groups(&self, route: &Name, team: Option<&Name>) -> Vec<Arc<StatementGroup>> {
         let own = self.group(Some(route), |of| of.is_none() || of == team);
         let of_team = team.and_then(|team| self.team_groups.get(team)).cloned();
