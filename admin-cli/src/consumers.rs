@@ -11,7 +11,7 @@ use crate::written::Written;
 use proto::admin::consumers_client::ConsumersClient;
 use proto::admin::{
     ConsumerInfo, CreateConsumerRequest, EraseConsumerRequest, ErasureRemainder, LimitUsageRequest,
-    ListConsumersRequest, ResourceInfo, SetConsumerEnabledRequest, UpdateConsumerRequest,
+    ListConsumersRequest, ReleaseConsumerRequest, ResourceInfo, SetConsumerEnabledRequest, UpdateConsumerRequest,
 };
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -37,6 +37,14 @@ pub async fn run(session: &Session, verb: ConsumersVerb) -> Result<CommandOutput
         ConsumersVerb::Erase { name } => {
             session.confirm(&format!("Erase consumer {name}, with its keys and attributes? This cannot be undone."))?;
             erase(session, name).await
+        }
+        ConsumersVerb::Release { name } => {
+            session.confirm(&format!("Let tokens that name the deleted consumer {name} pass as subjects?"))?;
+            let call = async |channel, write| {
+                consumers(channel).release(ReleaseConsumerRequest { write: Some(write), name: name.clone() }).await
+            };
+            let result = session.client.write("quoratectl audit", call).await?;
+            Ok(Written::from(result).answer(format!("The name {name} is released.")))
         }
         ConsumersVerb::Disable { name } => {
             session.confirm(&format!("Disable consumer {name} and reject all its keys?"))?;

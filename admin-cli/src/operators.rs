@@ -17,7 +17,8 @@ use clap::ValueEnum;
 use pem_files::PemFiles;
 use proto::admin::operators_client::OperatorsClient;
 use proto::admin::{
-    CreateOperatorReply, CreateOperatorRequest, ListOperatorsRequest, ReissueOperatorRequest, UpdateOperatorRequest,
+    CreateOperatorReply, CreateOperatorRequest, ListOperatorsRequest, ReissueOperatorRequest, ReleaseOperatorRequest,
+    UpdateOperatorRequest,
 };
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde::Serialize;
@@ -63,6 +64,15 @@ pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<CommandOutput
         OperatorsVerb::Revoke { name } => {
             session.confirm_after(revoke::warnings(session, &name).await, &format!("Revoke operator {name}?"))?;
             revoke::run(session, &name).await
+        }
+        OperatorsVerb::Release { name } => {
+            session.confirm(&format!("Delete operator {name}, and let another user log in under that name?"))?;
+            let call = async |channel, write| {
+                let request = ReleaseOperatorRequest { write: Some(write), name: name.clone() };
+                OperatorsClient::new(channel).release(request).await
+            };
+            let result = session.client.write("quoratectl operators list", call).await?;
+            Ok(Written::from(result).answer(format!("The name {name} is released.")))
         }
     }
 }

@@ -3,6 +3,7 @@
 mod erasure;
 mod keys;
 mod teams;
+mod tokens;
 
 use std::time::Duration;
 use tests::{

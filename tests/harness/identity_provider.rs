@@ -107,6 +107,11 @@ impl IdentityProvider {
         assert_eq!(answer.status, 200, "{answer}");
     }
 
+    /// Gives the user who approves logins these claims, such as `sub=1&email=ada@example.com`. Its groups stay.
+    pub fn set_user(&self, claims: &str) {
+        assert_eq!(self.client().send(call("POST", &format!("/user?{claims}"))).status, 200);
+    }
+
     /// Signs with new keys from now on.
     pub fn rotate(&self) {
         assert_eq!(self.client().send(call("POST", "/rotate")).status, 200);

@@ -17,6 +17,8 @@ pub struct Model {
     pub revisions: Vec<Revision>,
     /// Each disabled consumer, and the team that disabled it.
     pub disabled: BTreeMap<Name, Option<Owner>>,
+    /// Each deleted consumer with its team, whether its name is barred on all routes, and whether that is lifted.
+    barred: BTreeMap<(Name, Option<Owner>), (bool, bool)>,
     /// The consumers that a team's operator signed up.
     sign_ups: BTreeSet<Name>,
     /// Each erasure, with its operator's team.

@@ -26,8 +26,9 @@ const OMITTED: &[(&str, &str)] = &[
          cluster/put-settings members/remove members/promote members/demote secrets/reseal",
         "it administers the nodes, which the life test does",
     ),
-    ("logins/begin logins/finish console/sign-in", "it needs an identity provider or a browser"),
+    ("logins/begin logins/finish operators/release console/sign-in", "it needs an identity provider or a browser"),
     ("revocations/revoke-certificate", "the node has no HTTPS listener"),
+    ("consumers/release", "it changes no resource, and `tests/admin/leaving` has its cases"),
     ("cache/purge", "no route has a cache"),
     ("usage/correct cluster/finalize-upgrade", "the stories of `accounts` make it"),
 ];

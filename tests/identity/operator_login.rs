@@ -2,7 +2,10 @@
 //! the provider's groups.
 
 use crate::admin::admin_log::wait_for_line;
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::json;
+
 use std::{
     fs,
     io::{BufRead, BufReader, Read, Write},
@@ -99,6 +102,91 @@ fn a_login_outlasts_a_rejected_scope_a_fault_and_a_request_to_slow_down() {
     assert_eq!(requests[0].1, "client_id=quoratectl&scope=openid%20email%20groups");
     assert_eq!(requests[1].1, "client_id=quoratectl&scope=openid%20email");
     assert!(requests[4].0 - requests[3].0 >= Duration::from_secs(5), "{requests:?}");
+}
+
+#[test]
+fn an_operator_is_its_subject_whatever_its_address() {
+    let Some(provider) = IdentityProvider::start() else { return };
+    let cluster = start(&provider.issuer(), "platform");
+    let (admin, folder) = (cluster.ctl(), tempfile::tempdir().unwrap());
+    let file = context_without_certificate(&cluster, folder.path());
+    let log_in_as = |subject: &str, mailbox: &str| {
+        provider.set_user(&format!("sub={subject}&email={mailbox}@example.com&email_verified=true"));
+        log_in(&provider, &file)
+    };
+    let expect = |told: String, words: &str| assert!(told.contains(words), "{words}: {told}");
+    expect(log_in_as("1", "ada"), "Logged in as ada@example.com");
+    expect(log_in_as("1", "lovelace"), "Logged in as ada@example.com");
+    expect(log_in_as("2", "ada"), "quoratectl operators release ada@example.com");
+    admin.json(["operators", "revoke", "ada@example.com", "--yes"]);
+    expect(log_in_as("1", "again"), "the access of this user was revoked");
+
+    admin.json(["operators", "release", "ada@example.com", "--yes"]);
+    expect(log_in_as("1", "ada"), "the access of this user was revoked");
+    expect(log_in_as("2", "ada"), "Logged in as ada@example.com");
+    let first = admin.run_json(["operators", "release", "admin", "--yes"]).refused(1);
+    assert_eq!(text(&first, "type"), "operator_in_use");
+}
+
+#[test]
+fn a_rejected_login_names_the_missing_mark_or_the_groups_that_arrived() {
+    let Some(provider) = IdentityProvider::start() else { return };
+    let (cluster, folder) = (start(&provider.issuer(), "/platform"), tempfile::tempdir().unwrap());
+    let file = context_without_certificate(&cluster, folder.path());
+    let told = log_in(&provider, &file);
+    assert!(told.contains(r#"claim "groups" lists "staff, platform""#), "{told}");
+    provider.set_user("sub=1&email=ada@example.com");
+    let told = log_in(&provider, &file);
+    assert!(told.contains("operator_login.trust_addresses"), "{told}");
+}
+
+#[test]
+fn a_login_uses_pkce_if_the_provider_requires_it_and_shows_its_explanation() {
+    let begun = r#"{"device_code":"d","user_code":"u","verification_uri":"v","expires_in":60,"interval":0}"#;
+    let (issuer, requests) = scripted_provider(vec![
+        (400, r#"{"error":"invalid_request","error_description":"a challenge is required"}"#),
+        (400, r#"{"error":"invalid_scope"}"#),
+        (200, begun),
+        (400, r#"{"error":"access_denied","error_description":"the user has declined"}"#),
+        (400, r#"{"error":"unauthorized_client","error_description":"the flow is off"}"#),
+    ]);
+    let (cluster, folder) = (start(&issuer, "platform"), tempfile::tempdir().unwrap());
+    let file = context_without_certificate(&cluster, folder.path());
+    for explanation in ["the user has declined", "the flow is off"] {
+        let done = Command::new(programs::quoratectl()).arg("--context").arg(&file).arg("login").output().unwrap();
+        let told = String::from_utf8_lossy(&done.stderr);
+        assert!(told.contains(explanation) && !told.contains("operator_login."), "{told}");
+    }
+    let forms: Vec<String> =
+        requests.try_iter().map(|(_, form)| form.replace("%2D", "-").replace("%5F", "_")).collect();
+    let (poll, verifier) = forms[3].split_once("&code_verifier=").unwrap();
+    let challenge = URL_SAFE_NO_PAD.encode(digest(&SHA256, verifier.as_bytes()));
+    assert!(poll.contains("&device_code=d&") && verifier.len() == 43, "{forms:?}");
+    assert!(forms[2].ends_with(&format!("&code_challenge={challenge}&code_challenge_method=S256")), "{forms:?}");
+}
+
+/// One node, whose admins are in this group of the provider.
+fn start(issuer: &str, admins: &str) -> Cluster {
+    let settings = [
+        ("QUORATE_OPERATOR_LOGIN_ISSUER", issuer),
+        ("QUORATE_OPERATOR_LOGIN_CLIENT_ID", "quoratectl"),
+        ("QUORATE_OPERATOR_LOGIN_ADMINS", admins),
+    ];
+    Cluster::start_with(1, &settings)
+}
+
+/// Runs `login`, approves its code, and returns all that it has printed.
+fn log_in(provider: &IdentityProvider, context: &Path) -> String {
+    let mut login = Command::new(programs::quoratectl());
+    login.arg("--context").arg(context).arg("login").stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut login = login.spawn().unwrap();
+    let (mut lines, mut told) = (BufReader::new(login.stderr.take().unwrap()), String::new());
+    while !told.contains("the code ") {
+        assert!(lines.read_line(&mut told).unwrap() > 0, "{told}");
+    }
+    provider.approve(told.split("the code ").nth(1).unwrap().trim());
+    lines.read_to_string(&mut told).unwrap();
+    told + &String::from_utf8_lossy(&login.wait_with_output().unwrap().stdout)
 }
 
 /// A provider that responds to each form with the next status and body. Returns its issuer, and the forms with their

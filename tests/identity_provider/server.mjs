@@ -24,7 +24,7 @@ const newKeys = () =>
     ...newKey(kind, options), kid: randomUUID(), alg, use: 'sig',
   }))
 
-const ada = { sub: 'ada', email: 'ada@example.com', email_verified: true, groups: ['staff', 'platform'] }
+let ada = { sub: 'ada', email: 'ada@example.com', email_verified: true, groups: ['staff', 'platform'] }
 
 const account = (sub) => (sub === ada.sub ? ada : { sub, email: `${sub}@example.com`, email_verified: true })
 
@@ -90,6 +90,10 @@ http.createServer((request, response) => {
   }
   if (request.url.startsWith('/approve?')) {
     return approve(request.url.split('?')[1]).then(() => response.end(), (error) => response.writeHead(500).end(String(error)))
+  }
+  if (request.url.startsWith('/user?')) {
+    ada = { groups: ada.groups, ...Object.fromEntries(new URL(request.url, issuer).searchParams) }
+    return response.end()
   }
   if (request.url === '/fetched') return response.end(String(fetched))
   if (request.url === '/refreshes') return response.end(JSON.stringify(refreshes))

@@ -16,7 +16,7 @@ pub enum ConsumersVerb {
         /// Name of the consumer.
         name: String,
     },
-    /// Delete a consumer and all its keys.
+    /// Delete a consumer and all its keys, and reject the tokens that name it.
     Delete {
         /// Name of the consumer.
         name: String,
@@ -24,6 +24,11 @@ pub enum ConsumersVerb {
     /// Delete a consumer, its attributes in the history and its failed requests, and print what remains.
     Erase {
         /// Name of the consumer, which may be deleted already.
+        name: String,
+    },
+    /// Release the name of a deleted consumer: tokens that name it pass as subjects.
+    Release {
+        /// Name of the deleted consumer.
         name: String,
     },
     /// Disable a consumer: its keys are kept, but rejected.

@@ -63,6 +63,11 @@ pub enum OperatorsVerb {
         /// Name of the operator.
         name: String,
     },
+    /// Delete an operator that logs in or is revoked, so that another user can have its name.
+    Release {
+        /// Name of the operator.
+        name: String,
+    },
 }
 
 /// An operator's new certificate, and where it is written.

@@ -407,6 +407,10 @@ impl Operators for Node {
         Err(Status::unimplemented("a node of an older release"))
     }
 
+    async fn release(&self, _: Request<proto::admin::ReleaseOperatorRequest>) -> Answer<WriteResult> {
+        Err(Status::unimplemented("a node of an older release"))
+    }
+
     async fn list(&self, request: Request<ListOperatorsRequest>) -> Answer<ListOperatorsReply> {
         self.gate("operators.list", None, &request.into_inner()).await?;
         let operator = OperatorInfo {

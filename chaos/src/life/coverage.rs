@@ -58,7 +58,8 @@ pub const fn method(method: Method) -> Option<Row> {
         Method::DatesAcceptDate => Row::Always("the calendar confirms each move"),
         Method::OperatorsRenew => Row::Always("the operator's certificate renews as the calendar moves"),
         Method::ClusterProveMembership => Row::Always("quoratectl calls it before a command"),
-        Method::LoginsBegin | Method::LoginsFinish => Row::Omitted(NO_PROVIDER),
+        Method::LoginsBegin | Method::LoginsFinish | Method::OperatorsRelease => Row::Omitted(NO_PROVIDER),
+        Method::ConsumersRelease => Row::Omitted("no token of the run names a deleted customer"),
 
         // Reads, and the protocol between nodes.
         Method::ClusterStatus
@@ -278,6 +279,7 @@ pub const OTHER_SETTINGS: &[(&str, Row)] = &[
     ("QUORATE_OPERATOR_LOGIN_CLIENT_ID", Row::Omitted(NO_PROVIDER)),
     ("QUORATE_OPERATOR_LOGIN_SCOPE", Row::Omitted(NO_PROVIDER)),
     ("QUORATE_OPERATOR_LOGIN_NAME", Row::Omitted(NO_PROVIDER)),
+    ("QUORATE_OPERATOR_LOGIN_TRUST_ADDRESSES", Row::Omitted(NO_PROVIDER)),
     ("QUORATE_OPERATOR_LOGIN_GROUPS", Row::Omitted(NO_PROVIDER)),
     ("QUORATE_OPERATOR_LOGIN_VIEWERS", Row::Omitted(NO_PROVIDER)),
     ("QUORATE_OPERATOR_LOGIN_OPERATORS", Row::Omitted(NO_PROVIDER)),

@@ -15,8 +15,8 @@ use machine::{
 use pki::problem::Problem;
 use proto::admin::{
     ConsumerInfo, ConsumerReply, CreateConsumerRequest, DeleteConsumerRequest, EraseConsumerReply,
-    EraseConsumerRequest, GetConsumerRequest, ListConsumersReply, ListConsumersRequest, UpdateConsumerRequest,
-    WriteResult, consumers_server::Consumers,
+    EraseConsumerRequest, GetConsumerRequest, ListConsumersReply, ListConsumersRequest, ReleaseConsumerRequest,
+    UpdateConsumerRequest, WriteResult, consumers_server::Consumers,
 };
 use resources::{ResourceKind, resource_set};
 use std::{
@@ -112,6 +112,15 @@ impl Consumers for Admin {
     async fn erase(&self, request: Request<EraseConsumerRequest>) -> Result<Response<EraseConsumerReply>, Status> {
         let caller = caller(&request)?;
         Ok(Response::new(self.erase_consumer(&caller, request.into_inner()).await?))
+    }
+
+    async fn release(&self, request: Request<ReleaseConsumerRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        let request = request.into_inner();
+        let name = name(&request.name)?;
+        let write = Write::new(request.write)?.step(&format!("release consumer {name}"));
+        self.read().await?.registry.require(Feature::BarredNames).map_err(Problem::from)?;
+        Ok(Response::new(self.write(&caller, &write, Command::ReleaseConsumer { name }).await?.result()))
     }
 }
 

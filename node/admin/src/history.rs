@@ -96,6 +96,7 @@ impl History for Admin {
             if plan.deletions() > request.deletions_agreed && self.check_keeps_keys(&view, &plan).is_err() {
                 plan.warnings.push(needs_consent());
             }
+            plan.changes.splice(..0, rollback_mark(&view.registry, &plan.changes, request.revision));
             return Ok(Response::new(self.preview(&caller, view, plan, true).await?));
         }
         let write = Write::new(request.write.take())?;
@@ -106,15 +107,18 @@ impl History for Admin {
             if plan.deletions() > request.deletions_agreed {
                 self.check_keeps_keys(&view, &plan)?;
             }
-            // Members of an older release could not read the mark.
-            let is_marked = !plan.changes.is_empty() && view.registry.require(Feature::Owners).is_ok();
-            let mark = is_marked.then_some(Change::MarkRollback { revision: request.revision });
+            let mark = rollback_mark(&view.registry, &plan.changes, request.revision);
             let message = description(&view.registry, &request.message, &plan.changes)?;
             Ok((mark.into_iter().chain(plan.changes.iter().cloned()).chain(message).collect(), plan))
         };
         let (done, plan) = self.apply_planned(caller, write, plan).await?;
         Ok(Response::new(reply(plan, done.result())))
     }
+}
+
+/// The change that marks the others as a rollback, unless members of an older release could not read it.
+fn rollback_mark(registry: &machine::Registry, changes: &[Change], revision: u64) -> Option<Change> {
+    (!changes.is_empty() && registry.has(Feature::Owners)).then_some(Change::MarkRollback { revision })
 }
 
 /// The audit log, as a caller may see it.

@@ -2,6 +2,7 @@
 //! signed externally, and registers it.
 
 mod leftovers;
+mod release;
 
 use super::{Admin, CallingOperator, caller, cluster::now, consumers::names, name, write::Write};
 use machine::{
@@ -22,8 +23,9 @@ use pki::{
 };
 use proto::admin::{
     CreateOperatorReply, CreateOperatorRequest, ListOperatorsReply, ListOperatorsRequest, OperatorInfo,
-    OperatorLeftoversReply, OperatorLeftoversRequest, ReissueOperatorRequest, RenewOperatorReply, RenewOperatorRequest,
-    RevokeOperatorRequest, UpdateOperatorRequest, WriteResult, operators_server::Operators,
+    OperatorLeftoversReply, OperatorLeftoversRequest, ReissueOperatorRequest, ReleaseOperatorRequest,
+    RenewOperatorReply, RenewOperatorRequest, RevokeOperatorRequest, UpdateOperatorRequest, WriteResult,
+    operators_server::Operators,
 };
 use std::time::Duration;
 use tonic::{Request, Response, Status};
@@ -147,6 +149,11 @@ impl Operators for Admin {
         self.check_other_admin_after_step(&name)?;
         let command = Command::RevokeOperator { name };
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
+    }
+
+    async fn release(&self, request: Request<ReleaseOperatorRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        Ok(Response::new(self.release_operator(&caller, request.into_inner()).await?))
     }
 
     async fn leftovers(

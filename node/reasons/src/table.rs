@@ -142,7 +142,8 @@ reasons! {
         ExpiredKey: "expired-key", "401", NoSetting,
             "The key has expired.", "Create a new key.";
         DisabledConsumer: "disabled-consumer", "401", NoSetting,
-            "The consumer is disabled.", "Enable it, if it should have access.";
+            "The consumer is disabled, or a token names a deleted one.",
+            "If it should have access, enable it, create it again, or run `consumers release`.";
         MalformedBasic: "malformed-basic", "401", NoSetting,
             "The Basic credential cannot be decoded.", "Send `USER:PASSWORD` in Base64.";
         UnknownUser: "unknown-user", "401", NoSetting,

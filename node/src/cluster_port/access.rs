@@ -154,6 +154,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::SuspensionsAdd
         | Method::SuspensionsLift
         | Method::ConsumersErase
+        | Method::ConsumersRelease
         | Method::ResourcesResetLimit
         | Method::HistoryRollback
         | Method::ResourcesDelete
@@ -169,6 +170,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::MembersRemove
         | Method::OperatorsUpdate
         | Method::OperatorsReissue
+        | Method::OperatorsRelease
         | Method::OperatorsCreate => MethodAccess::Write(Admin),
         Method::OperatorsRevoke | Method::CaRotate | Method::SecretsReseal | Method::CaFinish => {
             MethodAccess::Write(Security)

@@ -258,7 +258,7 @@ fn carry_over(plan: &RestorePlan, restored: &mut Recovered, clock: SystemClock) 
         apply(restored, clock, Actor::Operator(admin.clone()), revocation)?;
     }
     let state = &mut restored.state;
-    revocations::confine_disabled(&mut state.registry, &backup.registry, survivors);
+    revocations::complete(&mut state.registry, &backup.registry, survivors);
     quotas::install(&plan.quotas, state);
     if let Some(source) = survivors.iter().find(|survivor| Some(&survivor.folder) == plan.ledger.source.as_ref()) {
         state.take_skipped_records(&source.state.registry);

@@ -15,6 +15,8 @@ pub struct LoginSettings {
     pub scope: String,
     /// The claim with the name of an operator.
     pub name: String,
+    /// Whether an address without `email_verified` counts as verified.
+    pub trust_addresses: bool,
     /// The claim that lists groups.
     pub groups: String,
     /// The groups that grant each role.
@@ -48,9 +50,10 @@ impl LoginSettings {
 }
 
 /// Nodes compare a digest of this text. Without teams, it equals the text of a node before 0.8.0.
+/// `trust_addresses` is compared on its own, because a node before 0.15.0 cannot have it.
 impl fmt::Debug for LoginSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { issuer, client_id, scope, name, groups, roles, teams, expires } = self;
+        let Self { issuer, client_id, scope, name, trust_addresses: _, groups, roles, teams, expires } = self;
         let mut text = f.debug_struct("LoginSettings");
         text.field("issuer", issuer).field("client_id", client_id).field("scope", scope).field("name", name);
         text.field("groups", groups).field("roles", roles).field("expires", expires);
@@ -97,6 +100,7 @@ pub(super) fn settle(written: WrittenOperatorLogin) -> Result<Option<LoginSettin
         client_id,
         scope: written.scope()?,
         name: written.name()?,
+        trust_addresses: written.trust_addresses()?,
         groups: written.groups()?,
         roles,
         teams,
@@ -150,6 +154,12 @@ mod tests {
                 grant.map(|(role, team)| format!("{} {}", role.as_str(), team.as_ref().map_or("-", Name::as_str)));
             assert_eq!(text.as_deref(), expected, "{groups:?}");
         }
+    }
+
+    #[test]
+    fn trust_addresses_does_not_change_the_text_that_nodes_compare() {
+        let text = |trust_addresses| format!("{:?}", settle(WrittenOperatorLogin { trust_addresses, ..written(&[]) }));
+        assert_eq!(text(Some(true)), text(None));
     }
 
     #[test]

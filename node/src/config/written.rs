@@ -306,6 +306,8 @@ settings! {
         scope: String as "TEXT" = "openid email groups";
         /// Claim that contains the operator's name.
         name: String as "CLAIM" = "email";
+        /// Accept an address without the claim `email_verified`, because the provider verifies every address.
+        trust_addresses: bool as "true|false" = false;
         /// Claim that lists the operator's groups.
         groups: String as "CLAIM" = "groups";
         /// Groups whose members get the viewer role. [default: none]

@@ -97,8 +97,12 @@ impl LocalHealth {
         });
         let for_voters = [("backup", backup), ("key_notices", notices), ("operator_login", login)];
         let for_voters = for_voters.map(|(name, value)| setting(name, value.as_deref().unwrap_or("off"), true));
+        let verified = config.operator_login.as_ref().map(|login| login.trust_addresses.to_string());
+        let verified = verified.map(|value| setting("operator_login.trust_addresses", &value, true));
         // A node starts its jobs once.
-        let _ = self.settings.set([setting("timing", timing, false)].into_iter().chain(for_voters).collect());
+        let _ = self
+            .settings
+            .set([setting("timing", timing, false)].into_iter().chain(for_voters).chain(verified).collect());
     }
 }
 

@@ -13,12 +13,16 @@ use crate::{
     http_client::{FORM, OutboundClient},
     job::issuers::fetch_keys,
 };
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use http::{Method, Request as HttpRequest, StatusCode, header};
 use http_body_util::Full;
 use machine::{
-    Actor, Command, Feature, Name, Outcome, RequestId, Wall,
-    operator::{OperatorCertificate, Role},
+    Actor, Command, Feature, Name, Outcome, Registry, RequestId, Wall,
+    operator::{
+        OperatorCertificate, Role,
+        subjects::{LoginSubject, SubjectLogin},
+    },
     team::TeamOperator,
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -47,6 +51,10 @@ const DEVICE_CODE_BYTES_MAX: usize = 4 * 1024;
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The polling interval if the provider specifies none (RFC 8628, 3.2).
 const INTERVAL_S: u64 = 5;
+/// Maximum characters of a provider's explanation, or of a list of groups, in an error.
+const QUOTED_CHARS_MAX: usize = 500;
+/// Separates the PKCE verifier from the device code. The client keeps both, because any voter may finish a login.
+const VERIFIER_END: &str = ".pkce.";
 
 const DEVICE_GRANT: &str = "urn:ietf:params:oauth:grant-type:device_code";
 /// Response metadata on a pending reply: the provider asks for a longer polling interval. Older clients ignore it.
@@ -88,11 +96,21 @@ struct IssuedTokens {
 #[derive(Deserialize)]
 struct OauthError {
     error: String,
+    error_description: Option<String>,
+}
+
+/// A user that the provider has identified, and what its groups grant.
+struct Person {
+    subject: LoginSubject,
+    name: Name,
+    role: Role,
+    team: Option<Name>,
 }
 
 impl OauthError {
-    fn problem(&self) -> Problem {
-        refused(format!("the identity provider returned the error {:?}", self.error))
+    fn message(&self) -> String {
+        let description = self.error_description.as_ref().map(|text| format!(": {}", quoted(text)));
+        format!("the identity provider returned the error {}{}", quoted(&self.error), description.unwrap_or_default())
     }
 }
 
@@ -167,23 +185,41 @@ impl OperatorLogins {
         let endpoints = self.endpoints(settings).await.map_err(|error| silent(&error))?;
         let address = endpoints.device_authorization_endpoint;
         let address = address.ok_or_else(|| silent("the provider does not support device authorization"))?;
-        let with_scope = |scope: &str| form(&[("client_id", &settings.client_id), ("scope", scope)]);
-        let mut begun = self.post::<DeviceAuthorization>(&address, with_scope(&settings.scope)).await?;
-        // `groups` is not a standard scope. Some providers reject it, and others need it without advertising it.
-        let fewer: Vec<&str> = settings.scope.split(' ').filter(|scope| *scope != "groups").collect();
-        let fewer = fewer.join(" ");
-        if fewer != settings.scope && begun.as_ref().is_err_and(|told| told.error == "invalid_scope") {
-            begun = self.post(&address, with_scope(&fewer)).await?;
-        }
-        let begun = begun.map_err(|told| {
-            tracing::warn!(%address, error = ?told.error, "the identity provider rejects the start of a login");
-            told.problem().hint("an admin can check operator_login.client_id and operator_login.scope")
-        })?;
+        let (mut scope, mut verifier) = (settings.scope.clone(), None::<String>);
+        // Each of the two fallbacks is taken at most once.
+        let begun = loop {
+            let challenge = verifier.as_ref().map(|verifier| URL_SAFE_NO_PAD.encode(pki::sha256(verifier.as_bytes())));
+            let mut fields = vec![("client_id", settings.client_id.as_str()), ("scope", &scope)];
+            fields
+                .extend(challenge.iter().flat_map(|it| [("code_challenge", &**it), ("code_challenge_method", "S256")]));
+            let told = match self.post::<DeviceAuthorization>(&address, form(&fields)).await? {
+                Ok(begun) => break begun,
+                Err(told) => told,
+            };
+            let fewer = Vec::from_iter(scope.split(' ').filter(|scope| *scope != "groups")).join(" ");
+            match told.error.as_str() {
+                // `groups` is not a standard scope. Some providers reject it, and others need it without advertising it.
+                "invalid_scope" if fewer != scope => scope = fewer,
+                // A provider that requires PKCE responds so (RFC 7636, 4.4.1). RFC 8628 has no PKCE, so others get none.
+                "invalid_request" if verifier.is_none() => {
+                    let random = pki::random::<32>().map_err(|error| Problem::internal(error.to_string()))?;
+                    verifier = Some(URL_SAFE_NO_PAD.encode(random));
+                }
+                error => {
+                    tracing::warn!(%address, error = %told.message(), "the identity provider rejects the start of a login");
+                    return Err(refused(told.message()).hint(match error {
+                        "invalid_scope" => "an admin can check operator_login.scope",
+                        "invalid_client" => "an admin can check that operator_login.client_id names a public client",
+                        _ => "an admin can check the settings of the client at the provider",
+                    }));
+                }
+            }
+        };
         Ok(BeginLoginReply {
             verification_uri: begun.verification_uri,
             user_code: begun.user_code,
             verification_uri_complete: begun.verification_uri_complete,
-            device_code: begun.device_code,
+            device_code: verifier.map(|verifier| verifier + VERIFIER_END).unwrap_or_default() + &begun.device_code,
             interval_ms: begun.interval.unwrap_or(INTERVAL_S).saturating_mul(1000),
             expires_ms: begun.expires_in.saturating_mul(1000),
         })
@@ -200,40 +236,45 @@ impl OperatorLogins {
             return Err(Problem::invalid("the request is too long"));
         }
         let endpoints = self.endpoints(settings).await.map_err(|error| silent(&error))?;
-        let asked =
-            form(&[("grant_type", DEVICE_GRANT), ("device_code", &device_code), ("client_id", &settings.client_id)]);
-        let tokens = match self.post::<IssuedTokens>(&endpoints.token_endpoint, asked).await? {
+        let (verifier, code) = device_code.split_once(VERIFIER_END).unzip();
+        let code = code.unwrap_or(&device_code);
+        let mut asked = vec![("grant_type", DEVICE_GRANT), ("device_code", code), ("client_id", &settings.client_id)];
+        asked.extend(verifier.map(|verifier| ("code_verifier", verifier)));
+        let tokens = match self.post::<IssuedTokens>(&endpoints.token_endpoint, form(&asked)).await? {
             Ok(tokens) => tokens,
             Err(told) => return pending(&told),
         };
         let token = tokens
             .id_token
             .ok_or_else(|| silent("the provider returned no ID token: the scope must include openid"))?;
-        let (name, role, team) = self.person(settings, &token, note).await?;
+        let Person { subject, name, role, team } = self.person(settings, &token, note).await?;
         note.update(|line| (line.role, line.team) = (Some(role.as_str()), team.as_ref().map(ToString::to_string)));
+        let raft = self.registrar.raft();
+        let registry = &raft.view().registry;
         if team.is_some() {
             // Members of an older release could not read the entry.
-            self.registrar.raft().view().registry.require(Feature::Teams)?;
+            registry.require(Feature::Teams)?;
         }
+        // An operator keeps its name when the user's address changes.
+        let name = registry.operator_subjects.get(&subject).cloned().flatten().unwrap_or(name);
+        note.update(|line| line.operator = Some(name.to_string()));
         let life = OperatorLife::Fixed(settings.expires);
         let signed = self.registrar.sign_operator(&certificate_request_pem, &name, life).await?;
         let random = pki::random().map_err(|error| Problem::internal(error.to_string()))?;
         let request = RequestId { issued: Wall(self.registrar.now_ms()), random: u128::from_be_bytes(random) };
         let (sha256, not_after) = (signed.sha256, Wall(signed.not_after_ms));
+        let certificate = OperatorCertificate { sha256, not_after };
         let command = match team.clone() {
-            None => Command::LogInOperator { name: name.clone(), role, certificate_sha256: sha256, not_after },
-            Some(team) => {
-                let certificate = OperatorCertificate { sha256, not_after };
-                Command::LogInTeamOperator(TeamOperator { name: name.clone(), role, team, certificate })
+            team if registry.has(Feature::OperatorSubjects) => {
+                Command::LogInSubject(SubjectLogin { subject, name: name.clone(), role, team, certificate })
             }
+            None => Command::LogInOperator { name: name.clone(), role, certificate_sha256: sha256, not_after },
+            Some(team) => Command::LogInTeamOperator(TeamOperator { name: name.clone(), role, team, certificate }),
         };
-        let raft = self.registrar.raft();
         let written =
             raft.propose(request, Actor::Node(self.registrar.node), command, Fence::Within(FENCE_TIMEOUT)).await?;
         if matches!(&written.outcome, Outcome::Refused(machine::ProposalRejection::AlreadyExists { .. })) {
-            return Err(refused(format!(
-                "the access of operator {name} was revoked, or an admin created an operator with that name"
-            )));
+            return Err(unavailable_name(&raft.view().registry, &subject, &name));
         }
         if let (Some(team), Outcome::Refused(machine::ProposalRejection::NotFound { .. })) = (&team, &written.outcome) {
             return Err(refused(format!("the groups of {name} map to the team {team}, which does not exist"))
@@ -255,13 +296,8 @@ impl OperatorLogins {
         }))
     }
 
-    /// Verifies the ID token, and returns the person's name, and the role and team that their groups map to.
-    async fn person(
-        &self,
-        settings: &LoginSettings,
-        token: &str,
-        note: &LoginNote,
-    ) -> Result<(Name, Role, Option<Name>), Problem> {
+    /// Verifies the ID token, and returns the person that it identifies.
+    async fn person(&self, settings: &LoginSettings, token: &str, note: &LoginNote) -> Result<Person, Problem> {
         let keys = fetch_keys(&self.client, &described(&settings.issuer)).await.map_err(|error| silent(&error))?.keys;
         let name = Name::new("login").map_err(|error| Problem::internal(error.to_string()))?;
         let issuer = TrustedIssuer {
@@ -288,17 +324,42 @@ fn pending(told: &OauthError) -> Result<Response<FinishLoginReply>, Problem> {
         "slow_down" => {
             response.metadata_mut().insert(SLOW_DOWN, MetadataValue::from_static("true"));
         }
-        _ => return Err(told.problem()),
+        _ => return Err(refused(told.message())),
     }
     Ok(response)
 }
 
-/// The name, role and team of a token's subject.
-fn identified(settings: &LoginSettings, token: &VerifiedToken) -> Result<(Name, Role, Option<Name>), String> {
+/// The error for a login under a name that the user cannot have.
+fn unavailable_name(registry: &Registry, subject: &LoginSubject, name: &Name) -> Problem {
+    if registry.is_subject_revoked(subject) {
+        return refused("the access of this user was revoked".to_owned());
+    }
+    let problem = refused(format!("the name {name} belongs to another operator, or to one that was revoked"));
+    if !registry.has(Feature::OperatorSubjects) {
+        return problem;
+    }
+    problem.hint(format!("an admin can free it with `quoratectl operators release {name}`"))
+}
+
+/// The subject of a token, with the name, role and team that the token gives it.
+fn identified(settings: &LoginSettings, token: &VerifiedToken) -> Result<Person, String> {
     let (name, said) = verified_name(settings, token)?;
-    let grant = settings.grant(|group| token.roles.iter().any(|role| **role == *group));
-    let (role, team) = grant.ok_or_else(|| format!("{said} is in no group that may administer this cluster"))?;
-    Ok((name, role, team))
+    let subject = token.subject.as_deref().filter(|subject| !subject.is_empty());
+    let subject = LoginSubject::new(&settings.issuer, subject.ok_or("the provider's token has no claim \"sub\"")?);
+    let (role, team) = settings.grant(|group| token.roles.iter().any(|role| **role == *group)).ok_or_else(|| {
+        let arrived = if token.roles.is_empty() { "none".to_owned() } else { quoted(&token.roles.join(", ")) };
+        let claim = &settings.groups;
+        format!(
+            "{said} is in no group that may administer this cluster: the ID token's claim {claim:?} lists {arrived}"
+        )
+    })?;
+    Ok(Person { subject, name, role, team })
+}
+
+/// A text of the provider, shortened and escaped for an error.
+fn quoted(text: &str) -> String {
+    let start: String = text.chars().take(QUOTED_CHARS_MAX).collect();
+    format!("{start:?}{}", if start.len() < text.len() { "…" } else { "" })
 }
 
 /// The name of a token's subject as an operator, and as the provider writes it.
@@ -307,6 +368,16 @@ fn verified_name<'t>(settings: &LoginSettings, token: &'t VerifiedToken) -> Resu
     let said = said.ok_or_else(|| format!("the provider's token has no claim {:?} with a name", settings.name))?;
     if token.is_unverified(&settings.name, said) {
         return Err(format!("the provider has not verified the address {said}"));
+    }
+    if said.contains('@')
+        && settings.name != "sub"
+        && !settings.trust_addresses
+        && token.claims.get("email_verified").is_none()
+    {
+        return Err(format!(
+            "the address {said} is not marked as verified (`email_verified`): if the provider verifies every address, \
+             an admin can set operator_login.trust_addresses"
+        ));
     }
     let name =
         Name::new(&escaped(said)).map_err(|error| format!("{said:?} cannot be the name of an operator: {error}"))?;
@@ -384,6 +455,7 @@ mod tests {
             client_id: "quoratectl".to_owned(),
             scope: "openid".to_owned(),
             name: "email".to_owned(),
+            trust_addresses: true,
             groups: "groups".to_owned(),
             roles: vec![
                 (Role::Viewer, vec!["staff".to_owned()]),
@@ -403,7 +475,7 @@ mod tests {
                 keys: tokens::KeySet::default(),
             };
             let token = tokens::assume(claims, &issuer, Wall(1_800_000_000_000)).unwrap();
-            identified(&settings, &token).map(|(name, role, _)| format!("{name} {}", role.as_str()))
+            identified(&settings, &token).map(|Person { name, role, .. }| format!("{name} {}", role.as_str()))
         };
         let ada = |groups: Value| json!({ "sub": "1", "email": "ada@example.com", "groups": groups });
         assert_eq!(told(ada(json!(["staff", "security"]))), Ok("ada@example.com security".to_owned()));

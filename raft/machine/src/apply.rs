@@ -109,6 +109,7 @@ fn dispatch(transaction: &mut Transaction<'_>) -> Result<Effect, ProposalRejecti
         Command::EraseConsumer { name, precondition } => {
             consumer::erase::delete(registry, &state.history, (name, team), *precondition)
         }
+        Command::ReleaseConsumer { name } => consumer::barred::release(registry, name),
         Command::SetConsumerEnabled { name, enabled, precondition } => {
             consumer::set_enabled(registry, (name, team), *enabled, *precondition)
         }
@@ -125,6 +126,8 @@ fn dispatch(transaction: &mut Transaction<'_>) -> Result<Effect, ProposalRejecti
             operator::amend::set_role(registry, now, name, *role, allowed_roles, *precondition)
         }
         Command::RevokeOperator { name } => operator::revoke(registry, now, name),
+        Command::ReleaseOperator { name } => operator::subjects::release(registry, name),
+        Command::LogInSubject(login) => operator::subjects::log_in(registry, now, login),
         Command::RenewOperator { name, used, certificate_sha256, not_after } => {
             let new = OperatorCertificate { sha256: *certificate_sha256, not_after: *not_after };
             operator::renew(registry, now, name, used, new)

@@ -6,6 +6,11 @@
 pub const KEYS_MAX: usize = 2_000_000;
 /// Consumers. There is no use for more consumers than keys.
 pub const CONSUMERS_MAX: usize = 1_000_000;
+/// Marks of deleted consumers without a team: enough to delete all consumers at once. A deletion withdraws access and
+/// must succeed, so at the cap it evicts the oldest mark.
+pub const BARRED_NAMES_MAX: usize = CONSUMERS_MAX;
+/// The same for each team. It is smaller, because it multiplies by the number of teams.
+pub const BARRED_NAMES_PER_TEAM_MAX: usize = 100_000;
 /// Documents of one kind. Routing cost is flat up to here, and a larger file would be unreadable for people.
 pub const DOCUMENTS_PER_KIND_MAX: usize = 50_000;
 /// Bytes of one document. Policies and routes are written by hand; this bounds a log entry.
@@ -25,6 +30,8 @@ pub const STAGED_KEPT_MS: u64 = 10 * 60 * 1000;
 pub const KEYS_PER_IMPORT_MAX: usize = 10_000;
 /// Operators. Enough for people and programs; this is not a directory service.
 pub const OPERATORS_MAX: usize = 10_000;
+/// Users that have an operator, or stay revoked after the release of its name. A login scans them.
+pub const OPERATOR_SUBJECTS_MAX: usize = 10 * OPERATORS_MAX;
 /// Certificates of one operator: one for each copy of a CLI context that renews independently.
 pub const CERTIFICATES_PER_OPERATOR_MAX: usize = 8;
 /// Zones in which the leader should be. A cluster has at most this many voters.

@@ -35,11 +35,7 @@ pub(crate) fn restore(registry: &mut Registry, now: Wall, restore: &Restore) -> 
     first.settings.check()?;
     (registry.members, registry.authorities, registry.join_tokens) = Default::default();
     registry.takeover.former_voters.clear();
-    if let Some(replaced) = registry.operators.remove(&first.operator) {
-        for certificate in replaced.certificates() {
-            registry.operators_by_certificate.remove(&certificate.sha256);
-        }
-    }
+    operator::subjects::forget(registry, &first.operator);
     if restore.quotas_are_spent {
         registry.limits = registry.limits.iter().map(|(name, limit)| (name.clone(), limit.spent(now))).collect();
     }

@@ -542,6 +542,18 @@ pub enum Command {
         /// The expected revision of the settings.
         precondition: Precondition,
     },
+    /// Lets the tokens that name a deleted consumer pass as subjects. Only with [`crate::Feature::BarredNames`].
+    ReleaseConsumer {
+        /// The deleted consumer.
+        name: Name,
+    },
+    /// Like [`Command::LogInOperator`], with the user behind the name. Only with [`crate::Feature::OperatorSubjects`].
+    LogInSubject(crate::operator::subjects::SubjectLogin),
+    /// Frees the name of an operator that logs in or is revoked. Only with [`crate::Feature::OperatorSubjects`].
+    ReleaseOperator {
+        /// The operator.
+        name: Name,
+    },
 }
 
 /// The initial state of a cluster.

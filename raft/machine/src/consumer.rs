@@ -1,5 +1,6 @@
 //! Consumers: the callers of an API. A consumer owns keys, and has roles and attributes that policies read.
 
+pub mod barred;
 pub(crate) mod erase;
 mod labels;
 pub(crate) mod names;

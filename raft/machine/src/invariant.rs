@@ -8,10 +8,10 @@ use crate::{
         AUDIT_ENTRIES_MAX, AUDIT_SUBJECT_BYTES_MAX, AUTHORITIES_MAX, BUCKETS_MAX, CERTIFICATE_BYTES_MAX,
         CERTIFICATES_PER_OPERATOR_MAX, CONSUMERS_MAX, DIVISIONS_MAX, DOCUMENTS_PER_KIND_MAX, HISTORY_BYTES_MAX,
         HISTORY_MAX, JOIN_TOKENS_MAX, KEY_SET_BYTES_MAX, KEY_SET_SOURCE_BYTES_MAX, KEYS_MAX, LABEL_BYTES_MAX,
-        LABELS_MAX, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, NOTE_BYTES_MAX, NOTES_MAX, OPERATORS_MAX, PUBLIC_KEY_BYTES_MAX,
-        PURGED_PATHS_MAX, REQUEST_AHEAD_MAX_MS, REQUESTS_MAX, REVOCATIONS_MAX, REVOKED_TEXT_BYTES_MAX,
-        SEALED_BYTES_MAX, SECRETS_MAX, SHADOW_SUSPENSIONS_MAX, SHARES_MAX, STAGED_PARTS_MAX, SUBJECT_BYTES_MAX,
-        SUSPENSION_NOTICES_MAX, SUSPENSIONS_MAX,
+        LABELS_MAX, MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, NOTE_BYTES_MAX, NOTES_MAX, OPERATOR_SUBJECTS_MAX,
+        OPERATORS_MAX, PUBLIC_KEY_BYTES_MAX, PURGED_PATHS_MAX, REQUEST_AHEAD_MAX_MS, REQUESTS_MAX, REVOCATIONS_MAX,
+        REVOKED_TEXT_BYTES_MAX, SEALED_BYTES_MAX, SECRETS_MAX, SHADOW_SUSPENSIONS_MAX, SHARES_MAX, STAGED_PARTS_MAX,
+        SUBJECT_BYTES_MAX, SUSPENSION_NOTICES_MAX, SUSPENSIONS_MAX,
     },
     consumer::names::ConsumerNames,
     key::KeyOrigin,
@@ -114,6 +114,7 @@ fn cluster(registry: &Registry) -> Result<(), BrokenInvariant> {
 
 fn consumers(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many consumers", registry.consumers.len(), CONSUMERS_MAX)?;
+    rule("barred names are within their bounds", registry.barred_names.fits(registry.revision), &"")?;
     registry.consumers.iter().try_for_each(|(name, consumer)| {
         rule("a consumer is filed under its name", consumer.name == *name, name)?;
         revision(registry, consumer.revision, name)?;
@@ -191,6 +192,12 @@ fn operators(registry: &Registry) -> Result<(), BrokenInvariant> {
         let finds = |sha256: &[u8; 32]| registry.operators_by_certificate.get(sha256) == Some(name);
         let found = operator.certificates().all(|certificate| finds(&certificate.sha256));
         rule("an operator is found by its certificates", found, name)
+    })?;
+    cap("there are not too many users of operators", registry.operator_subjects.len(), OPERATOR_SUBJECTS_MAX)?;
+    let mut bound = BTreeSet::new();
+    registry.operator_subjects.values().flatten().try_for_each(|name| {
+        let logs_in = registry.operators.get(name).is_some_and(|operator| operator.logs_in);
+        rule("a user has an operator of its own, which logs in", logs_in && bound.insert(name), name)
     })?;
     let found = registry.operators_by_certificate.len();
     let certificates: usize = registry.operators.values().map(|operator| operator.certificates().count()).sum();

@@ -1,6 +1,7 @@
 //! Operators: the people and programs that administer the cluster, identified by their client certificates.
 
 pub(crate) mod amend;
+pub mod subjects;
 
 use crate::{
     Feature,
@@ -120,6 +121,12 @@ impl Operator {
         self.revoked_at.is_none() && now < self.not_after
     }
 
+    /// Whether an admin may free its name. An operator that an admin created must be revoked first.
+    #[must_use]
+    pub const fn is_releasable(&self) -> bool {
+        self.logs_in || self.revoked_at.is_some()
+    }
+
     /// All its certificates, oldest first.
     pub fn certificates(&self) -> impl Iterator<Item = OperatorCertificate> + '_ {
         let newest = OperatorCertificate { sha256: self.certificate_sha256, not_after: self.not_after };
@@ -158,6 +165,7 @@ pub(crate) fn permit(
             match command {
                 Command::CreateOperator { .. } | Command::PutNote { .. } | Command::LogInOperator { .. } => may_vote,
                 Command::IssueCanary { .. } | Command::RevokeCanary { .. } | Command::LogInTeamOperator(_) => may_vote,
+                Command::LogInSubject(_) => may_vote,
                 // For the cluster's token signing keys.
                 Command::SetSecret { .. } => may_vote && registry.has(Feature::Signing),
                 command => command.is_for_nodes(),
@@ -203,9 +211,6 @@ pub(crate) fn create(
         logs_in: false,
     };
     registry.operators.insert(name.clone(), Arc::new(operator));
-    // A restore can replace a provisioner with an admin of the same name.
-    registry.allowed_roles.remove(name);
-    registry.team_items.remove(&TeamItem::Operator(name.clone()));
     Ok(Effect::changed(name, None))
 }
 
@@ -265,9 +270,11 @@ pub(crate) fn log_in(
         return Err(ProposalRejection::already_exists(ObjectKind::Operator, holder));
     }
     let (created_at, mut replaced, from) = match registry.operators.get(name) {
-        // A revoked operator stays revoked, whatever the provider says. A name that an admin created belongs to a
-        // different operator.
-        Some(operator) if operator.revoked_at.is_some() || !operator.logs_in => {
+        // A revoked operator stays revoked, whatever the provider says. A name that an admin created, or that is
+        // bound to a user, belongs to a different operator.
+        Some(operator)
+            if operator.revoked_at.is_some() || !operator.logs_in || registry.subject_of_operator(name).is_some() =>
+        {
             return Err(ProposalRejection::already_exists(ObjectKind::Operator, name));
         }
         Some(operator) => {
@@ -308,8 +315,7 @@ fn make_room(registry: &mut Registry, now: Wall) {
         let is_gone = |one: &&Arc<Operator>| one.logs_in && one.revoked_at.is_none() && now >= one.not_after;
         let oldest = registry.operators.values().filter(is_gone).min_by_key(|one| (one.not_after, one.revision));
         if let Some(name) = oldest.map(|one| one.name.clone()) {
-            remove(registry, &name);
-            registry.team_items.remove(&TeamItem::Operator(name));
+            subjects::forget(registry, &name);
         }
     }
 }

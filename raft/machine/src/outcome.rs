@@ -252,6 +252,8 @@ pub enum ObjectKind {
     Suspension,
     /// A note of one of the cluster's internal tasks.
     Note,
+    /// The mark of a deleted consumer.
+    BarredName,
 }
 
 /// A field that can be out of bounds.
@@ -328,6 +330,7 @@ impl std::fmt::Display for ObjectKind {
             Self::Secret => "secret",
             Self::Suspension => "suspension",
             Self::Note => "note",
+            Self::BarredName => "barred name",
         })
     }
 }

@@ -12,14 +12,14 @@ use crate::{
     authority::Authority,
     billing_record::{BillingKey, BillingRecord},
     bucket::{AllowanceId, Bucket, Limit, QuotaTally, Shares},
-    consumer::Consumer,
+    consumer::{Consumer, barred},
     history::ReplacedResources,
     key::{Key, KeyId},
     key_set::StoredKeySet,
     member::{Member, NodeId},
     name::Name,
     note::StoredNote,
-    operator::{Operator, OperatorCertificate},
+    operator::{Operator, OperatorCertificate, subjects},
     purge::RoutePurges,
     request::{Remembered, RequestId},
     resource::{Document, Kind},
@@ -137,6 +137,10 @@ pub enum RecordKey {
     Division(Name),
     /// A caller that this rule has suspended, as a [`Record::Suspension`].
     RuleSuspension(Suspended, Name),
+    /// The mark of a deleted consumer, with the team that had it.
+    BarredName(barred::NameDigest, Option<Name>),
+    /// A user from single sign-on.
+    OperatorSubject(subjects::LoginSubject),
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -240,6 +244,10 @@ pub enum Record {
     NoticeWindow(NoticeWindow),
     /// The division of a rate that has a crowd.
     Division(Arc<Division>),
+    /// The mark of a deleted consumer.
+    NameMark(barred::NameMark),
+    /// See [`crate::Registry::operator_subjects`].
+    OperatorOfSubject(Option<Name>),
 }
 
 /// The scalars of the state.
@@ -332,6 +340,8 @@ impl State {
             .chain(self.suspension_notices.records())
             .chain(self.buckets.divisions.iter().map(division))
             .chain(registry.suspensions.iter().filter(|((_, rule), _)| rule.is_some()).map(suspension))
+            .chain(registry.barred_names.records())
+            .chain(registry.operator_subjects.iter().map(subjects::record))
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -407,6 +417,8 @@ impl State {
         add_differences(each, &then.shadow_suspensions, &now.shadow_suspensions, shadow::record);
         self.suspension_notices.changes_since(&earlier.suspension_notices, each);
         add_differences(each, &earlier.buckets.divisions, &self.buckets.divisions, division);
+        now.barred_names.changes_since(&then.barred_names, each);
+        add_differences(each, &then.operator_subjects, &now.operator_subjects, subjects::record);
     }
 
     /// Adds an operator. Returns whether its name was new.

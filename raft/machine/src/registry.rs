@@ -49,6 +49,8 @@ pub struct Registry {
     pub takeover: crate::spare::Takeover,
     /// Callers.
     pub consumers: OrdMap<Name, Arc<Consumer>>,
+    /// The names of deleted consumers, whose tokens stay rejected.
+    pub barred_names: crate::consumer::barred::BarredNames,
     /// API keys.
     pub keys: Tree<Key>,
     /// The keys of each consumer: see [`Registry::keys_of`].
@@ -73,6 +75,8 @@ pub struct Registry {
     pub operators: OrdMap<Name, Arc<Operator>>,
     /// Operators by the hashes of their certificates, revoked ones included.
     pub operators_by_certificate: OrdMap<[u8; 32], Name>,
+    /// The operator of each user from single sign-on; `None` if it was revoked, and its name was released.
+    pub operator_subjects: OrdMap<crate::operator::subjects::LoginSubject, Option<Name>>,
     /// Members, leaving ones included.
     pub members: OrdMap<NodeId, Arc<Member>>,
     /// The id of the next member.

@@ -313,6 +313,7 @@ impl Registry {
         let mut after = self.clone();
         after.revision = after.revision.saturating_add(1);
         apply_all(&mut after, now, self.plan_revision(), changes)?;
+        consumer::barred::follow(self, &mut after, None, changes);
         Ok(after)
     }
 }

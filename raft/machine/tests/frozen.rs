@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod accounts;
+mod barred;
 mod billing;
 mod crowds;
 mod owners;
@@ -89,6 +90,7 @@ fn encodings_match_the_frozen_files() {
             packed::commands(),
             accounts::commands(),
             vec![zones::command()],
+            barred::commands(),
         ]
         .concat(),
     );
@@ -110,7 +112,7 @@ fn encodings_match_the_frozen_files() {
         "refusal",
         &[values::refusals(), vec![billing::rejections().remove(0).into()], teams::rejections()].concat(),
     );
-    frozen.check_variants("object", &values::nouns());
+    frozen.check_variants("object", &[values::nouns(), vec![machine::outcome::ObjectKind::BarredName]].concat());
     frozen.check_variants(
         "field",
         &[values::fields(), upkeep::fields(), vec![zones::FIELD, suspensions::FIELD]].concat(),
@@ -138,6 +140,7 @@ fn encodings_match_the_frozen_files() {
             suspensions::record_keys(),
             vec![crowds::record_key()],
             vec![suspensions::rule_record_key()],
+            barred::record_keys(),
         ]
         .concat(),
     );
@@ -153,6 +156,7 @@ fn encodings_match_the_frozen_files() {
             vec![zones::record()],
             suspensions::records(),
             vec![crowds::record()],
+            barred::records(),
         ]
         .concat(),
     );

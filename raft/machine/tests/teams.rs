@@ -2,6 +2,7 @@
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod identities;
+mod names;
 
 use crate::{
     owners::{create, delete, file, key, put, run, upgrade},

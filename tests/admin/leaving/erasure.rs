@@ -35,7 +35,10 @@ fn an_erasure_reaches_the_history_and_a_node_that_was_cut_off() {
 
     links.cut(cluster.node(away));
     let done = run(&ctl, "consumers erase c-1 --no-wait").done();
-    assert_eq!(column(&done["remains"], "place"), ["audit", "history", "usage", "raft-log", "logs", "backups"]);
+    assert_eq!(
+        column(&done["remains"], "place"),
+        ["audit", "history", "usage", "raft-log", "logs", "backups", "barred-names"]
+    );
     assert!(!had_mail(&ctl, revision));
     // The name passes to another customer before the node hears of the erasure.
     run(&ctl, "consumers create c-1 --no-wait").done();

@@ -191,6 +191,8 @@ impl Model {
     fn commit(&mut self, number: Number, actor: Rights, edits: Edits, undoes: Option<Number>) -> Result<(), Not> {
         let (sign_ups, secrets) = (self.sign_ups.clone(), self.secrets.clone());
         let (disabled, mut changes) = (self.disabled.keys().copied().collect(), BTreeMap::new());
+        let teams: BTreeMap<_, _> = edits.keys().map(|id| (*id, self.team(*id))).collect();
+        let disablers = self.disabled.clone();
         for (id, new) in edits {
             let old = self.resources.get(&id).cloned();
             let is_own = [&old, &new].into_iter().flatten().all(|entry| entry.owner == actor.team);
@@ -203,11 +205,27 @@ impl Model {
                 self.sign_ups.retain(|name| Id::Consumer(*name) != id);
                 self.disabled.iter_mut().filter(|it| Id::Consumer(*it.0) == id).for_each(|it| *it.1 = None);
             }
+            if let (Id::Consumer(name), None) = (id, &new) {
+                let (mark, by) = ((name, teams[&id]), disablers.get(&name));
+                if undoes.is_some() {
+                    self.barred.entry(mark).and_modify(|it| it.1 = false);
+                }
+                if undoes.is_none() || by.is_some() {
+                    let was_everywhere = by == Some(&None) || self.barred.get(&mark) == Some(&(true, false));
+                    self.barred.insert(mark, (was_everywhere || (undoes.is_none() && actor.team.is_none()), false));
+                }
+            }
             match &new {
                 Some(entry) => drop(self.resources.insert(id, entry.clone())),
                 None => self.remove(actor, id)?,
             }
             changes.insert(id, [old, new]);
+        }
+        for (id, [old, _]) in &changes {
+            if let (Id::Consumer(name), None) = (*id, old) {
+                let mark = (name, self.team(*id));
+                self.barred.entry(mark).and_modify(|it| it.1 = true);
+            }
         }
         let is_orphan = |team| matches!(changes.get(&Id::Team(team)), Some([_, None]));
         require(!self.resources.values().any(|entry| entry.owner.is_some_and(is_orphan)), "the team has resources")?;

@@ -28,6 +28,7 @@ pub fn registry_of_team(registry: &Registry, team: &Name) -> Registry {
         seen.owners.insert(Ownable::Document(Kind::Issuer, issuer), owner.clone());
     }
     seen.revocations = registry.revocations.clone();
+    seen.barred_names = registry.barred_names.of_team(team);
     let of_callers = registry
         .suspensions
         .iter()

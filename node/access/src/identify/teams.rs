@@ -117,6 +117,21 @@ impl KnownToken {
             && self.named_everywhere(registry).is_some_and(|name| registry.is_barred(name))
     }
 
+    /// Whether the token must not pass as a subject, because it names a [deleted](machine::consumer::barred) consumer.
+    /// `accepts` tells whether the route accepts a team.
+    pub(super) fn names_deleted(&self, registry: &Registry, accepts: impl Fn(&Name) -> bool) -> bool {
+        let named = self.origin.as_ref().map_or(&self.consumer, |origin| &origin.named).as_ref();
+        let Some((name, issuer)) = named.filter(|_| !registry.barred_names.is_empty()).zip(self.counted_issuer())
+        else {
+            return false;
+        };
+        let of_issuer = registry.team_of_document(Kind::Issuer, issuer);
+        let stood_for =
+            |team: &Name| self.origin.is_none() && of_issuer.map_or_else(|| accepts(team), |own| own == team);
+        let mut marks = registry.barred_names.of(name);
+        marks.any(|(team, mark)| (mark.is_everywhere && of_issuer.is_none()) || team.is_some_and(stood_for))
+    }
+
     /// The consumer that the token names, unless teams forbid it to stand for that consumer on this route.
     #[inline]
     pub(super) fn consumer_on(&self, compiled: &Compiled, route: &CompiledRoute) -> Option<&Name> {

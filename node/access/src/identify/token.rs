@@ -128,6 +128,9 @@ pub(super) fn identify<'r>(
     }
     let caller = caller(rules.view, &known, known.consumer_on(compiled, route))?;
     let names_consumer = caller.consumer().is_some();
+    if !names_consumer && known.names_deleted(&rules.view.registry, |team| route.accepts_team(Some(team))) {
+        return Err(Reason::DisabledConsumer.into());
+    }
     Ok((Identity { caller, credential: CredentialRef::Token { known, names_consumer } }, place))
 }
 
@@ -283,6 +286,7 @@ pub(super) fn still_holds(view: &View, known: &KnownToken, names_consumer: bool,
     now < known.token.refused_from
         && view.registry.document(Kind::Issuer, &known.token.issuer).is_some()
         && !known.is_revoked(view, now)
+        && (names_consumer || !known.names_deleted(&view.registry, |_| false))
         && caller(view, known, consumer).is_ok_and(|caller| !names_consumer || caller.consumer().is_some())
 }
 

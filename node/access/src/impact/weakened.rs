@@ -94,7 +94,11 @@ pub(super) fn of_callers(scope: ComparedScope<'_>, has_moved: bool) -> Vec<Strin
     for name in BTreeSet::from_iter(changed_keys(&before.consumers, &after.consumers).chain(moved)) {
         let Some(was) = before.consumers.get(name) else { continue };
         let (is, state) = (after.consumers.get(name), if was.enabled { "" } else { "disabled " });
-        if (is.is_none() || before.team_of_consumer(name) != after.team_of_consumer(name)) && *has_claim {
+        let is_loosened = match is {
+            None => !after.barred_names.of(name).any(|(team, _)| team == before.team_of_consumer(name)),
+            Some(_) => before.team_of_consumer(name) != after.team_of_consumer(name),
+        };
+        if is_loosened && *has_claim {
             notes.push(format!("tokens that name the {state}consumer {name} may gain access as subjects"));
         }
         let [was, is] = [before, after]

@@ -50,6 +50,7 @@ fn remains(caller: &CallingOperator, registry: &Registry) -> Vec<ErasureRemainde
     let audited = format!("{} newer entries exist", registry.settings.audit_entries_max);
     let counted = format!("name, key ids, attribute values that name buckets{named}");
     let billed = format!("`keep_windows` windows have passed ({WINDOWS_KEPT} by default)");
+    let barred = ("barred-names", "a digest of the name, to reject its tokens", "you run `consumers release`");
     [
         ("audit", "name, key ids, reasons of suspensions", audited.as_str()),
         ("history", "name, roles, policies that name it", "newer changes push them out"),
@@ -58,6 +59,8 @@ fn remains(caller: &CallingOperator, registry: &Registry) -> Vec<ErasureRemainde
         ("logs", "name, key ids, addresses, paths, limit subjects", "you delete access logs, traces and exports"),
         ("backups", "everything", "the backups taken before now are deleted"),
     ]
+    .into_iter()
+    .chain(registry.has(Feature::BarredNames).then_some(barred))
     .map(|(place, what, until)| ErasureRemainder { place: place.into(), what: what.into(), until: until.into() })
-    .into()
+    .collect()
 }

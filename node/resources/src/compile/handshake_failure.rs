@@ -127,7 +127,7 @@ impl HandshakeFailure {
             Self::OtherName { .. } => "correct the URL, or give the server a certificate with that name",
             Self::UnknownCa { has_own_ca: true, .. } => "have the server send its whole chain, or trust its CA",
             Self::UnknownCa { has_own_ca: false, .. } => {
-                "have the server send its whole chain, or trust its CA, on the system or in `ca`"
+                "have the server send its whole chain, or add its CA to the system's certificates"
             }
             Self::ClientRejected => "check the client certificate that the server expects",
             Self::NoTls => "correct the URL's scheme or port",

@@ -78,6 +78,8 @@ fn scalars_of(registry: &Registry) -> Registry {
         takeover: _,
         leader_zones: _,
         operators_by_certificate: _,
+        operator_subjects: _,
+        barred_names: _,
         members: _,
         join_tokens: _,
         authorities: _,

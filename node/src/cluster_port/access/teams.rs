@@ -93,6 +93,8 @@ pub const fn team_scope(method: Method) -> TeamScope {
         | Method::SnapshotsSave => TeamScope::Denied,
         // A certificate's hash does not say whose it is.
         Method::RevocationsRevokeCertificate => TeamScope::Denied,
+        // A name can have the marks of several teams.
+        Method::ConsumersRelease => TeamScope::Denied,
         // These administer the whole cluster.
         Method::ClusterClock
         | Method::ClusterGetSettings
@@ -111,6 +113,7 @@ pub const fn team_scope(method: Method) -> TeamScope {
         | Method::OperatorsCreate
         | Method::OperatorsUpdate
         | Method::OperatorsReissue
+        | Method::OperatorsRelease
         | Method::OperatorsRevoke
         | Method::CaStatus
         | Method::CaRotate

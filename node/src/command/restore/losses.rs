@@ -64,6 +64,16 @@ pub(super) fn lost_changes(backup: &Registry, survivors: &[Survivor], first_oper
             lost.remove(&format!("consumer/{name}"));
         }
     }
+    for later in survivors.iter().map(|survivor| &survivor.state.registry) {
+        if !backup.has(Feature::BarredNames) && !later.barred_names.is_empty() {
+            lost.insert("barred-names (the tokens of consumers that the backup lacks pass as subjects)".to_owned());
+        }
+        if !backup.has(Feature::OperatorSubjects)
+            && later.operator_subjects.keys().any(|it| later.is_subject_revoked(it))
+        {
+            lost.insert("operator-subjects (revoked users can log in under another name)".to_owned());
+        }
+    }
     let names = revocations::blocked_names(backup, survivors, first_operator).left_out.into_iter();
     lost.extend(names.map(|one| format!("operator/{} (revoked, but can log in again)", one.name)));
     let keys = revocations::blocked_imports(backup, survivors).left_out.into_iter();
@@ -121,6 +131,8 @@ impl Comparison<'_> {
             // Kept by `revocations`.
             keys: _,
             revocations: _,
+            barred_names: _,
+            operator_subjects: _,
             // They change only with a document or a consumer.
             limits: _,
             limit_plans: _,

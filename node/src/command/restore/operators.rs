@@ -1,5 +1,5 @@
-//! The commands that keep what an operator has lost since the backup: a role, the access outside a team, or
-//! certificates.
+//! The commands that keep what an operator has lost since the backup: a role, the access outside a team,
+//! certificates, or all its access.
 
 use super::survivor::Survivor;
 use machine::{
@@ -7,6 +7,7 @@ use machine::{
     command::Precondition,
     operator::{Operator, Role},
 };
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether a restore can give this operator of the backup another role and other certificates.
 pub(super) fn is_amendable(backup: &Registry, operator: &Operator) -> bool {
@@ -60,4 +61,34 @@ pub(super) fn narrowed(backup: &Registry, survivors: &[Survivor], first_operator
         }
     }
     commands
+}
+
+/// Ends the access of the operators that a survivor has revoked or deleted. A revocation is final for a user from single
+/// sign-on, so its operator is only released if no survivor has revoked it.
+pub(super) fn ended(backup: &Registry, survivors: &[Survivor], first_operator: &Name) -> Vec<Command> {
+    let subjects = backup.operator_subjects.iter().filter_map(|(subject, name)| Some((name.as_ref()?, subject)));
+    let subjects: BTreeMap<_, _> = subjects.collect();
+    // A survivor's operator of such a name is another one.
+    let mut released = BTreeSet::new();
+    for survivor in survivors {
+        let news = survivor.state.audit.values().filter(|entry| survivor.is_news(entry.to_revision));
+        released.extend(news.filter(|entry| entry.action == "operator.release").map(|entry| entry.subject.as_str()));
+    }
+    let command = |old: &Operator| {
+        let (name, subject) = (old.name.clone(), subjects.get(&old.name));
+        let is_revoked = survivors.iter().any(|survivor| {
+            let later = &survivor.state.registry;
+            let known = later.operators.get(&name).filter(|_| !released.contains(name.as_str()));
+            known.is_some_and(|known| known.revoked_at.is_some() && survivor.is_news(known.revision))
+                || subject.is_some_and(|subject| later.is_subject_revoked(subject))
+        });
+        let lacks = |one: &Survivor| one.has_seen(old.revision) && !one.state.registry.operators.contains_key(&name);
+        let is_ended = is_revoked || released.contains(name.as_str()) || survivors.iter().any(lacks);
+        is_ended.then_some(match subject {
+            Some(_) if !is_revoked => Command::ReleaseOperator { name },
+            _ => Command::RevokeOperator { name },
+        })
+    };
+    let present = backup.operators.values().filter(|old| old.name != *first_operator && old.revoked_at.is_none());
+    present.filter_map(|old| command(old)).collect()
 }

@@ -58,13 +58,6 @@ pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator
             // Applying the command adds the clock skew again.
             ends: (!one.is_open_ended(what)).then(|| Wall(one.kept_until.0.saturating_sub(CLOCK_SKEW_MAX_MS))),
         });
-    let operators = registry.operators.values().filter(|operator| {
-        let is_gone = |survivor: &Survivor| match survivor.state.registry.operators.get(&operator.name) {
-            Some(known) => known.revoked_at.is_some() && survivor.is_news(known.revision),
-            None => survivor.has_seen(operator.revision),
-        };
-        operator.name != *first_operator && operator.revoked_at.is_none() && survivors.iter().any(is_gone)
-    });
     let (any, key) = (Precondition::Any, |id: KeyId| Command::RevokeKey { id, precondition: Precondition::Any });
     // Operators first: a revoked one can no longer be changed, and one that joined a team is no provisioner.
     withdrawn_roles(registry, survivors, first_operator)
@@ -77,7 +70,7 @@ pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator
             precondition: any,
         }))
         .chain(tokens_and_certificates)
-        .chain(operators.map(|one| Command::RevokeOperator { name: one.name.clone() }))
+        .chain(super::operators::ended(registry, survivors, first_operator))
         .chain(removed_certificates(registry, survivors))
         .chain(revoked_logins(registry, survivors, first_operator))
         .chain(revoked_imports(registry, survivors))
@@ -89,9 +82,21 @@ pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator
         .collect()
 }
 
-/// Follows the commands of [`revocations`], which an admin proposes. A consumer that was only deleted, or disabled by its
+/// Follows the commands of [`revocations`], and takes over what no command can write: the digests of deleted consumers
+/// and revoked users, and which team a block is confined to.
+pub(super) fn complete(restored: &mut Registry, backup: &Registry, survivors: &[Survivor]) {
+    confine_disabled(restored, backup, survivors);
+    // An admin has repeated the erasures, which would bar the names of a team's consumers everywhere.
+    restored.barred_names = backup.barred_names.clone();
+    for survivor in survivors {
+        restored.take_barred_names(&survivor.state.registry, survivor.shared);
+        restored.take_revoked_subjects(&survivor.state.registry);
+    }
+}
+
+/// An admin proposes the commands of [`revocations`]. A consumer that was only deleted, or disabled by its
 /// own team, must not be [barred](Registry::is_barred) by that: the team may have taken the name of another's caller.
-pub(super) fn confine_disabled(restored: &mut Registry, backup: &Registry, survivors: &[Survivor]) {
+fn confine_disabled(restored: &mut Registry, backup: &Registry, survivors: &[Survivor]) {
     if !restored.has(Feature::BarredConsumers) {
         return;
     }

@@ -13,7 +13,7 @@ pub(super) struct Survivor {
     pub(super) folder: PathBuf,
     pub(super) state: State,
     /// The last revision that is the same change here and in the backup.
-    shared: u64,
+    pub(super) shared: u64,
     /// Whether it ends before the backup, and so cannot show what was revoked afterwards.
     pub(super) is_stale: bool,
     /// When it deleted consumers of the backup. A consumer that it has under such a name is another one.

@@ -113,7 +113,7 @@ fn restored_as(seed: u8, backup: &State, survivors: &[State]) -> State {
     let commands = revocations::revocations(backup, &survivors, &name("admin")).into_iter();
 
     let mut state = commands.fold(state, |state, command| after(&state, rebased(command, &state.registry)));
-    revocations::confine_disabled(&mut state.registry, &backup.registry, &survivors);
+    revocations::complete(&mut state.registry, &backup.registry, &survivors);
     state
 }
 

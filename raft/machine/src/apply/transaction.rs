@@ -105,6 +105,8 @@ impl<'a> Transaction<'a> {
         let changes: Vec<&Change> = changes.iter().chain(staged.values().flat_map(|part| &part.changes)).collect();
         // First, because it is the only step that can still reject the command.
         team::confine(state, &mut registry, proposal, &changes)?;
+        let team = state.registry.team_of_actor(&proposal.actor);
+        consumer::barred::follow(&state.registry, &mut registry, team, changes.iter().copied());
         let revision = registry.revision;
         let before = std::mem::replace(&mut state.registry, registry);
 

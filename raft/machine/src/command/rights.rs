@@ -27,6 +27,7 @@ impl Command {
             | Self::AdjustLimit(_)
             | Self::CorrectUsage(_)
             | Self::EraseConsumer { .. }
+            | Self::ReleaseConsumer { .. }
             | Self::Suspend(_)
             | Self::Revoke { .. } => Role::Operator,
             Self::Initialize(_)
@@ -45,6 +46,7 @@ impl Command {
             | Self::PutSettingsWithTimeout { .. }
             | Self::MoveVote { .. }
             | Self::ReissueOperator { .. }
+            | Self::ReleaseOperator { .. }
             | Self::SetOperatorRole { .. }
             | Self::RaiseFeatureLevel { .. }
             | Self::LogInOperator { .. }
@@ -63,6 +65,7 @@ impl Command {
             | Self::RevokeCanary { .. }
             | Self::CreateTeamOperator(_)
             | Self::LogInTeamOperator(_)
+            | Self::LogInSubject(_)
             | Self::MoveOperator { .. }
             | Self::PutSettingsWithProfile { .. }
             | Self::PutSettingsWithZones { .. }
@@ -101,6 +104,7 @@ impl Command {
                 | Self::ForgetNotices(_)
                 | Self::ClosePeriods
                 | Self::LogInTeamOperator(_)
+                | Self::LogInSubject(_)
                 | Self::RecordKeyUses(_)
                 | Self::RevokeCanary { .. }
                 | Self::Nothing
@@ -126,6 +130,7 @@ impl Command {
                 | Self::ForgetNotices(_)
                 | Self::ClosePeriods
                 | Self::LogInTeamOperator(_)
+                | Self::LogInSubject(_)
                 | Self::RecordKeyUses(_)
                 | Self::RevokeCanary { .. }
         )
@@ -223,7 +228,9 @@ impl Command {
             Self::CorrectUsage(_) => "usage.correct",
             Self::ClosePeriods => "usage.close",
             Self::PutNote { .. } => "note.put",
-            Self::LogInOperator { .. } | Self::LogInTeamOperator(_) => "operator.log_in",
+            Self::LogInOperator { .. } | Self::LogInTeamOperator(_) | Self::LogInSubject(_) => "operator.log_in",
+            Self::ReleaseOperator { .. } => "operator.release",
+            Self::ReleaseConsumer { .. } => "consumer.release",
             Self::EraseConsumer { .. } => "consumer.erase",
             Self::Suspend(_) => "suspension.add",
             Self::RecordKeyUses(_) => "key.used",

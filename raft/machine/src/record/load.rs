@@ -53,6 +53,12 @@ impl State {
                     let operator = Operator { replaced, logs_in: true, ..Arc::unwrap_or_clone(operator) };
                     state.add_operator(name, Arc::new(operator))
                 }
+                (RecordKey::OperatorSubject(subject), Record::OperatorOfSubject(it)) => {
+                    state.registry.operator_subjects.insert(subject, it).is_none()
+                }
+                (RecordKey::BarredName(digest, team), Record::NameMark(it)) => {
+                    state.registry.barred_names.file((digest, team), it)
+                }
                 (RecordKey::Consumer(name), Record::Consumer(it)) => state.registry.add_consumer(name, it),
                 (RecordKey::Document(kind, name), Record::Document(it)) => {
                     state.registry.documents.insert((kind, name), it).is_none()

@@ -6,6 +6,7 @@ use crate::{
     audit::AuditEntry,
     command::{Actor, Command, Proposal},
     name::Name,
+    operator::subjects::SubjectLogin,
     owner::Ownable,
     registry::Registry,
     resource::{Change, Kind},
@@ -107,8 +108,11 @@ pub(crate) fn concerned(before: &Registry, state: &State, proposal: &Proposal, c
         Command::CorrectUsage(wanted) => after.team_of_limit(&state.buckets.ledger.limit_of_record(wanted.record)?),
         Command::Revoke { what, .. } => team_of_revoked(after, what),
         Command::PutKeySet { issuer, .. } => after.team_of_document(Kind::Issuer, issuer),
+        Command::LogInSubject(SubjectLogin { team: None, .. }) => None,
         Command::CreateTeamOperator(TeamOperator { name, .. })
         | Command::LogInTeamOperator(TeamOperator { name, .. })
+        | Command::LogInSubject(SubjectLogin { name, .. })
+        | Command::ReleaseOperator { name }
         | Command::MoveOperator { name, .. }
         | Command::SetOperatorRole { name, .. }
         | Command::ReissueOperator { name, .. }
@@ -123,6 +127,7 @@ pub(crate) fn concerned(before: &Registry, state: &State, proposal: &Proposal, c
         | Command::RaiseFeatureLevel { .. }
         | Command::CreateOperator { .. }
         | Command::LogInOperator { .. }
+        | Command::ReleaseConsumer { .. }
         | Command::CreateProvisioner { .. }
         | Command::AllowRoles { .. }
         | Command::CreateJoinToken(_)

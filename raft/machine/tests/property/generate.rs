@@ -332,6 +332,16 @@ fn team_commands() -> impl Strategy<Value = Command> {
     prop_oneof![
         operators().prop_map(Command::CreateTeamOperator),
         operators().prop_map(Command::LogInTeamOperator),
+        (0..3_u8, any::<bool>(), operators()).prop_map(|(user, has_team, operator)| {
+            use machine::operator::subjects::{LoginSubject, SubjectLogin};
+            let machine::team::TeamOperator { name, role, team, certificate } = operator;
+            let (subject, team) = (LoginSubject([user; 32]), has_team.then_some(team));
+            Command::LogInSubject(SubjectLogin { subject, name, role, team, certificate })
+        }),
+        prop_oneof![
+            names().prop_map(|name| Command::ReleaseOperator { name }),
+            names().prop_map(|name| Command::ReleaseConsumer { name }),
+        ],
         (names(), roles(), option::of(names()), preconditions())
             .prop_map(|(name, role, team, precondition)| Command::MoveOperator { name, role, team, precondition }),
         (names(), preconditions()).prop_map(|(name, precondition)| Command::EraseConsumer { name, precondition }),

@@ -127,3 +127,44 @@ fn a_provisioner_that_joined_a_team_stays_in_it() {
     let moved = after(&backup, Command::MoveOperator { name: name("signup"), role: Role::Viewer, team, precondition });
     assert_eq!(restored(&backup, moved).team_of_operator(&name("signup")), Some(&name("shop")));
 }
+
+#[test]
+fn the_name_of_a_deleted_consumer_stays_barred_as_far_as_it_was() {
+    let reach = |backup: &State, survivor: State| {
+        let state = restored_as(2, backup, &[survivor]);
+        machine::invariant::check(&state).unwrap();
+        Vec::from_iter(state.registry.barred_names.of(&name("acme")).map(|(_, mark)| mark.is_everywhere))
+    };
+    let empty = after_by(&State::default(), Actor::Bootstrap, Command::Initialize(Box::new(first(1))));
+    let gone = deleted(&with_consumer(&empty, "acme"));
+    assert_eq!(reach(&empty, gone.clone()), [true], "the backup never had the consumer");
+    assert_eq!(reach(&empty, with_consumer(&gone, "acme")), [true], "the restore loses its second creation");
+    assert_eq!(reach(&gone, gone.clone()), [true], "the backup has the mark");
+    assert_eq!(reach(&cluster(), with_consumer(&deleted(&cluster()), "acme")), [false; 0], "it exists in both");
+    for (by, is_everywhere) in [("shop", false), ("admin", true)] {
+        let erase = Command::EraseConsumer { name: name("acme"), precondition: Precondition::Any };
+        assert_eq!(reach(&teams(), after_by(&teams(), Actor::Operator(name(by)), erase)), [is_everywhere]);
+    }
+}
+
+#[test]
+fn a_revoked_user_stays_revoked_even_if_its_name_has_passed_to_another() {
+    use machine::operator::subjects::{LoginSubject, SubjectLogin};
+    let log_in = |state: &State, user: u8| {
+        let certificate = OperatorCertificate { sha256: [user; 32], not_after: START.plus_ms(HOUR_MS) };
+        let (subject, name) = (LoginSubject([user; 32]), name("ada"));
+        let login = SubjectLogin { subject, name, role: Role::Admin, team: None, certificate };
+        after_by(state, Actor::Node(1), Command::LogInSubject(login))
+    };
+    let passed_on = |state: &State| log_in(&after(state, Command::ReleaseOperator { name: name("ada") }), 82);
+    let (first, subject) = (log_in(&cluster(), 81), LoginSubject([81; 32]));
+    let revoked = after(&first, Command::RevokeOperator { name: name("ada") });
+    for backup in [cluster(), first.clone()] {
+        for (survivor, is_revoked) in [(revoked.clone(), true), (passed_on(&revoked), true), (passed_on(&first), false)]
+        {
+            let registry = restored(&backup, survivor);
+            assert_eq!(registry.is_subject_revoked(&subject), is_revoked);
+            assert!(registry.operator_of_certificate(&[81; 32]).is_none());
+        }
+    }
+}
