@@ -32,8 +32,8 @@ fn the_readme_puts_a_key_and_a_limit_before_an_api() {
             for line in file.lines().take_while(|line| *line != "routes:") {
                 assert!(text.contains(&format!("  {line}\n")), "{line} is not in {text}");
             }
-            dev.client(1).send(get("/open")).ok();
-            dev.client(1).send(get("/echo/hello").key(dev.key())).ok();
+            assert!(!text.contains("echo"), "{text}");
+            dev.client(1).send(get("/open")).problem(401, "unauthenticated");
         }
         dev.client(1).send(get("/get")).problem(401, "unauthenticated");
         let response = dev.client(2).send(get(target).key(dev.key())).ok();

@@ -209,8 +209,7 @@ async fn serve(
         requests: match (source, layout.nodes.first()) {
             _ if configuration.has_echo_example(&layout) => None,
             (Some(source), Some(node)) => {
-                let skipped = configuration.unprinted_routes();
-                Some(requests::commands(&operator, &source.parsed, skipped, node.gateway, &api_key).await?)
+                Some(requests::commands(&operator, &source.parsed, node.gateway, &api_key).await?)
             }
             _ => Some(String::new()),
         },

@@ -69,15 +69,6 @@ impl<'d> DevConfiguration<'d> {
         is_example && self.applied.example.upstream.is_none() && layout.echo.is_some()
     }
 
-    /// The routes to print no request for: the user's API is unlikely to have the example's paths.
-    pub(super) fn unprinted_routes(&self) -> &'static [&'static str] {
-        if self.applied.example.upstream.is_some() && self.file() == Some(self.home.example_file().as_path()) {
-            &["echo", "open"]
-        } else {
-            &[]
-        }
-    }
-
     /// The file that was applied last, in this run or an earlier one.
     fn file(&self) -> Option<&Path> {
         (!self.applied.file.is_empty()).then(|| Path::new(&self.applied.file))

@@ -1,5 +1,5 @@
 //! The resource file that `quorate dev` writes if it is given none: enough to see a key accepted, rejected and revoked.
-//! With `--upstream`, it also puts the key before all paths of that upstream.
+//! With `--upstream`, it has only one route, which puts the key before all paths of that upstream.
 
 use super::{DevError, home::Layout};
 use crate::command_line;
@@ -27,7 +27,7 @@ pub(super) struct ExampleOptions {
     pub upstream: Option<String>,
     /// The limit's field, such as `quota: 100/min`.
     pub limit: Option<String>,
-    /// Whether the routes to the user's API allow every path. The cluster of an earlier release may not support that.
+    /// Whether the route to the user's API allows every path. The cluster of an earlier release may not support that.
     #[serde(default)]
     pub allows_all_paths: bool,
 }
@@ -77,8 +77,9 @@ impl ExampleOptions {
             // A hosted API responds only under its own name. A local one builds its links from the client's `Host`.
             let host = if is_named(upstream) { ", host: target" } else { "" };
             let _ = writeln!(text, "  api: {{ targets: [\"{upstream}\"]{host} }}");
+        } else {
+            let _ = writeln!(text, "  echo: {{ targets: [\"{upstream}\"] }}");
         }
-        let _ = writeln!(text, "  echo: {{ targets: [\"{upstream}\"] }}");
         if let Some(next) = next {
             // The old release takes over if the new one goes down.
             let _ = writeln!(text, "  echo-next: {{ targets: [{{ url: \"{next}\", weight: 100 }}, \"{upstream}\"] }}");
@@ -92,15 +93,15 @@ impl ExampleOptions {
         if self.upstream.is_some() {
             let _ = writeln!(
                 text,
-                "  api: {{ paths: [\"/{{*rest}}\"], upstream: api, authenticate: [api_key]{limits}, policies: off{paths} }}\n  \
-                 # Examples that you can delete: a route with a policy, and {OPEN_PATH}, which needs no key."
+                "  api: {{ paths: [\"/{{*rest}}\"], upstream: api, authenticate: [api_key]{limits}, policies: off{paths} }}"
             );
+            return text;
         }
         let open = "authenticate: [none], policies: off";
         let _ = writeln!(
             text,
-            "  echo: {{ paths: [\"/echo\", \"/echo/{{*rest}}\"], upstream: echo, authenticate: [api_key]{limits}{paths} }}\n  \
-             open: {{ paths: [\"{OPEN_PATH}\"], upstream: echo, {open}{paths} }}"
+            "  echo: {{ paths: [\"/echo\", \"/echo/{{*rest}}\"], upstream: echo, authenticate: [api_key]{limits} }}\n  \
+             open: {{ paths: [\"{OPEN_PATH}\"], upstream: echo, {open} }}"
         );
         if next.is_some() {
             let _ =
@@ -124,7 +125,7 @@ mod tests {
     #[test]
     fn the_example_is_valid_and_has_no_warnings() {
         let own = "http://127.0.0.1:1";
-        for (upstream, next, count) in [(None, None, 5), (None, Some("http://127.0.0.1:2"), 7), (Some(own), None, 7)] {
+        for (upstream, next, count) in [(None, None, 5), (None, Some("http://127.0.0.1:2"), 7), (Some(own), None, 3)] {
             for amount in [None, Some("100/min"), Some("100/s")] {
                 let limit = amount.map(|amount| limit_field(amount).unwrap());
                 let text = ExampleOptions {

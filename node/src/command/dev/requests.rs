@@ -28,7 +28,6 @@ struct SampleRequest {
 pub(super) async fn commands(
     operator: &DevOperator,
     file: &ResourceFile,
-    skipped: &[&str],
     gateway: SocketAddr,
     key: &str,
 ) -> Result<String, DevError> {
@@ -37,7 +36,7 @@ pub(super) async fn commands(
         _ => None,
     });
     let routes = file.resources.iter().filter_map(|((_, name), resource)| match resource {
-        Resource::Route(route) if !skipped.contains(&name.as_str()) => Some((name, route)),
+        Resource::Route(route) => Some((name, route)),
         _ => None,
     });
     let (mut admitted, mut others) = (Vec::new(), Vec::new());
