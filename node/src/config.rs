@@ -127,8 +127,10 @@ pub struct GatewaySettings {
     pub workers: usize,
     /// Caps on the resources that clients may use.
     pub caps: ClientCaps,
-    /// Proxies whose `X-Forwarded-*` headers are trusted.
+    /// Proxies that are trusted for the client's address and scheme.
     pub trusted_proxies: Vec<ipnet::IpNet>,
+    /// The further headers that are accepted from them.
+    pub trusted_headers: gateway::TrustedHeaders,
     /// Whether trusted proxies send the client's address with the PROXY protocol.
     pub proxy_protocol: bool,
     /// The port to which plain HTTP requests are redirected. `None` if they are served.
@@ -432,9 +434,16 @@ fn settle_gateway(
     }
     let trusted_proxies = written.trusted_proxies.clone().unwrap_or_default();
     let proxy_protocol = written.proxy_protocol()?;
-    if proxy_protocol && trusted_proxies.is_empty() {
+    // An empty variable is a list of one empty entry.
+    let listed = written.trusted_headers.clone().filter(|list| *list != [""]).unwrap_or_default();
+    let trusted_headers =
+        gateway::TrustedHeaders::new(&listed).map_err(|why| setting("gateway.trusted_headers", why))?;
+    if (proxy_protocol || !listed.is_empty()) && trusted_proxies.is_empty() {
         let message = "is accepted only from trusted proxies: name them in gateway.trusted_proxies".to_owned();
-        return Err(setting("gateway.proxy_protocol", message));
+        return Err(setting(
+            if proxy_protocol { "gateway.proxy_protocol" } else { "gateway.trusted_headers" },
+            message,
+        ));
     }
     let bind = written.bind()?;
     // A listener of the resources can have TLS without the HTTPS port.
@@ -453,6 +462,7 @@ fn settle_gateway(
         workers,
         caps,
         trusted_proxies,
+        trusted_headers,
         proxy_protocol,
         https_redirect: written.https_redirect,
         node_header: written.node_header()?,

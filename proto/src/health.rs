@@ -207,6 +207,9 @@ problems! {
     ListenerClosed: "listener_closed", Critical, "A node cannot open a listener",
         "A node cannot bind the port of a [listener](listeners.md), so it serves none of its requests. It tries again every second.",
         "stop the program that uses the port, or give the listener another `port`; nodes on one host each need their own `gateway.listeners_bind`";
+    HeaderDropped: "header_dropped", Warning, "A resource reads a dropped header",
+        "A resource reads a [header of proxies](headers.md#behind-a-proxy), such as `X-Real-IP`, that a node does not accept from its `trusted_proxies`.",
+        "if the proxies overwrite the header, list it in `gateway.trusted_headers` and restart the node; otherwise read something else, such as `ip`";
     SecretFileUnreadable: "secret_file_unreadable", Warning, "A secret file cannot be read",
         "A node cannot read a file that a resource names with `file:`.",
         "restore the file on the node, or repair the agent that writes it";

@@ -71,6 +71,7 @@ remedies! {
         EncryptionKeysDiffer => encryption::encryption_keys_differ,
         KeyFileUnusable => encryption::key_file_unusable,
         ListenerClosed => services::listener_closed,
+        HeaderDropped => services::header_dropped,
         SecretFileUnreadable => services::secret_file_unreadable,
         IssuerWithoutKeys => services::issuer_without_keys,
         CollectorFailing => services::collector_failing,

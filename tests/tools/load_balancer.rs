@@ -206,13 +206,14 @@ fn websockets_pass_through_nginx() {
     eventually("a message is echoed", || talker.talk());
 }
 
-/// The nodes trust the balancer, so it must strip proxy headers that a client sends.
+/// The nodes trust the balancer for the listed headers, so it must strip a client's own.
 #[test]
 fn balancers_drop_proxy_headers_that_clients_send() {
     let upstream = Upstream::echo();
-    let cluster = Cluster::start_with(3, &[("QUORATE_GATEWAY_TRUSTED_PROXIES", "127.0.0.1/32")]);
-    cluster.apply_example(&upstream.url());
     let names = ["X-Forwarded-Host", "X-Forwarded-Prefix", "Forwarded", "X-Real-IP", "Remote-User", "Client-Cert"];
+    let listed = ("QUORATE_GATEWAY_TRUSTED_HEADERS", &*names.join(","));
+    let cluster = Cluster::start_with(3, &[("QUORATE_GATEWAY_TRUSTED_PROXIES", "127.0.0.1/32"), listed]);
+    cluster.apply_example(&upstream.url());
     for balancer in [Balancer::haproxy(&cluster.nodes), Balancer::nginx(&cluster.nodes)].into_iter().flatten() {
         let client = Client::new(&balancer.address);
         eventually("the balancer has found the nodes", || {

@@ -185,6 +185,7 @@ fn forwarded_headers_are_accepted_only_from_trusted_proxies() {
     // The harness trusts proxies on this machine.
     let seen = echoed(&cluster.node(1).client().send(spoofed()).ok());
     assert_eq!((seen["x-forwarded-for"].as_str(), seen["x-forwarded-proto"].as_str()), ("6.6.6.6, 127.0.0.1", "https"));
+    assert_eq!(seen["x-forwarded-host"], "spoofed.test");
     let seen = echoed(&cluster.node(1).client().send(get("/open/x").host("plain.test")).ok());
     assert_eq!((seen["x-forwarded-for"].as_str(), seen["x-forwarded-proto"].as_str()), ("127.0.0.1", "http"));
     assert_eq!(seen["x-forwarded-host"], "plain.test");

@@ -5,6 +5,7 @@ use crate::{
     identify::{self, ClientCertificate, CredentialLocation, Identity, KeyCache, Presented, TokenCache, Unidentified},
     lookup::RouteLookup,
     mcp::{self, McpMessage},
+    method_parameter,
     pending::{PendingCredential, ResolvedCredentials},
     problem::{ProblemType, Rejection},
     readings::{self, ReadingError},
@@ -211,6 +212,9 @@ pub fn decide<'s>(
     let Some(route) = compiled.routes.get(index) else {
         return Err(Denied::at(Some(index)).because(Rejection::new(ProblemType::NoRoute, Reason::UnknownRoute)));
     };
+    if request.target.query.is_some_and(method_parameter::is_in) {
+        return method_parameter::decide(lookup, route, unidentified);
+    }
     if route.mcp().is_some() {
         return mcp::decide(lookup, route, unidentified);
     }

@@ -348,6 +348,9 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
         (ProblemType::RouteUnavailable, _, Some(Err(reason))) => format!(": {reason}"),
         _ if rejection.reason == Reason::McpOrigin => ": the route's `cors` does not list the Origin".to_owned(),
         _ if rejection.reason == Reason::McpToolNotListed => ": no route serves this tool".to_owned(),
+        _ if matches!(rejection.reason, Reason::McpScope | Reason::MethodParameter) => {
+            format!(": {}", rejection.detail())
+        }
         _ if rejection.reason == Reason::McpMaskedResult => ": the base route lacks the masks of a tool".to_owned(),
         (ProblemType::Forbidden, Some(policy), _) if policy.is_of_other_environment => {
             ": the caller's environment (`env`) differs from the route's, \

@@ -20,6 +20,7 @@ mod lookup;
 pub mod manual_suspension;
 pub mod mcp;
 pub mod method_override;
+pub mod method_parameter;
 pub mod password;
 mod pending;
 pub mod problem;

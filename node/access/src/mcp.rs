@@ -20,7 +20,10 @@ use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
     document::Per,
-    route::{conditions::ConditionOutcome, mcp::OTHER_TOOLS},
+    route::{
+        conditions::ConditionOutcome,
+        mcp::{McpRoute, OTHER_TOOLS},
+    },
     table::RouteMatch,
 };
 use tokens::TokenError;
@@ -179,7 +182,25 @@ fn for_server<'s>(
         denied.stage = Stage::Identify;
         return Err(denied);
     }
-    decided.map_err(|denied| naming_scopes(base, route, denied))
+    decided.and_then(check_scopes).map_err(|denied| naming_scopes(base, route, denied))
+}
+
+/// Rejects a caller whose credential lacks one of a group's scopes. Those of a base route are only for the first login.
+fn check_scopes(access: Access<'_>) -> Result<Access<'_>, Box<Denied>> {
+    let route = access.route;
+    let needed = route.mcp().map_or(&[][..], McpRoute::needed_scopes);
+    let has = || access.identity.as_ref().map(Identity::scopes).unwrap_or_default();
+    if needed.iter().all(|scope| has().contains(&scope.as_str())) {
+        return Ok(access);
+    }
+    let rejection = if access.identity.is_none() && route.authenticate.identifies() {
+        Rejection::new(ProblemType::Unauthenticated, Reason::NoCredential)
+            .challenging(&route.authenticate, &route.key_headers)
+    } else {
+        Rejection::new(ProblemType::Forbidden, Reason::McpScope)
+            .telling(format!("this tool needs the scopes {}", needed.join(", ")))
+    };
+    Err(denied(route, access.identity, rejection))
 }
 
 /// Whether the caller's token is meant for another service than `url`. Some providers cannot write a URL into `aud`, so
@@ -241,14 +262,15 @@ fn escapes_masks(
     })
 }
 
-/// Whether policies have rejected a token that lacks one of the route's scopes, or else of those that `base` publishes.
+/// Whether a rejected token lacks one of the route's scopes, or else of those that `base` publishes.
 fn lacks_scope(base: &CompiledRoute, route: &CompiledRoute, denied: &Denied) -> bool {
     let named = route.mcp().filter(|mcp| !mcp.scopes.is_empty()).or_else(|| base.mcp());
     let lacks_one = |caller: &Identity| {
         let has = caller.scopes();
         caller.token().is_some() && named.iter().flat_map(|mcp| &mcp.scopes).any(|it| !has.contains(&it.as_str()))
     };
-    denied.rejection.reason == Reason::NotPermitted && denied.identity.as_ref().is_some_and(lacks_one)
+    matches!(denied.rejection.reason, Reason::NotPermitted | Reason::McpScope)
+        && denied.identity.as_ref().is_some_and(lacks_one)
 }
 
 /// Tells a client whose token lacks a scope that another login may help.
@@ -259,7 +281,7 @@ fn naming_scopes(base: &CompiledRoute, route: &CompiledRoute, mut denied: Box<De
     denied
 }
 
-fn denied(route: &CompiledRoute, identity: Option<Identity>, rejection: Rejection) -> Box<Denied> {
+pub(crate) fn denied(route: &CompiledRoute, identity: Option<Identity>, rejection: Rejection) -> Box<Denied> {
     let (stage, route) = (Stage::Authorize, Some(route.index));
     Box::new(Denied { stage, rejection, route, identity, token: None, invalid_key: None, pending: None, policy: None })
 }

@@ -84,6 +84,8 @@ pub struct Rejection {
     challenge: Challenge,
     /// Set if a spent quota caused the rejection.
     spent_quota: Option<RetryHint>,
+    /// Whether the gateway ended the request after it had forwarded it.
+    is_aborted: bool,
     /// A one-word reason, only for the access log and metrics.
     pub reason: Reason,
     /// The rule that the path breaks, for the record of failures.
@@ -239,6 +241,7 @@ impl Rejection {
             errors: None,
             challenge,
             spent_quota: None,
+            is_aborted: false,
             path_error: None,
             reason,
         }
@@ -283,6 +286,29 @@ impl Rejection {
         self
     }
 
+    /// This rejection for a request that the upstream may have applied. A client takes 401, 403, 429 and 503 to mean
+    /// that it has not, and sends the request again. A safe method applies nothing, so its 503 stays: a load balancer
+    /// then tries another node. So does the rejection of a body, whose end the upstream has not got.
+    #[must_use]
+    pub fn after_forwarding(self, method: &http::Method) -> Self {
+        let is_misleading = match self.problem.status() {
+            _ if self.reason == Reason::MethodParameter => false,
+            StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE => false,
+            StatusCode::SERVICE_UNAVAILABLE => !method.is_safe(),
+            status => status.is_client_error(),
+        };
+        if !is_misleading {
+            return self;
+        }
+        Self { is_aborted: true, ..Self::new(ProblemType::UpstreamUnavailable { sent: true }, self.reason) }
+    }
+
+    /// Whether [`Self::after_forwarding`] has replaced the rejection.
+    #[must_use]
+    pub const fn is_aborted(&self) -> bool {
+        self.is_aborted
+    }
+
     /// Sets the retry delay, to at least one second.
     #[must_use]
     pub fn retrying_after(mut self, seconds: u64) -> Self {
@@ -323,6 +349,7 @@ impl Rejection {
     #[must_use]
     pub const fn title(&self) -> &'static str {
         match self.reason {
+            _ if self.is_aborted => "The request was aborted, and the upstream may have applied it",
             Reason::AnswerNotMaskable
             | Reason::AnswerNotDecodable
             | Reason::AnswerPartial

@@ -82,6 +82,9 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
         ));
         return Some(access);
     };
+    if let Some(scopes @ [_, ..]) = found.mcp().map(|mcp| mcp.needed_scopes()) {
+        access.notes.push(format!("a call also needed a token or a key with the scopes {}", scopes.join(", ")));
+    }
     let authenticate = side.authenticate();
     access.notes.extend(side.untested_methods());
     if authenticate.may_lack_caller() {

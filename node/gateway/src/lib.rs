@@ -35,6 +35,7 @@ pub use options::{
     log_fields::AccessLogFields,
     log_writer::LogWriterOptions,
     traces::{RequestSpan, RequestTrace, SpanSide, SpanValue, TraceOptions},
+    trusted_headers::TrustedHeaders,
 };
 pub use runtime::ports::PortStatus;
 pub use runtime::running::{FirewallStatus, GatewayHandle, Status, start};

@@ -3,6 +3,7 @@
 pub(crate) mod log_fields;
 pub(crate) mod log_writer;
 pub(crate) mod traces;
+pub(crate) mod trusted_headers;
 
 use crate::{
     io::{process_memory::memory_default, secret::SecretSource},
@@ -73,8 +74,10 @@ pub struct GatewayOptions {
     pub workers: usize,
     /// How long the listeners will stay open after a drain begins.
     pub drain_delay: Duration,
-    /// The proxies whose `X-Forwarded-*` and `X-Request-Id` headers are trusted.
+    /// The proxies whose `X-Forwarded-For`, `X-Forwarded-Proto` and `X-Request-Id` are trusted.
     pub trusted_proxies: Vec<IpNet>,
+    /// The further headers that are accepted from them.
+    pub trusted_headers: trusted_headers::TrustedHeaders,
     /// Whether trusted proxies begin each connection with a PROXY protocol header.
     pub proxy_protocol: bool,
     /// The port to which requests without TLS are redirected, or `None` to serve them.

@@ -7,6 +7,7 @@ mod decide;
 mod forward_auth;
 mod loops;
 mod mcp;
+mod method_parameter;
 mod outgoing;
 mod question;
 mod required_log;
@@ -29,6 +30,7 @@ use crate::{
     request::{context::RequestContext, grpc, response_body::ResponseBody, upload::upload},
 };
 use access::{
+    Stage,
     problem::{ProblemType, Rejection},
     target::RequestTarget,
 };
@@ -74,7 +76,12 @@ pub(crate) async fn handle(
             response::count_failure(&context, &response);
             response
         }
-        Err(rejection) => {
+        Err(mut rejection) => {
+            if context.record.was_sent {
+                rejection = rejection.after_forwarding(&context.facts.method);
+            } else if rejection.reason == Reason::MethodParameter {
+                context.record.withhold_admission(Stage::Authorize);
+            }
             context.record.settle_quotas(&context.connection.worker, Some(rejection.problem));
             mcp::of_rejection(&mut context, parts, rejection)
         }
@@ -196,7 +203,7 @@ async fn fetch(
     routed: &mut RoutedRequest<'_>,
     pool: &Arc<UpstreamPool>,
     parts: &mut Parts,
-    body: UploadBody,
+    mut body: UploadBody,
     affinity: u64,
     passed: LimitsPassed,
 ) -> Result<Response<ResponseBody>, Rejection> {
@@ -207,6 +214,9 @@ async fn fetch(
     if !headers::count_hop(&mut parts.headers, &parts.method) {
         context.leaves_unread = context.is_uploading();
         return Ok(respond::nothing());
+    }
+    if !body.is_empty() {
+        method_parameter::watch(context, routed, &parts.headers, &mut body)?;
     }
     let (wants_websocket, mut fetch) = (outgoing.wants_websocket, None);
     if let Some(question) = routed.cache_question(pool, parts).filter(|_| body.is_empty() && !wants_websocket) {

@@ -113,7 +113,7 @@ reasons! {
         NoLease: "no-lease", "503", NoSetting,
             "The node has lost contact with a majority.",
             "Run `quoratectl cluster status`, and see [outages](outages.md).";
-        LeaseEnded: "lease-ended", "503, -", NoSetting,
+        LeaseEnded: "lease-ended", "503, 502, -", NoSetting,
             "The node lost contact with a majority while the request was in flight, so it could have missed a revocation or lost the request's [place](in-flight.md#failures).",
             "Restore the majority. The upstream may have received the request.";
         IsolatedMax: "isolated-max", "503", Judgement,
@@ -166,7 +166,7 @@ reasons! {
             "The client certificate was revoked.", "Issue a new certificate.";
         ExpiredCertificate: "expired-certificate", "401", NoSetting,
             "The client certificate has expired.", "Issue a new certificate.";
-        CredentialEnded: "credential-ended", "401, -", Line(Route, "on_revoke: finish"),
+        CredentialEnded: "credential-ended", "401, 502, -", Line(Route, "on_revoke: finish"),
             "The credential became invalid while the request was in flight.",
             "Use a valid one.";
         PendingCredential: "pending-credential", "401", NoSetting,
@@ -279,6 +279,11 @@ reasons! {
         GuardedAsRead: "guarded-as-read", "403", Judgement,
             "Another [reading of the path](http.md#ambiguous-paths) matches a route with more guards, or only routes for other methods.",
             "Send the plain path, or give both routes the same guards. If the server tells paths apart by letter case and a final slash, set `exact_paths: true` on its upstream.";
+        MethodParameter: "method-parameter", "403", NoSetting,
+            "[`_method`](http.md#methods-in-parameters) names a method that is not permitted, or whose route has more guards.",
+            "Send the method itself. `quoratectl explain` shows how that is decided.";
+        McpScope: "mcp-scope", "403", NoSetting,
+            "The credential lacks one of the tool's [scopes](mcp.md#scopes).", "Use a token or a key with all of them.";
         ForwardAuthDenied: "forward-auth-denied", "3xx, 4xx", NoSetting,
             "The route's [authorization service](forward-auth.md) refused the request.", "See the service's log.";
         ForwardAuthStatus: "forward-auth-status", "503", NoSetting,

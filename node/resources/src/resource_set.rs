@@ -16,6 +16,7 @@ mod option_needs;
 mod overlaps;
 mod policy_text;
 mod ports;
+mod proxy_headers;
 mod references;
 mod shared_claims;
 mod supplied_headers;

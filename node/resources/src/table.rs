@@ -237,6 +237,16 @@ impl RouteTable {
         self.search(host, path, |slot| slot.choose(method, |_| true, &mut check)).unwrap_or(RouteMatch::Nothing)
     }
 
+    /// Whether the method can affect which route serves a host and path.
+    pub fn reads_method(&self, host: RouteHost<'_>, path: &str) -> bool {
+        let found = self.search(host, path, |slot| {
+            let names_methods = slot.choices.iter().any(|choice| !choice.methods.is_empty());
+            // A route without conditions ends every lookup.
+            (names_methods || slot.choices.iter().any(|choice| choice.conditional.is_none())).then_some(names_methods)
+        });
+        found == Some(true)
+    }
+
     /// Whether any route has a condition on the caller.
     #[inline]
     pub const fn reads_callers(&self) -> bool {

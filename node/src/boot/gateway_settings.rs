@@ -68,6 +68,7 @@ pub(super) fn gateway_settings(
         workers: of.workers,
         drain_delay: settings.drain_delay,
         trusted_proxies: of.trusted_proxies.clone(),
+        trusted_headers: of.trusted_headers.clone(),
         proxy_protocol: of.proxy_protocol,
         https_redirect: of.https_redirect,
         names_node: of.node_header,

@@ -157,6 +157,19 @@ fn errors_name_the_line_and_column() {
 }
 
 #[test]
+fn only_a_header_of_proxies_can_be_trusted() {
+    for (header, expected) in [
+        ("X-Real-IP", "name them in gateway.trusted_proxies"),
+        ("X-Tenant", "every client can send it"),
+        ("X-Original-URL", "dropped from every sender"),
+        ("X-Forwarded-*", "one whole name"),
+    ] {
+        let found = error(&format!("name = 'a'\n[gateway]\ntrusted_headers = ['{header}']"));
+        assert!(found.contains("gateway.trusted_headers") && found.contains(expected), "{found}");
+    }
+}
+
+#[test]
 fn invalid_or_contradictory_settings_are_rejected() {
     let cases = [
         ("name = '-'", "name: a name is 1 to 128 characters"),

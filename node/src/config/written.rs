@@ -120,6 +120,9 @@ settings! {
         proxy_idle_timeout: Span as "TIME";
         /// Networks of proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted. [default: none]
         trusted_proxies: Vec<IpNet> as "NETWORK,…";
+        /// Further headers that `trusted_proxies` overwrite and are trusted for, such as `X-Forwarded-Host`.
+        /// [default: none]
+        trusted_headers: Vec<String> as "NAME,…";
         /// Whether connections from `trusted_proxies` start with a PROXY protocol header.
         proxy_protocol: bool as "true|false" = false;
         /// Redirect plain HTTP requests to HTTPS on this port, usually 443. [default: no redirect]

@@ -166,6 +166,7 @@ impl LocalGateway {
         }
         for (code, messages) in [
             (HealthCode::ListenerClosed, super::listeners::faults(gateway)),
+            (HealthCode::HeaderDropped, gateway.dropped_headers()),
             (HealthCode::SecretFileUnreadable, self.health.secret_files.unreadable()),
             (HealthCode::IssuerWithoutKeys, issuers::errors::without_keys(&gateway.published().1)),
             (HealthCode::LimitsNearCapacity, self.health.capacity_warnings.lock().clone()),

@@ -11,7 +11,7 @@ enum AllowedSender {
     /// Neither clients nor proxies: the header is hop-by-hop, or would make the upstream see another request than the
     /// one that was authorized.
     Neither,
-    /// This gateway, or a trusted proxy in front of it.
+    /// This gateway, or a proxy that is trusted for the header: see [`needs_listing`].
     Proxies,
     /// Clients and proxies.
     Both,
@@ -164,7 +164,7 @@ pub fn patterns() -> impl Iterator<Item = &'static str> {
     CLAIMS.iter().filter(|(_, sender)| *sender != Both).map(|(claim, _)| *claim)
 }
 
-/// Whether a request header must be dropped. `is_trusted` says whether a trusted proxy sent it.
+/// Whether a request header must be dropped. `is_trusted` says whether its sender is trusted for it.
 #[inline]
 #[must_use]
 pub fn is_untrusted_header(name: &HeaderName, is_trusted: bool) -> bool {
@@ -183,6 +183,14 @@ pub fn is_untrusted_header(name: &HeaderName, is_trusted: bool) -> bool {
 #[must_use]
 pub fn is_of_proxies(name: &HeaderName) -> bool {
     matches!(claim_of(name.as_str().as_bytes()), Some((_, Proxies)))
+}
+
+/// Whether a trusted proxy is trusted for this header only if the node's settings list it. Most proxies pass on a client's
+/// own value of every header except those for the address and the scheme.
+#[inline]
+#[must_use]
+pub fn needs_listing(name: &HeaderName) -> bool {
+    is_of_proxies(name) && !matches!(name.as_str(), "x-forwarded-for" | "x-forwarded-proto")
 }
 
 /// Whether an upstream could take this header, in any spelling, for the request's method or URL.
@@ -300,7 +308,7 @@ mod tests {
         }
     }
 
-    /// The nodes trust the balancer, so a header that it fails to drop reaches the upstream as a client forged it.
+    /// A node may list any of these, and would then pass on the value that a client has forged.
     #[test]
     fn the_haproxy_example_drops_exactly_the_headers_of_proxies() {
         let lines = include_str!("../../../deploy/haproxy/haproxy.cfg").lines();

@@ -20,6 +20,23 @@ pub(super) fn listener_closed(row: Row) -> Option<Cured> {
     row.cure(&cluster.ctl(), "stop the program that uses the port", || drop(other))
 }
 
+pub(super) fn header_dropped(row: Row) -> Option<Cured> {
+    let mut cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply(
+        "limits: { clients: { rate: 10/s, per: 'header:X-Real-IP' } }
+routes: { all: { paths: [/], authenticate: [none], policies: off, respond: { status: 200 }, limits: [clients] } }",
+    );
+    row.cure(&ctl, "list it in `gateway.trusted_headers`", || {
+        let node = cluster.node_mut(1);
+        node.stop();
+        node.run_with(|command| {
+            command.args(["--gateway-trusted-headers", "X-Real-IP"]);
+        });
+        node.wait_ready();
+    })
+}
+
 pub(super) fn secret_file_unreadable(row: Row) -> Option<Cured> {
     let (folder, upstream) = (tempfile::tempdir().unwrap(), Upstream::echo());
     let file = folder.path().join("orders");

@@ -16,7 +16,6 @@ issuers: { builds: { issuer: "https://builds.test", jwks_url: cluster, audiences
 limits: { once: { quota: 1/month, per: consumer } }
 policies:
   lazy: |
-    forbid(principal, action, resource == Route::"lazy-write") unless { context.scopes.contains("write") };
     forbid(principal, action, resource == Route::"lazy-erase") unless { principal in Role::"admin" };
 routes:
   lazy: { OPEN, mcp: { resource: "https://api.test/mcp" } }

@@ -12,10 +12,15 @@ pub(super) fn note(old: Option<&Arc<CompiledRoute>>, new: Option<&Arc<CompiledRo
     if before.is_some() && after.is_none() && new.is_some() {
         return Some(format!("the route {name} no longer has `mcp`, so it forwards the calls of all tools"));
     }
+    let [needed, needs] = [before, after].map(|mcp| mcp.map_or([].as_slice(), |mcp| mcp.needed_scopes()));
+    let of_scopes = (before.is_some() && after.is_some() && needed != needs).then(|| match needs {
+        [] => "no longer needs scopes".to_owned(),
+        _ => format!("now needs the scopes {}", needs.join(", ")),
+    });
     let [before, after] = [before, after].map(|mcp| mcp.map_or([].as_slice(), |mcp| &mcp.tools));
     let changes = [("now serves", only_in(after, before)), ("no longer serves", only_in(before, after))];
     let changes = changes.into_iter().filter_map(|(verb, tools)| Some(format!("{verb} the tools {}", tools?)));
-    let changes = Vec::from_iter(changes).join(", and ");
+    let changes = Vec::from_iter(changes.chain(of_scopes)).join(", and ");
     (!changes.is_empty()).then(|| format!("the route {name} {changes}"))
 }
 

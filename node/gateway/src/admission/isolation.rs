@@ -128,7 +128,7 @@ pub(crate) fn waives_lease(
 }
 
 /// The host and path that select the route, from the URI and the `Host` header. [`crate::pipeline::screen`] validates them.
-pub(super) fn target_of<'r>(facts: &'r AdmissionFacts, field: Option<&'r HeaderValue>) -> Option<RequestTarget<'r>> {
+pub(crate) fn target_of<'r>(facts: &'r AdmissionFacts, field: Option<&'r HeaderValue>) -> Option<RequestTarget<'r>> {
     let uri = &facts.uri;
     // HTTP/1.0 may omit the host.
     let text = uri.authority().map(Authority::as_str).or_else(|| field?.to_str().ok()).unwrap_or_default();

@@ -6,13 +6,17 @@ use super::{
 };
 use crate::{
     client::{
-        client_body::ClientBody, grpc_sizes::MessageSizes, in_flight::RevocationGuard, stream::Stream,
+        client_body::{BrokenBody, ClientBody},
+        grpc_sizes::MessageSizes,
+        in_flight::RevocationGuard,
+        stream::Stream,
         uploads::ConnectionUploads,
     },
     forward::upstream_body::ContentError,
     io::held::HeldBytes,
 };
 use access::{
+    method_parameter,
     problem::{ProblemType, Rejection},
     target,
 };
@@ -52,6 +56,10 @@ const RECEIVED: u8 = 1;
 const DONE: u8 = 2;
 const TOO_LARGE: u8 = 3;
 const BROKEN: u8 = 4;
+const METHOD_DENIED: u8 = 5;
+
+/// Takes the next bytes of a form, and whether they are its last. Returns whether the upstream may get them.
+pub(crate) type FormCheck = Box<dyn FnMut(&[u8], bool) -> bool + Send + Sync>;
 
 impl Upload {
     pub(crate) fn bytes(&self) -> u64 {
@@ -85,6 +93,7 @@ impl Upload {
     pub(crate) fn rejection(&self) -> Option<Rejection> {
         match self.state.load(Ordering::Relaxed) {
             TOO_LARGE => Some(Rejection::new(ProblemType::RequestTooLarge, Reason::OverItsLimit)),
+            METHOD_DENIED => Some(method_parameter::rejection()),
             BROKEN => Some(match self.fault.get() {
                 Some(fault) => target::malformed(*fault),
                 None => Rejection::new(ProblemType::BadRequest, Reason::BodyBrokeOff),
@@ -124,6 +133,7 @@ struct StreamingUpload {
     messages: Option<MessageSizes>,
     /// The headers that the route supplies or removes, and that the client must not send as trailers.
     protected: Option<Arc<ProtectedHeaders>>,
+    form_check: Option<FormCheck>,
 }
 
 /// The result of trying to buffer a whole body.
@@ -178,6 +188,7 @@ impl UploadBody {
             drops_trailers: false,
             messages: None,
             protected,
+            form_check: None,
         })))
     }
 
@@ -203,6 +214,7 @@ impl UploadBody {
             drops_trailers: false,
             messages: None,
             protected: None,
+            form_check: None,
         }))))
     }
 
@@ -311,6 +323,19 @@ impl UploadBody {
         }
     }
 
+    /// Passes the part that has been read to `check`, and the rest as it arrives. The body breaks off where that fails.
+    ///
+    /// # Errors
+    /// If the part that has been read fails.
+    pub(crate) fn check_form(&mut self, mut check: FormCheck) -> Result<(), Rejection> {
+        let Some(moving) = &mut self.0 else { return Ok(()) };
+        if !check(&moving.buffer.whole(), moving.upload.is_received()) {
+            return Err(method_parameter::rejection());
+        }
+        moving.form_check = Some(check);
+        Ok(())
+    }
+
     /// Applies the size limit to each gRPC message, unless some of the body has already been read. If
     /// this attempt is no gRPC call over HTTP/2, the limit applies to the whole body.
     pub(crate) fn limit_each_message(&mut self, is_call: bool) {
@@ -404,7 +429,12 @@ impl StreamingUpload {
         let polled = Pin::new(incoming).poll_frame(cx);
         self.set_waits(polled.is_pending());
         self.upload.note_poll(polled.is_pending());
-        let mut frame = match ready!(polled) {
+        let polled = ready!(polled);
+        if self.form_check.is_some() && !self.passes_form_check(polled.as_ref()) {
+            self.upload.state.store(METHOD_DENIED, Ordering::Relaxed);
+            return Poll::Ready(Some(Err(BodyError::Client)));
+        }
+        let mut frame = match polled {
             Some(Ok(frame)) => frame,
             Some(Err(_)) => {
                 if let Some(fault) = self.client.0.fault() {
@@ -440,6 +470,16 @@ impl StreamingUpload {
             self.upload.state.store(RECEIVED, Ordering::Relaxed);
         }
         Poll::Ready(Some(Ok(frame)))
+    }
+
+    fn passes_form_check(&mut self, polled: Option<&Result<Frame<Bytes>, BrokenBody>>) -> bool {
+        let data = match polled {
+            Some(Ok(frame)) => frame.data_ref(),
+            Some(Err(_)) => return true,
+            None => None,
+        };
+        let is_last = data.is_none() || self.is_at_end();
+        self.form_check.as_mut().is_none_or(|check| check(data.map_or(&[], |data| data), is_last))
     }
 
     fn forget_sent(&mut self) {

@@ -11,7 +11,7 @@ pub(crate) mod trace;
 mod trailers;
 
 pub(crate) use keys::{remove_accepted, remove_keys};
-pub(crate) use origin::{client_address, kept_request_id, named_client};
+pub(crate) use origin::{client_address, drop_unlisted, kept_request_id, named_client};
 pub(crate) use own::OwnFields;
 pub(crate) use to_client::{
     add_key_expiry_header, add_ours, clean_answer, is_required_by, may_name_caller, may_pass, pass_fields,

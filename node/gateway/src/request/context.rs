@@ -69,7 +69,15 @@ impl RequestContext {
             Some(kept) => SmallVec::from_slice(kept.as_bytes()),
             None => SmallVec::from_buf(headers::hex_id([worker.random.next(), worker.random.next()])),
         };
-        let client = if connection.is_trusted {
+        let trusted = &worker.shared.settings.trusted_headers;
+        let is_reported = if connection.is_trusted {
+            connection.is_for_decisions || headers::drop_unlisted(&mut parts.headers, trusted)
+        } else {
+            // A limit would otherwise count by the value of a client that bypasses the proxies.
+            trusted.0.iter().for_each(|name| drop(parts.headers.remove(name)));
+            false
+        };
+        let client = if is_reported {
             headers::client_address(&parts.headers, connection.peer, |address| worker.trusts(address))
         } else {
             connection.peer
@@ -97,8 +105,7 @@ impl RequestContext {
                 asked: None,
                 listener: connection.listener.clone(),
                 scheme: connection.scheme(),
-                client_scheme: connection
-                    .is_trusted
+                client_scheme: is_reported
                     .then(|| headers::reported_scheme(&parts.headers))
                     .flatten()
                     .unwrap_or(connection.scheme()),

@@ -99,7 +99,8 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
 
 /// Builds a rejection for a gRPC client: no body, and a gRPC status in place of the HTTP status.
 pub(crate) fn reject(rejection: Rejection, request_id: &str) -> Response<ResponseBody> {
-    let problem = rejection.problem;
+    const CANCELLED: u16 = 1;
+    let code = if rejection.is_aborted() { CANCELLED } else { status(rejection.problem) };
     let message = match rejection.detail() {
         "" => rejection.title().to_owned(),
         detail => format!("{}: {detail}", rejection.title()),
@@ -108,7 +109,7 @@ pub(crate) fn reject(rejection: Rejection, request_id: &str) -> Response<Respons
     *response.status_mut() = StatusCode::OK;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    headers.insert(STATUS, HeaderValue::from(status(problem)));
+    headers.insert(STATUS, HeaderValue::from(code));
     if let Ok(message) = HeaderValue::from_str(&utf8_percent_encode(&message, NOT_IN_MESSAGE).to_string()) {
         headers.insert(MESSAGE, message);
     }

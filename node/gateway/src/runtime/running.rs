@@ -493,6 +493,13 @@ impl GatewayHandle {
         (Arc::clone(&published.view), Arc::clone(&published.compiled))
     }
 
+    /// A sentence for each resource that reads a header which this node drops from its trusted proxies' requests.
+    #[must_use]
+    pub fn dropped_headers(&self) -> Vec<String> {
+        let shared = &self.running().shared;
+        shared.settings.dropped_headers(&shared.published.load().compiled)
+    }
+
     /// Every target of every upstream, as this node sees it.
     #[must_use]
     pub fn targets(&self) -> Vec<TargetStatus> {

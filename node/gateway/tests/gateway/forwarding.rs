@@ -252,3 +252,33 @@ async fn http_1_0_is_understood() {
     assert!(reply.starts_with("HTTP/1.0 200 OK\r\n"), "{reply}");
     assert!(reply.contains(&format!("\"{}\"", upstream.address)), "the target's own host is sent: {reply}");
 }
+
+#[tokio::test]
+async fn a_proxy_is_trusted_only_for_the_address_the_scheme_and_listed_headers() {
+    const CLAIMS: [&str; 5] = ["remote-user", "x-forwarded-user", "x-forwarded-host", "x-real-ip", "forwarded"];
+    let upstream = Upstream::echo().await;
+    for listed in [&[][..], &["x-forwarded-host", "x-real-ip"]] {
+        let mut with = settings();
+        with.trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()];
+        with.trusted_headers = gateway::TrustedHeaders::new(listed).unwrap();
+        let mut cluster = Cluster::start_with(with, &resources(&upstream.url())).await;
+        let multiplexed = Client::http2(tokio::net::TcpStream::connect(cluster.address()).await.unwrap()).await;
+        for mut client in [Client::connect(cluster.address()).await, multiplexed] {
+            let request = http::Request::get("/open/x").header("x-forwarded-for", "192.0.2.1");
+            let request = CLAIMS.iter().fold(request, |request, name| request.header(*name, "claimed"));
+            let reply = client.ask(request.header("x-forwarded-proto", "https").body(full("")).unwrap()).await;
+            let arrived = CLAIMS.into_iter().filter(|name| reply.received(name).is_some_and(|it| it == "claimed"));
+            assert_eq!(Vec::from_iter(arrived), listed);
+            assert_eq!(reply.received("x-forwarded-for").unwrap(), "192.0.2.1, 127.0.0.1");
+            assert_eq!(reply.received("x-forwarded-proto").unwrap(), "https");
+        }
+        cluster
+            .apply(
+                "limits: { clients: { rate: 9/s, per: 'header:X-Real-IP', scope: node } }
+routes: { counted: { paths: [/counted], upstream: u, limits: [clients] } }",
+            )
+            .await;
+        let named = listed.is_empty().then_some("the limit clients reads the header x-real-ip, which the node drops");
+        assert_eq!(cluster.gateway.dropped_headers(), Vec::from_iter(named));
+    }
+}

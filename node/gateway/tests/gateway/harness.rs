@@ -99,6 +99,7 @@ pub fn settings() -> GatewayOptions {
         workers: 2,
         drain_delay: Duration::from_secs(5),
         trusted_proxies: Vec::new(),
+        trusted_headers: gateway::TrustedHeaders::default(),
         proxy_protocol: false,
         https_redirect: None,
         names_node: true,

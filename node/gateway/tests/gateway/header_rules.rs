@@ -312,8 +312,11 @@ async fn a_condition_believes_a_header_of_proxies_only_from_a_trusted_one() {
     let text = "routes:
   outside: { paths: [/], authenticate: [none], respond: { status: 403 } }
   inside: { paths: [/], authenticate: [none], respond: { status: 200 }, match: { headers: { X-Real-IP: 10.0.0.1 } } }";
-    for (proxies, status) in [("10.9.9.0/24", 403), ("127.0.0.0/8", 200)] {
-        let with = GatewayOptions { trusted_proxies: vec![proxies.parse().unwrap()], ..settings() };
+    for (proxies, listed, status) in
+        [("10.9.9.0/24", "X-Real-IP", 403), ("127.0.0.0/8", "Remote-User", 403), ("127.0.0.0/8", "X-Real-IP", 200)]
+    {
+        let trusted_headers = gateway::TrustedHeaders::new(&[listed]).unwrap();
+        let with = GatewayOptions { trusted_proxies: vec![proxies.parse().unwrap()], trusted_headers, ..settings() };
         let cluster = Cluster::start_with(with, text).await;
         assert_eq!(ask(cluster.address(), with_headers("/", "", &[("x-real-ip", "10.0.0.1")])).await.status, status);
     }

@@ -172,6 +172,17 @@ async fn a_request_without_a_response_is_told_that_the_node_is_isolated() {
 }
 
 #[tokio::test]
+async fn a_write_without_a_response_is_not_told_to_retry() {
+    let node = Streaming::start().await;
+    let mut request = get("/silent", &node.key);
+    *request.method_mut() = http::Method::POST;
+    let reply = tokio::spawn(crate::harness::ask(node.cluster.address(), request));
+    until("the request", || node.silent.accepted.load(Ordering::SeqCst) > 0).await;
+    node.cut_off();
+    assert_eq!(reply.await.unwrap().problem(), "502 upstream-unavailable");
+}
+
+#[tokio::test]
 async fn streams_that_opt_out_run_until_their_opt_out_ends() {
     let mut node = Streaming::start().await;
     let strict = node.stream("/strict").await;

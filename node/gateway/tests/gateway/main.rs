@@ -48,6 +48,7 @@ mod loops;
 mod masking;
 mod mcp_callers;
 mod method_overrides;
+mod method_parameters;
 mod oracle;
 mod passwords;
 mod paths;

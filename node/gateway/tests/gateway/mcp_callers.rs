@@ -110,3 +110,43 @@ async fn an_error_has_only_the_members_that_its_client_expects() {
     assert_eq!(members("wrong", "application/json, text/event-stream").await, ["jsonrpc", "error"]);
     assert!(members(&key, "application/json").await.contains(&"type".to_owned()));
 }
+
+#[tokio::test]
+async fn a_call_needs_every_scope_of_its_group() {
+    let (mut cluster, _upstream, _) = start(
+        "  base: { ON, mcp: { resource: 'https://api.test/mcp', scopes: [login] } }
+  run: { ON, mcp: { tools: [run], scopes: [read, write] } }
+  plain: { ON, mcp: { tools: [plain] } }",
+    )
+    .await;
+    for (scopes, status) in [(&[][..], 403), (&["read", "login"], 403), (&["read", "write"], 200)] {
+        let key = cluster.create_key("acme", None, scopes).await.text().to_string();
+        assert_eq!(send(&cluster, &key, ("tools/call", "run"), &[]).await.status, status, "{scopes:?}");
+        assert_eq!(send(&cluster, &key, ("tools/call", "plain"), &[]).await.status, 200);
+        let listed = send(&cluster, &key, ("tools/list", ""), &[]).await.json();
+        assert_eq!(listed["result"]["tools"][0]["name"] == "run", status == 200, "{listed}");
+    }
+}
+
+/// After 401, a client gets a new credential and repeats the call.
+#[tokio::test]
+async fn a_running_call_whose_credential_ends_is_not_challenged() {
+    let (began, mut calls) = tokio::sync::mpsc::channel(1);
+    let server = Upstream::start(move |_| {
+        began.try_send(()).unwrap();
+        std::future::pending()
+    })
+    .await;
+    let (mut cluster, _upstream, _) =
+        start("  base: { ON, mcp: { resource: 'https://api.test/mcp' } }\n  pay: { ON, mcp: { tools: [pay] } }").await;
+    cluster.apply(&format!("upstreams: {{ u: {{ targets: ['{}'] }} }}", server.url())).await;
+    let key = cluster.create_key("acme", Some(machine::Wall(NOW_MS + 1_000)), &[]).await.text().to_string();
+    let expire = async {
+        soon("the call", calls.recv()).await;
+        cluster.clock.wall_ms.store(NOW_MS + 1_000, std::sync::atomic::Ordering::SeqCst);
+    };
+    let (reply, ()) = tokio::join!(send(&cluster, &key, ("tools/call", "pay"), &[]), expire);
+    assert_eq!(reply.problem(), "502 upstream-unavailable");
+    assert!(!["www-authenticate", "retry-after"].iter().any(|name| reply.headers.contains_key(*name)), "{reply:?}");
+    assert_eq!(send(&cluster, &key, ("tools/call", "pay"), &[]).await.status, 401);
+}

@@ -135,7 +135,8 @@ async fn the_upstream_is_told_a_removed_prefix_and_only_a_trusted_proxy_adds_to_
         assert_eq!(reply.received("x-forwarded-prefix").as_deref(), prefix, "{path}");
     }
     let trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()];
-    let (cluster, _upstream) = scene(GatewayOptions { trusted_proxies, ..settings() }).await;
+    let trusted_headers = gateway::TrustedHeaders::new(&["X-Forwarded-Host", "X-Forwarded-Prefix"]).unwrap();
+    let (cluster, _upstream) = scene(GatewayOptions { trusted_proxies, trusted_headers, ..settings() }).await;
     for (written, public) in [("/outer/app/a", "/outer/app/a"), ("https://www.test/a", "https://www.test/app/a")] {
         let reply =
             said(&cluster, with_prefix("/app/x").header("x-forwarded-host", "www.test"), "location", written).await;

@@ -246,7 +246,7 @@ async fn revocation_cancels_an_upload_that_has_no_response_yet() {
     feed.send(data("some of it")).await.unwrap();
     until("that it is under way", || feeding.begun.load(Ordering::SeqCst) == 1).await;
     cluster.revoke_key(key.id()).await;
-    assert_eq!(soon("an answer", asked).await.unwrap().problem(), "401 unauthenticated");
+    assert_eq!(soon("an answer", asked).await.unwrap().problem(), "502 upstream-unavailable");
     until("that the upload breaks off", || feeding.broken.load(Ordering::SeqCst) == 1).await;
     until("that it is over", || cluster.gateway.status().in_flight == 0).await;
 }

@@ -278,6 +278,8 @@ async fn outcome(wait: Wait, loss: Loss) -> (String, bool) {
 
 async fn assert_decided_again(wait: Wait) {
     for (loss, expected) in LOSSES {
+        // The first attempt may have been applied.
+        let expected = if wait == Wait::SecondAttempt && expected.starts_with('4') { "502" } else { expected };
         assert_eq!(outcome(wait, loss).await, (expected.to_owned(), loss == Loss::Nothing), "{wait:?}, {loss:?}");
     }
 }

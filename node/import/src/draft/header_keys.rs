@@ -35,7 +35,8 @@ impl Draft {
             if HeaderName::from_bytes(name.as_bytes()).is_ok_and(|name| claims::is_of_proxies(&name)) {
                 let message = format!(
                     "conditions on the header {name} now find it absent unless a trusted proxy sent it, so requests may \
-                     take a route with other guards: list that proxy in gateway.trusted_proxies, or use a policy"
+                     take a route with other guards: list that proxy in gateway.trusted_proxies and the header in \
+                     gateway.trusted_headers, or use a policy"
                 );
                 self.remark_on(route, RemarkKind::Exposed, &message);
             }

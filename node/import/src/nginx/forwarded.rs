@@ -35,7 +35,8 @@ const HEADERS: [ForwardedHeader; 3] = [
         received: "$http_x_forwarded_host",
         own: &["$host", "$http_host"],
         variable: None,
-        remark: OF_TRUSTED,
+        remark: "a received value now counts only if a proxy is trusted for it: list your load balancers in \
+                 gateway.trusted_proxies, and the header in gateway.trusted_headers",
     },
     ForwardedHeader {
         name: "X-Forwarded-Port",

@@ -82,7 +82,13 @@ const BALANCER: OptionTable = &[
 const FORWARD_AUTH: OptionTable = &[
     ("address authResponseHeaders authRequestHeaders tls addAuthCookiesToResponse", Known),
     ("authResponseHeadersRegex forwardBody maxBodySize preserveRequestMethod authSigninURL", Known),
-    ("trustForwardHeader", Differs(Changed, "the service gets X-Forwarded-* values only from gateway.trusted_proxies")),
+    (
+        "trustForwardHeader",
+        Differs(
+            Changed,
+            "the service gets X-Forwarded-* values only as gateway.trusted_proxies and trusted_headers allow",
+        ),
+    ),
     ("headerField", Differs(Changed, "the access log does not name the user")),
     ("maxResponseBodySize", Differs(Changed, "the size of the service's response no longer rejects a request")),
     ("preserveLocationHeader", Differs(Changed, "clients always get the service's Location as it is")),

@@ -14,8 +14,8 @@ use costs::Quantity;
 use http::{HeaderName, Method};
 use machine::{Name, resource::Kind};
 
-/// The headers that the gateway sets, besides `X-Quorate-*`. `X-Forwarded-Host`, `-Proto` and `-Prefix` are left out: from
-/// a trusted proxy they pass unchanged and are fit to count by, and a resource file does not say whether there is one.
+/// The headers that the gateway sets, besides `X-Quorate-*`. `X-Forwarded-Host`, `-Proto` and `-Prefix` are left out: a
+/// proxy can be trusted for them, and a resource file does not say whether there is one.
 const OF_GATEWAY: [&str; 4] = ["host", "x-forwarded-for", "x-request-id", "traceparent"];
 
 impl ResourceSet {
@@ -67,6 +67,7 @@ impl ResourceSet {
                 }
             }
         }
+        self.check_proxy_headers(findings);
     }
 
     pub(super) fn upstream(&self, name: &Name) -> Option<&Upstream> {

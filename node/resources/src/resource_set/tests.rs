@@ -80,6 +80,24 @@ fn an_option_that_reads_a_supplied_header_is_reported() {
 }
 
 #[test]
+fn an_option_that_reads_a_header_of_proxies_names_the_setting() {
+    for (header, is_warned) in [("X-Real-IP", true), ("X-Forwarded-Proto", false), ("X-User", false)] {
+        for file in [
+            "limits: { l: { rate: 5/s, per: 'header:NAME', scope: node } }".to_owned(),
+            "upstreams: { u: { targets: [http://a], balance: 'hash:header:NAME' } }".to_owned(),
+            route("match: { headers: { NAME: a } }"),
+            route("headers: { request: { set: { X-A: { from: 'header:NAME' } } } }"),
+        ] {
+            assert_eq!(
+                warns(&[&file.replace("NAME", header)], "gateway.trusted_headers"),
+                is_warned,
+                "{file} {header}"
+            );
+        }
+    }
+}
+
+#[test]
 fn an_upstream_that_undoes_a_supplied_header_gets_a_warning() {
     const BEARER: &str = "credentials: { bearer: 'env:A' }";
     let copying = |copied: &str| format!("forward_auth: {{ upstream: s, copy_headers: ['{copied}'] }}");

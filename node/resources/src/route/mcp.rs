@@ -46,7 +46,7 @@ const MCP: FieldTable = FieldTable::new(
         FieldSpec::new(
             "scopes",
             Is::List(&Is::Text),
-            "The scopes that clients are told to ask for: by that metadata, or on a group when it rejects a call.",
+            "On a group, the scopes that a caller's token or key must have. On the base route, those that clients ask for at first.",
         ),
     ],
 );
@@ -60,7 +60,7 @@ pub struct McpRoute {
     /// The server's public URL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource: Option<ProtectedResource>,
-    /// The scopes that clients are told to ask for.
+    /// The scopes that clients are told to ask for. A group requires them.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub scopes: Vec<String>,
 }
@@ -77,6 +77,12 @@ pub struct ProtectedResource {
 }
 
 impl McpRoute {
+    /// The scopes that a caller must have. A base route needs none.
+    #[must_use]
+    pub fn needed_scopes(&self) -> &[String] {
+        if self.tools.is_empty() { &[] } else { &self.scopes }
+    }
+
     /// Whether `tools` has exactly this item.
     #[must_use]
     pub fn lists(&self, tool: &str) -> bool {

@@ -130,6 +130,7 @@ fn every_code_has_facts_that_cause_it() {
             Code::NamesUnresolved => ("n2", |it| outside(it, Code::NamesUnresolved)),
             Code::LogStalled => ("n2", |it| outside(it, Code::LogStalled)),
             Code::ListenerClosed => ("n2", |it| outside(it, Code::ListenerClosed)),
+            Code::HeaderDropped => ("n2", |it| outside(it, Code::HeaderDropped)),
             Code::SecretFileUnreadable => ("n2", |it| outside(it, Code::SecretFileUnreadable)),
             Code::IssuerWithoutKeys => ("n2", |it| outside(it, Code::IssuerWithoutKeys)),
             Code::CollectorFailing => ("n2", |it| outside(it, Code::CollectorFailing)),

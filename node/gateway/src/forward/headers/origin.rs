@@ -1,15 +1,29 @@
-//! Takes the client address and the request id from the headers of trusted proxies.
+//! Takes the client address and the request id from the headers of trusted proxies, and drops what else they claim.
 
-use super::{FORWARDED_FOR, REQUEST_ID};
+use super::{FORWARDED_FOR, Names, REQUEST_ID, remove};
+use crate::TrustedHeaders;
 use access::credential::without_secrets;
 use http::{HeaderMap, HeaderValue};
 use smallvec::SmallVec;
 use std::net::IpAddr;
+use strict_http::claims;
 
 /// Maximum length of a request id that is kept.
 const REQUEST_ID_BYTES_MAX: usize = 128;
 /// Maximum addresses of `X-Forwarded-For` that are checked.
 const HOPS_MAX: usize = 32;
+
+/// Removes the headers of proxies for which a trusted proxy is not trusted, before any stage reads them. Returns whether the
+/// request had any header of proxies.
+#[inline]
+pub(crate) fn drop_unlisted(headers: &mut HeaderMap, trusted: &TrustedHeaders) -> bool {
+    if !headers.keys().any(claims::is_of_proxies) {
+        return false;
+    }
+    let unlisted: Names = headers.keys().filter(|name| trusted.drops(name)).cloned().collect();
+    remove(headers, &unlisted);
+    true
+}
 
 /// The client's address: the last address in the chain that is not a trusted proxy.
 pub(crate) fn client_address(headers: &HeaderMap, peer: IpAddr, is_trusted: impl Fn(IpAddr) -> bool) -> IpAddr {

@@ -161,6 +161,7 @@ fn options() -> GatewayOptions {
         workers: 1,
         drain_delay: Duration::ZERO,
         trusted_proxies: Vec::new(),
+        trusted_headers: crate::TrustedHeaders::default(),
         proxy_protocol: false,
         https_redirect: None,
         listeners: None,
