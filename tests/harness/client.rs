@@ -15,7 +15,7 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
 use std::{
     io::{Read, Write},
-    net::{SocketAddr, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpStream},
     path::Path,
     sync::Arc,
     time::Duration,
@@ -29,6 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct Client {
     address: SocketAddr,
+    source: Option<Ipv4Addr>,
     tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
     version: Version,
     patience: Duration,
@@ -126,6 +127,7 @@ impl Client {
     pub fn new(address: &str) -> Self {
         Self {
             address: address.parse().unwrap_or_else(|error| panic!("{address}: {error}")),
+            source: None,
             tls: None,
             version: Version::HTTP_11,
             patience: PATIENCE,
@@ -136,6 +138,13 @@ impl Client {
     #[must_use]
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
+        self
+    }
+
+    /// Connects from this local address. All of 127.0.0.0/8 is local.
+    #[must_use]
+    pub fn source(mut self, address: Ipv4Addr) -> Self {
+        self.source = Some(address);
         self
     }
 
@@ -205,8 +214,15 @@ impl Client {
         self.connect()?.try_send(call)
     }
 
+    async fn tcp(&self) -> std::io::Result<tokio::net::TcpStream> {
+        let Some(source) = self.source else { return tokio::net::TcpStream::connect(self.address).await };
+        let socket = tokio::net::TcpSocket::new_v4()?;
+        socket.bind((source, 0).into())?;
+        socket.connect(self.address).await
+    }
+
     async fn open(&self) -> Result<Connection, String> {
-        let tcp = tokio::net::TcpStream::connect(self.address).await.map_err(|error| format!("connecting: {error}"))?;
+        let tcp = self.tcp().await.map_err(|error| format!("connecting: {error}"))?;
         tcp.set_nodelay(true).map_err(|error| error.to_string())?;
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let sender = match &self.tls {

@@ -1,0 +1,53 @@
+//! Holds the proofs against the product's lists of protecting fields and settings.
+
+use crate::data::{self, World};
+use regex::Regex;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+};
+
+/// The compiler holds these lists against the field tables and the settings.
+const LISTS: [&str; 2] = ["node/resources/src/field/protection.rs", "node/src/config/written/protection.rs"];
+
+#[test]
+fn every_protecting_field_and_setting_has_a_proof() {
+    let elsewhere: BTreeMap<String, String> = data::read(&data::folder().join("elsewhere.yaml"));
+    for (field, test) in &elsewhere {
+        let (file, name) = test.split_once(' ').expect("a file and a test");
+        assert!(source(file).contains(&format!("fn {name}(")), "{field}: there is no test {test}");
+    }
+    // A proof that may be rejected everywhere shows no field at work.
+    let proofs = data::proofs().into_iter().filter(|proof| !proof.rejected.contains_key("all"));
+    let proven: BTreeSet<String> = proofs.flat_map(|proof| proof.proves).chain(elsewhere.into_keys()).collect();
+
+    let (class, text) = (Regex::new(r"(\w+) \{\s*protecting:([\w\s]*);").unwrap(), LISTS.map(source).concat());
+    let mut protecting = BTreeSet::new();
+    for (_, [table, fields]) in class.captures_iter(&text).map(|found| found.extract()) {
+        protecting.extend(fields.split_whitespace().map(|field| format!("{table}.{field}")));
+    }
+    let missing: Vec<&String> = protecting.difference(&proven).collect();
+    assert!(missing.is_empty(), "add a proof to tests/protections/proofs for each of {missing:?}");
+    let unknown: Vec<&String> = proven.difference(&protecting).collect();
+    assert!(unknown.is_empty(), "these have a proof, but {LISTS:?} do not list them as protecting: {unknown:?}");
+}
+
+#[test]
+fn every_proof_has_requests_and_names_only_what_exists() {
+    let world = World::read();
+    let surroundings = world.surroundings.iter().map(|surrounding| surrounding.name.as_str());
+    let ways = world.ways.iter().map(|way| way.name.as_str());
+    let known: BTreeSet<&str> = surroundings.chain(ways).chain(["all", "spellings"]).collect();
+    for proof in data::proofs() {
+        assert!(proof.passes.is_object() && !proof.stopped.is_empty(), "{}: needs `passes` and `stopped`", proof.name);
+        let mut names = proof.rejected.keys().chain(proof.except.keys()).chain(&proof.only);
+        assert_eq!(names.find(|name| !known.contains(name.as_str())), None, "{}", proof.name);
+        let is_accepted = |name: &String| !proof.rejected.contains_key(name);
+        let mut used = world.surroundings.iter().filter(|surrounding| proof.applies_in(surrounding));
+        assert!(used.any(|surrounding| is_accepted(&surrounding.name)), "{}: it has no cell", proof.name);
+    }
+}
+
+fn source(file: &str) -> String {
+    fs::read_to_string(data::folder().join("../..").join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
+}
