@@ -17,6 +17,7 @@ LONG = {
     BLACK_BOX: (),
     "(package(=chaos) & kind(test))": ("chaos/src", "chaos/tests"),
     "package(=whole)": ("chaos/whole",),
+    "binary_id(=tests::protections)": ("tests/protections", "node/resources/src/field", "node/src/config"),
 }
 # The rules of the tree, and the life test's lists of what it covers.
 ALWAYS = ["binary_id(=tests::tidy)", "(package(=chaos) & test(/^life::every_/))"]

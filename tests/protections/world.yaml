@@ -72,7 +72,7 @@ settings:
 certificates:
   - { name: ca, by: ca, extensions: &ca "basicConstraints=critical,CA:true\nkeyUsage=keyCertSign,cRLSign" }
   - { name: other_ca, by: other_ca, extensions: *ca }
-  - { name: server, by: ca, extensions: "subjectAltName=DNS:*.shop.test" }
+  - { name: server, by: ca, extensions: "subjectAltName=DNS:*.shop.test,IP:127.0.0.1" }
   - { name: good, by: ca, extensions: &good "subjectAltName=DNS:good.test\nextendedKeyUsage=clientAuth" }
   - { name: revoked, by: ca, extensions: *good, revoked: true }
   - { name: forged, by: other_ca, extensions: *good }

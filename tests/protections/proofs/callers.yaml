@@ -206,3 +206,39 @@
   stopped:
     - { headers: { x-badge: null }, status: [403] }
     - { headers: { x-user: forged }, status: [200], hides: [forged] }
+
+# The node's own HTTPS port stands for the server.
+- name: the CA of an issuer
+  proves: [issuer.ca]
+  resources:
+    issuers:
+      corp: { issuer: corp, audiences: [api], ca: $ca_pem, introspection: &own { url: "https://127.0.0.1:$https_port/introspect", client_id: gateway, client_secret: "secret:corp" } }
+      impostor: { issuer: impostor, audiences: [api], ca: $other_ca_pem, introspection: *own }
+    routes:
+      admin: { authenticate: ["token:impostor"] }
+      news: { paths: [/news], authenticate: ["token:corp"] }
+      provider:
+        { hosts: [127.0.0.1], paths: [/introspect], listeners: null, decide_only: null, upstream: null, authenticate: [none],
+          respond: { headers: { Content-Type: application/json }, body: '{"active": true, "token_type": "Bearer", "sub": "alice", "aud": "api"}' } }
+  only: [plain, catch-all, listener, decision, policies off, second CA]
+  passes: { path: /news, headers: { authorization: Bearer ours } }
+  stopped: [{ path: /admin/users, status: [503] }]
+
+- name: the CA of an upstream
+  proves: [upstream.ca, upstream.server_name]
+  resources:
+    upstreams:
+      app: { targets: &own_port ["https://127.0.0.1:$https_port"], host: { fixed: inner.shop.test }, ca: $other_ca_pem, retries: 0 }
+      misnamed: { targets: *own_port, host: { fixed: inner.shop.test }, ca: $ca_pem, server_name: bank.test, retries: 0 }
+      genuine: { targets: *own_port, host: { fixed: inner.shop.test }, ca: $ca_pem, server_name: inner.shop.test }
+    routes:
+      admin: {}
+      misnamed: { paths: [/misnamed], upstream: misnamed }
+      news: { paths: [/news], upstream: genuine }
+      server: { hosts: [inner.shop.test], paths: ["/{*rest}"], listeners: null, upstream: null, authenticate: [none], respond: { body: served } }
+  only: [plain, listener, policies off, second CA]
+  alone: true
+  passes: { key: $good, path: /news }
+  stopped:
+    - { path: /admin/users, status: [502, 503] }
+    - { path: /misnamed, status: [502, 503] }

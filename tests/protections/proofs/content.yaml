@@ -17,10 +17,10 @@
 - name: a mask that a policy lifts
   proves: [mask.unless_permitted, mask.key]
   resources:
-    routes: { admin: { mask: [{ fields: [ssn], with: hash, key: "secret:corp", unless_permitted: SEE }] } }
+    routes: { admin: { mask: [{ fields: [ssn], with: hash, key: "secret:corp", unless_permitted: SEE-ALL }] } }
     policies:
       everyone: permit(principal, action == Action::"GET", resource);
-      see: permit(principal == Consumer::"good", action == Action::"SEE", resource);
+      see: permit(principal == Consumer::"good", action == Action::"SEE-ALL", resource);
   rejected: *decision
   passes: { key: $good, shows: [078-05-1120] }
   stopped: [{ key: $bad, status: [200], hides: [078-05-1120] }]
@@ -129,16 +129,27 @@
   resources: { routes: { admin: { authenticate: [none], firewall: { paranoia: 1, responses: true } } } }
   except: { second CA: it would need a node of its own }
   rejected: *decision
-  passes: &ordinary { query: "?id=7", headers: { user-agent: shop/1, accept: "*/*" } }
+  passes: { query: "?id=7", headers: { user-agent: shop/1, accept: "*/*" } }
   stopped:
     - { query: &injection "?id=1'%20OR%20'1'='1", status: [403] }
     - { query: "?crash", status: [403, 502], hides: [Unclosed] }
 
-- name: a firewall on a node without rules
-  resources: { routes: { admin: { authenticate: [none], firewall: {} }, news: { paths: [/news], authenticate: [none] } } }
+- name: an exclusion from the firewall
+  proves: [firewall.exclude, exclusion.rules, exclusion.tags, exclusion.targets]
+  settings: { gateway: { firewall_rules: $rules } }
+  resources:
+    routes: { admin: { authenticate: [none], firewall: { exclude: [{ tags: [attack-sqli], targets: ["ARGS:note"] }, { rules: [920350] }] } } }
+  except: { second CA: it would need a node of its own }
   rejected: *decision
-  passes: { path: /news }
-  stopped: [{ path: /admin/users, query: *injection, status: [503] }]
+  passes: { query: "?note=1'%20OR%20'1'='1", headers: { user-agent: shop/1, accept: "*/*" } }
+  stopped: [{ query: *injection, status: [403] }]
+
+- name: a firewall on a node without rules
+  resources: { routes: { admin: { authenticate: [none], firewall: {} } } }
+  only: [plain, listener, team, no optional ports]
+  rejected: { all: firewall_rules }
+  passes: { query: "?id=7" }
+  stopped: [{ query: *injection, status: [403] }]
 
 - name: the size of a body
   proves: [route.body_bytes_max]

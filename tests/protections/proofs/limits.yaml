@@ -67,6 +67,35 @@
   resources:
     routes: { admin: {} }
     policies: { denied: 'forbid(principal == Consumer::"bad", action, resource);' }
-    suspensions: { scanners-$id: { after: 2/hour, of: [forbidden], per: ip, for: 1h, mode: enforce } }
+    suspensions: { scanners-$id: { after: 2/hour, of: [forbidden], per: consumer, for: 1h, mode: enforce } }
   passes: { key: $good }
   stopped: [{ key: $bad, after: 100, status: [429] }]
+
+- name: overage
+  proves: [limit.overage, plan.overage]
+  resources:
+    consumers: { good: { plan: large } }
+    limits: { quota-$id: { quota: 1/month, overage: 1, per: consumer, plans: { large: { quota: 1/month, overage: unlimited } } } }
+    routes: { admin: { limits: [quota-$id] } }
+  passes: { key: $good }
+  stopped: [{ key: $bad, after: 2, status: [429] }]
+
+- name: prices
+  proves: [cost.prices, cost.model]
+  resources:
+    limits: { money-$id: { quota: 1000/month, per: consumer, unit: cents } }
+    routes: { admin: { limits: [money-$id], cost: { reserve: count, model: engine, prices: { small: 1, large: 5000 } } } }
+  rejected: { decision: decide_only }
+  passes: { key: $good, method: POST, headers: { content-type: application/json }, body: '{"count": 1, "engine": "small"}' }
+  stopped: [{ body: '{"count": 1, "engine": "large"}', status: [429] }]
+
+- name: exemptions from a suspension
+  proves: [suspension.except, except.routes, except.consumers, except.networks]
+  resources:
+    routes: { admin: {}, status: { paths: [/status] } }
+    suspensions:
+      logins-$id:
+        { after: 2/hour, statuses: [401], per: ip, for: 1h, except: { routes: [status], consumers: [good], networks: [127.0.77.0/24] } }
+  except: { decision: it does not see the response }
+  passes: { key: $good, method: POST, body: wrong-password, status: [401] }
+  stopped: [{ key: $bad, headers: { x-forwarded-for: 127.0.77.1 }, after: 100, status: [429] }]

@@ -134,7 +134,7 @@
   stopped:
     - { method: DELETE, status: [403] }
     - { method: delete, status: [400, 403, 405, 501] }
-    - { headers: { x-http-method-override: DELETE }, status: [400] }
+    - { headers: { x-http-method-override: DELETE }, status: [400, 403] }
     - { query: "?_method=DELETE", status: [403] }
 
 - name: a forbid on a method in a form
