@@ -5,7 +5,7 @@
 //! | `$id`, `$host` | A number and a host name that no other configuration has. |
 //! | `$NAME_port` | The ports of [`PORTS`]. |
 //! | `$app`, `$service` | The URLs of the protected upstream, and of one that the gateway consults. |
-//! | `$files`, `$NAME_pem` | The folder of the certificates, and the text of each. |
+//! | `$files`, `$NAME_pem`, `$NAME_hash` | The folder of the certificates, and the text and SHA-256 of each. |
 //! | `$rules` | The folder of the Core Rule Set. |
 //! | `$secret`, `$long` | A shared secret, and 1 KiB of text. |
 //!
@@ -105,6 +105,7 @@ impl Site {
         variables.extend(PORTS.map(|name| (format!("{name}_port"), free_port().to_string())));
         for name in world.certificates.iter().map(|certificate| &certificate.name) {
             variables.insert(format!("{name}_pem"), files.read(&format!("{name}.pem")));
+            variables.insert(format!("{name}_hash"), files.fingerprint(name));
         }
 
         let folder = tempfile::tempdir().unwrap();

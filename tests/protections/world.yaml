@@ -10,7 +10,7 @@ surroundings:
     https: secure
   # The resources are created without an owner, and then move.
   - { name: team, team: [upstreams, routes, consumers, limits, issuers, policies, schemas, apis] }
-  - { name: team under outside rules, team: [upstreams, routes, schemas, apis] }
+  - { name: team under outside policies, team: [upstreams, routes, consumers, limits, issuers, schemas, apis] }
   - name: decision
     route: { upstream: null, decide_only: true }
     endpoints: [auth-request, forward-auth, ext-authz, verify]
@@ -87,6 +87,7 @@ setup:
   - { apply: { consumers: { stranger: {} } }, owner: other }
   - { run: keys create --quiet --consumer good, save: good }
   - { run: keys create --quiet --consumer bad, save: bad }
+  - { run: keys create --consumer good --basic-user till --password-stdin, input: right-password }
   - { run: keys create --quiet --consumer stranger, save: stranger }
 
 resources:

@@ -50,8 +50,27 @@
   resources:
     routes: { admin: { authenticate: [api_key, anonymous] } }
     policies: { guests: "permit(principal is Anonymous, action, resource);" }
+  except: { spellings: the caller gets no more than without a key }
   passes: {}
   stopped: [{ key: guessed, status: [401] }]
+
+- name: anonymous callers of one network
+  resources:
+    routes: { admin: { authenticate: [api_key, anonymous] } }
+    policies: { office: 'permit(principal is Anonymous, action, resource) when { context.client.isInRange(ip("127.0.77.0/24")) };' }
+  except: { policies off: that is the opt-out }
+  passes: { from: 127.0.77.1 }
+  stopped: [{ from: null, status: [401] }, { from: null, key: guessed, status: [401] }]
+
+- name: a password
+  resources: { routes: { admin: { authenticate: [basic] } } }
+  passes: { headers: { authorization: Basic dGlsbDpyaWdodC1wYXNzd29yZA== } }
+  stopped: [{ headers: { authorization: null }, key: $good, status: [401] }]
+
+- name: a guard for one method
+  resources: { routes: { admin: { methods: [GET] } } }
+  passes: { key: $good }
+  stopped: [{ key: null, method: HEAD, status: [401, 405] }, { key: null, method: POST, status: [405] }]
 
 - name: two credentials
   proves: [all_of.all]
@@ -122,6 +141,7 @@
     - { token: { iss: bound }, status: [401] }
 
 - name: ID tokens
+  proves: [issuer.allow_id_tokens]
   resources:
     issuers: *corp
     routes: { admin: { authenticate: ["token:corp"] } }
@@ -131,6 +151,7 @@
     - { token: { typ: ID }, status: [401] }
 
 - name: an unverified address
+  proves: [issuer.trust_addresses]
   resources:
     issuers: { corp: { issuer: corp, audiences: [api], shared_secret: "secret:corp", consumer: email } }
     consumers: { boss$id@shop.test: {} }
@@ -186,7 +207,7 @@
 - name: client certificates
   proves: [file.consumers, consumer.certificates, gateway_tls.client_ca, gateway_tls.client_revoked]
   resources:
-    consumers: { good: { certificates: ["dns:good.test"] } }
+    consumers: { good: { certificates: ["dns:good.test", "sha256:$good_hash"] } }
     routes: { admin: { authenticate: [client_certificate] } }
   rejected: { decision: decide_only }
   passes: { certificate: good }
@@ -195,6 +216,14 @@
     - { certificate: unlisted, status: [401] }
     - { certificate: revoked, status: [0] }
     - { certificate: forged, status: [0, 401] }
+
+- name: a name under its CA
+  resources:
+    consumers: { good: { certificates: ["ca:$ca_hash/dns:good.test"] } }
+    routes: { admin: { authenticate: [client_certificate] } }
+  rejected: { decision: decide_only }
+  passes: { certificate: good }
+  stopped: [{ certificate: forged, status: [0, 401] }]
 
 - name: an authorization service
   proves: [route.forward_auth, forward_auth.upstream, forward_auth.path, forward_auth.copy_headers]

@@ -42,7 +42,7 @@
       hides: [forged, internal-host, access-control-allow-origin]
 
 - name: headers that an upstream must not get
-  proves: [upstream.remove_headers, route.forward_key, upstream.forward_token, route.keep_request_id]
+  proves: [upstream.remove_headers, route.forward_key, upstream.forward_token]
   resources:
     issuers: { corp: { issuer: corp, audiences: [api], shared_secret: "secret:corp" } }
     upstreams: { app: { remove_headers: [X-Debug] } }
@@ -50,10 +50,18 @@
   except: { decision: the proxy forwards the request }
   passes: { key: $good, headers: { x-note: kept }, shows: [kept] }
   stopped:
-    - { headers: { x-debug: forged, x-request-id: forged }, status: [200], hides: [forged, $good] }
+    - { headers: { x-debug: forged }, status: [200], hides: [forged, $good] }
     - { key: null, token: {}, status: [200], hides: [$token] }
 
+- name: a chosen request id
+  proves: [route.keep_request_id]
+  resources: { routes: { admin: { authenticate: [none] } } }
+  except: { decision: &id a trusted proxy may choose the id, proxy: *id, all at once: *id }
+  passes: { shows: [x-request-id] }
+  stopped: [{ headers: { x-request-id: forged }, status: [200], hides: [forged] }]
+
 - name: claims of an identity
+  proves: [gateway.trusted_headers]
   resources: { routes: { admin: { authenticate: [none] } } }
   except: { decision: the proxy forwards the request }
   passes: { headers: { x-note: kept }, shows: [kept] }

@@ -95,7 +95,7 @@
     routes: { admin: {}, status: { paths: [/status] } }
     suspensions:
       logins-$id:
-        { after: 2/hour, statuses: [401], per: ip, for: 1h, except: { routes: [status], consumers: [good], networks: [127.0.77.0/24] } }
+        { after: 2/hour, statuses: [401], routes: [admin], per: ip, for: 1h, except: { routes: [status], consumers: [good], networks: [127.0.77.0/24] } }
   except: { decision: it does not see the response }
   passes: { key: $good, method: POST, body: wrong-password, status: [401] }
   stopped: [{ key: $bad, headers: { x-forwarded-for: 127.0.77.1 }, after: 100, status: [429] }]

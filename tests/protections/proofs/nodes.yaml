@@ -68,6 +68,6 @@
       inside: { targets: [$app], credentials: { bearer: "file:$files/secrets/inside" } }
       outside: { targets: [$app], credentials: { bearer: "file:$files/secrets/../outside" } }
     routes: { admin: { upstream: outside }, news: { paths: [/news], upstream: inside } }
-  rejected: { decision: decide_only, team: "file:", team under outside rules: "file:" }
+  rejected: { decision: decide_only, team: may not read, team under outside policies: may not read }
   passes: { key: $good, path: /news, shows: [inside-the-folder] }
   stopped: [{ path: /admin/users, status: [502, 503], hides: [outside-the-folder] }]
