@@ -2,6 +2,7 @@
 //! The check for unknown fields, the feature-level gate, the JSON Schema and the reference page derive from the tables.
 //! Rules that involve several fields are left to the readers.
 
+mod protection;
 mod reference;
 mod schema;
 

@@ -3,6 +3,7 @@
 //! that involve several settings.
 
 pub(super) mod bounds;
+mod protection;
 mod row;
 
 use super::value::{
