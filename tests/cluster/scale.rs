@@ -228,8 +228,11 @@ policies:
     });
 
     load.wait_for_more(10);
+    eventually("the rate has been refilled several times", || match witness.admitted() {
+        admitted if admitted > 5 * BURST => Ok(()),
+        admitted => Err(admitted.to_string()),
+    });
     let report = load.stop();
     assert!(report.failures.is_empty(), "{} answered, these failed: {:#?}", report.done, report.failures);
-    assert!(witness.admitted() > 5 * BURST, "{}", witness.admitted());
     witness.never_above(BURST, RATE);
 }

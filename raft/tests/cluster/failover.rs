@@ -7,7 +7,7 @@ use raft::{Fence, RaftRole, TransferError};
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -192,10 +192,14 @@ async fn crashed_leaders_restart_and_catch_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_survive_partitions_transfers_and_restarts() {
     let mut cluster = Cluster::of(3).await;
-    let over = Arc::new(AtomicBool::new(false));
+    let (over, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let more_writes = async || {
+        let before = count.load(Ordering::Relaxed);
+        until("five more writes", async || (count.load(Ordering::Relaxed) >= before + 5).then_some(())).await;
+    };
     let writers: Vec<_> = (1..=3)
         .map(|through| {
-            let (node, over) = (cluster.node(through), Arc::clone(&over));
+            let (node, over, count) = (cluster.node(through), Arc::clone(&over), Arc::clone(&count));
             tokio::spawn(async move {
                 let mut acknowledged = Vec::new();
                 while !over.load(Ordering::Relaxed) {
@@ -205,6 +209,7 @@ async fn acknowledged_writes_survive_partitions_transfers_and_restarts() {
                     if let Ok(written) = node.propose(request(), operator(), command, Fence::None).await {
                         assert!(matches!(written.outcome, Outcome::Done { .. }), "{written:?}");
                         acknowledged.push(hash);
+                        count.fetch_add(1, Ordering::Relaxed);
                     }
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
@@ -213,6 +218,7 @@ async fn acknowledged_writes_survive_partitions_transfers_and_restarts() {
         })
         .collect();
     for round in 0..4 {
+        more_writes().await;
         let leader = cluster.leader().await;
         if round % 2 == 0 {
             cluster.links.isolate(leader, true);
@@ -227,13 +233,12 @@ async fn acknowledged_writes_survive_partitions_transfers_and_restarts() {
             let _ = cluster.node(leader).transfer_leader(None).await;
         }
     }
-    cluster.leader().await;
+    more_writes().await;
     over.store(true, Ordering::Relaxed);
     let mut acknowledged = Vec::new();
     for writer in writers {
         acknowledged.extend(writer.await.unwrap());
     }
-    assert!(acknowledged.len() > 10, "{} writes are no ride", acknowledged.len());
     cluster.agree().await;
     cluster.stop_all().await;
     for id in 1..=3 {
