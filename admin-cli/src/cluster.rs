@@ -87,6 +87,8 @@ struct StatusData {
     feature_level_max: u32,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pending_features: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pending_changes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     admins_end: Option<String>,
     nodes: Vec<NodeStatusData>,
@@ -203,6 +205,7 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         feature_level: reply.feature_level,
         feature_level_max: reply.feature_level_max,
         pending_features: reply.pending_features,
+        pending_changes: reply.pending_changes,
         admins_end: moment::text(reply.admins_end_ms),
         nodes: Vec::from_iter(
             reply.nodes.into_iter().map(|status| NodeStatusData { encryption_key_ids: key_ids(&status), status }),
@@ -364,6 +367,7 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
         features => format!("This enables: {}. ", features.join("; ")),
     };
     let question = format!("{pending}After this, no node can be downgraded to a lower feature level. Continue?");
+    status.pending_changes.iter().for_each(|change| session.printer.notice(&format!("warning: {change}")));
     session.confirm_after(upgrade_waits_for(&status.nodes), &question)?;
     let reply = session
         .client

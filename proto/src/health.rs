@@ -150,6 +150,9 @@ problems! {
     SettingsDiffer: "settings_differ", Warning, "Settings differ between nodes",
         "Nodes differ in `timing` or in their firewall rules, or nodes that may vote differ in `[backup]`, `[key_notices]` or `[operator_login]`.",
         "give the nodes the same settings, and restart them one at a time";
+    ProtectionIneffective: "protection_ineffective", Warning, "A protection does not apply",
+        "An earlier release stored a resource that does not protect what it says. The upgrade cannot be finalized.",
+        "correct the resource as the message says, and apply it";
     SecretsUnreadable: "secrets_unreadable", Warning, "A node cannot decrypt secrets",
         "A node lacks the key that decrypts some secrets.",
         "start a node that has the key, or store the secrets again with `quoratectl secrets set`";

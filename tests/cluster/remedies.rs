@@ -88,6 +88,7 @@ remedies! {
         StatesDiffer => "only a bug in the state machine causes it; the life test replaces nodes as its remedy says",
         ResourcesUnreadable => "it needs a later release than the one under test",
         OlderRelease => "it needs a release before 0.4.0, which cannot run beside this one",
+        ProtectionIneffective => "it needs the data of an earlier release, so its test is in `upgrade::lenient`",
         UnsupportedMix => "it needs the programs of 0.7.0, so its test is in `upgrade::rolling`",
     }
 }

@@ -4,6 +4,7 @@
 mod archive;
 mod clusters;
 mod interface;
+mod lenient;
 mod migration;
 mod rolling;
 

@@ -39,6 +39,7 @@ impl Cluster for Node {
             nodes: vec![node(1, "leader"), node(2, "voter"), node(3, "learner")],
             admins_end_ms: 0,
             pending_features: vec!["Standing shares".into()],
+            pending_changes: Vec::new(),
             name: String::new(),
         }))
     }

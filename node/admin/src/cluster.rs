@@ -61,7 +61,12 @@ impl Cluster for Admin {
         let (local, voters) = (self.raft().local(), self.raft().voters());
         let staying = registry.members.values().filter(|member| !member.is_leaving());
         let level_max = staying.map(|member| member.feature_level_max).min().unwrap_or(0);
+        let mut pending_changes = Vec::new();
+        if registry.feature_level < level_max && !is_of_team {
+            pending_changes.clone_from(&self.health.upgrade_reviews().of(&view).await?.stricter);
+        }
         Ok(Response::new(StatusReply {
+            pending_changes,
             leader: observation.as_ref().map_or(0, |observation| observation.leader),
             term: observation.as_ref().map_or(local.term, |observation| observation.term),
             revision: registry.revision,
@@ -300,7 +305,9 @@ impl Cluster for Admin {
         let caller = caller(&request)?;
         let write = Write::new(request.into_inner().write)?;
         let level = machine::FEATURE_LEVEL_MAX;
-        let before = self.read().await?.registry.feature_level;
+        let view = self.read().await?;
+        let before = view.registry.feature_level;
+        self.health.upgrade_reviews().of(&view).await?.check()?;
         let done = self.write(&caller, &write, Command::RaiseFeatureLevel { level }).await?;
         let enabled_features = features(before, level);
         Ok(Response::new(FinalizeUpgradeReply { result: Some(done.result()), feature_level: level, enabled_features }))

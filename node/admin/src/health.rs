@@ -6,7 +6,7 @@
 mod facts;
 mod rules;
 
-use super::{Admin, ReadFrom};
+use super::{Admin, ReadFrom, UpgradeReviews};
 use facts::HealthFacts;
 use futures::future::{BoxFuture, join_all};
 use machine::member::{Member, NodeId};
@@ -37,6 +37,8 @@ pub trait HealthSource: Send + Sync + 'static {
     fn own_outcomes(&self, routes: Vec<String>, watched_revision: u64) -> BoxFuture<'static, NodeOutcomes>;
     /// The identity of a client with this chain, or why its handshake fails. `None` if this node has no CAs for clients.
     fn identify_client(&self, chain: &[CertificateDer<'_>]) -> Option<Result<access::ClientCertificate, String>>;
+    /// Where this node keeps its review of an upgrade.
+    fn upgrade_reviews(&self) -> &UpgradeReviews;
 }
 
 /// The verdict, and the newest revision that took a route away from current traffic.
@@ -69,7 +71,10 @@ pub async fn cluster_health(registrar: &Registrar, source: &dyn HealthSource, se
     let reports =
         join_all(asked.map(|member| async move { Some((member.id, report(registrar, source, member).await?)) }));
     let reports: BTreeMap<NodeId, NodeHealthReport> = reports.await.into_iter().flatten().collect();
-    let facts = HealthFacts::gather(registrar, &view, settled.as_ref(), &silent, reports);
+    let mut facts = HealthFacts::gather(registrar, &view, settled.as_ref(), &silent, reports);
+    if let Ok(review) = source.upgrade_reviews().of(&view).await {
+        facts.unprotected = review.unprotected.iter().map(|it| format!("{}: {}", it.field, it.message)).collect();
+    }
     let route_lost_in = rules::lost_routes(&facts).iter().map(|lost| lost.revision).max();
     let reply = HealthReply { encryption: encryption(&facts), ..HealthReply::of(rules::problems(&facts)) };
     ClusterHealth { reply, route_lost_in }

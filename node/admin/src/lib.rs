@@ -45,6 +45,7 @@ mod snapshots;
 mod stale_indexes;
 mod suspensions;
 mod teams;
+mod upgrade;
 mod usage;
 mod usage_records;
 mod whatif;
@@ -55,6 +56,7 @@ pub use json_api::{JsonApi, JsonCall, OwnResponseObserver, WithJson};
 pub use key_uses::{KeyUseSource, NodeKeyUse};
 pub use operators::admins_end;
 pub use request_bounds::bounded_body;
+pub use upgrade::UpgradeReviews;
 pub use write::WrittenRevision;
 
 use jobs::Jobs;

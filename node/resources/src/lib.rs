@@ -34,6 +34,7 @@ pub mod suspension_warnings;
 pub mod table;
 pub mod team;
 pub mod tree;
+pub mod upgrade;
 pub mod webhook;
 
 pub use export::{document_json, export};

@@ -307,13 +307,9 @@ pub fn delete(registry: &Registry, resource_kind: ResourceKind, name: &str) -> R
         return Err(DeleteError::Referenced(needed_by));
     }
     let changes = vec![Change::DeleteDocument { kind, name }];
-    let exposed = Vec::from_iter(unprotected::caused_by(registry, &changes).into_iter().map(|one| Diagnostic {
-        file: String::new(),
-        line: 0,
-        column: 0,
-        field: path_of(one.resource_kind, &one.name, &one.field),
-        message: format!("after the deletion: {}", one.message),
-    }));
+    let exposed = unprotected::caused_by(registry, &changes).into_iter();
+    let exposed = exposed.map(|one| Finding { message: format!("after the deletion: {}", one.message), ..one });
+    let exposed = Vec::from_iter(exposed.map(Finding::without_file));
     if exposed.is_empty() { Ok(changes) } else { Err(DeleteError::Referenced(exposed)) }
 }
 

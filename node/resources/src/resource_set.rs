@@ -38,10 +38,11 @@ pub(crate) use references::secrets_of;
 pub(crate) use wildcards::check_wildcards;
 
 use super::{
-    ResourceKind,
+    Diagnostic, ResourceKind,
     budget::WorkBudget,
     document::{CertificateDocument, Issuer, OWN_KEYS, RequestValidation, Resource, Route, ValidationMode},
     is_internal_secret,
+    parse::path_of,
     plan::for_team::NO_PERMIT,
     read::{DocumentReader, Path},
     route::RouteIntent,
@@ -85,6 +86,14 @@ pub struct Finding {
     pub other: Option<(ResourceKind, Name)>,
     /// What is wrong, for the author of the file.
     pub message: String,
+}
+
+impl Finding {
+    /// The diagnostic for a stored resource, which has no place in a file.
+    pub(crate) fn without_file(self) -> Diagnostic {
+        let field = path_of(self.resource_kind, &self.name, &self.field);
+        Diagnostic { file: String::new(), line: 0, column: 0, field, message: self.message }
+    }
 }
 
 /// The result of checking a resource set.

@@ -10,6 +10,9 @@ use std::{
 };
 use units::variables::FileVariables;
 
+/// How `quoratectl export` begins its output.
+const EXPORT_HEADING: &str = "# The resources at revision ";
+
 /// The kind of a file that passed the check.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Checked {
@@ -143,9 +146,12 @@ fn check_resources(files: &[(&Path, String)], variables: Option<&FileVariables>)
     let line = |place: &resources::Diagnostic| units::text::escaped(&place.to_string()).replace('\n', " ");
     let errors = |places: Vec<_>| FileErrors(places.iter().map(line).collect());
     let resources = resources::ResourceFile::parse_with(texts, attached, variables).map_err(errors)?;
+    let is_export = files.iter().any(|(_, text)| text.starts_with(EXPORT_HEADING));
+    let stricter = if is_export { resources.stricter_resources() } else { Vec::new() };
     let places = resources.offline_errors();
     if !places.is_empty() {
-        return Err(errors(places));
+        let notes = stricter.iter().map(|place| format!("warning: {}", line(place)));
+        return Err(FileErrors(places.iter().map(line).chain(notes).collect()));
     }
     Ok(Checked::Resources {
         files: files.len(),
@@ -155,6 +161,7 @@ fn check_resources(files: &[(&Path, String)], variables: Option<&FileVariables>)
             .iter()
             .chain(&resources.guard_warnings())
             .chain(&resources.unfilled)
+            .chain(&stricter)
             .map(line)
             .collect(),
     })

@@ -17,7 +17,7 @@ use crate::{
     secrets::SecretFiles,
     service::local_gateway::LocalGateway,
 };
-use admin::HealthSource;
+use admin::{HealthSource, UpgradeReviews};
 use futures::future::BoxFuture;
 use gateway::GatewayHandle;
 use outcomes::OutcomeWatch;
@@ -57,6 +57,7 @@ pub(crate) struct LocalHealth {
     routes: Mutex<RouteWatch>,
     outcomes: Mutex<OutcomeWatch>,
     capacity_warnings: Mutex<Vec<String>>,
+    upgrade_reviews: UpgradeReviews,
 }
 
 /// The findings, shared by the jobs and the reports.
@@ -230,6 +231,10 @@ fn add_certificates(gateway: &GatewayHandle, report: &mut NodeHealthReport) {
 }
 
 impl HealthSource for LocalGateway {
+    fn upgrade_reviews(&self) -> &UpgradeReviews {
+        &self.health.upgrade_reviews
+    }
+
     fn own_health(&self) -> BoxFuture<'static, NodeHealthReport> {
         let this = self.clone();
         Box::pin(async move {

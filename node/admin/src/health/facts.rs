@@ -52,6 +52,8 @@ pub(super) struct HealthFacts {
     pub oldest_notice_ms: Option<u64>,
     /// The suspension rules that have reached their `suspended_max`, each with that number.
     pub capped_rules: Vec<(String, u32)>,
+    /// The stored protections that do not apply as they are written, each with its field.
+    pub unprotected: Vec<String>,
     /// The size of a forward step of the date that the cluster has not accepted yet.
     pub date_step_ms: Option<u64>,
     /// The names of the members whose vote has moved to a spare, and which are still down.
@@ -181,6 +183,7 @@ impl HealthFacts {
                 .iter()
                 .map(|(name, most)| (name.to_string(), *most))
                 .collect(),
+            unprotected: Vec::new(),
             date_step_ms: raft.pending_date().map(|step| step.ahead_ms),
             former_voters: former_voters.map(|member| member.name.to_string()).collect(),
         }

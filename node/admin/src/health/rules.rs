@@ -382,6 +382,9 @@ fn traffic(facts: &HealthFacts, found: &mut FoundProblems) {
         );
         found.add(Code::RouteLost, "", message);
     }
+    for finding in &facts.unprotected {
+        found.add(Code::ProtectionIneffective, "", finding);
+    }
     for (rule, most) in &facts.capped_rules {
         let message =
             format!("the rule {rule} has reached its `suspended_max` of {most}, and suspends no more callers");

@@ -199,8 +199,7 @@ fn is_exposed(url: &str) -> bool {
 impl Finding {
     /// Whether the opt-out for this unprotected resource needs [`machine::Feature::StrictTokens`]. Such a finding must not
     /// prevent the upgrade to that level.
-    #[must_use]
-    pub fn needs_new_level(&self) -> bool {
+    pub(crate) fn needs_new_level(&self) -> bool {
         self.resource_kind == ResourceKind::Document(Kind::Issuer) && self.field != "audiences"
     }
 }

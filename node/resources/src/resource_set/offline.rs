@@ -1,9 +1,8 @@
 //! The warnings about guards for a file without a cluster. They compare only the resources of the file.
 
-use super::{Callers, Findings, PolicyTextChange, ResourceSet, check_wildcards, idle_guards, overlaps};
+use super::{Findings, ResourceSet, check_wildcards, idle_guards, overlaps};
 use crate::{Diagnostic, ResourceFile, ResourceKind, document::Route};
 use machine::{FEATURE_LEVEL_MAX, Name, resource::Kind};
-use std::collections::BTreeSet;
 
 impl ResourceFile {
     /// Warns about guards that do less than they say, as a plan would. The file must be within its compile budget.
@@ -26,30 +25,5 @@ impl ResourceFile {
         check_wildcards(self, FEATURE_LEVEL_MAX, &mut findings);
         let warnings = findings.warnings.into_iter();
         warnings.map(|one| self.place(one.resource_kind, &one.name, &one.field, None, one.message)).collect()
-    }
-}
-
-/// A change that writes every document. The checks of guards ask nothing about consumers.
-struct WholeFile;
-
-impl Callers for WholeFile {
-    fn has_consumer(&self, _: &str) -> bool {
-        true
-    }
-
-    fn has_role(&self, _: &str) -> bool {
-        true
-    }
-
-    fn attributes(&self) -> Option<BTreeSet<&Name>> {
-        None
-    }
-
-    fn names(&self, _: Kind, _: &Name) -> bool {
-        true
-    }
-
-    fn text_change(&self, _: &Name, _: &str) -> PolicyTextChange {
-        PolicyTextChange::Written
     }
 }

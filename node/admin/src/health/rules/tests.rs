@@ -122,6 +122,7 @@ fn every_code_has_facts_that_cause_it() {
             }),
             Code::AdminAccessExpiring => ("", |it| it.admins_end_ms = Some(NOW_MS + 20 * DAY_MS)),
             Code::OperatorExpiring => ("", |it| it.operators.push(("ci".into(), period(80, 10)))),
+            Code::ProtectionIneffective => ("", |it| it.unprotected.push("routes.admin.paths[0]: literal".into())),
             Code::BackupFailing => ("n2", |it| job(it, 2).backup_error = "full".into()),
             Code::BackupOverdue => ("n1", |it| job(it, 1).backup_late_ms = DAY_MS),
             Code::SuspensionsCapped => ("", |it| it.capped_rules.push(("scrapers".into(), 20))),

@@ -1,0 +1,145 @@
+//! The resources under which this release rejects requests that 0.14.0 admitted. `quorate check` names them in an export,
+//! and `finalize-upgrade` names those that wait for it. Protections that do not apply at all are errors of a plan instead.
+
+use crate::{
+    Diagnostic, ResourceFile, ResourceKind,
+    certificate_identity::lacks_authority,
+    document::{Issuer, Resource},
+    parse::path_of,
+    resource_set::{Finding, ResourceSet},
+};
+use machine::{Feature, Name, Registry, resource::Kind};
+use policy::{Policy, PolicyReference};
+use std::collections::BTreeSet;
+use tokens::TokenProfile;
+
+const ID_TOKENS: &str = "its ID tokens are rejected: send access tokens, or set `allow_id_tokens`";
+const ADDRESSES: &str = "an address names a consumer only with `email_verified`, unless `trust_addresses` is set";
+const AUTHORITIES: &str = "if `client_ca` has several roots, a name counts only together with its CA";
+const BOUND: &str =
+    "a `forbid` or an environment binds it: add `unless` to the `forbid`, or remove `env`, to exempt it";
+const SCOPES: &str = "calls need these scopes";
+const FAILING: &str = "a `forbid` whose condition fails denies: test optional attributes and claims with `has`";
+const SUBJECTS: &str = "a `forbid` on a subject also applies if the token names a consumer";
+const SPELLINGS: &str = "the rule also covers other spellings of these routes' paths";
+
+/// One way in which a resource has become stricter.
+struct StricterRule<'a> {
+    resource_kind: ResourceKind,
+    name: &'a Name,
+    field: &'static str,
+    /// `None` if it applies on every upgraded node.
+    waits_for: Option<Feature>,
+    effect: &'static str,
+}
+
+impl ResourceFile {
+    /// Names each resource of the file that can reject more than it did in 0.14.0.
+    #[must_use]
+    pub fn stricter_resources(&self) -> Vec<Diagnostic> {
+        let mut set = ResourceSet::default();
+        let mut certified = Vec::new();
+        for ((resource_kind, name), resource) in &self.resources {
+            match (resource_kind, resource) {
+                (ResourceKind::Document(kind), _) => set.put(*kind, name.clone(), resource.clone()),
+                (_, Resource::Consumer(spec)) if has_bare_name(&spec.certificates) => certified.push(name),
+                _ => {}
+            }
+        }
+        let team_of = |kind, name: &Name| {
+            let owner = self.owners.get(&(ResourceKind::Document(kind), name.clone()));
+            owner.filter(|owner| set.has(Kind::Team, owner)).cloned()
+        };
+        let placed = rules(&set, certified, team_of).into_iter().map(|rule| {
+            let since = rule.waits_for.map_or("0.15.0".to_owned(), |it| format!("feature level {}", it.level()));
+            self.place(rule.resource_kind, rule.name, rule.field, None, format!("from {since}, {}", rule.effect))
+        });
+        placed.collect()
+    }
+}
+
+/// What an operator must know of the stored resources before finalizing.
+#[derive(Debug, Default)]
+pub struct UpgradeFindings {
+    /// The protections that do not apply as they are written.
+    pub unprotected: Vec<Diagnostic>,
+    /// The resources that finalizing makes stricter, or whose correction needs the new level. One line for each.
+    pub stricter: Vec<String>,
+}
+
+impl UpgradeFindings {
+    /// Parses all documents and visits all consumers, so run it as a job.
+    #[must_use]
+    pub fn of(registry: &Registry) -> Self {
+        let set = ResourceSet::of(registry);
+        let certified = registry.consumers.iter().filter(|(_, consumer)| has_bare_name(&consumer.certificates));
+        let team_of = |kind, name: &Name| registry.team_of_document(kind, name).cloned();
+        let all = rules(&set, certified.map(|(name, _)| name).collect(), team_of).into_iter();
+        let pending = all.filter(|rule| rule.waits_for.is_some_and(|feature| !registry.has(feature)));
+        let line = |kind, name: &Name, field: &str, text: &str| format!("{}: {text}", path_of(kind, name, field));
+        let (waiting, blocking): (Vec<_>, Vec<_>) =
+            ResourceSet::unprotected(registry).into_iter().partition(Finding::needs_new_level);
+        let waiting = waiting.iter().map(|one| line(one.resource_kind, &one.name, &one.field, &one.message));
+        let pending = pending.map(|rule| line(rule.resource_kind, rule.name, rule.field, rule.effect));
+        let unprotected = blocking.into_iter().map(Finding::without_file).collect();
+        Self { unprotected, stricter: waiting.chain(pending).collect() }
+    }
+}
+
+/// `certified` are the consumers that list the name of a certificate.
+fn rules<'a>(
+    set: &'a ResourceSet,
+    certified: Vec<&'a Name>,
+    team_of: impl Fn(Kind, &Name) -> Option<Name>,
+) -> Vec<StricterRule<'a>> {
+    let mut rules = Vec::new();
+    let bound: BTreeSet<&Name> = set.bound_routes(team_of).into_iter().map(|(route, _)| route).collect();
+    for ((kind, name), resource) in &set.documents {
+        let mut add = |applies: bool, field, waits_for, effect| {
+            let resource_kind = ResourceKind::Document(*kind);
+            rules.extend(applies.then_some(StricterRule { resource_kind, name, field, waits_for, effect }));
+        };
+        match resource {
+            Ok(Resource::Issuer(issuer)) => {
+                add(may_sign_id_tokens(issuer), "", Some(Feature::StrictTokens), ID_TOKENS);
+                add(may_name_by_address(issuer), "consumer", Some(Feature::StrictTokens), ADDRESSES);
+            }
+            Ok(Resource::Route(route)) => {
+                add(bound.contains(name), "", None, BOUND);
+                let is_scoped = route.mcp.as_ref().is_some_and(|mcp| !mcp.tools.is_empty() && !mcp.scopes.is_empty());
+                add(is_scoped, "mcp.scopes", None, SCOPES);
+            }
+            Ok(Resource::Policy(text)) => {
+                let Ok(policy) = Policy::read(name, text) else { continue };
+                let forbids = || policy.statements.iter().filter(|statement| !statement.permits());
+                add(forbids().any(|forbid| !forbid.is_unconditional()), "", None, FAILING);
+                let names_subject = policy.references().iter().any(|it| matches!(it, PolicyReference::Subject(_)));
+                add(names_subject && forbids().next().is_some(), "", None, SUBJECTS);
+            }
+            Ok(Resource::Suspension(rule)) => add(!rule.routes.is_empty(), "routes", None, SPELLINGS),
+            _ => {}
+        }
+    }
+    rules.extend(certified.into_iter().map(|name| StricterRule {
+        resource_kind: ResourceKind::Consumer,
+        name,
+        field: "certificates",
+        waits_for: Some(Feature::ConsumerAuthorities),
+        effect: AUTHORITIES,
+    }));
+    rules
+}
+
+fn has_bare_name(certificates: &BTreeSet<String>) -> bool {
+    certificates.iter().any(|identity| lacks_authority(identity))
+}
+
+/// Introspection and the profile rejected ID tokens in 0.14.0 too.
+fn may_sign_id_tokens(issuer: &Issuer) -> bool {
+    issuer.introspection.is_none() && issuer.saml.is_none() && issuer.profile == TokenProfile::Any
+}
+
+/// Any claim but `sub` can be a copy of the address.
+fn may_name_by_address(issuer: &Issuer) -> bool {
+    issuer.consumer.as_ref().is_some_and(|claim| claim.as_str() != "sub")
+}
