@@ -34,6 +34,7 @@ gateway_tls.handshake_timeout: node/gateway/tests/gateway/bad_clients.rs a_stall
 
 # Other kinds of signatures and servers.
 issuer.jwks_url: tests/identity/tokens.rs the_identity_provider_is_needed_only_to_fetch_new_signing_keys
+issuer.allow_http: node/resources/tests/resource_files.rs files_are_read_as_expected
 issuer.public_keys: node/gateway/tests/gateway/tokens/shared_secrets.rs secrets_and_public_keys_do_not_stand_in_for_each_other
 issuer.saml: node/saml/tests/assertions.rs wrapped_and_changed_assertions_are_refused
 shared_secret.allow_short: node/gateway/tests/gateway/tokens/shared_secrets.rs a_short_secret_needs_an_opt_in
@@ -48,6 +49,7 @@ team.uses: *teams
 operator_login.issuer: &login tests/identity/operator_login.rs an_operator_logs_in_through_an_identity_provider
 operator_login.client_id: *login
 operator_login.groups: *login
+operator_login.trust_addresses: tests/identity/operator_login.rs a_rejected_login_names_the_missing_mark_or_the_groups_that_arrived
 operator_login.viewers: &groups node/src/config/login.rs a_member_of_several_groups_gets_one_grant
 operator_login.operators: *groups
 operator_login.security: *groups

@@ -74,7 +74,8 @@ classify! {
     plan { protecting: rate burst quota in_flight overage; }
     issuer {
         protecting: issuer jwks_url introspection shared_secret public_keys saml audiences any_audience any_lifetime
-            algorithms profile bound_tokens consumer as_consumer roles scopes clock_skew ca;
+            algorithms profile allow_id_tokens bound_tokens consumer trust_addresses as_consumer roles scopes clock_skew
+            ca allow_http;
         other: issuer_claim;
     }
     introspection { protecting: url; other: client_id client_secret cache; }

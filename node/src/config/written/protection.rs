@@ -18,7 +18,7 @@ classify! {
     WrittenGateway gateway {
         protecting: connections_max connections_per_address_max requests_max requests_per_address_max lag_max memory_max
             body_rate_min headers_max header_bytes_max body_bytes_max header_timeout idle_timeout trusted_proxies
-            https_redirect link_local_upstreams firewall_rules secret_files;
+            trusted_headers https_redirect link_local_upstreams firewall_rules secret_files;
         other: bind advertise workers proxy_idle_timeout proxy_protocol listeners_bind node_header dns_servers;
     }
     WrittenGatewayTls gateway_tls {
@@ -37,7 +37,7 @@ classify! {
     WrittenTelemetry telemetry { other: endpoint protocol signals headers_file ca sample sample_ratio service_name; }
     WrittenKeyNotices key_notices { other: before url secret_file; }
     WrittenOperatorLogin operator_login {
-        protecting: issuer client_id groups viewers operators security admins team_viewers team_operators;
+        protecting: issuer client_id trust_addresses groups viewers operators security admins team_viewers team_operators;
         other: scope name expires;
     }
 }
