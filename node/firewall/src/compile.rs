@@ -171,6 +171,10 @@ impl Program {
     }
 }
 
+/// Only these rules may be skipped, because every version of the Core Rule Set has some that need unsupported features.
+/// Any other rule was added by the operator, who relies on it.
+const CORE_RULE_SET_IDS: std::ops::RangeInclusive<u32> = 900_000..=999_999;
+
 /// Collects rules in order and records unsupported constructs.
 pub(crate) struct Compiler<'f> {
     side: Side,
@@ -293,9 +297,7 @@ impl<'f> Compiler<'f> {
                 let selector = if ids { Selector::ids(argument(0))? } else { Selector::tag(argument(0)) };
                 for target in argument(1).split(',').flat_map(seclang::variables) {
                     let Some(target) = target.strip_prefix('!') else {
-                        let reason = format!("{} adds `{target}`: only exclusions are supported", name_shown(&name));
-                        self.unsupported.push(UnsupportedRule { rule: 0, place: place.clone(), reason });
-                        continue;
+                        return Err(format!("`{target}` cannot be added to a rule: write a rule of your own for it"));
                     };
                     let target = RuleTarget::read(target)?;
                     for rule in self.program.rules.iter_mut().filter(|rule| selector.covers(rule.id, &rule.tags)) {
@@ -367,6 +369,9 @@ impl<'f> Compiler<'f> {
         match open.rule {
             // The request side has already reported this rule.
             Err(_) if self.side == Side::Responses && phase == 0 => {}
+            Err(reason) if !CORE_RULE_SET_IDS.contains(&open.id) => {
+                return Err(format!("the rule {} cannot be evaluated: {reason}: correct or remove it", open.id));
+            }
             Err(reason) => self.unsupported.push(UnsupportedRule { rule: open.id, place: open.place, reason }),
             Ok(rule) => {
                 let number = self.program.rules.len();

@@ -4,6 +4,7 @@ use crate::{
     FirewallMode, FirewallProfile, FirewallRules, RuleExclusion, RuleFiles, RulesError, SearchBudget, SearchOutcome,
     SearchedRequest,
 };
+use std::collections::BTreeSet;
 
 const SQL: &str =
     "SecRule ARGS|REQUEST_COOKIES \"@detectSQLi\" \"id:10,phase:2,deny,t:none,msg:'SQL',tag:'attack-sqli'\"\n";
@@ -85,28 +86,31 @@ fn rule_errors_are_reported_with_their_position() {
 }
 
 #[test]
-fn unsupported_features_are_listed() {
-    let rules = compile(
-        "SecRule ARGS \"@geoLookup\" \"id:1\"\nSecRule ARGS \"@rx (?=a)\" \"id:2\"\nSecRule ARGS \"@pmFromFile no.data\" \"id:3\"\n\
-         SecRule GEO:CODE \"x\" \"id:4\"\nSecRule ARGS \"x\" \"id:5,t:sha1\"\nSecRule ARGS \"x\" \"id:6,exec:/bin/a\"\n\
-         SecRule RESPONSE_BODY \"x\" \"id:7,phase:4\"\nSecUploadDir /tmp\n",
-    )
-    .unwrap();
-    let listed: Vec<String> =
-        rules.unsupported().iter().map(|one| format!("{} {} {}", one.place, one.rule, one.reason)).collect();
-    assert_eq!(
-        listed,
-        [
-            "rules/a.conf:1 1 the operator `@geolookup` is not supported",
-            "rules/a.conf:2 2 the pattern is not supported: look-around, including look-ahead and look-behind, is not supported",
-            "rules/a.conf:3 3 file `no.data` not found",
-            "rules/a.conf:4 4 the variable `GEO` is not supported",
-            "rules/a.conf:5 5 the transformation `sha1` is not supported",
-            "rules/a.conf:6 6 the action `exec` is not supported",
-            "rules/a.conf:8 0 the directive `secuploaddir` is not supported",
-        ]
-    );
-    assert_eq!(rules.response_rules(), 1);
+fn only_rules_of_the_core_rule_set_are_skipped() {
+    for (rule, reason) in [
+        (r#"ARGS "@geoLookup" "id:ID""#, "the operator `@geolookup` is not supported"),
+        (
+            r#"ARGS "@rx (?=a)" "id:ID""#,
+            "the pattern is not supported: look-around, including look-ahead and look-behind, is not supported",
+        ),
+        (r#"ARGS "@pmFromFile no.data" "id:ID""#, "file `no.data` not found"),
+        (r#"GEO:CODE "x" "id:ID""#, "the variable `GEO` is not supported"),
+        (r#"ARGS "x" "id:ID,t:sha1""#, "the transformation `sha1` is not supported"),
+        (r#"RESPONSE_BODY "x" "id:ID,phase:4,exec:/bin/a""#, "the action `exec` is not supported"),
+    ] {
+        let with_id = |id| compile(&format!("SecRule {}\nSecUploadDir /tmp\n", rule.replace("ID", id)));
+        let rules = with_id("900001").unwrap();
+        let listed = rules.unsupported().iter().map(|one| format!("{} {} {}", one.place, one.rule, one.reason));
+        let directive = "rules/a.conf:2 0 the directive `secuploaddir` is not supported";
+        let expected = [format!("rules/a.conf:1 900001 {reason}"), directive.to_owned()];
+        assert_eq!(BTreeSet::from_iter(listed), BTreeSet::from(expected));
+        for id in ["1", "899999", "9500001"] {
+            let expected = format!("rules/a.conf:1: the rule {id} cannot be evaluated: {reason}: correct or remove it");
+            assert_eq!(with_id(id).unwrap_err().to_string(), expected);
+        }
+    }
+    let added = compile(&format!("{SQL}SecRuleUpdateTargetById 10 REQUEST_HEADERS\n")).unwrap_err();
+    assert!(added.to_string().starts_with("rules/a.conf:2: `REQUEST_HEADERS` cannot be added"), "{added}");
 }
 
 #[test]
