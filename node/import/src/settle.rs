@@ -121,6 +121,7 @@ fn mark_intended(draft: &mut Draft, section: Section, index: usize, place: &Diag
         RouteIntent::Literal => "a `*` or `:name` in it matches only itself",
         RouteIntent::Fallback => "a request that fails its conditions reaches the same upstream through an open route",
         RouteIntent::ClientHeader => "a limit, condition or rule of it uses a header whose value the client chooses",
+        RouteIntent::SharedClaim => "callers of different issuers share a bucket if they have the same claim",
     };
     let message = format!("route {}: {weakness}: correct that, and remove `intended: {}`", entry.name, intent.as_str());
     let line = entry.remarks.first().map_or(0, |first| first.line);

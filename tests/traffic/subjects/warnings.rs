@@ -21,22 +21,27 @@ fn assert_has(said: &str, expected: &str) {
 }
 
 #[test]
-fn a_claim_of_several_issuers_gets_a_warning() {
-    const WARNING: &str = "limits.bill.per: the limit's routes accept tokens of several issuers";
+fn a_claim_of_several_issuers_is_rejected() {
+    const ERROR: &str = "the limit's routes accept tokens of several issuers";
+    const BOTH: &str = ", authenticate: ['token:one', 'token:two']";
     let shop = Shop::start_with(1, "quota: 2/month, per: 'claim:org'", ", authenticate: ['token:one']", ISSUERS);
-    for (per, method, is_mixed) in [
-        ("'claim:org'", "'token:one', 'token:two'", true),
-        ("'claim:org'", "'token:one'", false),
-        ("[issuer, 'claim:org']", "'token:one', 'token:two'", false),
-        ("[consumer, 'claim:org']", "'token:one', 'token:two'", false),
+    for (per, route, is_rejected) in [
+        ("'claim:org'", BOTH, true),
+        ("'claim:org'", &format!("{BOTH}, attributes: {{ intended: shared_claim }}"), false),
+        ("'claim:org'", ", authenticate: ['token:one']", false),
+        ("[issuer, 'claim:org']", BOTH, false),
+        ("[consumer, 'claim:org']", BOTH, false),
     ] {
-        let file =
-            shop.resources("bill", &format!("quota: 3/month, per: {per}"), &format!(", authenticate: [{method}]"));
-        assert_eq!(previewed(&shop, &file, &[]).contains(WARNING), is_mixed, "{per} {method}");
+        let ran =
+            shop.ctl.run_file("diff", &shop.resources("bill", &format!("quota: 3/month, per: {per}"), route), &[]);
+        assert_eq!(ran.to_string().contains(ERROR), is_rejected, "{per} {route}: {ran}");
     }
-    let route =
-        "routes: { b: { paths: [/b], upstream: api, policies: off, limits: [bill], authenticate: ['token:two'] } }";
-    assert_has(&warnings(&shop.ctl.apply(route)), WARNING);
+    for intent in ["", ", attributes: { intended: shared_claim }"] {
+        let route = format!(
+            "routes: {{ b: {{ paths: [/b], upstream: api, policies: off, limits: [bill], authenticate: ['token:two']{intent} }} }}"
+        );
+        assert_has(&shop.ctl.run_file("apply", &route, &[]).refused(1).to_string(), ERROR);
+    }
 }
 
 #[test]

@@ -1,32 +1,33 @@
-//! Warns about a limit that counts by a claim of several issuers. Each issuer chooses its values freely, so the
+//! Rejects a limit that counts by a claim of several issuers. Each issuer chooses its values freely, so the
 //! customers of two issuers can share a bucket and a bill.
 
 use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceFile, ResourceKind,
     document::{LimitDocument, Per, Resource, Route},
+    route::RouteIntent,
 };
 use machine::{Name, resource::Kind};
 use std::collections::BTreeSet;
 
-/// Maximum issuers that a warning names.
+/// Maximum issuers that a message names.
 const NAMED_MAX: usize = 5;
 
 impl ResourceSet {
-    /// Adds a warning for each such limit, if `file` has the limit, one of its routes, or one of the issuers.
+    /// Adds a finding for each such limit, unless each of its routes intends it.
     pub(crate) fn check_shared_claims(&self, file: &ResourceFile, findings: &mut Findings) {
         for (name, resource) in self.of_kind(Kind::Limit) {
             let Ok(Resource::Limit(limit)) = resource else { continue };
             let Some(claim) = unqualified_claim(limit) else { continue };
             let routes = self.routes().map(|(_, route)| route).chain(self.routes_elsewhere());
-            let of_routes =
-                routes.filter(|route| route.charged_limits().any(|it| it == name)).map(|route| self.issuers_of(route));
+            let routes = Vec::from_iter(routes.filter(|route| route.charged_limits().any(|it| it == name)));
+            let of_routes = routes.iter().map(|route| self.issuers_of(route));
             let issuers: BTreeSet<&Name> = if limit.per.contains(&Per::Route) {
                 of_routes.filter(|issuers| issuers.len() > 1).flatten().collect()
             } else {
                 of_routes.flatten().collect()
             };
-            if issuers.len() < 2 {
+            if issuers.len() < 2 || routes.iter().all(|route| route.intends(RouteIntent::SharedClaim)) {
                 continue;
             }
             let cause = file.resources.iter().find(|((resource_kind, written), resource)| match resource {
@@ -36,11 +37,14 @@ impl ResourceSet {
             let named: Vec<&str> = issuers.iter().take(NAMED_MAX).map(|issuer| issuer.as_str()).collect();
             let message = format!(
                 "the limit's routes accept tokens of several issuers ({}), so callers with the same {claim} share a \
-                 bucket and a bill: add issuer to `per`, unless the value means the same at each of them",
-                named.join(", ")
+                 bucket and a bill: add issuer to `per`; if the value means the same at each issuer, give each of these \
+                 routes `attributes: {{ {}: {} }}`",
+                named.join(", "),
+                RouteIntent::ATTRIBUTE,
+                RouteIntent::SharedClaim.as_str()
             );
             let other = cause.map(|(id, _)| id.clone());
-            findings.warnings.push(Finding { other, ..finding(Kind::Limit, name, "per", message) });
+            findings.unprotected.push(Finding { other, ..finding(Kind::Limit, name, "per", message) });
         }
     }
 

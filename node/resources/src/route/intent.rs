@@ -13,6 +13,8 @@ pub enum RouteIntent {
     Fallback,
     /// An option uses the client's value of a header that the route or the gateway also supplies.
     ClientHeader,
+    /// A claim that a limit counts by means the same at each issuer.
+    SharedClaim,
 }
 
 impl RouteIntent {
@@ -26,13 +28,15 @@ impl RouteIntent {
             Self::Literal => "literal",
             Self::Fallback => "fallback",
             Self::ClientHeader => "client_header",
+            Self::SharedClaim => "shared_claim",
         }
     }
 
     /// The intent that would remove an error.
     #[must_use]
     pub fn offered_by(error: &Diagnostic) -> Option<Self> {
-        [Self::Literal, Self::Fallback, Self::ClientHeader].into_iter().find(|it| error.message.ends_with(&it.offer()))
+        let all = [Self::Literal, Self::Fallback, Self::ClientHeader, Self::SharedClaim];
+        all.into_iter().find(|it| error.message.ends_with(&it.offer()))
     }
 
     /// The end of the error's message.
