@@ -93,6 +93,8 @@ fn resources() -> Vec<String> {
 fn consumers_and_keys() -> Vec<String> {
     vec![
         row(&["Consumers", &count(cap::CONSUMERS_MAX), "A further one is rejected."]),
+        row(&["Barred names of deleted consumers", &count(cap::BARRED_NAMES_MAX), "The oldest is released."]),
+        row(&["Further barred names of each team", &count(cap::BARRED_NAMES_PER_TEAM_MAX), "The oldest is released."]),
         row(&["API keys", &count(cap::KEYS_MAX), "A further one is rejected."]),
         row(&[
             "Roles, attributes or certificates of a consumer, each; scopes of a key",
@@ -228,6 +230,7 @@ fn cluster() -> Vec<String> {
             &count(cap::OPERATORS_MAX),
             "A further one is rejected. A login first removes an expired user of single sign-on.",
         ]),
+        row(&["Known users of single sign-on", &count(cap::OPERATOR_SUBJECTS_MAX), "A further one cannot log in."]),
         row(&[
             "Certificates of an operator",
             &count(cap::CERTIFICATES_PER_OPERATOR_MAX),
