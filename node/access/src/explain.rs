@@ -328,7 +328,7 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
     let upstream = route.map(|route| &route.upstream);
     let rejection = &denied.rejection;
     let because = match (rejection.problem, &denied.policy, upstream) {
-        (ProblemType::Unauthenticated, ..) if denied.token.is_some() => {
+        (ProblemType::Unauthenticated | ProblemType::Forbidden, ..) if denied.token.is_some() => {
             denied.token.map_or_else(String::new, |error| format!(": {error}"))
         }
         (ProblemType::Unauthenticated, Some(policy), _) if !policy.allowed && policy.policies.is_empty() => {
@@ -363,7 +363,9 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
         (ProblemType::Forbidden, Some(policy), _) if !policy.allowed => {
             format!(" by {}{}", policy.policies.join(", "), failures(policy))
         }
-        (ProblemType::Forbidden, ..) => ": the upstream may interpret the path as one that is not permitted".to_owned(),
+        _ if matches!(rejection.reason, Reason::GuardedAsRead | Reason::NotPermittedAsRead) => {
+            ": the upstream may interpret the path as one that is not permitted".to_owned()
+        }
         _ if rejection.detail().is_empty() => format!(": {}", rejection.reason),
         _ => format!(": {}", rejection.detail()),
     };
