@@ -281,8 +281,8 @@ routes:
   free: { paths: [/free], respond: { status: 200 }, policies: off }
   guest: { paths: [/guest], respond: { status: 200 }, authenticate: [api_key, anonymous] }
   staff: { paths: [/staff], respond: { status: 200 }, match: { role: staff } }
-  two: { paths: [/a, /b], respond: { status: 201 }, authenticate: [token] }
-  own: { paths: [/own], respond: { status: 202 }, authenticate: [token], match: { claims: { sub: joe } } }
+  two: { paths: [/a, /b], respond: { status: 201 }, authenticate: ['token:a'] }
+  own: { paths: [/own], respond: { status: 202 }, authenticate: ['token:a'], match: { claims: { sub: joe } } }
   rest: { paths: ['/{*r}'], respond: { status: 404 }, authenticate: [none], policies: off }
 ";
 
@@ -328,7 +328,7 @@ routes:
             (&[("  own:", "#")], [false, false]),
             (&[("free", "gift")], [true, true]),
             (
-                &[("free", "gift"), ("[/gift]", "[/gift], authenticate: [token], match: { claims: { sub: bob } }")],
+                &[("free", "gift"), ("[/gift]", "[/gift], authenticate: ['token:a'], match: { claims: { sub: bob } }")],
                 [false, false],
             ),
         ] {

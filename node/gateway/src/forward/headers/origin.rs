@@ -1,7 +1,7 @@
 //! Takes the client address and the request id from the headers of trusted proxies, and drops what else they claim.
 
 use super::{FORWARDED_FOR, Names, REQUEST_ID, remove};
-use crate::TrustedHeaders;
+use crate::options::trusted_headers::TrustedHeaders;
 use access::credential::without_secrets;
 use http::{HeaderMap, HeaderValue};
 use smallvec::SmallVec;

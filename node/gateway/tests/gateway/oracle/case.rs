@@ -158,6 +158,10 @@ impl Via {
 }
 
 impl Proof {
+    pub fn scopes(self) -> &'static [&'static str] {
+        if matches!(self, Self::AcmeKey | Self::CoraKey | Self::Ann | Self::AcmeToken) { &["write"] } else { &[] }
+    }
+
     pub fn is_key(self) -> bool {
         self <= Self::WrongKey
     }

@@ -222,11 +222,11 @@ fn fields(route: &RouteSketch) -> Value {
     let mut logins = Vec::from_iter(route.logins.iter().map(|login| match login {
         Login::Key => json!("api_key"),
         Login::KeyInQuery => json!("api_key in query:k"),
-        Login::Token => json!("token"),
-        Login::TokenInHeader => json!("token in X-App"),
-        Login::TokenInCookie => json!("token in cookie:auth"),
-        Login::TokenInQuery => json!("token in query:k"),
-        Login::Pair => json!({ "all": ["api_key", "token in X-App"] }),
+        Login::Token => json!("token:app"),
+        Login::TokenInHeader => json!("token:app in X-App"),
+        Login::TokenInCookie => json!("token:app in cookie:auth"),
+        Login::TokenInQuery => json!("token:app in query:k"),
+        Login::Pair => json!({ "all": ["api_key", "token:app in X-App"] }),
     }));
     logins.extend(route.is_anonymous.then(|| json!("anonymous")).or(route.is_open().then(|| json!("none"))));
     let mut all = json!({

@@ -274,10 +274,11 @@ impl ModelState {
         if is_stray || (caller.is_none() && !may_lack_caller) {
             return Err(401);
         }
+        let has_scope = caller.iter().flat_map(|it| &it.proofs).any(|(_, proof)| !proof.scopes().is_empty());
         match self.allows(route, caller.as_ref(), intent) {
-            true => Ok(Permitted { route, caller }),
-            false if caller.is_none() && !route.logins.is_empty() => Err(401),
-            false => Err(403),
+            true if !route.has(Opt::ToolScopes) || has_scope => Ok(Permitted { route, caller }),
+            _ if caller.is_none() && !route.logins.is_empty() => Err(401),
+            _ => Err(403),
         }
     }
 

@@ -156,12 +156,13 @@ impl OracleRig {
 
     async fn issue(&mut self, proof: Proof) {
         let text = match (proof.is_key(), proof.consumer()) {
-            (true, Some(who)) => self.cluster.create_key(&who.name(), None, &[]).await.text().to_string(),
+            (true, Some(who)) => self.cluster.create_key(&who.name(), None, proof.scopes()).await.text().to_string(),
             (true, None) => Credential::generate().unwrap().text().to_string(),
             (false, who) => {
                 let claims = json!({
                     "iss": "app", "aud": if proof == Proof::Stray { "api" } else { files::MCP_URL }, "sub": format!("{proof:?}"),
                     "azp": who.map_or("web".to_owned(), Who::name), "roles": proof.roles(), "exp": NOW_MS / 1000 + 600,
+                    "scope": proof.scopes().join(" "),
                 });
                 signed(if proof == Proof::WrongToken { "another secret" } else { SECRET }, &claims)
             }
