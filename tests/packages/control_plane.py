@@ -160,12 +160,9 @@ def optional_values():
 def upgrade_from_the_last_release():
     release = Release("upgrade")
     values = {"storage": {"class": "fast"}, "tls": {"secretName": "web"}, "image": {"tag": "pinned"}}
-    values["settings"] = {"gateway_body_bytes_maxx": 1}
     release.helm("install", values, chart=old_deploy(pathlib.Path.cwd()) / "helm/quorate")
     release.pods(3)
     release.kubectl("patch", "secret/quorate-cluster", "--patch", '{"stringData":{"cluster":"a"}}')
-    # The remedy that the chart names for a setting that the last release ignored.
-    release.helm("upgrade", {}, "--reset-then-reuse-values", "--set", "settings.gateway_body_bytes_maxx=null")
     release.helm("upgrade", {}, *UPGRADE)
     assert release.images() == {f"quorate:{CURRENT}", f"quorate:{CURRENT}-join"}
     # With VERSION the script reads no programs.

@@ -211,7 +211,7 @@ pub const CHANGES: &[&[(&str, &str)]] = &[
         ("QUORATE_GATEWAY_IDLE_TIMEOUT", "100s"),
         ("QUORATE_GATEWAY_PROXY_IDLE_TIMEOUT", "200s"),
     ],
-    &[("QUORATE_GATEWAY_TRUSTED_PROXIES", "{own}/24")],
+    &[("QUORATE_GATEWAY_TRUSTED_PROXIES", "{own}/24"), ("QUORATE_GATEWAY_TRUSTED_HEADERS", "X-Forwarded-Host")],
     &[("QUORATE_GATEWAY_HTTPS_REDIRECT", "443")],
     &[("QUORATE_GATEWAY_NODE_HEADER", "false")],
     &[("QUORATE_GATEWAY_LINK_LOCAL_UPSTREAMS", "true")],
