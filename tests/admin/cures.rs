@@ -323,17 +323,22 @@ owners: {{ it: [upstream/owned] }}"
             }
         });
         let secure = format!("127.0.0.1:{}", free_port());
+        let mut authority = rcgen::CertificateParams::default();
+        authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let authority = rcgen::CertifiedIssuer::self_signed(authority, rcgen::KeyPair::generate().unwrap()).unwrap();
         let pairs = ["server", "own", "guest"].map(|name| {
             let mut parameters =
                 rcgen::CertificateParams::new([name, "localhost", "127.0.0.1"].map(String::from)).unwrap();
             parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
             let key = rcgen::KeyPair::generate().unwrap();
-            (name, parameters.self_signed(&key).unwrap().pem(), key.serialize_pem())
+            let signed =
+                if name == "server" { parameters.self_signed(&key) } else { parameters.signed_by(&key, &authority) };
+            (name, signed.unwrap().pem(), key.serialize_pem())
         });
         let cluster = Cluster::start_changed(1, |node| {
             let file = |name: &str| node.directory.join(name).display().to_string();
             pairs.iter().for_each(|(name, pem, key)| fs::write(file(name), format!("{pem}{key}")).unwrap());
-            fs::write(file("clients"), format!("{}{}", pairs[1].1, pairs[2].1)).unwrap();
+            fs::write(file("clients"), authority.pem()).unwrap();
             fs::create_dir_all(file("crs/rules")).unwrap();
             fs::write(file("crs/rules/a.conf"), RULES).unwrap();
             fs::write(file("crs/crs-setup.conf"), "").unwrap();

@@ -154,7 +154,6 @@ routes:
     ));
     let restricted = "follow this default: idle, with 0";
     for (from, to, said) in [
-        ("gone: {}, ", "", "tokens that name the disabled consumer gone may gain"),
         ("ann: {}", "ann: { certificates: ['dns:a.test'] }", "gains the access of the consumer ann"),
         ("[api]", "[api, app]", "tokens of id may gain every route"),
         ("Role::\"a", "Role::\"b", "tokens of id may gain the route api"),
@@ -176,6 +175,8 @@ routes:
     let moved = typed(&ctl, "diff --take-over", &format!("{of_shop}\n{named}"));
     assert_says(&moved, 0, "buyer gains rest");
     assert_says(&moved, 0, "tokens of own may gain the route api");
+    let barred = typed(&ctl, "diff --prune", &file.replace("gone: {}, ", ""));
+    assert!(barred.stdout.contains("delete consumer gone") && !barred.stderr.contains("gain"), "{barred}");
     let wider = typed(&ctl, "diff", &file.replace("1MiB", "2MiB"));
     assert!(!wider.stderr.contains("gain") && !wider.stderr.contains("this default"), "{wider}");
 }

@@ -85,8 +85,8 @@ fn no_node_admits_a_request_that_starts_after_a_revocation_is_acknowledged() {
                 match answer.status {
                     200 if revoked => Err(format!("admitted after it was revoked: {answer}")),
                     401 if revoked => Ok(()),
-                    // The revocation was not yet acknowledged, so both results are valid.
-                    200 | 401 => Ok(()),
+                    // The revocation was not yet acknowledged, so it can also abort a forwarded request.
+                    200 | 401 | 502 if !revoked => Ok(()),
                     _ => Err(answer.to_string()),
                 }
             }

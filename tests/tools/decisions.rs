@@ -29,7 +29,10 @@ const ROUTES: [(&str, &str); 12] = [
         "paths: ['/files/{*rest}'], authenticate: [none], allow_in_path: [encoded-slash, empty-segment, encoded-backslash, encoded-percent]",
     ),
     ("page", "paths: [/page], policies: off, errors: { 401: { headers: { Location: /login } } }"),
-    ("guarded", "paths: [/mode], policies: off, match: { headers: { X-Mode: admin } }"),
+    (
+        "guarded",
+        "paths: [/mode], policies: off, match: { headers: { X-Mode: admin } }, attributes: { intended: fallback }",
+    ),
     ("unguarded", "paths: [/mode], authenticate: [none]"),
     ("orders", "paths: ['/orders/{*rest}'], methods: [GET, HEAD, POST], limits: [wide]"),
     ("open", "paths: ['/open/{*rest}'], authenticate: [none]"),

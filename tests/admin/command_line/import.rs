@@ -190,7 +190,7 @@ fn imported_plugins_and_security_schemes_admit_only_their_callers() {
           /unsaid: { get: {} }";
     let swagger = "{ swagger: '2.0', host: 'ADDRESS', schemes: [http], basePath: /v1, paths: { /a: { get: {} } } }";
     for (document, flags, path, with_key, without) in [
-        (openapi, &[][..], "/bearer", 401, 401),
+        (openapi, &[][..], "/bearer", 403, 401),
         (openapi, &["--bearer-keys"], "/bearer", 200, 401),
         (openapi, &["--bearer-keys"], "/scoped", 403, 401),
         (openapi, &["--default-auth", "api-key"], "/unsaid", 200, 401),

@@ -98,7 +98,7 @@ fn a_route_for_a_role_is_absent_for_the_callers_of_other_teams() {
 fn a_team_cannot_shadow_the_tokens_of_others() {
     let company = Company::start();
     company.ctl.apply(&issuer("corp", "corp"));
-    company.ctl.apply("teams: { shop: { hosts: [shop.test], uses: [secret/app, issuer/corp] } }");
+    company.ctl.apply("teams: { shop: { hosts: [shop.test], targets: [127.0.0.1], uses: [secret/app, issuer/corp] } }");
     company.as_shop(&issuer("own", "own"));
     company.as_shop(&issuer("a-twin", "corp"));
     let methods = "authenticate: ['token:corp', 'token:a-twin', 'token:own'], policies: off";

@@ -24,7 +24,7 @@ pub(super) fn header_dropped(row: Row) -> Option<Cured> {
     let mut cluster = Cluster::start(1);
     let ctl = cluster.ctl();
     ctl.apply(
-        "limits: { clients: { rate: 10/s, per: 'header:X-Real-IP' } }
+        "limits: { clients: { rate: 10/s, per: 'header:X-Real-IP', scope: node } }
 routes: { all: { paths: [/], authenticate: [none], policies: off, respond: { status: 200 }, limits: [clients] } }",
     );
     row.cure(&ctl, "list it in `gateway.trusted_headers`", || {
