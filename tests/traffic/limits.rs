@@ -51,8 +51,13 @@ fn call(limit: &str, key: &str) -> Call {
 }
 
 /// Rejections do not prove this: a node that stalls with the last tokens causes some before they are spent.
+/// The deadline is for each further request, so that it does not depend on the machine's throughput.
 fn wait_until_admitted(witness: &Witness, count: u64) {
-    eventually("enough is admitted", || if witness.admitted() >= count { Ok(()) } else { Err(witness.admitted()) });
+    while let so_far = witness.admitted()
+        && so_far < count
+    {
+        eventually("a further request is admitted", || if witness.admitted() > so_far { Ok(()) } else { Err(so_far) });
+    }
 }
 
 #[test]
