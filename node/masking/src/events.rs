@@ -21,7 +21,7 @@ impl EventMasker {
         Self { joiner: DeltaJoiner::new(masker.kinds()), masker, event: Vec::new(), lines: 0 }
     }
 
-    pub(crate) const fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         self.event.len() + self.masker.held_bytes()
     }
 

@@ -2,7 +2,13 @@
 //! inspects. Everything else passes straight through. Several values may follow each other, as in newline-delimited
 //! JSON.
 
-use crate::{COVER, MaskError, MaskRules, Positions, ValueKind};
+mod embedded;
+
+use crate::{
+    COVER, MaskError, MaskRules, ValueKind,
+    positions::Positions,
+    tool_result::{MessagePart, ToolMessage},
+};
 use memchr::memchr2;
 use std::{borrow::Cow, sync::Arc};
 
@@ -17,16 +23,27 @@ pub struct JsonMasker {
     rules: Arc<MaskRules>,
     active: u64,
     finds: bool,
+    /// The pattern positions of a top-level value, and its part of an MCP message.
+    roots: Positions,
+    root_part: MessagePart,
+    /// Set for the response of an MCP server.
+    pub(crate) tool: Option<Box<ToolMessage>>,
+    /// How many strings enclose the input.
+    strings: usize,
+    /// How many values paths have selected.
+    masked: usize,
     levels: Vec<JsonLevel>,
     expected: ExpectedToken,
     /// The pattern positions after the last member name, and the rule that masks the next value.
     next: (Positions, Option<usize>),
+    next_part: MessagePart,
     /// The level and rule of the masked array or object that is being skipped, if any.
     muted: Option<(usize, usize)>,
     /// A path below which only the patterns apply that name its last member.
     pub(crate) spared: &'static [&'static str],
     /// The rest of that path after the last member name, if the names so far begin it.
     next_spared: &'static [&'static str],
+    holding: StringHolding,
     held: Vec<u8>,
     /// Maximum bytes of a buffered string or event.
     pub(crate) bytes_max: usize,
@@ -39,9 +56,20 @@ pub struct JsonMasker {
 #[derive(Debug)]
 struct JsonLevel {
     is_object: bool,
+    /// For an array, those of its elements.
     positions: Positions,
+    part: MessagePart,
     /// The rest of the spared path, if this level is on it.
     spared: &'static [&'static str],
+}
+
+/// Whether the current string is buffered, to be inspected when it is complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StringHolding {
+    Held,
+    Passed,
+    /// A path leads into the string, and its first byte shows whether it can be JSON.
+    Undecided,
 }
 
 /// The token that the parser expects next.
@@ -68,14 +96,21 @@ impl JsonMasker {
     pub(crate) fn new(rules: Arc<MaskRules>, active: u64) -> Self {
         Self {
             finds: rules.finds(active),
+            roots: rules.roots(active),
+            root_part: MessagePart::Other,
+            tool: None,
+            strings: 0,
+            masked: 0,
             rules,
             active,
             levels: Vec::new(),
             expected: ExpectedToken::Value,
             next: (Positions::new(), None),
+            next_part: MessagePart::Other,
             muted: None,
             spared: &[],
             next_spared: &[],
+            holding: StringHolding::Passed,
             held: Vec::new(),
             bytes_max: HELD_BYTES_MAX,
             is_over: false,
@@ -100,22 +135,46 @@ impl JsonMasker {
 
     /// Resets the parser, discarding any incomplete value.
     pub(crate) fn restart(&mut self) {
-        *self =
-            Self { bytes_max: self.bytes_max, spared: self.spared, ..Self::new(Arc::clone(&self.rules), self.active) };
+        self.forget_value();
+        self.held = Vec::new();
+        if let Some(tool) = &mut self.tool {
+            **tool = ToolMessage::default();
+        }
     }
 
-    pub(crate) const fn held_bytes(&self) -> usize {
-        self.held.capacity()
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.held.capacity() + self.tool.as_ref().map_or(0, |tool| tool.held_bytes())
     }
 
     /// Masks the next chunk and appends to `out` the output that is ready.
     ///
     /// # Errors
     /// If the input cannot be masked. Nothing more may be sent.
-    pub fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), MaskError> {
-        let mut rest = piece;
+    pub fn push(&mut self, mut piece: &[u8], out: &mut Vec<u8>) -> Result<(), MaskError> {
+        if self.tool.is_some() {
+            return self.push_messages(piece, out);
+        }
+        while !piece.is_empty() {
+            self.push_value(&mut piece, out)?;
+        }
+        Ok(())
+    }
+
+    /// Appends the buffered output at the end of the response.
+    ///
+    /// # Errors
+    /// If the response is truncated.
+    pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), MaskError> {
+        if self.expected == ExpectedToken::Scalar && self.levels.is_empty() {
+            self.end_scalar(out)?;
+        }
+        if self.is_between_values() { Ok(()) } else { Err(MaskError::Truncated) }
+    }
+
+    /// Consumes input up to the end of a top-level value. After an error, `rest` begins at or before its cause.
+    fn push_value(&mut self, rest: &mut &[u8], out: &mut Vec<u8>) -> Result<(), MaskError> {
         while let Some((byte, behind)) = rest.split_first() {
-            rest = match self.expected {
+            *rest = match self.expected {
                 ExpectedToken::NameText | ExpectedToken::Text => self.text(rest, out)?,
                 ExpectedToken::Scalar => self.scalar(rest, out)?,
                 _ if byte.is_ascii_whitespace() => {
@@ -130,20 +189,16 @@ impl JsonMasker {
                     }
                 }
             };
+            if self.levels.is_empty() && self.expected == ExpectedToken::Comma {
+                self.expected = ExpectedToken::Value;
+                break;
+            }
         }
         Ok(())
     }
 
-    /// Appends the buffered output at the end of the response.
-    ///
-    /// # Errors
-    /// If the response is truncated.
-    pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), MaskError> {
-        if self.expected == ExpectedToken::Scalar && self.levels.is_empty() {
-            self.end_scalar(out)?;
-        }
-        let is_whole = self.levels.is_empty() && matches!(self.expected, ExpectedToken::Value | ExpectedToken::Comma);
-        if is_whole { Ok(()) } else { Err(MaskError::Truncated) }
+    fn is_between_values(&self) -> bool {
+        self.levels.is_empty() && matches!(self.expected, ExpectedToken::Value | ExpectedToken::Comma)
     }
 
     /// Consumes a byte that is neither whitespace nor inside a value. Returns false, without consuming the byte, if it
@@ -153,6 +208,7 @@ impl JsonMasker {
         match (self.expected, byte) {
             (ExpectedToken::Name | ExpectedToken::NameOrEnd, b'"') => {
                 self.expected = ExpectedToken::NameText;
+                self.holding = if self.muted.is_some() { StringHolding::Passed } else { StringHolding::Held };
             }
             (ExpectedToken::Colon, b':') => {
                 self.pass(b":", out);
@@ -168,21 +224,19 @@ impl JsonMasker {
             (ExpectedToken::Comma | ExpectedToken::ValueOrEnd, b']') if is_in_object == Some(false) => {
                 self.close(b"]", out)
             }
-            // The next of several top-level values.
-            (ExpectedToken::Comma, _) if is_in_object.is_none() => {
-                self.expected = ExpectedToken::Value;
-                return Ok(false);
-            }
             (ExpectedToken::Value | ExpectedToken::ValueOrEnd, b'{') => self.open(true, out)?,
             (ExpectedToken::Value | ExpectedToken::ValueOrEnd, b'[') => self.open(false, out)?,
             (ExpectedToken::Value | ExpectedToken::ValueOrEnd, b'"') => {
                 self.expected = ExpectedToken::Text;
-                if !self.holds() {
+                self.begin_leaf();
+                self.holding = self.holding_of_value();
+                if self.holding == StringHolding::Passed {
                     self.pass(b"\"", out);
                 }
             }
             (ExpectedToken::Value | ExpectedToken::ValueOrEnd, b'-' | b'0'..=b'9' | b't' | b'f' | b'n') => {
                 self.expected = ExpectedToken::Scalar;
+                self.begin_leaf();
                 return Ok(false);
             }
             _ => return Err(MaskError::NotJson),
@@ -194,20 +248,21 @@ impl JsonMasker {
         if self.levels.len() >= LEVELS_MAX {
             return Err(MaskError::TooLarge);
         }
-        let (next, masked) = std::mem::take(&mut self.next);
-        if let (None, Some(rule)) = (self.muted, masked) {
+        let part = self.value_part();
+        if let (None, Some(rule)) = (self.muted, self.next.1) {
             self.muted = Some((self.levels.len(), rule));
+            self.masked += 1;
         }
-        let positions = match self.levels.last() {
+        let positions = match self.value_positions() {
             _ if self.muted.is_some() => Positions::new(),
-            None => self.rules.roots(self.active),
-            Some(level) if level.is_object => next,
-            Some(level) => level.positions.clone(),
+            positions if is_object => positions.clone(),
+            positions => self.rules.of_elements(positions),
         };
+        (self.next, self.next_part) = (Default::default(), part);
         self.pass(if is_object { b"{" } else { b"[" }, out);
         let spared =
             self.levels.last().map_or(self.spared, |level| if level.is_object { self.next_spared } else { &[] });
-        self.levels.push(JsonLevel { is_object, positions, spared });
+        self.levels.push(JsonLevel { is_object, positions, part, spared });
         self.expected = if is_object { ExpectedToken::NameOrEnd } else { ExpectedToken::ValueOrEnd };
         Ok(())
     }
@@ -225,9 +280,39 @@ impl JsonMasker {
         }
     }
 
-    /// Whether the current string is buffered, to be inspected when it is complete.
+    /// The pattern positions of the current value.
+    fn value_positions(&self) -> &Positions {
+        self.levels.last().map_or(&self.roots, |level| if level.is_object { &self.next.0 } else { &level.positions })
+    }
+
+    fn value_part(&self) -> MessagePart {
+        match self.levels.last() {
+            None if self.tool.is_some() && self.strings == 0 => MessagePart::Message,
+            None => self.root_part,
+            Some(level) if level.is_object && self.muted.is_none() => self.next_part,
+            Some(level) => level.part,
+        }
+    }
+
+    /// Finds the rule that masks a string, number or literal.
+    fn begin_leaf(&mut self) {
+        let is_element = self.levels.last().is_some_and(|level| !level.is_object);
+        self.next.1 = self.next.1.into_iter().chain(self.rules.of_leaf(self.value_positions(), is_element)).min();
+        self.masked += usize::from(self.next.1.is_some());
+    }
+
+    fn holding_of_value(&self) -> StringHolding {
+        match (self.muted, self.value_part()) {
+            (Some(_), MessagePart::Data) | (None, MessagePart::Text) => StringHolding::Held,
+            (Some(_), _) => StringHolding::Passed,
+            _ if self.finds || self.next.1.is_some() => StringHolding::Held,
+            _ if self.value_positions().is_empty() => StringHolding::Passed,
+            _ => StringHolding::Undecided,
+        }
+    }
+
     fn holds(&self) -> bool {
-        self.muted.is_none() && (self.expected == ExpectedToken::NameText || self.finds || self.next.1.is_some())
+        self.holding == StringHolding::Held
     }
 
     fn pass(&self, bytes: &[u8], out: &mut Vec<u8>) {
@@ -238,6 +323,13 @@ impl JsonMasker {
 
     /// Consumes more of a string. Returns the bytes after the string.
     fn text<'b>(&mut self, bytes: &'b [u8], out: &mut Vec<u8>) -> Result<&'b [u8], MaskError> {
+        if self.holding == StringHolding::Undecided {
+            self.holding = StringHolding::Held;
+            if !matches!(bytes.first(), Some(b'{' | b'[')) {
+                self.holding = StringHolding::Passed;
+                out.push(b'"');
+            }
+        }
         let mut end = 0;
         let is_whole = loop {
             if self.is_escaped {
@@ -296,24 +388,35 @@ impl JsonMasker {
         let text = if self.is_over { Cow::default() } else { unescaped(&held)? };
         if self.expected == ExpectedToken::NameText {
             self.follow_name(&text);
-        } else if let Some((index, rule)) = self.next.1.and_then(|rule| Some((rule, self.rules.get(rule)?))) {
-            let cover = if self.is_over { rule.with.cover().into() } else { self.rules.replacement(index, &text) };
-            write_text(&cover, out);
-            self.forget(held);
-            return Ok(());
-        }
-        if self.is_over {
+            self.write_searched(&text, Some(&held), out);
+        } else if self.muted.is_some() || self.next.1.is_some() {
+            self.write_masked(&text, self.is_over, out);
+        } else if self.is_over {
             write_text(COVER, out);
-        } else if let Some(text) = if self.finds { self.rules.replaced(self.active, &text) } else { None } {
-            write_text(&text, out);
         } else {
-            out.push(b'"');
-            out.extend_from_slice(&held);
-            out.push(b'"');
+            self.write_string(&text, &held, out);
         }
         drop(text);
         self.forget(held);
         Ok(())
+    }
+
+    /// Replaces a value that a path selects, or that is inside such a value. With `is_covered`, the replacement does not
+    /// depend on it.
+    fn write_masked(&mut self, value: &str, is_covered: bool, out: &mut Vec<u8>) {
+        let Some(rule) = self.muted.map(|(_, rule)| rule).or(self.next.1) else { return };
+        let is_data = self.value_part() == MessagePart::Data;
+        let replacement = match is_covered || self.muted.is_some() {
+            true => self.rules.get(rule).map_or(COVER, |rule| rule.with.cover()).into(),
+            false => self.rules.replacement(rule, value),
+        };
+        if let Some(tool) = self.tool.as_mut().filter(|_| is_data) {
+            tool.is_incomplete |= self.is_over;
+            tool.add_value(value, &replacement);
+        }
+        if self.muted.is_none() {
+            write_text(&replacement, out);
+        }
     }
 
     /// Advances the patterns by a member name.
@@ -321,8 +424,12 @@ impl JsonMasker {
         let Some(level) = self.levels.last() else { return };
         let rest = level.spared.split_first().filter(|(first, _)| **first == name).map(|(_, rest)| rest);
         self.next_spared = rest.unwrap_or_default();
-        self.next = match rest {
-            Some([]) => self.rules.step(&self.rules.naming(&level.positions, name), name),
+        self.next_part = level.part.of_member(name);
+        self.next = match (rest, level.part, self.next_part) {
+            (Some([]), ..) => self.rules.step(&self.rules.naming(&level.positions, name), name),
+            (_, MessagePart::Result, MessagePart::Content | MessagePart::Data) => {
+                self.rules.step_in_result(&self.roots, &level.positions, name)
+            }
             _ => self.rules.step(&level.positions, name),
         };
     }
@@ -359,17 +466,17 @@ impl JsonMasker {
         if !is_word && !is_number {
             return Err(MaskError::NotJson);
         }
-        let masked = self.next.1.take().filter(|_| text != "null");
-        match masked {
-            _ if self.muted.is_some() => {}
+        if text == "null" {
+            self.pass(&held, out);
+        } else if self.muted.is_some() || self.next.1.is_some() {
             // With only two possible values, a hash would hide nothing.
-            Some(rule) if is_word => write_text(self.rules.get(rule).map_or(COVER, |rule| rule.with.cover()), out),
-            Some(rule) => write_text(&self.rules.replacement(rule, text), out),
-            None => match if self.finds && is_number { self.rules.replaced(self.active, text) } else { None } {
-                Some(text) => write_text(&text, out),
-                None => out.extend_from_slice(&held),
-            },
+            self.write_masked(text, is_word, out);
+        } else if let Some(text) = if self.finds && is_number { self.rules.replaced(self.active, text) } else { None } {
+            write_text(&text, out);
+        } else {
+            out.extend_from_slice(&held);
         }
+        self.next.1 = None;
         self.forget(held);
         self.expected = ExpectedToken::Comma;
         Ok(())

@@ -12,6 +12,8 @@ mod gap;
 mod hash;
 mod json;
 mod path;
+mod positions;
+mod tool_result;
 
 pub use find::ValueKind;
 pub use hash::HASH_KEY_BYTES_MIN;
@@ -21,8 +23,6 @@ pub use path::FieldPath;
 use decoded::DecodedText;
 use events::EventMasker;
 use hash::HashKey;
-use path::PathSegment;
-use smallvec::SmallVec;
 use std::{borrow::Cow, fmt};
 
 /// Maximum rules of one route. Each takes one bit of a `u64`.
@@ -85,9 +85,6 @@ pub enum Masker {
     /// Discards the whole body.
     Nothing,
 }
-
-/// The pattern positions that the names so far have matched: each is a pattern id and the index of its next segment.
-type Positions = SmallVec<[(u16, u16); 4]>;
 
 impl MaskRules {
     /// Keeps the first [`RULES_MAX`] rules and ignores the rest.
@@ -208,66 +205,6 @@ impl MaskRules {
         }
         changed
     }
-
-    /// The start positions of all patterns of the rules in `active`. A pattern id combines the index of the rule with
-    /// the index of the field in that rule and, in the lowest two bits, of its reading.
-    fn roots(&self, active: u64) -> Positions {
-        let mut roots = Positions::new();
-        for (index, rule) in self.active(active) {
-            for (field, path) in rule.fields.iter().enumerate() {
-                let ids = (0..path.readings.len()).map(|reading| (index << 8) | (field << 2) | reading);
-                roots.extend(ids.filter_map(|id| Some((u16::try_from(id).ok()?, 0))));
-            }
-        }
-        roots
-    }
-
-    fn pattern(&self, id: u16) -> Option<&[PathSegment]> {
-        let field = self.get(usize::from(id >> 8))?.fields.get(usize::from((id & 0xff) >> 2))?;
-        field.readings.get(usize::from(id & 3)).map(Vec::as_slice)
-    }
-
-    /// The positions of the patterns that have this name.
-    fn naming(&self, all: &Positions, name: &str) -> Positions {
-        let is_name = |segment: &PathSegment| matches!(segment, PathSegment::Name(own) if own == name);
-        all.iter().copied().filter(|(id, _)| self.pattern(*id).is_some_and(|path| path.iter().any(is_name))).collect()
-    }
-
-    /// Advances the positions by a member name. Also returns the rule that masks the member's value, if any.
-    fn step(&self, from: &Positions, name: &str) -> (Positions, Option<usize>) {
-        let (mut to, mut masked) = (Positions::new(), None::<usize>);
-        let mut add = |pattern: u16, next: u16, length: usize| {
-            if usize::from(next) >= length {
-                let rule = usize::from(pattern >> 8);
-                masked = Some(masked.map_or(rule, |other| other.min(rule)));
-            } else if !to.iter().rev().take_while(|(other, _)| *other == pattern).any(|(_, there)| *there == next) {
-                to.push((pattern, next));
-            }
-        };
-        for (pattern, first) in from {
-            let Some(path) = self.pattern(*pattern) else { continue };
-            let mut next = *first;
-            while let Some(segment) = path.get(usize::from(next)) {
-                match segment {
-                    // `**` may match this name too, or may have ended before it.
-                    PathSegment::Deep => {
-                        add(*pattern, next, path.len());
-                        next += 1;
-                        if usize::from(next) == path.len() {
-                            add(*pattern, next, path.len());
-                        }
-                        continue;
-                    }
-                    PathSegment::Any => add(*pattern, next + 1, path.len()),
-                    PathSegment::Name(wanted) if wanted == name => add(*pattern, next + 1, path.len()),
-                    PathSegment::OneOf(wanted) if wanted.contains(&name) => add(*pattern, next + 1, path.len()),
-                    PathSegment::Name(_) | PathSegment::OneOf(_) => {}
-                }
-                break;
-            }
-        }
-        (to, masked)
-    }
 }
 
 impl Masker {
@@ -285,9 +222,16 @@ impl Masker {
         }
     }
 
+    /// Reads the response as messages of an MCP server, whose results repeat their fields as text.
+    pub fn expect_tool_results(&mut self) {
+        if let Self::Json(masker) | Self::Events(EventMasker { masker, .. }) = self {
+            masker.tool = masker.has_fields().then(Box::default);
+        }
+    }
+
     /// The bytes that are buffered for the current string and event.
     #[must_use]
-    pub const fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         match self {
             Self::Json(masker) => masker.held_bytes(),
             Self::Events(masker) => masker.held_bytes(),

@@ -9,8 +9,8 @@ const NAMES_MAX: usize = 32;
 /// Maximum length of a name.
 const NAME_BYTES_MAX: usize = 256;
 
-/// The path of a value: `customer.card`. `*` matches any one name, and `**` matches zero or more. Array elements have
-/// the same path as their array.
+/// The path of a value: `customer.card`. `*` matches any one name or array element, and `**` zero or more names. A
+/// path may leave out the elements of an array.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldPath {
     /// Always valid in our own notation, which every release reads.
@@ -26,6 +26,8 @@ pub(crate) enum PathSegment {
     OneOf(&'static [&'static str]),
     Any,
     Deep,
+    /// `[]`: the elements of an array. If the value is an object instead, that object and its members.
+    Each,
 }
 
 impl FieldPath {
@@ -34,11 +36,11 @@ impl FieldPath {
     #[must_use]
     pub fn also_nested(mut self, members: &'static [&'static str]) -> Self {
         let nested = |reading: &Vec<PathSegment>| {
-            let (first, rest) = reading.split_first()?;
+            let (first, rest) = reading.strip_prefix(&[PathSegment::Each]).unwrap_or(reading).split_first()?;
             let first = match first {
                 PathSegment::Name(name) if members.contains(&name.as_str()) => first.clone(),
                 PathSegment::Any => PathSegment::OneOf(members),
-                PathSegment::Name(_) | PathSegment::OneOf(_) | PathSegment::Deep => return None,
+                PathSegment::Name(_) | PathSegment::OneOf(_) | PathSegment::Deep | PathSegment::Each => return None,
             };
             Some([&[PathSegment::Any, first], rest].concat())
         };
@@ -52,18 +54,25 @@ impl FieldPath {
     pub fn warning(&self) -> Option<String> {
         self.readings.last()?.iter().find_map(|segment| {
             let PathSegment::Name(name) = segment else { return None };
-            let remedy = if name.bytes().all(|byte| byte.is_ascii_digit()) || name == "#" {
+            if ['\'', '"'].iter().any(|quote| self.text.contains(&format!("[{quote}{name}{quote}]"))) {
+                return None;
+            }
+            let remedy = if self.text == "$" {
+                "write ** for all fields"
+            } else if name.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit()) {
                 "array elements have the path of their array, so leave out the index"
+            } else if is_placeholder(name) && !name.contains(',') {
+                "write * for any name or array element"
             } else if name.contains(['[', ']']) {
                 "filters and slices are not supported, so write items.ssn for all elements"
-            } else if name.starts_with('/') || name.starts_with("#/") {
-                "separate names with dots, as in customer.card"
+            } else if name.contains(['/', '>']) || name.contains("::") || name.ends_with('?') {
+                "separate names with dots, as in customer.card, and write a name with such characters as ['a/b']"
             } else if name.contains([',', '|']) || name.trim() != name {
                 "write each path as an item of the list, without spaces around its names"
-            } else if name.contains(['\\', '"']) {
+            } else if name.contains(['\\', '"']) || name.starts_with(['\'', '`']) {
                 "write a name that contains a dot as ['a.b']"
-            } else if self.text == "$" {
-                "write ** for all fields"
+            } else if name.starts_with(['^', '(']) || (name.ends_with('$') && name.len() > 1) {
+                "regular expressions are not supported, so list each name"
             } else {
                 return None;
             };
@@ -84,13 +93,19 @@ impl FromStr for FieldPath {
         }
         // Only JSONPath reads it, so it is stored in our own notation.
         let other = other.ok_or_else(wrong)?;
-        let names = other.iter().map(|segment| match segment {
-            PathSegment::Name(name) => name,
-            PathSegment::Any | PathSegment::OneOf(_) => "*",
-            PathSegment::Deep => "**",
-        });
-        let text = names.collect::<Vec<_>>().join(".");
-        if dotted(&text) == Some(other) { text.parse() } else { Err(wrong()) }
+        let mut text = String::new();
+        for segment in &other {
+            let name = match segment {
+                PathSegment::Name(name) => name,
+                PathSegment::Any | PathSegment::OneOf(_) => "*",
+                PathSegment::Deep => "**",
+                PathSegment::Each => "[]",
+            };
+            let is_attached = text.is_empty() || (*segment == PathSegment::Each && !text.ends_with('*'));
+            text.extend([if is_attached { "" } else { "." }, name]);
+        }
+        let is_kept = |own| own == other || json_path(&text).as_ref() == Some(&other);
+        if dotted(&text).is_some_and(is_kept) { text.parse() } else { Err(wrong()) }
     }
 }
 
@@ -98,6 +113,11 @@ impl fmt::Display for FieldPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
+}
+
+/// Whether other tools write this for any name or element, as in `items.$.ssn` or `users.{id}.ssn`.
+fn is_placeholder(name: &str) -> bool {
+    matches!(name, "#" | "$" | "@" | "@each" | "%" | "+" | "?") || name.starts_with(['{', '<', ':'])
 }
 
 fn dotted(text: &str) -> Option<Vec<PathSegment>> {
@@ -122,7 +142,9 @@ fn json_path(text: &str) -> Option<Vec<PathSegment>> {
             let quoted = |quote| selector.strip_prefix(quote)?.strip_suffix(quote).filter(|name| !name.contains(quote));
             if let Some(name) = ['\'', '"'].into_iter().find_map(|quote: char| quoted(quote)) {
                 segments.push(PathSegment::Name(name.to_owned()));
-            } else if !matches!(selector, "" | "*") && selector.parse::<i64>().is_err() {
+            } else if matches!(selector, "" | "*") {
+                segments.push(PathSegment::Each);
+            } else if selector.parse::<i64>().is_err() {
                 return None;
             }
             rest = after;
@@ -132,6 +154,8 @@ fn json_path(text: &str) -> Option<Vec<PathSegment>> {
             rest = after;
         }
     }
+    // An array whose elements are all masked is replaced as a whole.
+    while segments.pop_if(|last| *last == PathSegment::Each).is_some() {}
     Some(segments)
 }
 
@@ -146,7 +170,7 @@ fn segment(name: &str) -> PathSegment {
 fn is_valid(segments: &[PathSegment]) -> bool {
     let is_name = |segment: &PathSegment| match segment {
         PathSegment::Name(name) => !name.is_empty() && name.len() <= NAME_BYTES_MAX && !name.contains('*'),
-        PathSegment::OneOf(_) | PathSegment::Any | PathSegment::Deep => true,
+        PathSegment::OneOf(_) | PathSegment::Any | PathSegment::Deep | PathSegment::Each => true,
     };
     let is_some = segments.len() == 1 || segments.iter().any(|segment| *segment != PathSegment::Deep);
     is_some && segments.len() <= NAMES_MAX && segments.iter().all(is_name)
@@ -158,7 +182,13 @@ mod tests {
 
     #[test]
     fn paths_are_stored_in_a_form_that_every_release_reads() {
-        for (written, stored) in [("$.ssn", "$.ssn"), ("$..ssn", "**.ssn"), ("$.items[*].ssn", "items.ssn")] {
+        for (written, stored) in [
+            ("$.ssn", "$.ssn"),
+            ("$..ssn", "**.ssn"),
+            ("$.items[*].ssn", "items[].ssn"),
+            ("$[*].*[*].a", "[].*.[].a"),
+            ("a[*]", "a"),
+        ] {
             let path: FieldPath = written.parse().unwrap();
             assert_eq!(path.to_string(), stored);
             assert_eq!(stored.parse(), Ok(path));
@@ -174,7 +204,11 @@ mod tests {
         for text in ["items.0.ssn", "/customer/ssn", "a[?(@.b)].c", "a[0:2]", "$['a','b']", "a, b", r"a\.b", "$"] {
             assert!(warning(text).is_some(), "{text}");
         }
-        for text in ["$.ssn", "items[].ssn", "first name", "$ref", "**", "['a.b']"] {
+        for text in "a/b a->b a::b a?.b a.-1.b a.$.b a.$[].b @.a a.@each.b a.{id}.b a.:id.b a.<id>.b 'a' ^a$".split(' ')
+        {
+            assert!(warning(text).is_some(), "{text}");
+        }
+        for text in ["$.ssn", "items[].ssn", "first name", "$ref", "**", "['a.b']", "['a/b']", "@type", "dc:creator"] {
             assert_eq!(warning(text), None, "{text}");
         }
     }

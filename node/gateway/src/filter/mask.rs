@@ -105,6 +105,7 @@ fn mask_body(cx: &FilterContext<'_>, rules: &Arc<MaskRules>, response: &mut Resp
     }
     if cx.route.mcp().is_some() {
         masker.set_bytes_max(TOOL_RESULT_BYTES_MAX);
+        masker.expect_tool_results();
         if cx.may_list_tools() {
             // A tool's schema has the names of the fields in its results. Clients reject a list with a masked schema.
             masker.spare(&["result", "tools"]);

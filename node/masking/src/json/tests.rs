@@ -67,6 +67,49 @@ fn a_json_path_masks_its_field_and_a_member_of_that_very_name() {
     }
 }
 
+/// In each text, the sevens are to be masked.
+#[test]
+fn a_path_masks_the_fields_of_each_of_its_readings() {
+    for (path, text) in [
+        ("a.*.s", r#"{"a":[{"s":7,"t":1},{"k":{"s":7}},[{"s":7}]],"s":1}"#),
+        ("a.*.s", r#"{"a":{"k":{"s":7},"l":[{"s":7}],"s":1}}"#),
+        ("*.s", r#"[{"s":7,"t":1}]"#),
+        ("**.a.*.s", r#"{"x":[{"a":[{"s":7}]}]}"#),
+        ("a.*.*.s", r#"{"a":[[{"s":7}],{"s":1}]}"#),
+        ("a.*", r#"{"a":[7,null,{"k":7},[7]],"b":[1]}"#),
+        ("a.**", r#"[{"a":[7,7]},{"a":7},{"b":1}]"#),
+        ("a[*].s", r#"{"a":{"k":{"s":7},"s":7}}"#),
+        ("a[].s", r#"{"a":[{"s":7,"k":{"s":1}}]}"#),
+        ("a.b.s", r#"{"a.b.s":7,"a.b":{"s":7},"a":{"b.s":7},"a.b.s.t":1,"b.s":1}"#),
+        ("**.s", r#"{"a.s":7,"s.a":1}"#),
+    ] {
+        check(&rules(&[(&[path], &[], "-")]), text, &text.replace('7', "\"-\""));
+    }
+    check(&rules(&[(&["a.*"], &[], "-")]), r#"{"a":["x","{"]}"#, r#"{"a":["-","-"]}"#);
+}
+
+#[test]
+fn a_path_leads_into_json_within_a_string() {
+    let quoted = |text: &str| serde_json::json!({ "a": text }).to_string();
+    for path in ["a.s", "**.s"] {
+        let rules = rules(&[(&[path], &[], "-")]);
+        for (text, expected) in [
+            (r#"{"s": 1, "t": "é"}"#, r#"{"s": "-", "t": "é"}"#),
+            (r#"[note] [{"s":"x"}] {"#, r#"[note] [{"s":"-"}] {"#),
+            (r#"{"t":1,"s":"12"#, "***"),
+            (r#"{"t": NaN, "s": 1}"#, "***"),
+            ("{'s': 1}", "***"),
+            ("[1, 2", "[1, 2"),
+            ("", ""),
+        ] {
+            check(&rules, &quoted(text), &quoted(expected));
+        }
+        check(&rules, r#"{"a":"{\u0022t\":\/}"}"#, r#"{"a":"{\u0022t\":\/}"}"#);
+    }
+    let deep = (0..6).fold(r#"{"s":"secret"}"#.to_owned(), |text, _| quoted(&text));
+    assert!(!masked(&rules(&[(&["**.s"], &[], "-")]), deep.as_bytes(), 9).unwrap().contains("secret"));
+}
+
 #[test]
 fn names_and_searched_strings_that_cannot_be_read_are_rejected() {
     let (fields, find) = (rules(&[(&["tél"], &[], "-")]), rules(&[(&[], &[ValueKind::Email], "-")]));
@@ -168,6 +211,7 @@ fn a_hostile_response_costs_less_than_ten_ordinary_ones() {
             ("deep", list(&deep)),
             ("wide", list("1")),
             ("names", list(r#"{"card":1}"#)),
+            ("brackets", format!("[\"{}\"]", "[x".repeat(BYTES / 2))),
             ("digits", format!("[\"{}\"]", "4111 1111-".repeat(BYTES / 10))),
             ("at signs", format!("[\"{}\"]", "a@".repeat(BYTES / 2))),
             ("escapes", format!("[\"{}\"]", r"\u0061\u0040".repeat(BYTES / 12))),
@@ -208,7 +252,12 @@ fn invalid_json_is_rejected() {
 }
 
 fn json() -> impl Strategy<Value = serde_json::Value> {
-    let text = prop_oneof!["[a-c]{0,3}", "\\PC{0,8}", Just("a@b.example \\ \"4111 1111 1111 1111\"".to_owned())];
+    let text = prop_oneof![
+        "[a-c]{0,3}",
+        "\\PC{0,8}",
+        "[\\[{][\\[\\]{}\",:1b ]{0,12}",
+        Just("a@b.example \\ \"4111 1111 1111 1111\"".to_owned())
+    ];
     let leaf = prop_oneof![
         Just(serde_json::Value::Null),
         any::<bool>().prop_map(Into::into),
