@@ -592,6 +592,8 @@ pub struct CompiledRoute {
     pub masks: Option<Arc<MaskRules>>,
     /// For each mask, the policies that can permit a caller to see the unmasked values, if it has any.
     pub(crate) mask_policies: Vec<Option<Arc<RoutePolicies>>>,
+    /// For a group of MCP tools whose base routes have further masks: its own masks, followed by those.
+    pub(crate) joined_masks: Option<Arc<[Mask]>>,
     /// The rules for caching responses, or `None` if nothing is cached.
     pub cache: Option<Arc<CacheRules>>,
     /// The CORS policy, or `None` if the route has none.
@@ -647,12 +649,7 @@ pub(crate) fn compile_route(
     let route = &*source.1;
     let is_needed = is_judged(route) || route.mask.iter().any(|mask| mask.unless_permitted.is_some());
     let of_methods = is_needed.then(|| RoutePolicies::new(name, &route.attributes, statements));
-    // If these policies cannot be built, the values stay masked.
-    let of_mask = |mask: &Mask| {
-        let action = mask.unless_permitted.as_ref()?;
-        of_methods.as_ref()?.as_ref().ok()?.about(action, statements).ok().map(Arc::new)
-    };
-    let mask_policies = route.mask.iter().map(of_mask).collect();
+    let mask_policies = route.mask_policies(of_methods.as_ref().and_then(|it| it.as_ref().ok()), statements);
     let policies = match of_methods.filter(|_| is_judged(route)) {
         Some(Ok(policies)) => Some(Arc::new(policies.within(environment))),
         Some(Err(reason)) => {
@@ -683,8 +680,9 @@ pub(crate) fn compile_route(
         split: Vec::new(),
         mirror: None,
         validation: None,
-        masks: (!route.mask.is_empty()).then(|| Arc::new(route.mask_rules())),
+        masks: (!route.mask.is_empty()).then(|| Arc::new(route.mask_rules(&route.mask))),
         mask_policies,
+        joined_masks: None,
         cache: route.cache.as_ref().map(|cache| Arc::new(cache::rules(cache))),
         cors: route.cors.as_ref().map(|cors| Arc::new(CorsPolicy::new(cors))),
         deprecated: route.deprecated.as_ref().map(|deprecated| Arc::new(DeprecationHeaders::new(deprecated))),

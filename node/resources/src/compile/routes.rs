@@ -5,14 +5,18 @@ use crate::{
     document::{CredentialPlace, Defaults, Destination, Route},
     key_header::KeyHeader,
     resource_set::{IndexChanges, IndexedRoute},
-    route::{compile_route, is_judged, mirror},
+    route::{compile_route, is_judged, mask::InheritedMask, mirror},
+    table::PathRoutes,
 };
 use http::{HeaderName, Method};
 use imbl::OrdMap;
 use machine::{Name, Registry, resource::Kind};
 use masking::MaskRules;
 use policy::{RoutePolicies, StatementGroup};
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
 
 /// The options that at least one route uses.
 #[derive(Clone, Debug, Default)]
@@ -52,27 +56,61 @@ impl Compiled {
         if affects_all {
             changed.extend(self.index.numbers());
         }
+        let mut touches_mcp = false;
         for number in changed.union(&changes.users).copied() {
-            // A usable route whose document and policies are unchanged only needs its references resolved again.
-            let known = self.routes.get(number).filter(|route| route.upstream.is_ok() && !changed.contains(&number));
-            let indexed = self.index.routes.get(number);
-            let new = indexed.map(|route| {
-                let mut route = self.compile_one(registry, number, route, known.map(Arc::as_ref));
-                if self.has_lenient_paths {
-                    route.respelling = route.needed_respelling();
-                }
-                route.rereads_paths = route.rewrite().is_some() || self.index.table.has_mistaken_guards();
-                Arc::new(route)
-            });
-            if let Some(old) = self.routes.set(number, new.clone()) {
-                self.features.remove(&old);
+            let is_mcp = |all: &Self| all.routes.get(number).is_some_and(|route| route.mcp().is_some());
+            touches_mcp |= is_mcp(self);
+            self.put_route(registry, number, changed.contains(&number), &[]);
+            touches_mcp |= is_mcp(self);
+        }
+        if touches_mcp {
+            for (group, masks) in self.outdated_groups() {
+                self.put_route(registry, group, true, &masks);
             }
-            new.iter().for_each(|new| self.features.add(new));
         }
         if !masked.ptr_eq(&self.features.masked) {
             let masks = self.features.masked().filter_map(|route| route.masks.as_deref());
             self.unrouted_masks = MaskRules::finding_all(masks).map(Arc::new);
         }
+    }
+
+    fn put_route(&mut self, registry: &Registry, number: usize, is_changed: bool, inherited: &[InheritedMask]) {
+        // A usable route whose document and policies are unchanged only needs its references resolved again.
+        let known = self.routes.get(number).filter(|route| route.upstream.is_ok() && !is_changed);
+        let new = self.index.routes.get(number).map(|route| {
+            let mut route = self.compile_one(registry, number, route, known.map(Arc::as_ref));
+            if !inherited.is_empty() {
+                route.inherit(inherited);
+            }
+            if self.has_lenient_paths {
+                route.respelling = route.needed_respelling();
+            }
+            route.rereads_paths = route.rewrite().is_some() || self.index.table.has_mistaken_guards();
+            Arc::new(route)
+        });
+        if let Some(old) = self.routes.set(number, new.clone()) {
+            self.features.remove(&old);
+        }
+        new.iter().for_each(|new| self.features.add(new));
+    }
+
+    /// The groups of MCP tools whose inherited masks are not those of their base routes, each with the right ones.
+    fn outdated_groups(&self) -> Vec<(usize, Vec<InheritedMask>)> {
+        let route = |index: usize| self.routes.get(index).map(Arc::as_ref);
+        let has_mcp = |index: usize| route(index).is_some_and(|route| route.mcp().is_some());
+        let mut bases: BTreeMap<usize, BTreeMap<&Name, &CompiledRoute>> = BTreeMap::new();
+        for PathRoutes { direct, groups } in self.index.table.paths_with(has_mcp).into_keys() {
+            let direct = Vec::from_iter(direct.into_iter().filter_map(route).filter(|it| it.source.1.takes_post()));
+            for group in groups {
+                bases.entry(group).or_default().extend(direct.iter().map(|base| (&base.name, *base)));
+            }
+        }
+        let outdated = bases.into_iter().filter_map(|(index, bases)| {
+            let group = route(index)?;
+            let masks = group.masks_to_inherit(bases.into_values());
+            (!group.has_inherited(&masks)).then_some((index, masks))
+        });
+        outdated.collect()
     }
 
     fn compile_one(

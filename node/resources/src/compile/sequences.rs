@@ -56,6 +56,10 @@ const OPTIONS: &[&str] = &[
     "cors: {origins: ['*']}",
     "mask: [{find: [email], unless_permitted: SEE-ALL}]",
     "mask: [{find: [iban]}]",
+    "mcp: {}, mask: [{find: [card], unless_permitted: SEE-ALL}]",
+    "mcp: {}, mask: [{find: [iban]}]",
+    "mcp: {tools: [t]}",
+    "mcp: {tools: [u]}, mask: [{find: [iban]}]",
     "validate: {body: s0}",
     "key_headers: [X-Key], attributes: {team: a}",
     "accept_teams: [t0]",
@@ -198,7 +202,7 @@ fn observed(compiled: &Compiled) -> Vec<String> {
         let schema = route.validation.as_ref().map(|validation| validation.schema.revision);
         let CompiledRoute { name, policies, mask_policies, limits, key_headers, serves_isolated, .. } = &**route;
         let own = (route.revision(), &route.team, policies, mask_policies, limits, key_headers, serves_isolated);
-        format!("{name} {own:?} {first:?} {parts:?} {schema:?}")
+        format!("{name} {own:?} {first:?} {parts:?} {schema:?} {:?}", route.mask_settings())
     };
     let mut lines: Vec<String> = compiled.routes.iter().map(route).collect();
     lines.sort();

@@ -9,10 +9,10 @@ use crate::{
 };
 use machine::Name;
 use masking::{FieldPath, MaskRule, MaskRules, RULES_MAX, Replacement, ValueKind};
-use policy::RoutePolicies;
+use policy::{RoutePolicies, StatementGroup};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
-use std::{fmt::Display, str::FromStr};
+use std::{fmt::Display, str::FromStr, sync::Arc};
 
 /// Maximum fields per mask. Each name in a response is compared with every field that could match.
 const FIELDS_MAX: usize = 64;
@@ -27,7 +27,7 @@ pub(crate) const MASK: FieldTable = FieldTable::new(
         FieldSpec::new(
             "fields",
             Is::List(&Is::Text),
-            "Paths of JSON fields. `*` matches one name, `**` any number of names.",
+            "Paths of JSON fields. `*` matches one name or element, `**` any number of names.",
         ),
         FieldSpec::new("find", Is::List(&Is::Choice(&["email", "iban", "card"])), "Kinds of values to search for."),
         FieldSpec::new("headers", Is::List(&Is::Text), "Response headers to mask. `X-Customer-*` matches by prefix."),
@@ -193,10 +193,23 @@ impl DocumentReader<'_> {
     }
 }
 
+/// A mask of a base route, with the policies that can lift it there.
+pub(crate) type InheritedMask = (Mask, Option<Arc<RoutePolicies>>);
+
 impl Route {
+    /// For each mask, the policies that can lift it. If they cannot be built, the values stay masked.
+    pub(crate) fn mask_policies(
+        &self,
+        of_methods: Option<&RoutePolicies>,
+        statements: &[&StatementGroup],
+    ) -> Vec<Option<Arc<RoutePolicies>>> {
+        let of_mask = |mask: &Mask| of_methods?.about(mask.unless_permitted.as_ref()?, statements).ok().map(Arc::new);
+        self.mask.iter().map(of_mask).collect()
+    }
+
     /// The rules of the route's masks. An MCP task carries the outcome of its call one level deeper than a response does.
-    pub(crate) fn mask_rules(&self) -> MaskRules {
-        let mut rules: Vec<MaskRule> = self.mask.iter().map(|mask| mask.rule.clone()).collect();
+    pub(crate) fn mask_rules(&self, masks: &[Mask]) -> MaskRules {
+        let mut rules: Vec<MaskRule> = masks.iter().map(|mask| mask.rule.clone()).collect();
         if self.mcp.is_some() {
             for path in rules.iter_mut().flat_map(|rule| &mut rule.fields) {
                 *path = path.clone().also_nested(&["result", "error"]);
@@ -209,12 +222,44 @@ impl Route {
 impl CompiledRoute {
     /// The masks that hash values, each as its index and the reference to its key.
     pub fn mask_keys(&self) -> impl Iterator<Item = (usize, &SecretReference)> {
-        self.source.1.mask.iter().enumerate().filter_map(|(index, mask)| Some((index, mask.key.as_ref()?)))
+        self.mask_settings().iter().enumerate().filter_map(|(index, mask)| Some((index, mask.key.as_ref()?)))
     }
 
-    /// The route's masks.
+    /// The route's masks. A group of MCP tools also has those of its base routes.
     pub fn mask_settings(&self) -> &[Mask] {
-        &self.source.1.mask
+        self.joined_masks.as_deref().unwrap_or(&self.source.1.mask)
+    }
+
+    /// The masks that a group must add to its own, so that it hides all that these base routes do.
+    pub(crate) fn masks_to_inherit<'b>(&self, bases: impl Iterator<Item = &'b Self>) -> Vec<InheritedMask> {
+        let mut all: Vec<InheritedMask> = Vec::new();
+        for (mask, policies) in bases.flat_map(|base| base.source.1.mask.iter().zip(&base.mask_policies)) {
+            // Policies may lift the same mask on one base route and not on another.
+            let is_known = policies.is_none() && all.iter().any(|(other, lifting)| other == mask && lifting.is_none());
+            if !is_known && !self.source.1.mask.contains(mask) && all.len() <= RULES_MAX {
+                all.push((mask.clone(), policies.clone()));
+            }
+        }
+        all
+    }
+
+    /// Whether these are exactly the masks that the route has inherited.
+    pub(crate) fn has_inherited(&self, masks: &[InheritedMask]) -> bool {
+        let present = self.mask_settings().iter().zip(&self.mask_policies).skip(self.source.1.mask.len());
+        let address = |policies: &Option<Arc<RoutePolicies>>| policies.as_ref().map(Arc::as_ptr);
+        present.map(|(mask, policies)| (mask, address(policies))).eq(masks.iter().map(|it| (&it.0, address(&it.1))))
+    }
+
+    /// Adds masks to a newly compiled group.
+    pub(crate) fn inherit(&mut self, masks: &[InheritedMask]) {
+        let route = &self.source.1;
+        let all: Arc<[Mask]> = route.mask.iter().chain(masks.iter().map(|(mask, _)| mask)).cloned().collect();
+        if all.len() > RULES_MAX {
+            self.upstream = Err(format!("it has more than {RULES_MAX} masks, with those of its base routes").into());
+        }
+        self.masks = Some(Arc::new(route.mask_rules(&all)));
+        self.mask_policies.extend(masks.iter().map(|(_, policies)| policies.clone()));
+        self.joined_masks = Some(all);
     }
 
     /// A bit set of the masks that apply to a caller. `is_permitted` evaluates policies for an action.
@@ -223,7 +268,7 @@ impl CompiledRoute {
         has_role: impl Fn(&Name) -> bool,
         is_permitted: impl Fn(&RoutePolicies, &str) -> bool,
     ) -> u64 {
-        let masks = (0_u32..).zip(self.source.1.mask.iter().zip(&self.mask_policies));
+        let masks = (0_u32..).zip(self.mask_settings().iter().zip(&self.mask_policies));
         let holding = masks.filter(|(_, (mask, policies))| {
             let by_policy = policies.as_ref().zip(mask.unless_permitted.as_ref());
             !mask.unless_roles.iter().any(&has_role)
