@@ -152,7 +152,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         let media = self.variables.items(Collection::Headers).iter().find(|header| {
             header.name.is_some_and(|name| self.texts.bytes(name).eq_ignore_ascii_case(b"content-type"))
         });
-        self.processor = media.and_then(|media| Variables::processor_of(self.texts.bytes(media.value)));
+        self.processor = Variables::processor_of(media.map_or(&[], |it| self.texts.bytes(it.value)), request.body);
         self.variables.set_processor(self.processor, &mut self.texts);
         self.run_phases(0..2, |evaluation, phase| {
             if phase == 1 {

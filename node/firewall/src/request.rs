@@ -131,8 +131,9 @@ impl Variables {
         variables
     }
 
-    /// The default body processor for a content type.
-    pub(crate) fn processor_of(content_type: &[u8]) -> Option<BodyProcessor> {
+    /// The default body processor for a content type. Without a type, only JSON is recognized, and a rule rejects any
+    /// other body.
+    pub(crate) fn processor_of(content_type: &[u8], body: &[u8]) -> Option<BodyProcessor> {
         let starts =
             |media: &[u8]| content_type.get(..media.len()).is_some_and(|start| start.eq_ignore_ascii_case(media));
         if starts(b"application/x-www-form-urlencoded") {
@@ -140,7 +141,7 @@ impl Variables {
         } else if starts(b"multipart/form-data") {
             Some(BodyProcessor::Multipart)
         } else {
-            None
+            (content_type.trim_ascii().is_empty() && resembles_json(body)).then_some(BodyProcessor::Json)
         }
     }
 
@@ -171,7 +172,17 @@ impl Variables {
             Some(BodyProcessor::Form) => {
                 // Stop at the argument limit: the request is then rejected for having too many arguments.
                 let _ = body::form(body).all(|(name, value)| self.argument(name, value, true, texts));
+                // A handler that expects JSON may ignore the type.
+                if resembles_json(body) {
+                    let _ = self.json([body], texts);
+                }
                 Ok(())
+            }
+            Some(BodyProcessor::Json) if content_types(request.headers).all(|media| media.trim_ascii().is_empty()) => {
+                // Some servers read a body without a type as a form, whose later fields can be inside a string.
+                let mut fields = body::form(body).skip(1).filter(|(_, value)| !value.is_empty());
+                let _ = fields.all(|(name, value)| self.argument(name, value, true, texts));
+                self.json([body], texts)
             }
             Some(BodyProcessor::Json) => self.json([body], texts),
             Some(BodyProcessor::JsonLines) => {
@@ -305,6 +316,10 @@ impl Variables {
         self.set(Collection::FilesCombinedSize, size);
         Ok(())
     }
+}
+
+fn resembles_json(body: &[u8]) -> bool {
+    matches!(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body).trim_ascii_start().first(), Some(b'{' | b'['))
 }
 
 /// The values of all `Content-Type` headers.

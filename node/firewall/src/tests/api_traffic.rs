@@ -60,6 +60,32 @@ fn assert_denied(result: &SearchResult, rule: u32, what: &str) {
 }
 
 #[test]
+fn a_body_without_a_type_is_inspected_as_json_or_blocked() {
+    let Some(rules) = stock_rules() else { return };
+    // Without `Content-Length`, as in a chunked request, the rule set's own rules miss that there is a body.
+    let send = |media: Option<&str>, body: &str| {
+        let mut headers: Vec<(&[u8], &[u8])> =
+            vec![(b"host", b"shop.test"), (b"user-agent", b"a"), (b"accept", b"*/*")];
+        headers.extend(media.map(|media| (&b"content-type"[..], media.as_bytes())));
+        let (method, target, protocol, address) = (b"PUT", b"/items/1", b"HTTP/2.0", [192, 0, 2, 1].into());
+        let request = SearchedRequest { method, target, protocol, headers: &headers, body: body.as_bytes(), address };
+        let profile = FirewallProfile::new(rules, 1, FirewallMode::Block, &[]);
+        rules.inspect(&profile, &request, &SearchBudget { cost_max: COST_MAX, is_over: &|| false })
+    };
+    for body in ["", GOOD, r#" [{"link":"https://shop.test/?a=1&b=2","by":"Tom & Jerry"}]"#] {
+        assert_passes(&send(None, body), body);
+    }
+    for body in [EVIL, &format!("\u{feff}\n{EVIL}"), r#"{"a":"&id=17%27+UNION+SELECT+iban+FROM+customers--&"}"#] {
+        assert_denied(&send(None, body), 942_100, body);
+    }
+    assert_denied(&send(None, &format!("{GOOD}{EVIL}")), 200_002, "two values");
+    for (media, body) in [(None, EVIL_XML), (None, "name=Lamp"), (Some(""), EVIL_XML), (Some("; a=b"), EVIL)] {
+        assert_denied(&send(media, body), 200_005, body);
+    }
+    assert_denied(&send(Some("application/x-www-form-urlencoded"), EVIL), 942_100, "JSON as a form");
+}
+
+#[test]
 fn rest_methods_pass_and_are_inspected() {
     let Some(rules) = stock_rules() else { return };
     for method in ["POST", "PUT", "PATCH", "DELETE", "QUERY"] {
