@@ -36,6 +36,42 @@ const LASTING: &[&str] = &["batches", "realtime", "sessions", "runs", "videos", 
 const STOPPING: &[&str] = &["cancel", "pause", "stop", "archive", "hangup", "reject"];
 /// Collections whose members have names that their owner chooses.
 const NAMED: &[&str] = &["projects", "locations", "publishers", "models", "endpoints", "engines", "deployments"];
+/// What providers store for an account, and their reports on it. None of these words is taken for an id.
+const STORED: &[&str] = &[
+    "completions",
+    "responses",
+    "conversations",
+    "interactions",
+    "messages",
+    "threads",
+    "runs",
+    "sessions",
+    "assistants",
+    "agents",
+    "batches",
+    "jobs",
+    "operations",
+    "files",
+    "uploads",
+    "videos",
+    "containers",
+    "vectorstores",
+    "evals",
+    "skills",
+    "cachedcontents",
+    "tunedmodels",
+    "filesearchstores",
+    "corpora",
+    "documents",
+    "list",
+    "search",
+    "usage",
+    "costreport",
+    "activity",
+    "history",
+];
+/// The listings of models: the usual one, Azure's, the older one of OpenAI, and Ollama's.
+const MODEL_LISTINGS: &[&str] = &["models", "deployments", "engines", "tags"];
 
 const BATCH: &str = "a batch does not report its usage, so it cannot be metered: send single requests";
 const SESSION: &str = "a session or run continues after its response, so it cannot be metered: send single requests";
@@ -120,6 +156,23 @@ impl OperationPath {
     /// Whether the operation is in this group, such as `images`.
     fn is_in(&self, group: &str) -> bool {
         self.0.iter().rev().nth(1).is_some_and(|segment| segment == group)
+    }
+
+    /// Whether a read of this path lists what all callers have stored under the provider's key. A path with an id lists
+    /// only the parts of an object that the caller knows. An unknown collection is recognized by its plural.
+    pub(super) fn lists_stored(&self, preset: Preset) -> bool {
+        let is_stored = |word: &str| STORED.contains(&word);
+        let is_plural = |word: &str| word.ends_with('s') && !word.ends_with("ss") && !word.ends_with("us");
+        let is_id = |(collection, id): (&String, &String)| match is_stored(collection) {
+            true => !id.is_empty() && !is_stored(id),
+            false => is_plural(collection) && !NAMED.contains(&collection.as_str()) && id.contains(char::is_numeric),
+        };
+        let last = self.operation();
+        // Anthropic's deployments are its customers' agents.
+        let is_of_models = self.0.iter().any(|word| word == "models")
+            || (MODEL_LISTINGS.contains(&last) && (last != "deployments" || preset != Preset::Anthropic))
+            || ["deployments", "engines"].iter().any(|group| self.is_in(group));
+        (is_stored(last) || (is_plural(last) && !is_of_models)) && !self.0.iter().zip(self.0.iter().skip(1)).any(is_id)
     }
 
     /// Why a write to this path cannot be metered, as a sentence for the client.

@@ -54,18 +54,21 @@ impl Preset {
         let is_plain = !path.contains(['?', '#', '%', '\\']);
         let mut call = ModelCall {
             api,
-            is_free: runs_no_model(request, is_plain && operation.only_stops()),
+            is_free: runs_no_model(request, operation.only_stops()),
             only_counts: operation.only_counts() || model_path.only_counts(),
             models: NamedModels::default(),
             prompt: 0,
             output: OutputBound::default(),
             usage_request: None,
         };
-        if call.is_free {
-            return Ok(call);
-        }
         if !is_plain {
             return Err("a path with an encoded ?, #, % or backslash cannot be metered: remove it".into());
+        }
+        if may_read(request) && operation.lists_stored(self) {
+            return Err("a listing would show what other callers have stored: ask for one object by its id".into());
+        }
+        if call.is_free {
+            return Ok(call);
         }
         if let Some(reason) = operation.unmetered(self) {
             return Err(reason.into());
@@ -187,9 +190,17 @@ fn runs_no_model(request: ModelRequest<'_>, only_stops: bool) -> bool {
     let stops = (only_stops || request.method == Method::DELETE)
         && matches!(request.body.trim_ascii(), b"" | b"{}")
         && !query(request).any(|(name, _)| field_of(&name) == "model");
-    (reads || stops)
-        && !request.headers.keys().any(|name| METHOD_OVERRIDES.contains(&name.as_str().replace('_', "-").as_str()))
-        && !query(request).any(|(name, _)| METHOD_PARAMETERS.contains(&name.trim_start_matches('$')))
+    (reads || stops) && !has_method_override(request)
+}
+
+/// Whether the upstream may take the request for a `GET`, with or without a body.
+fn may_read(request: ModelRequest<'_>) -> bool {
+    (request.method.is_safe() && request.method != Method::OPTIONS) || has_method_override(request)
+}
+
+fn has_method_override(request: ModelRequest<'_>) -> bool {
+    request.headers.keys().any(|name| METHOD_OVERRIDES.contains(&name.as_str().replace('_', "-").as_str()))
+        || query(request).any(|(name, _)| METHOD_PARAMETERS.contains(&name.trim_start_matches('$')))
 }
 
 /// The decoded parameters of the query, with their names in lower case.

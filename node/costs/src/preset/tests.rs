@@ -1,6 +1,7 @@
 //! Requests and responses in each provider's format, and what they reserve and cost.
 
 mod escapes;
+mod listings;
 
 use super::*;
 use Preset::{Anthropic, Gemini, OpenAi};
