@@ -7,6 +7,7 @@
 
 mod answer;
 mod body;
+mod form;
 mod parameter;
 mod path;
 mod place;
@@ -15,6 +16,7 @@ mod spelling;
 
 pub use answer::{ApiResponseRules, UndescribedResponse};
 pub use body::BodyRule;
+pub use form::{FormCharset, FormSchema};
 
 use crate::{SchemaError, Violation, budget::CompileMeter};
 use body::OperationBody;
@@ -102,6 +104,8 @@ impl ApiRules {
 
     fn read(document: &DocumentNode<'_>) -> Result<Self, SchemaError> {
         let mut schemas = SchemaCompiler::new(is_3_0(document)?, MessageSide::Client);
+        // Forms have their own count of values, so that they cannot keep a stored document from loading.
+        let mut forms = SchemaCompiler::new(is_3_0(document)?, MessageSide::Client);
         let mut paths = PathTable::default();
         let (mut count, mut headers) = (0, HashSet::new());
         for (text, item) in path_items(document)? {
@@ -113,7 +117,7 @@ impl ApiRules {
                 let parameters = Parameters::read(&[&described, &operation], &template, &mut schemas)?;
                 headers.extend(parameters.headers().map(folded));
                 let body = operation.member("requestBody")?;
-                let body = body.map(|body| OperationBody::read(&body, &mut schemas)).transpose()?;
+                let body = body.map(|body| OperationBody::read(&body, &mut schemas, &mut forms)).transpose()?;
                 operations.push(ApiOperation { index: count, method, parameters, body });
                 count += 1;
             }

@@ -22,7 +22,9 @@ mod unique;
 mod violation;
 mod wide_pattern;
 
-pub use api::{ApiResponseRules, ApiRules, BodyRule, DescribedRequest, NotDescribed, UndescribedResponse};
+pub use api::{
+    ApiResponseRules, ApiRules, BodyRule, DescribedRequest, FormCharset, FormSchema, NotDescribed, UndescribedResponse,
+};
 pub use budget::CompileBudget;
 pub use folding::case_folding_bytes;
 pub use scan::{DEPTH_MAX, VALUES_MAX};

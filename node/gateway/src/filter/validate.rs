@@ -30,10 +30,20 @@ use resources::{
     route::conditions::is_alike,
 };
 use std::sync::Arc;
-use validation::{ApiRules, BodyRule, BodySchema, InvalidBody, NotDescribed, Violation, is_json};
+use validation::{
+    ApiRules, BodyRule, BodySchema, FormCharset, FormSchema, InvalidBody, NotDescribed, Violation, is_json,
+};
 
 /// Maximum size of a body that is checked on its worker: about 100 microseconds.
 const SHORT_BYTES_MAX: usize = 16 * 1024;
+/// The same for a form, which is converted first.
+const SHORT_FORM_BYTES_MAX: usize = 1024;
+
+/// The schema of a body, with the format in which the body is read.
+enum BodyCheck {
+    Json(Arc<BodySchema>),
+    Form(Arc<FormSchema>, FormCharset),
+}
 
 /// Validates a request.
 ///
@@ -66,11 +76,11 @@ fn body_schema(
     validation: &RouteValidation,
     parts: &Parts,
     has_body: bool,
-) -> Result<Option<Arc<BodySchema>>, Rejection> {
+) -> Result<Option<BodyCheck>, Rejection> {
     match &validation.schema.rules {
         RequestRules::Body(schema) if has_body => {
             check_json(&parts.headers, is_json)?;
-            Ok(Some(Arc::clone(schema)))
+            Ok(Some(BodyCheck::Json(Arc::clone(schema))))
         }
         // Requests with these methods are meaningless without a body.
         RequestRules::Body(_) if [Method::POST, Method::PUT, Method::PATCH].contains(&parts.method) => Err(no_body()),
@@ -88,7 +98,7 @@ fn described(
     (path, arrived_query): (&str, Option<&str>),
     parts: &Parts,
     has_body: bool,
-) -> Result<Option<Arc<BodySchema>>, Rejection> {
+) -> Result<Option<BodyCheck>, Rejection> {
     let request = match api.find(base_path, parts.method.as_str(), path) {
         Ok(request) => request,
         // Browsers send a CORS preflight before the described request.
@@ -131,8 +141,9 @@ fn described(
     match request.body(&media_type(&parts.headers).0) {
         BodyRule::Json(schema) => {
             check_json(&parts.headers, |_| true)?;
-            Ok(Some(Arc::clone(schema)))
+            Ok(Some(BodyCheck::Json(Arc::clone(schema))))
         }
+        BodyRule::Form(schema) => Ok(Some(BodyCheck::Form(Arc::clone(schema), form_charset(&parts.headers)?))),
         BodyRule::Unchecked if has_ambiguous_type(&parts.headers) => {
             let told = "Content-Type must be one media type, in ASCII";
             Err(Rejection::new(ProblemType::UnsupportedMediaType, Reason::MediaType).telling(told))
@@ -166,21 +177,33 @@ fn judge(cx: &mut FilterContext<'_>, validation: &RouteValidation, fault: Reject
 async fn check(
     shared: &Shared,
     mut held: HeldBytes,
-    schema: Arc<BodySchema>,
+    schema: BodyCheck,
     body: Bytes,
 ) -> Option<Result<(), InvalidBody>> {
     if let Some(checked) = check_on_worker(&schema, &body, &mut held) {
         return Some(checked);
     }
-    compute(shared, false, move || schema.check_within(&body, |bytes| held.grow(bytes))).await
+    let check_whole = move || match schema {
+        BodyCheck::Json(schema) => schema.check_within(&body, |bytes| held.grow(bytes)),
+        BodyCheck::Form(schema, charset) => schema.check_within(&body, charset, |bytes| held.grow(bytes)),
+    };
+    compute(shared, false, check_whole).await
 }
 
 /// Validates a body, unless that would delay the worker's other requests.
-fn check_on_worker(schema: &BodySchema, body: &[u8], held: &mut HeldBytes) -> Option<Result<(), InvalidBody>> {
-    if body.len() <= SHORT_BYTES_MAX { schema.check_briefly(body, |bytes| held.grow(bytes)) } else { None }
+fn check_on_worker(schema: &BodyCheck, body: &[u8], held: &mut HeldBytes) -> Option<Result<(), InvalidBody>> {
+    match schema {
+        BodyCheck::Json(schema) if body.len() <= SHORT_BYTES_MAX => {
+            schema.check_briefly(body, |bytes| held.grow(bytes))
+        }
+        BodyCheck::Form(schema, charset) if body.len() <= SHORT_FORM_BYTES_MAX => {
+            schema.check_briefly(body, *charset, |bytes| held.grow(bytes))
+        }
+        _ => None,
+    }
 }
 
-async fn check_request(cx: &FilterContext<'_>, schema: Arc<BodySchema>, body: Bytes) -> Result<(), Rejection> {
+async fn check_request(cx: &FilterContext<'_>, schema: BodyCheck, body: Bytes) -> Result<(), Rejection> {
     let checked = check(cx.shared(), cx.held(), schema, body)
         .await
         .ok_or(Rejection::new(ProblemType::Overloaded, Reason::CheckFailed))?;
@@ -212,6 +235,23 @@ fn check_json(headers: &HeaderMap, is_accepted: fn(&str) -> bool) -> Result<(), 
     match media_type(headers) {
         (media, true) if is_accepted(&media) => Ok(()),
         _ => refuse(Reason::NotJson, "the body must be application/json, in UTF-8"),
+    }
+}
+
+/// Rejects a form in which the upstream could read other fields than those that are validated.
+fn form_charset(headers: &HeaderMap) -> Result<FormCharset, Rejection> {
+    let refuse = |reason, detail| Err(Rejection::new(ProblemType::UnsupportedMediaType, reason).telling(detail));
+    let is_in = |labels: &[&str]| {
+        media::charsets(headers).all(|sent| labels.iter().any(|label| sent.eq_ignore_ascii_case(label.as_bytes())))
+    };
+    if media::is_coded(headers) {
+        refuse(Reason::Compressed, "the body must not be compressed")
+    } else if is_in(&["utf-8", "utf8", "us-ascii"]) {
+        Ok(FormCharset::Utf8)
+    } else if is_in(&["iso-8859-1"]) {
+        Ok(FormCharset::Latin1)
+    } else {
+        refuse(Reason::MediaType, "a form must be in UTF-8 or ISO-8859-1")
     }
 }
 

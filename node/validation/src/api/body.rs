@@ -1,18 +1,21 @@
 //! An operation's rules for request and response bodies, by media type.
 
-use super::{place::DocumentNode, schema::SchemaCompiler};
+use super::{form::FormSchema, place::DocumentNode, schema::SchemaCompiler};
 use crate::{BodySchema, SchemaError, is_json};
 use std::sync::Arc;
 
 /// ASP.NET lists these beside `application/json`, and reads them as JSON.
 const TEXT_JSON: &str = "text/json";
 const ANY_JSON: &str = "application/*+json";
+const FORM: &str = "application/x-www-form-urlencoded";
 
 /// The body of an operation.
 #[derive(Debug)]
 pub(super) struct OperationBody {
     pub(super) is_required: bool,
     content: MediaSchemas,
+    /// `None` if forms have no schema. An error if that of a stored document does not compile.
+    form: Option<Result<Arc<FormSchema>, SchemaError>>,
 }
 
 /// Body schemas by media range, most specific first.
@@ -32,16 +35,35 @@ pub enum BodyRule<'r> {
     Other(Vec<&'r str>),
     /// The body is JSON and must match this schema.
     Json(&'r Arc<BodySchema>),
-    /// The body is not JSON, or the document has no schema for it.
+    /// The body is a URL-encoded form and must match this schema.
+    Form(&'r Arc<FormSchema>),
+    /// The body is neither JSON nor a form, or the document has no schema for it.
     Unchecked,
 }
 
 impl OperationBody {
-    pub(super) fn read<'d>(body: &DocumentNode<'d>, schemas: &mut SchemaCompiler<'d>) -> Result<Self, SchemaError> {
-        Ok(Self { is_required: body.flag("required") == Some(true), content: MediaSchemas::read(body, schemas)? })
+    pub(super) fn read<'d>(
+        body: &DocumentNode<'d>,
+        schemas: &mut SchemaCompiler<'d>,
+        forms: &mut SchemaCompiler<'d>,
+    ) -> Result<Self, SchemaError> {
+        let content = MediaSchemas::read(body, schemas)?;
+        let form = match content.read_form(body, forms) {
+            Err(error) if body.meter.is_bounded() => return Err(error),
+            form => form.transpose(),
+        };
+        Ok(Self { is_required: body.flag("required") == Some(true), content, form })
     }
 
     pub(super) fn rule(&self, media: &str) -> BodyRule<'_> {
+        match self.form.as_ref().filter(|_| media == FORM) {
+            Some(Ok(schema)) => return BodyRule::Form(schema),
+            Some(Err(_)) => {
+                let ranges = self.content.0.iter().map(|(range, _)| range.0.as_str());
+                return BodyRule::Other(ranges.filter(|range| *range != FORM).collect());
+            }
+            None => {}
+        }
         match self.content.rule(media) {
             // A request body without `content` accepts no media type.
             BodyRule::None => BodyRule::Other(Vec::new()),
@@ -55,7 +77,7 @@ impl MediaSchemas {
     pub(super) fn read<'d>(of: &DocumentNode<'d>, schemas: &mut SchemaCompiler<'d>) -> Result<Self, SchemaError> {
         let mut content = Vec::new();
         for (media, place) in of.member("content")?.into_iter().flat_map(DocumentNode::members) {
-            let range = MediaRange(media.split(';').next().unwrap_or_default().trim().to_ascii_lowercase());
+            let range = MediaRange::new(media);
             let place = place.resolved()?;
             let schema = match place.written("schema") {
                 Some(schema) if range.takes_json() => Some(schemas.compile(&schema)?),
@@ -65,6 +87,20 @@ impl MediaSchemas {
         }
         content.sort_by_key(|(range, _)| (range.0.matches('*').count(), range.0.ends_with('*')));
         Ok(Self(content))
+    }
+
+    /// Reads the schema that applies to a form, from the same node as [`Self::read`].
+    fn read_form<'d>(
+        &self,
+        of: &DocumentNode<'d>,
+        forms: &mut SchemaCompiler<'d>,
+    ) -> Result<Option<Arc<FormSchema>>, SchemaError> {
+        let Some((range, compiled)) = self.0.iter().find(|(range, _)| range.takes(FORM)) else { return Ok(None) };
+        let mut entries = of.member("content")?.into_iter().flat_map(DocumentNode::members);
+        let media = entries.find(|(media, _)| MediaRange::new(media) == *range).map(|(_, it)| it.resolved());
+        let Some(media) = media.transpose()? else { return Ok(None) };
+        let Some(schema) = media.written("schema") else { return Ok(None) };
+        Ok(FormSchema::read((&media, &schema), compiled.clone(), forms)?.map(Arc::new))
     }
 
     pub(super) fn rule(&self, media: &str) -> BodyRule<'_> {
@@ -82,6 +118,10 @@ impl MediaSchemas {
 }
 
 impl MediaRange {
+    fn new(media: &str) -> Self {
+        Self(media.split(';').next().unwrap_or_default().trim().to_ascii_lowercase())
+    }
+
     fn takes(&self, media: &str) -> bool {
         match self.0.strip_suffix('*') {
             Some("*/") => true,

@@ -41,6 +41,13 @@ impl<T: Copy> Spellings<T> {
     }
 }
 
+/// The form that all spellings of one level of a name share.
+pub(super) fn folded(name: &str) -> String {
+    let mut key = String::new();
+    fold_onto(&mut key, name.trim_start_matches([' ', '!', '?']));
+    key
+}
+
 /// PHP drops leading spaces, and ends a name at a zero byte. Spring reads `!a` as the default of `a`.
 fn levels(name: &str) -> impl Iterator<Item = &str> {
     let name = name.trim_start_matches([' ', '!', '?']).split('\0').next().unwrap_or_default();

@@ -520,7 +520,7 @@ fn responses_are_found_by_status_and_media_type() {
         match request.answer(&answers, status, media) {
             Err(UndescribedResponse) => "unknown".to_owned(),
             Ok(BodyRule::None) => "none".to_owned(),
-            Ok(BodyRule::Unchecked) => "unchecked".to_owned(),
+            Ok(BodyRule::Unchecked | BodyRule::Form(_)) => "unchecked".to_owned(),
             Ok(BodyRule::Other(media)) => media.join(" "),
             Ok(BodyRule::Json(schema)) => {
                 let fits = |name: &&&str| schema.check(format!("{{\"{name}\": 1}}").as_bytes()).is_ok();

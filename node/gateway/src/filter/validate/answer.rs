@@ -1,7 +1,7 @@
 //! Validates upstream responses against the API description. In report mode a response streams through and is checked
 //! after its last byte. In block mode the whole response is buffered and checked first.
 
-use super::{check, check_json, check_on_worker};
+use super::{BodyCheck, check, check_json, check_on_worker};
 use crate::{
     filter::FilterContext,
     forward::upstream_body::ContentError,
@@ -102,7 +102,7 @@ pub(crate) async fn check_answer(
         place.tell(Reason::TooLongToCheck, None);
         return Err(Reason::AnswerTooLongToCheck);
     }
-    match check(&place.shared, cx.held(), schema, body).await {
+    match check(&place.shared, cx.held(), BodyCheck::Json(schema), body).await {
         Some(Ok(())) => Ok(()),
         Some(Err(invalid)) => {
             place.tell(Reason::Schema, Some(&invalid));
@@ -146,7 +146,7 @@ fn expected<B: AsMut<ResponseContent>>(
             Err(rejection) => ExpectedResponse::Nothing(rejection.reason),
         },
         Ok(BodyRule::Other(_)) => ExpectedResponse::Nothing(Reason::MediaType),
-        Ok(BodyRule::None | BodyRule::Unchecked) => ExpectedResponse::Anything,
+        Ok(BodyRule::None | BodyRule::Unchecked | BodyRule::Form(_)) => ExpectedResponse::Anything,
     };
     Some((place, expected))
 }
@@ -186,6 +186,7 @@ impl ResponseCheck {
     fn finish(self) {
         let Self { place, schema, body, mut held, .. } = self;
         let body = Bytes::from(body);
+        let schema = BodyCheck::Json(schema);
         if let Some(checked) = check_on_worker(&schema, &body, &mut held) {
             if let Err(invalid) = checked {
                 place.tell(Reason::Schema, Some(&invalid));
