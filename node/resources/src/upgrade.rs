@@ -19,6 +19,12 @@ const AUTHORITIES: &str = "if `client_ca` has several roots, a name counts only 
 const BOUND: &str =
     "a `forbid` or an environment binds it: add `unless` to the `forbid`, or remove `env`, to exempt it";
 const SCOPES: &str = "calls need these scopes";
+const MASKS: &str =
+    "`*` also matches array elements, and paths lead into flattened names, JSON in strings and tools' texts";
+const SERVER_MASKS: &str = "the masks of a base route also apply to its groups of tools";
+const FORMS: &str = "URL-encoded forms are validated against their schemas";
+const UNTYPED: &str = "a body without `Content-Type` is blocked unless it is JSON: send its type";
+const LISTINGS: &str = "a preset rejects listings of stored objects: serve them on a route without it";
 const FAILING: &str = "a `forbid` whose condition fails denies: test optional attributes and claims with `has`";
 const SUBJECTS: &str = "a `forbid` on a subject also applies if the token names a consumer";
 const SPELLINGS: &str = "the rule also covers other spellings of these routes' paths";
@@ -108,7 +114,17 @@ fn rules<'a>(
                 add(bound.contains(name), "", None, BOUND);
                 let is_scoped = route.mcp.as_ref().is_some_and(|mcp| !mcp.tools.is_empty() && !mcp.scopes.is_empty());
                 add(is_scoped, "mcp.scopes", None, SCOPES);
+                add(route.mask.iter().any(|mask| !mask.rule.fields.is_empty()), "mask", None, MASKS);
+                add(
+                    route.mcp.is_some() && route.tools().is_empty() && !route.mask.is_empty(),
+                    "mask",
+                    None,
+                    SERVER_MASKS,
+                );
+                add(route.firewall.is_some(), "firewall", None, UNTYPED);
+                add(route.cost.told().iter().any(|cost| cost.preset.is_some()), "cost", None, LISTINGS);
             }
+            Ok(Resource::Api(api)) => add(may_describe_forms(api), "", None, FORMS),
             Ok(Resource::Policy(text)) => {
                 let Ok(policy) = Policy::read(name, text) else { continue };
                 let forbids = || policy.statements.iter().filter(|statement| !statement.permits());
@@ -128,6 +144,15 @@ fn rules<'a>(
         effect: AUTHORITIES,
     }));
     rules
+}
+
+/// Whether a part of an API document is a request body with a schema for forms, or contains one.
+fn may_describe_forms(part: &serde_json::Value) -> bool {
+    part.as_object().into_iter().flatten().any(|(name, value)| {
+        let is_range =
+            ["application/x-www-form-urlencoded", "application/*", "*/*"].iter().any(|it| name.starts_with(it));
+        (is_range && value.get("schema").is_some()) || (name != "responses" && may_describe_forms(value))
+    })
 }
 
 fn has_bare_name(certificates: &BTreeSet<String>) -> bool {
