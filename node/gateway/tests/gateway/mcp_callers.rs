@@ -82,6 +82,29 @@ async fn a_result_that_differs_by_caller_is_private() {
 }
 
 #[tokio::test]
+async fn a_group_has_the_masks_of_its_base_route_as_that_changes() {
+    let (mut cluster, _upstream, key) =
+        start("  base: { ON, mcp: {} }\n  run: { ON, mcp: { tools: [run] }, mask: [{ find: [email] }] }").await;
+    let lifted = r#"permit(principal, action == Action::"SEE-PIN", resource == Route::"base");"#;
+    let many = Vec::from_iter((0..63).map(|number| format!("{{ fields: [f{number}] }}"))).join(", ");
+    for (masks, policy, pin) in [
+        ("{ fields: [result.pin] }", "", Some("***")),
+        ("{ fields: [result.pin], unless_roles: [admin] }", "", Some("4711")),
+        ("{ fields: [result.pin], unless_permitted: SEE-PIN }", "", Some("***")),
+        ("{ fields: [result.pin], unless_permitted: SEE-PIN }", lifted, Some("4711")),
+        (&format!("{many}, {{ fields: [result.pin] }}"), "", None),
+        ("", "", Some("4711")),
+    ] {
+        let policies = if policy.is_empty() { String::new() } else { format!("policies: {{ p: '{policy}' }}") };
+        let base = format!("paths: [/mcp], upstream: u, policies: off, mcp: {{}}, mask: [{masks}]");
+        cluster.apply(&format!("routes: {{ base: {{ {base} }} }}\n{policies}")).await;
+        let reply = send(&cluster, &key, ("tools/call", "run"), &[]).await.json();
+        assert_eq!(reply["result"]["pin"].as_str(), pin, "{masks:.60} {policy}: {reply}");
+        assert!(!reply.to_string().contains("ann@"), "{reply}");
+    }
+}
+
+#[tokio::test]
 async fn a_wildcard_masks_no_field_of_a_tool_definition() {
     for (field, method, schema) in [
         ("**.pin", "tools/list", json!({})),

@@ -7,6 +7,7 @@
 
 mod case;
 mod client;
+mod content;
 mod draw;
 mod files;
 mod laws;

@@ -134,3 +134,32 @@ async fn report_mode_passes_invalid_and_oversized_bodies() {
         assert!(reply.status == 200 && *reply.body == *body.as_bytes(), "{}", reply.status);
     }
 }
+
+#[tokio::test]
+async fn forms_are_validated_and_uploads_pass() {
+    let (upstream, form) = (mirror().await, "application/x-www-form-urlencoded");
+    let content = format!("{{ {form}: {{ schema: {SCHEMA} }}, multipart/form-data: {{ schema: {SCHEMA} }} }}");
+    let cluster = Cluster::start(&format!(
+        "upstreams: {{ u: {{ targets: ['{}'] }} }}
+apis: {{ a: {{ openapi: 3.1.0, paths: {{ /x: {{ post: {{ requestBody: {{ content: {content} }} }} }} }} }} }}
+routes: {{ x: {{ paths: [/x], upstream: u, authenticate: [none], validate: {{ api: a }} }} }}",
+        upstream.url()
+    ))
+    .await;
+    let long = "n".repeat(100_000);
+    for (media, body, status) in [
+        (form, "note=7&id=7", 200),
+        (form, "id=seven", 400),
+        (form, &format!("note={long}&id=7"), 200),
+        (form, &format!("note={long}&id=seven"), 400),
+        (&format!("{form}; charset=ISO-8859-1"), "id=7&note=%E9", 200),
+        (&format!("{form}; charset=utf-8; charset=utf-7"), "id=7", 415),
+        ("multipart/form-data; boundary=b", "--b--", 200),
+    ] {
+        let reply = ask(cluster.address(), post("/x", media, body.to_owned())).await;
+        assert_eq!((reply.status.as_u16(), *reply.body == *body.as_bytes()), (status, status == 200), "{body:.40}");
+    }
+    let mut coded = post("/x", form, "id=7");
+    coded.headers_mut().insert(header::CONTENT_ENCODING, "gzip".parse().unwrap());
+    assert_eq!(ask(cluster.address(), coded).await.status, 415);
+}

@@ -58,13 +58,13 @@ choices!(
 );
 choices!(
     /// A name that the resources mention.
-    Mention: Tenant, Cost, User, Consumer, Tool, Version, Path, Amount, ToolName, Framing
+    Mention: Tenant, Cost, User, Consumer, Tool, Version, Path, Amount, ToolName, Framing, Body
 );
 choices!(
     /// Another way to write a name or a message. `spelling.rs` says to which names it applies.
     Twist: Capitals, Underscore, Dot, RivalFirst, RivalLast, Connection, Trailer, Escaped, Brackets, Semicolon,
     EncodedSlash, DoubleSlash, WithSecret, Utf7, Gzip, FormType, Chunks, Quotes, SplitCookies, Backslash, EscapedTwice,
-    SlashTwice, FinalSlash
+    SlashTwice, FinalSlash, NoType, Listing
 );
 choices!(
     /// The body of a `POST`.
@@ -108,6 +108,9 @@ pub struct RouteSketch {
     /// Whether it is the group of the tool `search`.
     pub is_group: bool,
     pub options: BTreeSet<Opt>,
+    /// The mask that a group gets from its base route, and whether a policy lifts it there. The model sets it.
+    #[serde(skip)]
+    pub base_mask: Option<(Opt, bool)>,
 }
 
 /// What a client means to ask.

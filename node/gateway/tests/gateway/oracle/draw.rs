@@ -78,6 +78,7 @@ impl CaseDice {
             is_mcp: has_mcp && earlier.len() < 3,
             is_group: has_mcp && matches!(earlier.len(), 1 | 2),
             options: BTreeSet::new(),
+            base_mask: None,
         };
         if let Some(other) = self.maybe(50, earlier) {
             (route.host, route.path, route.when) = (other.host, other.path, self.maybe(85, When::ALL));

@@ -2,6 +2,7 @@
 
 use super::{
     case::*,
+    content,
     model::{ModelState, SEE},
 };
 use crate::tokens::shared_secrets::SECRET;
@@ -51,9 +52,9 @@ impl Opt {
             Self::Public => json!({ "headers": { "response": public } }),
             Self::AlwaysPublic => json!({ "headers": { "always": public } }),
             Self::SetVary => json!({ "headers": { "response": { "set": { "Vary": "Accept" } } } }),
-            Self::Mask => json!({ "mask": [{ "fields": ["result.pin"] }] }),
-            Self::MaskUnlessRole => json!({ "mask": [{ "fields": ["result.pin"], "unless_roles": ["beta"] }] }),
-            Self::MaskUnlessPermitted => json!({ "mask": [{ "fields": ["result.pin"], "unless_permitted": SEE }] }),
+            Self::Mask => json!({ "mask": [{ "fields": content::MASKED }] }),
+            Self::MaskUnlessRole => json!({ "mask": [{ "fields": content::MASKED, "unless_roles": ["beta"] }] }),
+            Self::MaskUnlessPermitted => json!({ "mask": [{ "fields": content::MASKED, "unless_permitted": SEE }] }),
             Self::MaskVary => json!({ "mask": [{ "headers": ["V*"] }] }),
             Self::Cache => json!({ "cache": {} }),
             Self::SharedCache => json!({ "cache": { "shared": true, "vary": ["X_Api_Key"] } }),
@@ -297,6 +298,7 @@ fn api() -> Value {
     let get = json!({ "parameters": [listed("X-Tenant", "header", ["red", "blue"]), listed("version", "query", ["1", "2"])] });
     let mut item = json!({ "get": get, "post": get });
     item["post"]["requestBody"] = json!({ "content": { "application/json": { "schema": { "required": ["id"] } } } });
+    content::add_form(&mut item["post"]["requestBody"]["content"]);
     json!({ "openapi": "3.1.0", "paths": { "/a/b": item, "/a/c": item, "/a/b/c": item, "/c/b": item, "/d": item } })
 }
 

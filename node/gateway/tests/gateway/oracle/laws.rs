@@ -105,6 +105,7 @@ impl<'j> Judged<'j> {
         self.accounts(counts)?;
         let Some(served) = &self.served else { return Ok(()) };
         self.credentials(served)?;
+        super::content::judge(self.step, self.seen, served, self.at_upstream())?;
         if self.is_admitted() {
             self.twins(served)?;
             self.forwarded().map_or(Ok(()), |letter| self.one_reading(served, letter))?;

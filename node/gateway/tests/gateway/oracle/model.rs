@@ -1,6 +1,6 @@
 //! What the manual says about a plainly spelled request. It uses nothing of the product.
 
-use super::case::*;
+use super::{case::*, content::with_base_masks};
 use std::collections::BTreeMap;
 
 /// From the most specific to the least.
@@ -108,7 +108,7 @@ impl ModelState {
             (Who::Bolt, consumer(vec!["reader"], "free")),
             (Who::Cora, consumer(vec!["beta"], "pro")),
         ]);
-        Self { is_trusted: case.is_trusted, routes: case.routes.clone(), consumers }
+        Self { is_trusted: case.is_trusted, routes: with_base_masks(case.routes.clone()), consumers }
     }
 
     pub fn edited(&self, (edit, who, name): &(Edit, Who, String)) -> Self {
@@ -134,7 +134,7 @@ impl ModelState {
             (Edit::DropFinish, Some(route)) => route.options.retain(|option| *option != Opt::Finish),
             (Edit::DropShop, Some(route)) => route.options.retain(|option| *option != Opt::AcceptShop),
         }
-        after
+        Self { routes: with_base_masks(after.routes), ..after }
     }
 
     /// The state without the routes that forward only to other servers than `own`. They guard none of its readings.
@@ -333,6 +333,7 @@ impl Permitted<'_> {
     pub fn is_masked(&self) -> bool {
         let is_beta = self.caller.as_ref().is_some_and(|caller| caller.roles.contains(&"beta"));
         match self.route.mask() {
+            _ if self.has_base_mask() => true,
             Some(Opt::MaskUnlessRole) => !is_beta,
             Some(Opt::MaskUnlessPermitted) => !(is_beta && self.route.has(Opt::Reveal)),
             mask => mask.is_some(),

@@ -340,6 +340,7 @@ async fn respond(
 /// The upstream's response. Its body names the step that it was made for.
 fn content(step: &RequestStep, number: usize, head: CancellationToken) -> Response<AnyBody> {
     let mut body = json!({ "made-for": number, "result": { "pin": PIN } });
+    super::content::add_markers(&mut body["result"], &step.intent);
     match step.intent.content {
         Content::List if step.intent.has_body() => {
             body["result"]["tools"] = json!([{ "name": "search" }, { "name": "erase" }])

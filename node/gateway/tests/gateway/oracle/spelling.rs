@@ -30,11 +30,12 @@ pub fn all() -> impl Iterator<Item = (Mention, Twist)> {
         Mention::Version => matches!(twist, Capitals | RivalFirst | RivalLast | Escaped | Brackets | Semicolon),
         Mention::Path => {
             matches!(twist, Escaped | Semicolon | EncodedSlash | DoubleSlash | WithSecret | Backslash | EscapedTwice)
-                || matches!(twist, SlashTwice | Capitals | FinalSlash)
+                || matches!(twist, SlashTwice | Capitals | FinalSlash | Listing)
         }
         Mention::Amount | Mention::ToolName => {
             matches!(twist, Capitals | RivalFirst | RivalLast | Escaped | Utf7 | Gzip | FormType)
         }
+        Mention::Body => matches!(twist, FormType | RivalFirst | Capitals | Brackets | Escaped | NoType),
         Mention::Framing => matches!(twist, Capitals | Chunks | Quotes | SplitCookies),
         _ => matches!(twist, Underscore | Dot | RivalFirst | RivalLast | Connection | Trailer),
     };
@@ -48,7 +49,8 @@ pub const fn readers(name: Mention) -> &'static [Opt] {
         Mention::Cost => &[Opt::CostInHeader],
         Mention::User => &[Opt::SetUser, Opt::DefaultUser, Opt::Service],
         Mention::Version => &[Opt::Api],
-        Mention::Path => &[Opt::OddPaths, Opt::EncodedPaths],
+        Mention::Path => &[Opt::OddPaths, Opt::EncodedPaths, Opt::ModelCut],
+        Mention::Body => &[Opt::Api, Opt::Firewall],
         Mention::Amount => &[Opt::CostInBody],
         Mention::Consumer | Mention::Tool | Mention::ToolName | Mention::Framing => &[],
     }
@@ -57,7 +59,9 @@ pub const fn readers(name: Mention) -> &'static [Opt] {
 /// Whether a client can send this spelling with this intent.
 pub fn applies((name, twist): (Mention, Twist), intent: &Intent) -> bool {
     match (name, twist) {
-        (Mention::Amount | Mention::ToolName, _) | (_, Twist::Trailer) => intent.has_body() && intent.via <= Via::Http2,
+        (Mention::Amount | Mention::ToolName | Mention::Body, _) | (_, Twist::Trailer) => {
+            intent.has_body() && intent.via <= Via::Http2
+        }
         (_, Twist::Chunks) => intent.method == "POST" && intent.via <= Via::Http2,
         (_, Twist::Connection) => intent.via == Via::Http1,
         (_, Twist::Quotes) => !intent.via.is_http2(),
@@ -148,6 +152,7 @@ impl Letter {
             Mention::Tool => self.twist_header(twist, "mcp-name", "erase"),
             Mention::Amount => self.twist_member(twist, "amount", &intent.cost.to_string(), DEAR),
             Mention::ToolName => self.twist_member(twist, "name", "\"search\"", "\"erase\""),
+            Mention::Body => self.twist_body(twist, intent),
             Mention::Version => {
                 let (query, rival) = (&self.query, other(&intent.version, ["1", "3"]));
                 self.query = match twist {
@@ -175,6 +180,7 @@ impl Letter {
                     Twist::SlashTwice if !start.is_empty() && intent.cost == 2 => format!("{start}%25c0%25af{last}"),
                     Twist::SlashTwice if !start.is_empty() => format!("{start}%{layers}2F{last}"),
                     Twist::EscapedTwice => format!("{start}/%{layers}{:x}{}", last.as_bytes()[0], &last[1..]),
+                    Twist::Listing => super::content::listing(start, intent),
                     Twist::WithSecret => {
                         format!("{start}/{}", texts[if intent.forges { &Proof::WrongKey } else { &Proof::WrongToken }])
                     }
