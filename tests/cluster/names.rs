@@ -180,6 +180,88 @@ fn a_failed_query_for_one_family_keeps_its_addresses() {
     });
 }
 
+/// The upstream keeps its connections open, and requests keep them busy, so no new connection prompts a lookup.
+#[test]
+fn a_name_that_is_gone_loses_its_addresses_and_connections() {
+    let Some((mut site, dns)) = NamedSite::start("search a.test") else { return };
+    let upstream = Upstream::echo();
+    site.port = upstream.url().rsplit(':').next().unwrap().parse().unwrap();
+    dns.set("pods.a.test", &["127.0.0.1"], 1);
+    site.files.hosts("127.0.0.1 listed.test");
+    let targets = [("discovered", "dns://pods"), ("plain", "http://pods"), ("listed", "http://listed.test")];
+    site.route("60s", &targets);
+    targets.iter().for_each(|(route, _)| site.until_served(route));
+
+    dns.remove("pods.a.test");
+    site.files.hosts("");
+    eventually("no target gets requests", || match targets.map(|(route, _)| site.status(route)) {
+        [503, 503, 503] => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    let seen = upstream.seen().len();
+    assert_eq!(targets.map(|(route, _)| site.status(route)), [503; 3]);
+    assert_eq!(upstream.seen().len(), seen);
+    targets.iter().for_each(|(route, _)| site.until_ejected(route, "name-unresolved"));
+
+    dns.set("pods.a.test", &["127.0.0.1"], 1);
+    site.until_served("discovered");
+    site.until_served("plain");
+}
+
+#[test]
+fn only_the_server_that_supplied_a_name_can_take_it_away() {
+    let Some(files) = NameFiles::new() else { return };
+    let [first, supplier] = [(); 2].map(|()| MockNameServer::start());
+    files.name_servers(&[&first, &supplier], "");
+    first.turn(NameServerMode::Failing);
+    supplier.set("pods.test", &["127.0.0.1"], 1);
+    supplier.set("library.c.test", &["127.0.0.1"], 1);
+    // Only the C library reads `LOCALDOMAIN`.
+    let site = NamedSite::with(files, &[("LOCALDOMAIN", "c.test".to_owned())]);
+    let targets = [("discovered", "dns://pods.test"), ("plain", "http://pods.test"), ("library", "http://library")];
+    site.route("30s", &targets);
+    targets.iter().for_each(|(route, _)| site.until_served(route));
+
+    let failures = |name: &str| {
+        let metrics = site.cluster.node(1).ops().send(get("/metrics")).ok().text();
+        let start = format!("quorate_dns_failures_total{{name=\"{name}\"}} ");
+        metrics.lines().find_map(|line| line.strip_prefix(&start)).map_or(0, |count| count.parse::<u32>().unwrap())
+    };
+    first.turn(NameServerMode::Working);
+    for (mode, lookups) in [(NameServerMode::Working, 6), (NameServerMode::Failing, 10)] {
+        supplier.turn(mode);
+        eventually("the first server has denied the names", || {
+            assert_eq!(targets.map(|(route, _)| site.status(route)), [200; 3], "{mode:?}");
+            if failures("pods.test") >= lookups && failures("library") >= 3 { Ok(()) } else { Err("too few") }
+        });
+    }
+
+    supplier.remove("pods.test");
+    supplier.turn(NameServerMode::Working);
+    eventually("the supplier is heard", || match targets.map(|(route, _)| site.status(route)) {
+        [503, 503, 200] => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}
+
+#[test]
+fn a_final_dot_skips_the_search_domains_and_is_not_sent() {
+    let Some((site, dns)) = NamedSite::start("search a.test\noptions ndots:5") else { return };
+    let upstream = Upstream::echo();
+    let port = upstream.url().rsplit(':').next().unwrap().to_owned();
+    dns.set("pods.test", &["127.0.0.1"], 1);
+    for scheme in ["http", "dns"] {
+        site.cluster.ctl().apply(&format!(
+            "upstreams: {{ {scheme}: {{ targets: ['{scheme}://pods.test.:{port}'], host: target }} }}
+routes: {{ {scheme}: {{ paths: [/{scheme}], upstream: {scheme}, authenticate: [none] }} }}"
+        ));
+        site.until_served(scheme);
+        let echoed = site.cluster.node(1).client().send(get(&format!("/{scheme}"))).text();
+        assert!(echoed.contains(&format!("[\"host\",\"pods.test:{port}\"]")), "{echoed}");
+    }
+    assert_eq!(dns.asked("pods.test.a.test"), 0);
+}
+
 /// As when the pods behind a headless Service are replaced: the old addresses drop packets long before the TTL ends.
 #[test]
 fn a_request_follows_a_name_whose_addresses_stop_accepting() {
@@ -256,4 +338,29 @@ fn nodes_that_know_each_other_by_name_outlive_their_name_servers() {
     cluster.node_mut(leader).kill();
     cluster.ctl().json_soon(&["consumers", "create", "after-the-election"]);
     assert_eq!(names.map(|name| for_targets.asked(name)), [0; 3], "`dns_servers` applies only to targets");
+}
+
+#[test]
+fn a_node_keeps_its_address_after_its_name_is_gone() {
+    let Some(files) = NameFiles::new() else { return };
+    let dns = MockNameServer::start();
+    files.name_servers(&[&dns], "");
+    dns.set("n1.test", &["127.0.0.1"], 1);
+    dns.set("n2.test", &["127.0.0.1"], 1);
+    let mut cluster = Cluster::start_changed(2, |node| {
+        files.show_to(node);
+        let advertised = node.cluster.replace("127.0.0.1", &format!("{}.test", node.name));
+        node.environment.push(("QUORATE_CLUSTER_ADVERTISE", advertised));
+    });
+    cluster.ctl().json_soon(&["consumers", "create", "before"]);
+    dns.remove("n2.test");
+    cluster.node_mut(2).kill();
+    eventually("the first node has been told three times", || {
+        let metrics = cluster.node(1).ops().send(get("/metrics")).ok().text();
+        let count = metrics.lines().find_map(|line| line.strip_prefix("quorate_dns_failures_total{name=\"n2.test\"} "));
+        count.filter(|count| count.parse::<u32>().unwrap() >= 3).map(drop).ok_or("too few")
+    });
+    cluster.node_mut(2).run();
+    cluster.ctl().json_soon(&["consumers", "create", "after"]);
+    assert!(!cluster.node(1).process.as_ref().unwrap().stderr().contains("addresses are dropped"));
 }

@@ -93,6 +93,11 @@ impl MockNameServer {
         self.zone().records.insert(name.to_owned(), (addresses, ttl_seconds));
     }
 
+    /// Makes it respond with NXDOMAIN for a name.
+    pub fn remove(&self, name: &str) {
+        self.zone().records.remove(name);
+    }
+
     /// Changes how it treats further queries.
     pub fn turn(&self, mode: NameServerMode) {
         self.zone().mode = mode;

@@ -20,10 +20,10 @@ const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 const AVOIDED_FOR: Duration = Duration::from_secs(30);
 /// Maximum addresses that one connection tries, and that a name remembers as unresponsive.
 const ADDRESSES_MAX: usize = 16;
-/// Maximum names that [`RemoteHost::outside`] keeps. The one that was used least recently is dropped.
+/// Maximum names that [`RemoteHost::outside`] and [`RemoteHost::node`] keep. The one that was used least recently is dropped.
 const KEPT_MAX: usize = 1024;
 
-static KEPT: Mutex<BTreeMap<String, (FollowedName, Instant)>> = Mutex::new(BTreeMap::new());
+static KEPT: Mutex<BTreeMap<(NameKind, String), (FollowedName, Instant)>> = Mutex::new(BTreeMap::new());
 
 /// A host to connect to, by name or by address.
 pub struct RemoteHost(HostIdentity);
@@ -53,7 +53,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let invalid = || io::Error::new(io::ErrorKind::InvalidInput, "invalid address: write host:port");
     let (host, port) = parts.ok_or_else(invalid)?;
-    let host = RemoteHost::outside(host);
+    let host = RemoteHost::node(host);
     host.resolve().await?;
     host.connect(port, |_| true).await
 }
@@ -69,21 +69,32 @@ impl RemoteHost {
         })
     }
 
-    /// Another node or an outside server. Its addresses are kept after this value is dropped.
+    /// An outside server. Its addresses are kept after this value is dropped.
     #[must_use]
     pub fn outside(host: &str) -> Self {
+        Self::kept(NameKind::Host, host)
+    }
+
+    /// Another node. Its addresses are kept after this value is dropped, and after its name is gone.
+    #[must_use]
+    pub fn node(host: &str) -> Self {
+        Self::kept(NameKind::Node, host)
+    }
+
+    fn kept(kind: NameKind, host: &str) -> Self {
         let host = host.trim_matches(['[', ']']);
-        let remote = Self::target(host, &[], None);
-        if let Some(name) = remote.name() {
-            let mut kept = KEPT.lock();
-            kept.insert(host.to_owned(), (name.clone(), Instant::now()));
-            if kept.len() > KEPT_MAX
-                && let Some(oldest) = kept.values().map(|(_, used)| *used).min()
-            {
-                kept.retain(|_, (_, used)| *used > oldest);
-            }
+        if let Ok(address) = host.parse() {
+            return Self(HostIdentity::Address(address, None));
         }
-        remote
+        let name = FollowedName::new(kind, host, &[]);
+        let mut kept = KEPT.lock();
+        kept.insert((kind, host.to_owned()), (name.clone(), Instant::now()));
+        if kept.len() > KEPT_MAX
+            && let Some(oldest) = kept.values().map(|(_, used)| *used).min()
+        {
+            kept.retain(|_, (_, used)| *used > oldest);
+        }
+        Self(HostIdentity::Name(name))
     }
 
     /// `None` if the host is an address.
@@ -99,7 +110,7 @@ impl RemoteHost {
     /// if the caller stops waiting.
     ///
     /// # Errors
-    /// No lookup of the name has found an address yet.
+    /// No lookup of the name has found an address yet, or the name is gone.
     pub async fn resolve(&self) -> io::Result<()> {
         match self.name() {
             Some(name) => name.resolve().await,
@@ -117,7 +128,7 @@ impl RemoteHost {
         let known = name.known();
         let mut addresses: Vec<SocketAddr> = known.servers.iter().map(|server| server.address).collect();
         addresses.iter_mut().for_each(|address| address.set_port(port));
-        name.attempts().lock().order(&mut addresses, known.is_from_dns);
+        name.attempts().lock().order(&mut addresses, known.is_from_dns());
         addresses
     }
 

@@ -1,8 +1,9 @@
 //! The node's one resolver, for targets, other nodes and outside servers.
 //!
 //! Lookups run on a thread of their own, so no caller's timeout cancels one, and a stopping node waits for none. A name
-//! keeps its last addresses until a lookup finds others. A caller therefore waits for a name server only the first time,
-//! and for at most 250 ms when the addresses are in doubt: they have expired unused, or none accepts a connection.
+//! keeps its last addresses until a lookup finds others, or their source says twice in a row that the name is gone. A
+//! caller therefore waits for a name server only the first time, and for at most 250 ms when the addresses are in doubt:
+//! they have expired unused, or none accepts a connection.
 //!
 //! - `host` connects to the addresses of a name.
 //! - `name` holds each name's last result, and decides when it is looked up again.
@@ -23,14 +24,23 @@ pub use name::{DOUBT_WAIT, FollowedName, changes, fault};
 use std::net::SocketAddr;
 
 /// What a name stands for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum NameKind {
     /// One server, at any of its addresses. Every source of the system is asked, and only while the name is in use.
     Host,
+    /// Like `Host`, for another node. It never loses its addresses: its certificate proves who responds, and a mistake in
+    /// DNS must not cost the quorum.
+    Node,
     /// A server at each address, from the hosts file or DNS.
     Addresses,
     /// A server for each SRV record.
     Services,
+}
+
+impl NameKind {
+    const fn is_one_server(self) -> bool {
+        matches!(self, Self::Host | Self::Node)
+    }
 }
 
 /// A server that a name resolved to.
@@ -52,6 +62,7 @@ pub const WEIGHT_MAX: u32 = 100;
 /// Why a lookup found no address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum NameError {
+    /// Not proof that the name is gone: the C library may have timed out, or a server that never knew it has responded.
     #[error("the name has no address")]
     Absent,
     /// A timeout or an error such as SERVFAIL, which says nothing about the name.

@@ -29,6 +29,11 @@ pub const DOUBT_WAIT: Duration = Duration::from_millis(250);
 /// Minimum pause between lookups of a name, whatever its TTL. Also the initial backoff after a failure, which doubles.
 const PAUSE: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(10);
+/// After this many lookups in a row in which its source denies it, a name loses its addresses. They may go to another
+/// server, which must not get its requests. A single denial may come from a name server that is just starting.
+const DENIALS_TO_DROP: u32 = 2;
+/// Maximum pause between lookups of a name that its source has denied. Requests fail until one succeeds.
+const DENIED_RETRY_MAX: Duration = Duration::from_secs(2);
 /// For how long after its last use a host's failed lookup is repeated, and reported.
 const NEEDED_FOR: Duration = Duration::from_secs(300);
 /// For how long lookups must fail before health reports it. It also takes two of them.
@@ -72,6 +77,9 @@ struct NameState {
     phase: LookupPhase,
     known: Arc<KnownServers>,
     failure: Option<LookupFailure>,
+    /// The lookups in a row in which the source of `known` has said that the name is gone. It stays at
+    /// [`DENIALS_TO_DROP`] until a lookup succeeds.
+    denials: u32,
     used_at: Instant,
 }
 
@@ -98,7 +106,7 @@ struct LookupFailure {
     count: u32,
 }
 
-/// Signals that the servers of some name, other than a [`NameKind::Host`], have changed.
+/// Signals that the servers of some name that stands for several have changed.
 #[must_use]
 pub fn changes() -> watch::Receiver<()> {
     CHANGES.subscribe()
@@ -130,8 +138,13 @@ impl FollowedName {
         if let Some(owner) = names.get(&query).and_then(Weak::upgrade) {
             return Self(owner);
         }
-        let state =
-            NameState { phase: LookupPhase::First, known: Arc::default(), failure: None, used_at: Instant::now() };
+        let state = NameState {
+            phase: LookupPhase::First,
+            known: Arc::default(),
+            failure: None,
+            denials: 0,
+            used_at: Instant::now(),
+        };
         let entry = Arc::new(NameEntry { query: query.clone(), state: watch::Sender::new(state) });
         let owner = Arc::new(NameOwner { entry, task: Mutex::new(None), attempts: Mutex::default() });
         names.insert(query, Arc::downgrade(&owner));
@@ -152,13 +165,19 @@ impl FollowedName {
         self.0.entry.state.send_if_modified(NameState::doubt);
     }
 
-    /// The last servers found. Those of a name that is no [`NameKind::Host`] are sorted.
+    /// The last servers found. Those of a name that stands for several are sorted.
     #[must_use]
     pub fn servers(&self) -> Vec<ResolvedServer> {
         self.known().servers.clone()
     }
 
-    /// For how long the name has been looked up without ever yielding a server.
+    /// Whether the name has lost the servers that it had.
+    #[must_use]
+    pub fn is_gone(&self) -> bool {
+        self.0.entry.state.borrow().is_gone()
+    }
+
+    /// For how long the lookups of a name without servers have failed.
     #[must_use]
     pub fn unresolved_for(&self) -> Option<Duration> {
         let is_started = self.0.task.lock().is_some();
@@ -236,6 +255,10 @@ impl Drop for NameOwner {
 }
 
 impl NameState {
+    const fn is_gone(&self) -> bool {
+        self.denials >= DENIALS_TO_DROP
+    }
+
     /// Asks for a lookup. Returns whether the task must be woken.
     fn doubt(&mut self) -> bool {
         match self.phase {
@@ -262,14 +285,22 @@ impl NameEntry {
             let system = Arc::clone(&configs.borrow_and_update());
             let (known, began) = (Arc::clone(&self.state.borrow().known), Instant::now());
             let lookup = NameLookup { name, system: &system, own: own.as_ref(), known: &known };
-            let outcome = tokio::select! {
+            let looking = async {
+                let outcome = lookup.run(*kind).await;
+                let is_denied = match &outcome {
+                    Ok(_) => false,
+                    Err(error) => lookup.is_denied(*kind, error).await,
+                };
+                (outcome, is_denied)
+            };
+            let (outcome, is_denied) = tokio::select! {
                 // Boxed, so that a name takes little memory between lookups.
-                outcome = Box::pin(lookup.run(*kind)) => outcome,
+                looked = Box::pin(looking) => looked,
                 _ = configs.changed() => continue,
             };
             drop((permit, system));
             queue = if matches!(outcome, Err(NameError::Unanswered(_))) { &RETRIES } else { &LOOKUPS };
-            let valid_for = self.record(outcome, began);
+            let valid_for = self.record(outcome, is_denied, began);
 
             sleep(PAUSE).await;
             self.state.send_modify(|state| {
@@ -296,19 +327,25 @@ impl NameEntry {
     }
 
     /// Stores the outcome of the lookup that `began` then. Returns the time until the next one.
-    fn record(&self, outcome: Result<LookupResult, NameError>, began: Instant) -> Duration {
+    fn record(&self, outcome: Result<LookupResult, NameError>, is_denied: bool, began: Instant) -> Duration {
         let NameQuery { kind, name, .. } = &self.query;
         let (found, ttl, error) = match outcome {
             Ok(LookupResult { found, ttl, failure }) => (Some(found), ttl, failure),
             Err(error) => (None, RETRY_MAX, Some(error)),
         };
-        let (mut has_changed, mut before, mut count) = (false, None, 0);
+        let (mut has_changed, mut before, mut count, mut denials) = (false, None, 0, 0);
         self.state.send_modify(|state| {
             state.phase = LookupPhase::Pausing { is_doubted: false };
             if let Some(found) = found {
                 has_changed = found.servers != state.known.servers;
-                state.known = Arc::new(found);
+                (state.known, state.denials) = (Arc::new(found), 0);
+            } else if !state.is_gone() {
+                state.denials = if is_denied { state.denials + 1 } else { 0 };
+                if state.is_gone() {
+                    (state.known, has_changed) = (Arc::default(), true);
+                }
             }
+            denials = state.denials;
             before = state.failure.take();
             if let Some(error) = error.clone() {
                 let run = before.as_ref().filter(|it| it.count > 0);
@@ -316,7 +353,7 @@ impl NameEntry {
                 state.failure = Some(LookupFailure { error, since: run.map_or(began, |it| it.since), count });
             }
         });
-        if has_changed && *kind != NameKind::Host {
+        if has_changed && !kind.is_one_server() {
             let servers = self.state.borrow().known.servers.len();
             tracing::info!(name, servers, "the DNS records of an upstream changed");
             CHANGES.send_replace(());
@@ -328,11 +365,14 @@ impl NameEntry {
             return ttl;
         };
         counter!(metric_names::DNS_FAILURES_TOTAL, "name" => name.clone()).increment(1);
-        if before.is_none_or(|before| (before.error == NameError::Absent) != (error == NameError::Absent)) {
+        if has_changed && denials > 0 {
+            tracing::warn!(name, "a name is gone, so its addresses are dropped");
+        } else if before.is_none_or(|before| (before.error == NameError::Absent) != (error == NameError::Absent)) {
             let addresses_kept = self.state.borrow().known.servers.len();
             tracing::warn!(name, %error, addresses_kept, "a name does not resolve");
         }
-        PAUSE.saturating_mul(2_u32.saturating_pow(count.saturating_sub(1))).min(RETRY_MAX).min(ttl)
+        let longest = if denials > 0 { DENIED_RETRY_MAX } else { RETRY_MAX };
+        PAUSE.saturating_mul(2_u32.saturating_pow(count.saturating_sub(1))).min(longest).min(ttl)
     }
 
     /// Ends the validity of the result of the lookup that `began` then.
@@ -342,7 +382,8 @@ impl NameEntry {
                 return;
             }
             let is_unanswered = state.failure.as_ref().is_some_and(|failure| failure.error != NameError::Absent);
-            let is_needed = self.query.kind != NameKind::Host
+            let is_needed = !self.query.kind.is_one_server()
+                || (state.denials > 0 && !state.is_gone())
                 || state.used_at > began
                 || (is_unanswered && state.used_at.elapsed() < NEEDED_FOR);
             state.phase = if is_needed { LookupPhase::Refreshing } else { LookupPhase::Idle };

@@ -41,9 +41,17 @@ pub(crate) struct NameServers {
     ndots: usize,
 }
 
+#[derive(Clone)]
 struct DnsClient {
     address: SocketAddr,
     resolver: TokioResolver,
+}
+
+/// The server that gave some records, and the name that it was asked for, with its search domain.
+#[derive(Clone)]
+pub(crate) struct RecordSupplier {
+    server: SocketAddr,
+    pub(crate) full_name: String,
 }
 
 /// The addresses of a host.
@@ -104,17 +112,23 @@ impl NameServers {
         Self { clients: addresses.iter().filter_map(client).collect(), search, ndots: options.ndots }
     }
 
+    /// The supplier alone, if it is one of these servers.
+    pub(crate) fn only(&self, supplier: &RecordSupplier) -> Option<Self> {
+        let client = self.clients.iter().find(|client| client.address == supplier.server)?;
+        Some(Self { clients: vec![client.clone()], search: Vec::new(), ndots: self.ndots })
+    }
+
     /// The addresses of a host. `known` are its last ones.
-    pub(crate) async fn addresses(&self, name: &str, known: &[IpAddr]) -> Result<AddressRecords, NameError> {
+    pub(crate) async fn addresses(&self, name: &str, known: &[IpAddr]) -> SuppliedResult<AddressRecords> {
         self.ask(name, &|client, name| client.addresses(name, known).boxed()).await
     }
 
     /// The SRV records of a name.
-    pub(crate) async fn services(&self, name: &str) -> Result<Lookup, NameError> {
+    pub(crate) async fn services(&self, name: &str) -> SuppliedResult<Lookup> {
         self.ask(name, &|client, name| client.records(name, RecordType::SRV).boxed()).await
     }
 
-    async fn ask<'a, T: Send + 'a>(&'a self, name: &str, query: &ServerQuery<'a, T>) -> Result<T, NameError> {
+    async fn ask<'a, T: Send + 'a>(&'a self, name: &str, query: &ServerQuery<'a, T>) -> SuppliedResult<T> {
         let names = self.candidates(name);
         let mut searches = Vec::new();
         for client in &self.clients {
@@ -139,17 +153,21 @@ impl NameServers {
     }
 }
 
+type SuppliedResult<T> = Result<(T, RecordSupplier), NameError>;
+
 /// Asks one server about one full name.
 type ServerQuery<'a, T> = dyn Fn(&'a DnsClient, Name) -> BoxFuture<'a, Result<T, NameError>> + Sync + 'a;
 
 impl DnsClient {
     /// The result for the first of these names that has one.
-    async fn search<'a, T>(&'a self, names: &[Name], query: &ServerQuery<'a, T>) -> Result<T, NameError> {
+    async fn search<'a, T>(&'a self, names: &[Name], query: &ServerQuery<'a, T>) -> SuppliedResult<T> {
         let searching = async {
             let mut verdict = NameError::Absent;
             for name in names {
                 match query(self, name.clone()).await {
-                    Ok(found) => return Ok(found),
+                    Ok(found) => {
+                        return Ok((found, RecordSupplier { server: self.address, full_name: name.to_ascii() }));
+                    }
                     Err(NameError::Absent) => {}
                     Err(error) => verdict = error,
                 }

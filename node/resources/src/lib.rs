@@ -178,6 +178,7 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
         document::Authenticate::level(&json),
         document::Balance::level(&json),
         document::Issuer::level(&json),
+        if kind == Kind::Upstream { document::UpstreamTarget::level(&json) } else { 0 },
         if kind == Kind::Limit { document::LimitDocument::level(&json) } else { 0 },
         if kind == Kind::Suspension { document::SuspensionDocument::level(&json) } else { 0 },
     ];

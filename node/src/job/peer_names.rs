@@ -21,7 +21,7 @@ pub(super) async fn keep(raft: raft::Handle, own: NodeId) {
             for member in others.filter(|member| voters.contains(&own) || voters.contains(&member.id)) {
                 if let Some((host, _)) = member.address.rsplit_once(':')
                     && known.insert(host.to_owned())
-                    && let Some(name) = RemoteHost::outside(host).name()
+                    && let Some(name) = RemoteHost::node(host).name()
                 {
                     name.want();
                 }

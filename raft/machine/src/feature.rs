@@ -225,6 +225,7 @@ features! {
     AppendedHeaders: 26, "`append` in [header rules](headers.md)";
     Listeners: 26, "[`listeners`](listeners.md), and routes and certificates that are bound to them";
     OlderLimitHeaders: 26, "[`X-RateLimit-*` headers](rate-limit-headers.md)";
+    AbsoluteTargets: 27, "A [target's name](upstreams.md#dns-service-discovery) that ends in a dot";
     BarredNames: 27, "The tokens of a [deleted consumer](leaving.md) stay rejected", "They pass as subjects.";
     OperatorSubjects: 27, "An operator from [single sign-on](operators.md#single-sign-on) is its issuer and subject",
         "It is known by its name alone.";

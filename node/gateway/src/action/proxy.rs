@@ -88,8 +88,8 @@ pub(crate) async fn forward(
     // A request moves to other targets of its upstream at most once.
     let (successor, mut pool) = (OnceCell::new(), pool);
     if pool.upstream().targets.is_empty() {
-        // Boxed because it is rare: the upstream's names were applied only a moment ago.
-        let (before, patience) = (Arc::clone(&context.record.snapshot), pool.upstream().connect_timeout);
+        // Boxed because it is rare: the upstream's names were applied only a moment ago, or are gone.
+        let (before, patience) = (Arc::clone(&context.record.snapshot), pool.targets().lookup_patience());
         if let Some(found) = Box::pin(found(&worker, before, context.record.route, pool, patience)).await {
             pool = successor.get_or_init(|| found);
         }

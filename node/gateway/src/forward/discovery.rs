@@ -82,6 +82,11 @@ impl UpstreamHosts {
         self.hosts.get(target)
     }
 
+    /// Whether all `dns://` and `srv://` names have lost their servers.
+    pub(super) fn are_gone(&self) -> bool {
+        self.names.iter().flat_map(|names| names.iter()).all(FollowedName::is_gone)
+    }
+
     /// The reason to show to operators for an ejected target. Requests keep the reason that they failed with.
     pub(super) fn explain(&self, target: usize, reason: Reason) -> Reason {
         let name = self.get(target).and_then(RemoteHost::name);

@@ -264,6 +264,11 @@ impl UpstreamTargets {
         self.hosts.get(target)
     }
 
+    /// How long a request waits for the first servers of an upstream that has none.
+    pub(crate) fn lookup_patience(&self) -> Duration {
+        if self.hosts.are_gone() { Duration::ZERO } else { self.upstream.connect_timeout }
+    }
+
     pub(super) fn is_well(&self, target: usize) -> bool {
         self.targets.get(target).is_some_and(|health| health.is_well())
     }

@@ -117,6 +117,10 @@ impl SharedConnections {
         Some(SharedSender(Arc::clone(&shared.link)))
     }
 
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Drops the connections that are closed, too old, or idle for too long.
     pub(super) fn close_idle(&mut self, now_us: u64, idle_max_us: u64) {
         self.0.retain(|shared| {

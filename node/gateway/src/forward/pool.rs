@@ -17,6 +17,7 @@ use http::Response;
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use reasons::Reason;
+use resolver::RemoteHost;
 use resources::{
     compile::CompiledUpstream,
     document::{Balance, UpstreamProtocol},
@@ -77,6 +78,8 @@ struct PooledTarget {
     answered_us: u64,
     /// Whether the target has been seen to keep an HTTP/1 connection open after a response.
     keeps_connections: bool,
+    /// Whether the target's name has lost its addresses. Its connections then take no further request.
+    is_gone: bool,
 }
 
 /// A request's requirements for a connection.
@@ -257,9 +260,19 @@ impl UpstreamPool {
         full.map_or(PoolCheckout::NoTarget, PoolCheckout::Full)
     }
 
-    /// Closes idle connections that their upstreams have closed or that are too old, and retires silent shared ones.
+    /// Closes idle connections that their upstreams have closed or that are too old, and retires silent shared ones. Does
+    /// the same with all connections to a name that is gone.
     pub(crate) fn close_idle(&self, now_us: u64) {
-        self.state.lock().targets.iter_mut().for_each(|target| target.close_idle(now_us));
+        for (index, target) in self.state.lock().targets.iter_mut().enumerate() {
+            if let Some(name) = self.targets.addresses(index).and_then(RemoteHost::name) {
+                // A request on an open connection does not look the name up, so its end would go unnoticed.
+                if target.open() > 0 || !target.shared.is_empty() {
+                    name.want();
+                }
+                target.is_gone = name.is_gone();
+            }
+            target.close_idle(now_us);
+        }
     }
 
     /// Closes the idle connections to all targets that have not been used since `since_us`.
@@ -438,7 +451,7 @@ impl PooledTarget {
 
     fn take_idle(&mut self, now_us: u64) -> Option<Idle> {
         while let Some(mut idle) = self.idle.pop() {
-            if idle.is_good(now_us) {
+            if !self.is_gone && idle.is_good(now_us) {
                 return Some(idle);
             }
             self.release(idle.place);
@@ -447,8 +460,11 @@ impl PooledTarget {
     }
 
     fn close_idle(&mut self, now_us: u64) {
-        let closed: Vec<Idle> = self.idle.extract_if(.., |idle| !idle.is_good(now_us)).collect();
+        let closed: Vec<Idle> = self.idle.extract_if(.., |idle| self.is_gone || !idle.is_good(now_us)).collect();
         closed.iter().for_each(|idle| self.release(idle.place));
+        if self.is_gone {
+            self.shared = SharedConnections::default();
+        }
         self.shared.close_idle(now_us, IDLE_MAX_US);
         // Otherwise a shared connection would take new requests until the first of them times out.
         if self.shared.retire_silent() {

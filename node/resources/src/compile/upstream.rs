@@ -269,7 +269,7 @@ impl CompiledUpstream {
 
 /// A host usually serves one application on both standard ports.
 fn server_of(target: &Target) -> (String, u16) {
-    (target.host.clone(), if target.port == 443 { 80 } else { target.port })
+    (target.without_dot().host, if target.port == 443 { 80 } else { target.port })
 }
 
 impl CompiledUpstream {
@@ -291,7 +291,8 @@ impl CompiledName {
         let at = of(if address.is_ipv6() { format!("[{address}]") } else { address.to_string() });
         let named = self.server_name.as_deref().unwrap_or(host);
         let mut target = CompiledTarget::new(&at, weight, Some(named), self.tls.as_ref())?;
-        let own = HeaderValue::from_str(&of(host.to_owned()).authority()).map_err(|error| error.to_string())?;
+        let own =
+            HeaderValue::from_str(&of(host.to_owned()).without_dot().authority()).map_err(|error| error.to_string())?;
         target.authority = self.fixed_host.clone().unwrap_or(own);
         target.boundary.clone_from(&self.boundary);
         Ok(target)
@@ -323,13 +324,13 @@ impl CompiledTarget {
         let host = target.host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let tls = match configs.filter(|_| target.tls) {
             Some([config, http2_config]) => {
-                let name = ServerName::try_from(server_name.unwrap_or(&host).to_owned())
+                let name = ServerName::try_from(server_name.unwrap_or(&host).trim_end_matches('.').to_owned())
                     .map_err(|_| format!("{host:?} is not a valid server name"))?;
                 Some(TargetTls { config: Arc::clone(config), http2_config: Arc::clone(http2_config), name })
             }
             None => None,
         };
-        let authority = HeaderValue::from_str(&target.authority()).map_err(|error| error.to_string())?;
+        let authority = HeaderValue::from_str(&target.without_dot().authority()).map_err(|error| error.to_string())?;
         Ok(Self {
             text: target.to_string().into(),
             host,

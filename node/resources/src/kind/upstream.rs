@@ -13,6 +13,7 @@ use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::{fmt, net::IpAddr};
 use units::Span;
+use url::Host;
 
 /// A group of servers that requests are forwarded to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -275,9 +276,9 @@ impl UpstreamTarget {
             known.map(|known| (known, name))
         });
         let Some(((scheme, lookup, tls), name)) = lookup else {
-            return Ok(Self { target: Target::read(text)?, lookup: None, weight: 1 });
+            return Ok(Self { target: Target::read_absolute(text)?, lookup: None, weight: 1 });
         };
-        let target = Target::read(&format!("{}://{name}", if tls { "https" } else { "http" }))
+        let target = Target::read_absolute(&format!("{}://{name}", if tls { "https" } else { "http" }))
             .map_err(|message| if message.contains("write http") { wrong_name(text) } else { message })?;
         let is_address = target.host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
         if is_address {
@@ -287,6 +288,14 @@ impl UpstreamTarget {
             return Err(format!("{text:?}: the SRV records provide the ports: write {scheme}://{}", target.host));
         }
         Ok(Self { target, lookup: Some(lookup), weight: 1 })
+    }
+
+    /// The feature level that the targets of a stored document need.
+    pub(crate) fn level(document: &serde_json::Value) -> u32 {
+        let lists = ["targets", "backup_targets"].into_iter().filter_map(|field| document.get(field)?.as_array());
+        let mut urls = lists.flatten().filter_map(|target| target.get("url").unwrap_or(target).as_str());
+        let has_dot = urls.any(|url| Self::read(url).is_ok_and(|read| read.target.host.ends_with('.')));
+        if has_dot { Feature::AbsoluteTargets.level() } else { 0 }
     }
 }
 
@@ -385,6 +394,24 @@ impl Target {
     /// # Errors
     /// Why the text is invalid.
     pub fn read(text: &str) -> Result<Self, String> {
+        Self::read_with(text, |host| host)
+    }
+
+    /// Like [`Self::read`], but a name may end in a dot, which keeps it out of the search domains.
+    fn read_absolute(text: &str) -> Result<Self, String> {
+        Self::read_with(text, |host| match Host::parse(host) {
+            Ok(Host::Domain(_)) => host.strip_suffix('.').unwrap_or(host),
+            _ => host,
+        })
+    }
+
+    /// The same server without a final dot, as `Host` and certificates name it.
+    pub(crate) fn without_dot(&self) -> Self {
+        Self { host: self.host.trim_end_matches('.').to_owned(), ..*self }
+    }
+
+    /// `checked` returns the part of the host that must be a valid name or address.
+    fn read_with(text: &str, checked: fn(&str) -> &str) -> Result<Self, String> {
         let wrong = || format!("{text:?} is not a target: write http://host:port or https://host:port");
         let uri: http::Uri = text.parse().map_err(|_| wrong())?;
         let tls = match uri.scheme_str() {
@@ -399,7 +426,7 @@ impl Target {
         if uri.query().is_some() || !matches!(uri.path(), "" | "/") || text.contains('#') {
             return Err(format!("{text:?}: a target URL must not have a path; use rewrite on the route"));
         }
-        let host = HostPattern::new(authority.host()).map_err(|_| wrong())?;
+        let host = HostPattern::new(checked(authority.host())).map_err(|_| wrong())?;
         let port = match authority.as_str().get(authority.host().len()..) {
             None | Some("") => {
                 if tls {
@@ -414,7 +441,7 @@ impl Target {
             }
         };
         match host {
-            HostPattern::Exact(host) => Ok(Self { tls, host, port }),
+            HostPattern::Exact(_) => Ok(Self { tls, host: authority.host().to_ascii_lowercase(), port }),
             HostPattern::Below(_) => Err(wrong()),
         }
     }
@@ -452,6 +479,19 @@ mod tests {
         for text in
             ["dns://10.0.0.5:80", "dns://[::1]:80", "srv://a:80", "dns://", "dns://a/x", "srvs://a", "dns://a:x"]
         {
+            assert!(UpstreamTarget::read(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_name_may_end_in_a_dot_from_level_27() {
+        let level = |target| UpstreamTarget::level(&serde_json::json!({ "targets": ["http://a.b", target] }));
+        for text in ["http://a.b.", "https://a.:8443", "dns://a.b.:8080", "srv+https://_http._tcp.a."] {
+            assert_eq!(UpstreamTarget::read(text).unwrap().to_string(), text);
+            assert_eq!([level(serde_json::json!(text)), level(serde_json::json!({ "url": text }))], [27; 2]);
+        }
+        assert_eq!(level(serde_json::json!("dns://a.b:80")), 0);
+        for text in ["http://.", "http://a..", "http://10.0.0.5.", "dns://10.0.0.5.:80", "http://*.a."] {
             assert!(UpstreamTarget::read(text).is_err(), "{text}");
         }
     }
