@@ -176,6 +176,8 @@ fn compare_generated(product: &str, start: StartProxy, generate: fn(&mut SeededC
     assert!(count("forwarded alike") > 0 && (count("closed: ") + count(CONFLICT)) * 5 < all, "{counts:?}");
 }
 
+/// The remark for routes that are closed because they have lost a protection.
+const LOST: &str = "a protection is lost here";
 /// The remark for two rules whose common requests no route can match.
 const CONFLICT: &str = "some of its requests for ";
 
@@ -426,7 +428,9 @@ impl ProxyPair {
             }
             Some("forbidden") if old["status"] == "401" && is_reported(ADDRESS_FIRST) => Ok(Some(ADDRESS_FIRST)),
             Some("unauthenticated") if is_reported("closed: ") => Ok(Some("closed: ")),
+            Some("forbidden" | "unauthenticated") if is_reported(LOST) => Ok(Some("closed: ")),
             // A closed route keeps its error page.
+            None if new["status"] == "403" && new.contains_key("body") && is_reported(LOST) => Ok(Some("closed: ")),
             None if new["status"] == "401" && new.contains_key("body") && is_reported("closed: ") => {
                 Ok(Some("closed: "))
             }
@@ -448,6 +452,8 @@ impl ProxyPair {
             _ if is_reported(UNLISTED) && new["status"] == "404" && old.get("location").is_some_and(is_own) => {
                 Ok(Some(UNLISTED))
             }
+            // No remark excuses serving what the old gateway rejected.
+            _ if !was_admitted && new.contains_key("target") => Err(()),
             _ if self.remarks.iter().any(|remark| names_path(remark, &path)) => Ok(Some(CONFLICT)),
             _ => Err(()),
         }

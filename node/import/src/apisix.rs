@@ -10,7 +10,7 @@ mod vars;
 
 use crate::{
     ApisixRouter,
-    draft::{Draft, LostRoute, RouteDraft, Section},
+    draft::{Draft, LostRoute, Reach, RouteDraft, Section},
     header,
     lookup::Lookup,
     matcher::{self, MatchDraft},
@@ -117,7 +117,8 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         if !apisix.global.iter().all(|plugin| budget.spend(1, plugin.cost())) {
             break;
         }
-        routes.extend(read_route(draft, &apisix, index, route));
+        routes
+            .extend(draft.confining(&Reach::Origin(route.origin()), |draft| read_route(draft, &apisix, index, route)));
         draft.report_unreadable();
     }
     ordered::write_ranked(draft, routes);
@@ -141,10 +142,10 @@ fn report_node_section(draft: &mut Draft, section: &str, node: Lookup<'_>) {
 /// Reports the server names for which APISIX required a client certificate or TLS 1.3.
 fn report_tls(draft: &mut Draft, root: Lookup<'_>) {
     let all = [root.get("ssls").maps(), root.get("ssl").maps()].concat();
-    for protocols in all.iter().map(|ssl| ssl.get("ssl_protocols")).filter(|protocols| protocols.texts() == ["TLSv1.3"])
-    {
+    let reach = |ssl: Lookup<'_>| Reach::Requests { hosts: ssl.either(&["snis", "sni"]).texts(), patterns: Vec::new() };
+    for ssl in all.iter().filter(|ssl| ssl.get("ssl_protocols").texts() == ["TLSv1.3"]) {
         let message = "ssls: `ssl_protocols` is not imported, so clients can now connect with TLS 1.2";
-        draft.remarks.push(draft.remark(RemarkKind::Exposed, protocols.line(), message));
+        draft.report(draft.remark(RemarkKind::Exposed, ssl.get("ssl_protocols").line(), message), reach(*ssl));
     }
     for ssl in all.into_iter().filter(|ssl| ssl.get("client").is_there()) {
         let message = format!(
@@ -152,7 +153,7 @@ fn report_tls(draft: &mut Draft, root: Lookup<'_>) {
              each node, and `authenticate: [client_certificate]` on its routes",
             ssl.either(&["snis", "sni"]).texts().join(", ")
         );
-        draft.remarks.push(draft.remark(RemarkKind::Exposed, ssl.get("client").line(), message));
+        draft.report(draft.remark(RemarkKind::Exposed, ssl.get("client").line(), message), reach(ssl));
     }
 }
 
@@ -206,6 +207,7 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, index: usize, node: Lo
     }
     let service = node.get("service_id").text().and_then(|id| apisix.services.get(&id)).copied().unwrap_or_default();
     let shared = node.get("plugin_config_id").text().and_then(|id| apisix.plugin_configs.get(&id)).copied();
+    route.origins.extend([node, service, shared.unwrap_or_default()].map(Lookup::origin));
     let has_script = [node, service].iter().any(|owner| owner.either(&["script", "script_id"]).is_there());
     route.paths = paths(draft, node);
     route.has_lost_paths =
@@ -234,7 +236,8 @@ fn read_route<'a>(draft: &mut Draft, apisix: &Apisix<'a>, index: usize, node: Lo
             draft.leave_out(Section::Routes, &route.name, vec![draft.remark(RemarkKind::Missing, route.line, message)]);
             let own: Vec<&PluginUse<'_>> = plugins.values().collect();
             let (mut guard, limits) = draft.scratch_route(|draft, route| plugin::apply_all(draft, &own, route));
-            guard.is_closed |= has_script || unresolved_reference(apisix, node).is_some();
+            guard.is_closed |=
+                has_script || unresolved_reference(apisix, node).is_some() || draft.is_exposed(&route.origins);
             let is_known = !route.has_lost_paths;
             let patterns = route.paths.into_iter().filter(|_| is_known).map(|rule| rule.pattern).collect();
             let hosts = node.renamed("hosts", "host").texts();

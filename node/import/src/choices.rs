@@ -39,13 +39,12 @@ pub struct ImportChoices {
     /// htpasswd: role that the file's users get. [default: users]
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub role: Option<String>,
-    /// All but OpenAPI and Gateway API: name consumers after their key or role, roles after their password file's path, and the secrets
-    /// of headers after their value. Use it if the cluster gets several imports.
-    #[arg(long)]
+    /// Generated names are always unique, so this flag is not needed.
+    #[arg(long, hide = true)]
     pub unique_names: bool,
     /// Kong, APISIX, nginx, Traefik: name of this configuration, which keeps its limits, its upstreams and the roles of
     /// its password files apart from those of other imports. Use the same name when you import the configuration again.
-    #[arg(long, value_name = "NAME", requires = "unique_names")]
+    #[arg(long, value_name = "NAME")]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub site: Option<String>,
 }
@@ -88,13 +87,15 @@ impl ImportChoices {
             ("--acme-terms-agreed", *acme_terms_agreed, &[Kong, Traefik]),
             ("--secrets", secrets.is_some(), &[Kong, Apisix, Nginx, Traefik, GatewayApi]),
             ("--role", role.is_some(), &[Htpasswd]),
-            ("--unique-names", *unique_names, &[Kong, Apisix, Nginx, Traefik, Htpasswd]),
             ("--site", site.is_some(), &[Kong, Apisix, Nginx, Traefik]),
             ("--router", router.is_some(), &[Apisix]),
         ] {
             if is_given && !sources.contains(&source) {
                 say(format!("{flag} has no effect on an import from {source}: leave it out"));
             }
+        }
+        if *unique_names {
+            say("--unique-names is the default: leave it out".to_owned());
         }
         if issuer.is_some() && matches!(source, Kong | Apisix) && draft.is_news(ISSUER_USED) {
             let message = "--issuer and --audience have no effect, because no openid-connect plugin names that issuer \

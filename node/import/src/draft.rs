@@ -6,6 +6,7 @@ mod copied_credentials;
 mod counters;
 mod decided;
 mod defaults;
+mod exposure;
 mod guard;
 mod guests;
 mod header_keys;
@@ -17,6 +18,7 @@ mod route_counts;
 mod upstream_copies;
 
 pub use conditions::{ConditionsDraft, TestDraft};
+pub use exposure::{Origin, Reach, texts};
 pub use guard::{Guard, GuestAccess};
 pub use guests::ConsumerAccess;
 pub use headers::{HeaderDraft, HeaderEdits};
@@ -42,6 +44,9 @@ use std::{
 
 /// Name of the placeholder upstream for closed routes.
 const NOWHERE: &str = "nowhere";
+
+/// The fields of a route that select its requests.
+pub const MATCHING: [&str; 5] = ["listeners", "hosts", "paths", "methods", "match"];
 
 /// Maximum `retries` that an upstream accepts.
 pub const RETRIES_MAX: u64 = 5;
@@ -144,6 +149,7 @@ pub struct Draft {
     closed: Vec<String>,
     /// The names of the policies that close them.
     closing: Vec<String>,
+    exposures: exposure::Exposures,
     /// Protected routes that are left out.
     lost: Vec<LostRoute>,
     /// Protected routes, with patterns that they matched only through a dot in a regular expression.
@@ -237,6 +243,7 @@ impl Draft {
             route_counts: BTreeMap::new(),
             closed: Vec::new(),
             closing: vec![CLOSED.to_owned()],
+            exposures: exposure::Exposures::default(),
             lost: Vec::new(),
             dotted: Vec::new(),
             said: BTreeSet::new(),
@@ -257,6 +264,7 @@ impl Draft {
 
     /// Reports a difference in behaviour that many routes may have, at the first of them.
     pub fn remark_once(&mut self, remark: Remark) {
+        self.note(&remark);
         if self.is_news(&remark.message) {
             self.remarks.push(remark);
         }
@@ -264,9 +272,17 @@ impl Draft {
 
     /// Reports something once for each line that has it.
     pub fn remark_at_line(&mut self, kind: RemarkKind, line: u32, message: String) {
-        if self.is_news(&format!("{line} {message}")) {
-            self.remarks.push(self.remark(kind, line, message));
+        if let Some(remark) = self.remark_if_new(kind, line, message) {
+            self.remarks.push(remark);
         }
+    }
+
+    /// Creates a remark, unless this line already has it.
+    pub fn remark_if_new(&mut self, kind: RemarkKind, line: u32, message: String) -> Option<Remark> {
+        let is_new = self.is_news(&format!("{line} {message}"));
+        let remark = (is_new || kind == RemarkKind::Exposed).then(|| self.remark(kind, line, message))?;
+        self.note(&remark);
+        is_new.then_some(remark)
     }
 
     /// Whether this route is closed.
@@ -319,7 +335,7 @@ impl Draft {
         let sha256 = hex::encode(Sha256::digest(key.as_bytes()));
         self.budget.spend(1, ITEM_BYTES + key.len());
         self.key_owners.get(&sha256).cloned().unwrap_or_else(|| {
-            let consumer = self.new_consumer(&self.name_of_unnamed(label, key));
+            let consumer = self.new_consumer(&stable_name(label, key));
             self.put(Section::Consumers, consumer.clone(), json!({}), Vec::new());
             self.put_key(&consumer, key);
             self.key_owners.insert(sha256, consumer.clone());
@@ -333,7 +349,7 @@ impl Draft {
         let label = format!("users-{}", valid_name(path.rsplit('/').next().unwrap_or(path)));
         let wanted = match &self.choices.site {
             Some(site) => stable_name(&label, &format!("{site}\0{path}")),
-            None => self.name_of_unnamed(&label, path),
+            None => stable_name(&label, path),
         };
         let names = &mut self.role_names;
         self.roles.entry(("file", path.to_owned())).or_insert_with(|| free_name(names, &wanted)).clone()
@@ -351,10 +367,6 @@ impl Draft {
         }
         let label: String = valid_name(wanted).chars().take(PLAIN_BYTES_MAX - suffix.len() - 1).collect();
         format!("{label}-{suffix}")
-    }
-
-    fn name_of_unnamed(&self, label: &str, identity: &str) -> String {
-        if self.choices.unique_names { stable_name(label, identity) } else { label.to_owned() }
     }
 
     /// Explains why a consumer gets no credentials: a plugin restricted it. A policy could not replace the plugin, since
@@ -462,6 +474,21 @@ impl Draft {
     /// The placeholder upstream for closed routes that had none.
     pub fn nowhere(&mut self) -> String {
         self.shared(Section::Upstreams, NOWHERE, json!({ "targets": ["http://127.0.0.1:9"] }), Vec::new())
+    }
+
+    /// Replaces a written route with a closed one that matches the same requests.
+    pub fn close_in_place(&mut self, index: usize) {
+        let nowhere = self.nowhere();
+        let Some(entry) = self.entries.get_mut(&Section::Routes).and_then(|routes| routes.get_mut(index)) else {
+            return;
+        };
+        if let DraftBody::Fields(fields) = &mut entry.body {
+            fields.retain(|field, _| MATCHING.contains(&field.as_str()));
+            fields.insert("upstream".to_owned(), json!(nowhere));
+        }
+        if !self.closed.contains(&entry.name) {
+            self.closed.push(entry.name.clone());
+        }
     }
 
     /// Writes the policy that keeps closed routes closed, regardless of what other policies permit. Routes removed in

@@ -1,9 +1,13 @@
 //! Kubernetes manifests of the Gateway API. The crate `kubernetes` translates them, as it does for the controller. This
 //! module reads the documents, keeps secrets out of the result, and turns the statuses into remarks.
 
+mod attached;
+
 use crate::{
-    CarriedSecret, Remark, RemarkKind, Translation, draft::Draft, mistake, remark, secret, settle::comment, yaml,
+    CarriedSecret, Remark, RemarkKind, Translation, budget, draft::Draft, mistake, remark, secret, settle::comment,
+    yaml,
 };
+use attached::is_foreign_policy;
 use kubernetes::{
     CONTROLLER_NAME, Enforcement, GatewayTranslation, GatewayTranslator, KubeKind, KubeObjects, ObjectKey,
     ObjectStatus, PortLedger, TranslationInput, TranslationSettings,
@@ -22,8 +26,17 @@ struct ManifestSet {
 /// Translates a file. The draft only collects the remarks.
 pub fn translate(draft: Draft, text: &str) -> Result<Translation, Vec<Diagnostic>> {
     let mut set = ManifestSet { draft, objects: KubeObjects::default(), lines: BTreeMap::new() };
-    for (line, manifest) in manifests(&set.draft.file, text)? {
+    let all = manifests(&set.draft.file, text)?;
+    let policies: Vec<Value> = all.iter().map(|(_, one)| one).filter(|one| is_foreign_policy(one)).cloned().collect();
+    for (line, mut manifest) in all {
+        let mut affordable = policies.iter().take_while(|_| set.draft.budget.spend(1, budget::ITEM_BYTES));
+        if KubeKind::of(&manifest).is_some() && affordable.any(|policy| attached::may_cover(policy, &manifest)) {
+            attached::close(&mut manifest);
+        }
         set.add(line, manifest);
+    }
+    if set.draft.budget.is_spent() {
+        return Err(vec![mistake(&set.draft.file, 0, budget::TOO_LARGE)]);
     }
     if set.lines.keys().all(|key| key.kind != KubeKind::Gateway) {
         return Err(vec![mistake(&set.draft.file, 0, "there is no Gateway: add the Gateways that the routes name")]);
@@ -87,8 +100,10 @@ impl ManifestSet {
     fn add(&mut self, line: u32, mut manifest: Value) {
         let label = format!("{} {}", text_at(&manifest, "/kind"), text_at(&manifest, "/metadata/name"));
         let Some(kind) = KubeKind::of(&manifest) else {
-            if ["/spec/targetRef", "/spec/targetRefs"].iter().any(|pointer| manifest.pointer(pointer).is_some()) {
-                let message = format!("{label} is not imported: if it protects a route, give that route a RouteGuard");
+            if is_foreign_policy(&manifest) {
+                let message = format!(
+                    "{label} is not imported: give the routes that it covers a RouteGuard, and import again without it"
+                );
                 self.say(RemarkKind::Exposed, line, &message);
             } else if text_at(&manifest, "/apiVersion").contains("networking.") {
                 self.say(RemarkKind::Missing, line, &format!("{label}: this kind is not supported"));

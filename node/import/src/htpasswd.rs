@@ -49,16 +49,10 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let message = "if you remove a user from this file and import it again, that user keeps its access: run `quoratectl \
                    consumers delete`, or apply each version with `--owner NAME --prune`, with a NAME for this file alone";
     draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
-    if draft.choices.unique_names {
-        let message = "a user name has one password in the cluster: if a name is already taken, `quoratectl keys import` \
+    let message = "a user name has one password in the cluster: if a name is already taken, `quoratectl keys import` \
                        skips it, and that user gets 403 on this role's routes: give the user another name, or add the \
                        role to the existing consumer";
-        draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
-    } else if draft.choices.role.is_some() {
-        let message = "if the cluster already has a consumer of a user's name, it loses its roles, and its password opens \
-                       this role's routes: for several password files, use --unique-names in every import";
-        draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
-    }
+    draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
     let mut seen = BTreeSet::new();
     for (number, user) in users {
         let remark = |draft: &Draft, message: String| vec![draft.remark(RemarkKind::Missing, number, message)];
@@ -75,21 +69,9 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
             draft.leave_out(Section::Consumers, user, remarks);
             continue;
         }
-        if draft.choices.unique_names {
-            draft.report_encoded_user(user, number);
-            let consumer = draft.new_consumer(&name_in_role(user, &role));
-            draft.put(Section::Consumers, consumer.clone(), json!({ "roles": [role], "user": user }), Vec::new());
-            draft.users.push((user.to_owned(), consumer));
-            continue;
-        }
-        let consumer = draft.new_consumer(user);
-        let message = format!(
-            "user {user:?} is imported as consumer {consumer}, which is the name that upstreams get; the user name \
-             does not change"
-        );
-        let is_renamed = consumer != user;
-        let remarks = is_renamed.then(|| draft.remark(RemarkKind::Changed, number, message)).into_iter().collect();
-        draft.put(Section::Consumers, consumer.clone(), json!({ "roles": [role] }), remarks);
+        draft.report_encoded_user(user, number);
+        let consumer = draft.new_consumer(&name_in_role(user, &role));
+        draft.put(Section::Consumers, consumer.clone(), json!({ "roles": [role], "user": user }), Vec::new());
         draft.users.push((user.to_owned(), consumer));
     }
     Ok(())
@@ -105,14 +87,11 @@ fn name_in_role(user: &str, role: &str) -> String {
 /// The principal for the users of a password file that a configuration names, and the remark that says how to import them.
 pub fn users_of(draft: &mut Draft, path: &str) -> (String, String) {
     let role = draft.role_of_file(path);
-    let rest = match (draft.choices.unique_names, &draft.choices.site) {
-        (_, Some(_)) => " and --unique-names",
-        (true, None) => {
-            " and --unique-names. If another import has a different file at this path, its users pass here too: give \
-             each configuration its own --site"
-        }
-        (false, None) => {
-            ". If another import has a role of that name, its users pass here too: use --unique-names and --site"
+    let rest = match &draft.choices.site {
+        Some(_) => "",
+        None => {
+            ". If another import has a different file at this path, its users pass here too: give each configuration its \
+                 own --site"
         }
     };
     let message = format!(
@@ -122,12 +101,12 @@ pub fn users_of(draft: &mut Draft, path: &str) -> (String, String) {
     (format!("Role::\"{role}\""), message)
 }
 
-impl Draft {
-    /// The value of a header that holds the caller's user name.
-    pub fn user_header(&self) -> HeaderDraft {
-        HeaderDraft::From(if self.choices.unique_names { "attribute:user" } else { "consumer" }.to_owned())
-    }
+/// The value of a header that holds the caller's user name.
+pub fn user_header() -> HeaderDraft {
+    HeaderDraft::From("attribute:user".to_owned())
+}
 
+impl Draft {
     /// The consumer for a user that a configuration lists with the hash of its password.
     ///
     /// # Errors
@@ -147,17 +126,10 @@ impl Draft {
                 Err("a user of this name has another password elsewhere")
             };
         }
-        if self.choices.unique_names {
-            self.report_encoded_user(user, 0);
-        }
-        let consumer = self.new_consumer(user);
-        let (fields, effect) = match self.choices.unique_names {
-            true => (json!({ "user": user }), "; the user name does not change"),
-            false => (json!({}), ", which is the name that upstreams get"),
-        };
-        let message = format!("user {user:?} is imported as consumer {consumer}{effect}");
-        let remarks = Vec::from_iter((consumer != user).then(|| self.remark(RemarkKind::Changed, 0, message)));
-        self.put(Section::Consumers, consumer.clone(), fields, remarks);
+        self.report_encoded_user(user, 0);
+        // If two imports shared the consumer, the password from one would open the routes of the other.
+        let consumer = self.new_consumer(&stable_name(user, &format!("{user}:{hash}")));
+        self.put(Section::Consumers, consumer.clone(), json!({ "user": user }), Vec::new());
         self.users.push((user.to_owned(), consumer.clone()));
         self.user_owners.insert(user.to_owned(), (consumer.clone(), hash.to_owned()));
         Ok(consumer)

@@ -11,7 +11,7 @@ mod plugin;
 mod upstream;
 
 use crate::{
-    draft::{Draft, LostRoute, RouteDraft, Section, TestDraft},
+    draft::{Draft, LostRoute, Reach, RouteDraft, Section, TestDraft},
     header,
     lookup::Lookup,
     matcher::{self, MatchDraft, PathTest},
@@ -51,7 +51,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         if !plugins.all(|plugin| budget.spend(1, plugin.cost())) {
             break;
         }
-        routes.extend(read_route(draft, &config, route));
+        routes.extend(draft.confining(&Reach::Origin(route.node.origin()), |draft| read_route(draft, &config, route)));
     }
     crate::ordered::write_ranked(draft, routes);
     Ok(())
@@ -64,6 +64,7 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) -> 
     let name = node.get("name").text().or_else(|| service.and_then(|service| service.node.get("name").text()));
     let name = name.or_else(|| node.get("id").text()).unwrap_or_else(|| "route".to_owned());
     let mut new = RouteDraft { name, line: node.line(), keeps_locations: true, ..RouteDraft::default() };
+    new.origins.extend([node].into_iter().chain(service.map(|service| service.node)).map(Lookup::origin));
     let alternatives = match alternatives(config, node) {
         Ok(alternatives) => alternatives,
         Err(reason) => {
@@ -175,7 +176,10 @@ fn plain_match(config: &Config<'_>, node: Lookup<'_>) -> MatchDraft {
 fn leave_out(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>, mut new: RouteDraft, reason: &str) {
     let remark = draft.remark(RemarkKind::Missing, new.line, format!("route {}: not imported: {reason}", new.name));
     draft.leave_out(Section::Routes, &new.name, vec![remark]);
-    let (guard, limits) = draft.scratch_route(|draft, new| plugin::apply_all(draft, config, route, new));
+    let (guard, limits) = draft.scratch_route(|draft, scratch| {
+        scratch.origins.clone_from(&new.origins);
+        plugin::apply_all(draft, config, route, scratch);
+    });
     let known = plain_match(config, route.node);
     let paths = paths::read(draft, config, route.node, &known.paths, "", &mut new);
     let is_known = !route.node.get("expression").is_there() && !new.has_lost_paths;

@@ -4,7 +4,7 @@
 //! text and checks that the text is a resource file that can be applied.
 //!
 //! Two rules hold for every product. Protected routes stay protected: a route whose protection has no equivalent is
-//! written closed, never open. No secret reaches the resource file: keys are exported as SHA-256 hashes, and shared
+//! written closed, and so is any weaker route that would get its requests. No secret reaches the resource file: keys are exported as SHA-256 hashes, and shared
 //! secrets and passwords only on request, to files of their own.
 //!
 //! Only [`command`] reads and writes files.

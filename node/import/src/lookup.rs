@@ -4,6 +4,7 @@
 //! budget, and the importer then closes the route or reports it. Code that handles several types itself asks for
 //! [`Lookup::lenient`]. Watched by `a_value_of_another_shape_never_changes_the_output_in_silence`.
 
+use crate::draft::Origin;
 use crate::{
     budget::{ITEM_BYTES, ImportBudget},
     variables::{has_placeholder, has_upper_case_placeholder},
@@ -26,6 +27,11 @@ pub struct Lookup<'a> {
 impl<'a> Lookup<'a> {
     pub fn root(node: &'a YamlNode, budget: &'a ImportBudget) -> Self {
         Self { node: Some(node), line: node.position.line, budget: Some(budget), ..Self::default() }
+    }
+
+    /// Tells this node from all others.
+    pub fn origin(self) -> Origin {
+        Origin::Parsed(self.node.map_or(0, |node| std::ptr::from_ref(node).addr()))
     }
 
     /// The same node, in which values of the wrong type are not noted.

@@ -29,7 +29,7 @@ pub use syntax::is_match;
 
 use crate::{
     FindIncluded,
-    draft::Draft,
+    draft::{Draft, Origin, Reach},
     mistake,
     remark::{Remark, RemarkKind},
 };
@@ -64,6 +64,8 @@ struct BlockScope<'a> {
     /// Each block's own directives, without its locations and servers, of which there can be thousands.
     levels: Vec<Arc<[&'a Directive]>>,
     innermost: &'a [Directive],
+    /// The blocks themselves.
+    origins: Vec<Origin>,
     /// What rewrites did to the requests for which the directives are read.
     rewrites: RewriteHistory,
     /// What `set` has assigned for those requests.
@@ -80,7 +82,8 @@ impl<'a> BlockScope<'a> {
     fn with(&self, inner: &'a [Directive]) -> Self {
         let mut levels = self.levels.clone();
         levels.push(inner.iter().filter(|one| !BLOCKS.contains(&one.name.as_str())).collect());
-        Self { levels, innermost: inner, variables: Rc::clone(&self.variables), ..*self }
+        let origins = self.origins.iter().copied().chain([origin_of(inner)]).collect();
+        Self { levels, origins, innermost: inner, variables: Rc::clone(&self.variables), ..*self }
     }
 
     /// The cost of reading all directives in scope, for the import's budget.
@@ -93,7 +96,8 @@ impl<'a> BlockScope<'a> {
     /// The outer two blocks of this scope: `http` and the server.
     fn server(&self) -> Self {
         let levels = self.levels.iter().take(2).cloned().collect();
-        Self { levels, innermost: &[], variables: Rc::clone(&self.variables), ..*self }
+        let origins = self.origins.iter().take(2).copied().collect();
+        Self { levels, origins, innermost: &[], variables: Rc::clone(&self.variables), ..*self }
     }
 
     /// The directives with these names from the nearest block that has any.
@@ -164,7 +168,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
             "no `server` block found: import nginx.conf, a site's file, or the output of `nginx -T`",
         )]);
     }
-    directives::report_unknown(draft, "", &root);
+    directives::report_unknown(draft, "", &root, None);
     if let Some(reader) = names::first_to_read_parameter(&root) {
         let message = "$arg_NAME ignored the case of the parameter's name, but routes do not: a request that spells it in \
                        another case now gets 400 where a condition depends on it, and no header that copies it: write \
@@ -199,6 +203,19 @@ fn has_locations(server: &Directive) -> bool {
     server.inside().iter().any(|one| one.name == "location")
 }
 
+fn origin_of(block: &[Directive]) -> Origin {
+    Origin::Parsed(block.as_ptr().addr())
+}
+
+/// The requests that pass a server or one of its locations. After a rewrite, they may end in any location.
+fn reach_of(block: &Directive, server: &Directive) -> Reach {
+    fn searches_again(one: &Directive) -> bool {
+        let is_final = ["break", "redirect", "permanent"].contains(&one.word(2));
+        (one.name == "rewrite" && !is_final) || one.inside().iter().any(searches_again)
+    }
+    Reach::Origin(origin_of(if searches_again(block) { server } else { block }.inside()))
+}
+
 fn is_redirect(answer: &Directive) -> bool {
     let status = answer.word(0);
     status.starts_with('3') || status.contains("://")
@@ -206,6 +223,9 @@ fn is_redirect(answer: &Directive) -> bool {
 
 /// Reports a directive once, however many requests pass it. Each directive with this message gets its own entry.
 fn remark_here(draft: &mut Draft, kind: RemarkKind, directive: &Directive, message: &str) {
+    if kind == RemarkKind::Exposed {
+        draft.note(&remark(kind, directive, message));
+    }
     if draft.is_news(&format!("{}:{} {message}", directive.file, directive.line)) {
         draft.remarks.push(remark(kind, directive, message));
     }

@@ -12,7 +12,7 @@ mod unchecked;
 use crate::{
     FindIncluded,
     budget::BYTES_PER_OUTPUT_BYTE,
-    draft::{ConditionsDraft, Draft, Guard, RouteDraft, Section},
+    draft::{ConditionsDraft, Draft, Guard, Origin, RouteDraft, Section},
     lookup::Lookup,
     mistake,
     path::PathRule,
@@ -51,6 +51,8 @@ struct OperationGroup {
     server: ApiServer,
     guard: Guard,
     said: Vec<(RemarkKind, String)>,
+    /// The operations and their paths.
+    origins: Vec<Origin>,
 }
 
 /// Reads a document.
@@ -114,6 +116,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
             written_paths: Some(group.written.join(", ")),
             upstream: upstream.clone(),
             guard: group.guard,
+            origins: group.origins,
             validate: api.as_ref().map(validate),
             ..RouteDraft::default()
         };
@@ -286,6 +289,7 @@ fn groups(
         for (method, operation) in item.entries().filter(|(name, _)| text.starts_with('/') && METHODS.contains(name)) {
             // OpenAPI allows no reference here, but tools that split documents write one.
             let own = operation.get("security");
+            let origins = [written, item, operation, resolved(root, operation)].map(Lookup::origin);
             let operation = resolved(root, operation);
             let security = [own, operation.get("security")].into_iter().find(|one| one.is_set());
             let (guard, said) = if !operation.is_map() || (security.is_none() && operation.get("$ref").is_there()) {
@@ -313,6 +317,7 @@ fn groups(
             });
             match known.and_then(|at| groups.get_mut(*at)) {
                 Some(group) => {
+                    group.origins.extend(origins);
                     if !group.methods.contains(&method) {
                         group.methods.push(method);
                     }
@@ -333,6 +338,7 @@ fn groups(
                         server,
                         guard,
                         said,
+                        origins: origins.into(),
                     });
                 }
             }

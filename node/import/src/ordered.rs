@@ -77,11 +77,12 @@ struct RouteKey {
 
 impl OrderedRoutes {
     /// Adds an action. `maps_back` says whether URLs in responses are mapped back if the path is rewritten.
-    pub fn action(&mut self, draft: &Draft, mut route: RouteDraft, maps_back: bool) -> usize {
+    pub fn action(&mut self, draft: &mut Draft, mut route: RouteDraft, maps_back: bool) -> usize {
         if let Some(reason) = route.guard.inexpressible_reason() {
             route.guard.is_closed = true;
             route.remarks.push(remark(draft, &route, RemarkKind::Closed, reason));
         }
+        draft.adopt(&mut route);
         draft.budget.spend(1, cost(&route));
         self.actions.push(OrderedAction { route, maps_back, is_used: false });
         self.actions.len() - 1
@@ -325,7 +326,8 @@ fn report_conflict(draft: &mut Draft, first: &RouteDraft, second: &RouteDraft, p
          match: narrow that route's `match`",
         second.name
     );
-    draft.remark_once(remark(draft, first, if is_exposed { RemarkKind::Exposed } else { least }, &message));
+    let remark = remark(draft, first, if is_exposed { RemarkKind::Exposed } else { least }, &message);
+    draft.confining(&second.reach(pattern), |draft| draft.remark_once(remark));
 }
 
 /// Reports a difference at the first route that has it.

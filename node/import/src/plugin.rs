@@ -3,7 +3,7 @@
 use crate::{
     ImportSource,
     choices::ISSUER_USED,
-    draft::{Draft, Guard, HeaderDraft, RouteDraft},
+    draft::{Draft, Guard, HeaderDraft, Reach, RouteDraft},
     lookup::Lookup,
     remark::RemarkKind,
 };
@@ -62,9 +62,7 @@ impl<'a> PluginUse<'a> {
     /// Adds a remark about the plugin, but only to the first route that it applies to.
     pub fn remark_once(&self, draft: &mut Draft, route: &mut RouteDraft, kind: RemarkKind, text: &str) {
         let message = format!("plugin {}: {text}", self.name);
-        if draft.is_news(&format!("{} {message}", self.line)) {
-            route.remarks.push(draft.remark(kind, self.line, message));
-        }
+        route.remarks.extend(draft.remark_if_new(kind, self.line, message));
     }
 
     /// The issuer of an `openid-connect` plugin, and the audiences that the operator chose for it. `url` is the issuer's
@@ -97,7 +95,7 @@ impl<'a> PluginUse<'a> {
         if draft.is_news(&format!("{ISSUER_USED} for {own}")) && !is_first {
             let text = "--issuer replaces several issuers, so their routes now accept the same tokens: give each its \
                         own entry under `issuers`";
-            self.remark_once(draft, route, RemarkKind::Exposed, text);
+            draft.confining(&Reach::Method("token"), |draft| self.remark_once(draft, route, RemarkKind::Exposed, text));
         }
         Some((chosen, draft.choices.audience.clone()))
     }

@@ -16,7 +16,7 @@ const MESSAGE_MAX: usize = 500;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RemarkKind {
-    /// A protected path may now be open, because its protection could not be carried over. Review these first.
+    /// A protection could not be carried over, so the routes or callers that it covered are closed. Review these first.
     Exposed,
     /// A route rejects all requests until an operator reviews it, because its protection has no equivalent.
     Closed,
@@ -31,7 +31,7 @@ impl RemarkKind {
 
     const fn heading(self) -> &'static str {
         match self {
-            Self::Exposed => "No longer protected: look at these first",
+            Self::Exposed => "No longer protected, and therefore closed: look at these first",
             Self::Closed => "Closed, because their behaviour or protection could not be imported",
             Self::Missing => "No counterpart",
             Self::Changed => "Works in another way",

@@ -3,7 +3,7 @@
 
 use crate::{
     CarriedSecret, Translation,
-    draft::{Draft, DraftBody, DraftEntry, Section},
+    draft::{Draft, DraftBody, DraftEntry, MATCHING, Reach, Section, texts},
     mistake,
     remark::{self, Remark, RemarkKind},
     yaml,
@@ -61,6 +61,7 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
     let cluster = cluster_with(&draft.secrets);
     let mut refused = Vec::new();
     for round in 0..ROUNDS_MAX {
+        draft.close_exposed();
         draft.keep_closed();
         let rendered = render(&draft);
         if !draft.budget.spend(1, rendered.text.len()) {
@@ -129,17 +130,21 @@ fn mark_intended(draft: &mut Draft, section: Section, index: usize, place: &Diag
     Some(())
 }
 
-/// Removes the rejected field if it is optional, otherwise the whole resource.
+/// Removes the rejected field if it is optional, otherwise the whole resource. A route stays as a closed one if it can,
+/// or its requests would go to other routes.
 fn remove_rejected(draft: &mut Draft, section: Section, index: usize, place: &Diagnostic, one_field: bool) {
-    let message = |what: &str| format!("{what}: not imported: {}", place.message);
     let file = draft.file.clone();
-    // A closed route must stay, or its requests would go to other routes.
     let entry = draft.entries.get(&section).and_then(|entries| entries.get(index));
-    let is_closed = section == Section::Routes && entry.is_some_and(|entry| draft.is_closed(&entry.name));
+    let is_route = section == Section::Routes;
+    let is_closed = is_route && entry.is_some_and(|entry| draft.is_closed(&entry.name));
+    let is_exposed = is_route && entry.is_some_and(|entry| draft.is_route_exposed(&entry.name));
     let Some(entry) = draft.entries.get_mut(&section).and_then(|entries| entries.get_mut(index)) else { return };
     let remark = |kind: RemarkKind, what: &str, entry: &mut DraftEntry| {
         let line = entry.remarks.first().map_or(0, |first| first.line);
-        entry.remarks.push(Remark { kind, file: file.clone(), line, message: remark::plain(&message(what)) });
+        let message = remark::plain(&format!("{what}: not imported: {}", place.message));
+        let remark = Remark { kind, file: file.clone(), line, message };
+        entry.remarks.push(remark.clone());
+        remark
     };
     let path = place.field.split_once(&format!("{}.", entry_key(&entry.name))).map_or("", |(_, path)| path).to_owned();
     let first = path.split(['.', '[']).next().unwrap_or_default();
@@ -154,14 +159,37 @@ fn remove_rejected(draft: &mut Draft, section: Section, index: usize, place: &Di
         let what = format!("{} {path}", entry.name);
         // Without its rule, the sender's own header passes, unless the gateway controls that header.
         let is_guard = first == "headers" && !path.split('.').any(crate::ordered::is_reserved_header);
-        remark(if is_guard { RemarkKind::Exposed } else { RemarkKind::Missing }, &what, entry);
-        return;
+        let reach = if is_route { Reach::Route(entry.name.clone()) } else { Reach::All };
+        let remark = remark(if is_guard { RemarkKind::Exposed } else { RemarkKind::Missing }, &what, entry);
+        return draft.set_reach(&remark, reach);
     }
-    entry.body = DraftBody::LeftOut;
-    // A removed route's requests fall through to other routes.
-    let kind = if section == Section::Routes { RemarkKind::Exposed } else { RemarkKind::Missing };
     let what = format!("{} {}", section.as_str().trim_end_matches('s'), entry.name);
-    remark(kind, &what, entry);
+    let reach = match &entry.body {
+        DraftBody::Fields(fields) if is_route => {
+            let is_bare = is_closed && fields.keys().all(|key| key == "upstream" || MATCHING.contains(&key.as_str()));
+            if !MATCHING.contains(&first) && !(is_bare && (first != "upstream" || !one_field)) {
+                remark(RemarkKind::Closed, &what, entry);
+                return draft.close_in_place(index);
+            }
+            (is_exposed || !is_unchecked(fields)).then(|| requests_of(fields, first))
+        }
+        _ => None,
+    };
+    entry.body = DraftBody::LeftOut;
+    let remark = remark(if reach.is_some() { RemarkKind::Exposed } else { RemarkKind::Missing }, &what, entry);
+    reach.into_iter().for_each(|reach| draft.set_reach(&remark, reach));
+}
+
+/// Whether a route forwards all of its requests.
+fn is_unchecked(fields: &serde_json::Map<String, Value>) -> bool {
+    let checks = ["respond", "redirect", "forward_auth", "limits", "validate"];
+    texts(fields, "authenticate").eq(["none"]) && !checks.iter().any(|field| fields.contains_key(*field))
+}
+
+/// The requests of a route, as far as the fields other than the `rejected` one tell.
+fn requests_of(fields: &serde_json::Map<String, Value>, rejected: &str) -> Reach {
+    let list = |field: &str| texts(fields, field).filter(|_| field != rejected).map(str::to_owned).collect();
+    Reach::Requests { hosts: list("hosts"), patterns: list("paths") }
 }
 
 /// A name as it appears in a diagnostic's field path.

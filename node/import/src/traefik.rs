@@ -13,7 +13,7 @@ mod service;
 use crate::{
     acme::AcmeDraft,
     answer::ResponseDraft,
-    draft::{Draft, HeaderDraft, RouteDraft, Section},
+    draft::{Draft, HeaderDraft, Reach, RouteDraft, Section},
     lookup::Lookup,
     mistake,
     ordered::{self, OrderedRoutes, OrderedRule, RequestSet},
@@ -102,7 +102,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         for_named_hosts: BTreeMap::new(),
     };
     for (name, router) in routers.into_iter().rev() {
-        read_router(draft, root, name, router, &mut rules);
+        draft.confining(&Reach::Origin(router.origin()), |draft| read_router(draft, root, name, router, &mut rules));
     }
     draft.report_unreadable();
     for (listener, reversed) in std::mem::take(&mut rules.reversed) {
@@ -186,9 +186,19 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
                 scratch.guard.is_closed |= all.iter().any(|(_, one)| rejects(one));
                 scratch.guard.is_closed |= draft.remarks.iter().any(|one| one.kind == RemarkKind::Exposed);
             });
-            let kind = if guard.is_closed { RemarkKind::Exposed } else { RemarkKind::Missing };
-            let message = format!("router {name}: not imported, so other routes may receive its requests: {reason}");
-            return draft.leave_out(Section::Routes, name, vec![draft.remark(kind, router.line(), message)]);
+            let widened =
+                (guard.is_closed || draft.is_exposed(&route.origins)).then(|| rule::widened(&text, &draft.budget));
+            let Some(widened) = widened.filter(|rule| !rule.alternatives.is_empty()) else {
+                let message =
+                    format!("router {name}: not imported, so other routes may receive its requests: {reason}");
+                let remark = draft.remark(RemarkKind::Missing, router.line(), message);
+                return draft.leave_out(Section::Routes, name, vec![remark]);
+            };
+            let message =
+                format!("router {name}: its route takes every request that the rule may have matched: {reason}");
+            route.remarks.push(draft.remark(RemarkKind::Closed, router.line(), message));
+            route.guard.is_closed = true;
+            widened
         }
     };
     for host in &rule.wider_hosts {
@@ -216,7 +226,8 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
         }
         let mut holes = Vec::new();
         // The requests that a negation excludes go to the routers after this one, or to none.
-        for hole in alternative.except.iter().filter_map(|except| alternative.requests.and(except, &draft.budget)) {
+        for except in &alternative.except {
+            let Some(hole) = alternative.requests.and(except, &draft.budget) else { continue };
             let name = format!("{name}-not-found");
             let answer = ResponseDraft::fixed(404, None, String::new());
             let not_found = RouteDraft { name, line: router.line(), answer, ..RouteDraft::default() };
@@ -249,7 +260,9 @@ fn put_before(draft: &Draft, reversed: &mut Vec<OrderedRule>, own: &[OrderedRule
 
 /// What all routes of a router have before its middlewares run.
 fn common_route(draft: &Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>, is_exposed: bool) -> RouteDraft {
-    let mut route = RouteDraft { name: name.to_owned(), line: router.line(), ..RouteDraft::default() };
+    let origins =
+        [router].into_iter().chain(tls_options(root, router).map(|(_, node)| node)).map(Lookup::origin).collect();
+    let mut route = RouteDraft { name: name.to_owned(), line: router.line(), origins, ..RouteDraft::default() };
     let mut say =
         |kind, line, message: &str| route.remarks.push(draft.remark(kind, line, format!("router {name}: {message}")));
     if is_exposed && !is_internal(router) {
@@ -298,7 +311,7 @@ fn report_tls_options(draft: &mut Draft, root: Lookup<'_>) {
             && !matches!(least.text().as_deref(), Some("VersionTLS10" | "VersionTLS11" | "VersionTLS12"))
         {
             let message = format!("{owner}: `minVersion` is not imported, so clients can now connect with TLS 1.2");
-            draft.remarks.push(draft.remark(RemarkKind::Exposed, least.line(), message));
+            draft.report(draft.remark(RemarkKind::Exposed, least.line(), message), Reach::Origin(tls.origin()));
         }
     }
 }
@@ -341,14 +354,7 @@ fn outer_protection(root: Lookup<'_>, router: Lookup<'_>) -> Option<&'static str
                      with `authenticate` and policies",
         );
     }
-    // An entry point can switch TLS on for its routers, so only those with the usual plain names are exempt.
-    let entry_points = router.any_case("entryPoints").texts();
-    let is_plain = !entry_points.is_empty() && entry_points.iter().all(|name| matches!(name.as_str(), "web" | "http"));
-    if is_plain && !router.any_case("tls").is_set() {
-        return None;
-    }
-    let name = router.any_case("tls").any_case("options").text().unwrap_or_else(|| "default".to_owned());
-    let options = root.any_case("tls").any_case("options").get(local_name(&name));
+    let (name, options) = tls_options(root, router)?;
     if !options.is_set() && local_name(&name) != "default" {
         return Some(
             "its TLS options are not in this file and may have required client certificates: add them and \
@@ -364,6 +370,19 @@ fn outer_protection(root: Lookup<'_>, router: Lookup<'_>) -> Option<&'static str
         "its TLS options require client certificates: set `authenticate: [client_certificate]`, and add \
                     each certificate's identity to its consumer's `certificates`",
     )
+}
+
+/// The name and the definition of the TLS options that may apply to a router.
+fn tls_options<'a>(root: Lookup<'a>, router: Lookup<'_>) -> Option<(String, Lookup<'a>)> {
+    // An entry point can switch TLS on for its routers, so only those with the usual plain names are exempt.
+    let entry_points = router.any_case("entryPoints").texts();
+    let is_plain = !entry_points.is_empty() && entry_points.iter().all(|name| matches!(name.as_str(), "web" | "http"));
+    if is_plain && !router.any_case("tls").is_set() {
+        return None;
+    }
+    let name = router.any_case("tls").any_case("options").text().unwrap_or_else(|| "default".to_owned());
+    let options = root.any_case("tls").any_case("options").get(local_name(&name));
+    Some((name, options))
 }
 
 /// Strips the provider suffix: `name@file` refers to `name` in this file.

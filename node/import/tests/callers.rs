@@ -233,7 +233,7 @@ fn each_list_of_passwords_admits_only_its_own_users() {
     assert_eq!(imported.route()["authenticate"], json!(["basic"]));
     assert_ne!(imported.policy().split('"').nth(1), imported.1["policies"]["b"].as_str().unwrap().split('"').nth(1));
     let imported = traefik(&["basicAuth: { users: ['ann:$apr1$tulip'], removeHeader: true }"]).whole();
-    assert!(imported.0.user_count == 1 && imported.policy().contains("Consumer::\"ann\""));
+    assert!(imported.0.user_count == 1 && imported.policy().contains("Consumer::\"ann-"));
     assert!(imported.route()["forward_key"].is_null() && !format!("{:?}", imported.0).contains("tulip"));
     assert!(traefik(&["basicAuth: { users: ['ann:a', 'ann:b'] }"]).says(Closed, "another password"));
 }
@@ -266,7 +266,7 @@ fn a_secret_header_goes_to_the_credentials_of_its_route_alone() {
         let imported = imported.whole();
         assert_eq!(
             imported.upstream()["credentials"]["header"],
-            json!({ "name": "X-Token", "value": "secret:header-x-token" })
+            json!({ "name": "X-Token", "value": "secret:header-x-token-6d307bfd" })
         );
         assert_eq!(imported.0.secrets[0].value.as_deref(), Some("tulip"));
         assert!(!imported.0.resources.contains("tulip"));

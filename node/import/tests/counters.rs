@@ -128,7 +128,7 @@ fn two_sites_share_no_limit_and_no_upstream() {
     ] {
         let at = |site: &str| {
             let site = Some(format!("{long}{site}"));
-            chosen(source, &text, &ImportChoices { unique_names: true, site, ..ImportChoices::default() })
+            chosen(source, &text, &ImportChoices { site, ..ImportChoices::default() })
         };
         let (shop, wiki) = (at("shop"), at("wiki"));
         assert!(!shop.says(Changed, "--site has no effect"));

@@ -6,6 +6,7 @@ mod callers;
 mod counters;
 mod defaults;
 mod error_pages;
+mod exposure;
 mod idioms;
 mod in_flight;
 mod listeners;

@@ -305,12 +305,12 @@ fn traefik_pair(rule: &str, service: &str, middleware: &str) -> Translation {
 }
 
 #[test]
-fn an_omitted_router_that_rejected_requests_is_no_longer_protected() {
+fn a_router_that_rejected_requests_is_closed_instead_of_omitted() {
     for (service, middleware, kind) in [
-        ("noop@internal", "compress: {}", Exposed),
-        ("empty", "compress: {}", Exposed),
-        ("s", "rateLimit: { average: 1 }", Exposed),
-        ("s", "buffering: { maxRequestBodyBytes: 9 }", Exposed),
+        ("noop@internal", "compress: {}", Closed),
+        ("empty", "compress: {}", Closed),
+        ("s", "rateLimit: { average: 1 }", Closed),
+        ("s", "buffering: { maxRequestBodyBytes: 9 }", Closed),
         ("s", "compress: {}", Missing),
     ] {
         let translation = traefik_pair("PathPrefix(`/a`) && !ClientIP(`10.0.0.0/8`)", service, middleware);
@@ -354,7 +354,7 @@ fn a_header_that_traefik_overwrote_does_not_come_from_the_client() {
     let translation = traefik_pair("PathPrefix(`/a`)", "s", "headers: { customRequestHeaders: { X-Api-Key: tulip } }");
     assert!(translation.resources.contains("remove: [X-Api-Key]"), "{}", translation.resources);
     let translation = traefik_pair("PathPrefix(`/a`)", "s", "basicAuth: { users: ['a:b'], headerField: X-Who }");
-    assert!(translation.resources.contains("X-Who: { from: consumer }"), "{}", translation.resources);
+    assert!(translation.resources.contains(r#"X-Who: { from: "attribute:user" }"#), "{}", translation.resources);
 }
 
 #[test]

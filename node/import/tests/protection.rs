@@ -112,7 +112,7 @@ fn traefik_routers_behind_client_certificates_or_parents_are_closed() {
         ("entryPoints: [websecure]", by_default, true),
         ("parentRefs: [login]", "", true),
         ("entryPoints: [web]", by_default, false),
-        ("tls: { options: o@file }", "o: { minVersion: VersionTLS13 }", false),
+        ("tls: { options: o@file }", "o: { minVersion: VersionTLS13 }", true),
         ("tls: { options: o }", "o: { clientAuth: { clientAuthType: VerifyClientCertIfGiven } }", false),
         ("tls: {}", "", false),
     ] {
@@ -158,7 +158,7 @@ routes:
     uri: /a
     upstream: {{ nodes: {{ '10.0.0.5:8080': 1 }} }}
     plugins:
-      openid-connect: {{ discovery: 'https://id.example', client_id: shop, {claims} }}
+      openid-connect: {{ discovery: 'https://id.example', client_id: shop, use_jwks: true, {claims} }}
 "
         );
         let resources = imported(ImportSource::Apisix, &text);
@@ -267,7 +267,9 @@ http:
     s: {{ loadBalancer: {{ servers: [{{ url: 'http://10.0.0.5:8080' }}] }} }}
 "
         );
-        assert_eq!(is_exposed(ImportSource::Traefik, &text), exposed, "{middleware}");
+        let resources =
+            import::translate(ImportSource::Traefik, "f", &text, &|_: &str| Ok(Vec::new())).unwrap().resources;
+        assert_eq!(is_closed(&resources), exposed, "{middleware}");
     }
     for (status, exposed) in [(403, true), (444, true), (204, false)] {
         let text = nginx_with(&format!("location ~ secret\\b {{ return {status}; }}"));

@@ -35,22 +35,15 @@ fn per(imported: &Imported) -> &Value {
 fn unique(http: &str, location: &str, others: &str) -> Imported {
     let text =
         format!("http {{ {http} server {{ location /a {{ {location} proxy_pass http://a.test; }} {others} }} }}");
-    chosen(Nginx, &text, &ImportChoices { unique_names: true, ..ImportChoices::default() })
+    chosen(Nginx, &text, &ImportChoices::default())
 }
 
 #[test]
-fn plain_names_are_the_default_and_a_remark_gives_their_risk() {
-    let keyed = nginx("", KEY_CHECK, "");
-    assert_eq!(names(&keyed, "consumers"), ["client"]);
-    let login = nginx("", &format!("{LOGIN} proxy_set_header X-User $remote_user;"), "");
-    assert!(login.policy().contains("Role::\"users-users\""));
-    assert_eq!(login.route()["headers"]["request"]["set"]["X-User"], json!({ "from": "consumer" }));
-    let users = chosen(Htpasswd, "ann:x", &ImportChoices { role: Some("wiki".to_owned()), ..ImportChoices::default() });
-    assert_eq!(users.1["consumers"], json!({ "ann": { "roles": ["wiki"] } }));
-    for imported in [keyed, login, users] {
-        assert!(imported.says(Changed, "use --unique-names"), "{}", imported.0.resources);
-    }
-    assert!(!unique("", KEY_CHECK, "").says(Changed, "use --unique-names"));
+fn the_flag_for_unique_names_asks_for_the_default() {
+    let text = format!("http {{ server {{ location /a {{ {KEY_CHECK} proxy_pass http://a.test; }} }} }}");
+    let flagged = chosen(Nginx, &text, &ImportChoices { unique_names: true, ..ImportChoices::default() });
+    assert_eq!(flagged.1, unique("", KEY_CHECK, "").1);
+    assert!(flagged.says(Changed, "is the default"));
 }
 
 #[test]
@@ -78,16 +71,12 @@ fn password_files_of_two_imports_get_different_names() {
 #[test]
 fn users_of_two_roles_share_no_consumer() {
     let users = |text, role: Option<&str>| {
-        chosen(
-            Htpasswd,
-            text,
-            &ImportChoices { role: role.map(str::to_owned), unique_names: role.is_some(), ..ImportChoices::default() },
-        )
+        chosen(Htpasswd, text, &ImportChoices { role: role.map(str::to_owned), ..ImportChoices::default() })
     };
     let wiki = users("ann:x", Some("wiki"));
     assert_eq!(wiki.1["consumers"], json!({ "ann@wiki": { "roles": ["wiki"], "user": "ann" } }));
     assert!(wiki.says(Changed, "already taken"));
-    assert_eq!(users("ann:x", None).1["consumers"], json!({ "ann": { "roles": ["users"] } }));
+    assert_eq!(users("ann:x", None).1["consumers"], json!({ "ann@users": { "roles": ["users"], "user": "ann" } }));
     let unusual = [("a b:x", "c"), ("a-b:x", "c"), ("a@b:x", "c"), ("a:x", "b@c"), ("José \"J\":x", "c")];
     let all = unusual.map(|(text, role)| names(&users(text, Some(role)), "consumers").concat());
     assert_eq!(std::collections::BTreeSet::from(all).len(), unusual.len());
@@ -231,7 +220,7 @@ fn a_header_that_copies_the_credential_is_reported() {
 
 #[test]
 fn user_names_that_headers_encode_are_reported() {
-    let choices = ImportChoices { unique_names: true, ..ImportChoices::default() };
+    let choices = ImportChoices::default();
     for (user, is_encoded) in [("jörg", true), ("a%b", true), ("a b", false)] {
         let text = format!(
             "http: {{ routers: {{ a: {{ rule: 'Path(`/a`)', service: s, middlewares: [m] }} }}, \
@@ -252,7 +241,7 @@ fn the_status_for_a_user_of_another_list_is_reported() {
 }
 
 #[test]
-fn with_unique_names_no_import_replaces_the_header_secret_of_another() {
+fn no_import_replaces_the_header_secret_of_another() {
     let header = |token: &str| format!("proxy_set_header Authorization 'Bearer {token}';");
     let name = |imported: Imported| {
         let [secret] = &imported.0.secrets[..] else { panic!("{}", imported.0.resources) };
@@ -262,18 +251,13 @@ fn with_unique_names_no_import_replaces_the_header_secret_of_another() {
     let [first, again, other] = [SECRET, SECRET, "k3aaaa5555"].map(|token| name(unique("", &header(token), "")));
     assert_eq!(first, again);
     assert_ne!(first, other);
-    assert_eq!(name(nginx("", &header(SECRET), "")), "header-authorization");
 }
 
 #[test]
 fn password_files_of_two_sites_share_no_role() {
     let at = |site: &str| {
         let text = format!("server {{ location /a {{ {LOGIN} proxy_pass http://a.test; }} }}");
-        chosen(
-            Nginx,
-            &text,
-            &ImportChoices { unique_names: true, site: Some(site.to_owned()), ..ImportChoices::default() },
-        )
+        chosen(Nginx, &text, &ImportChoices { site: Some(site.to_owned()), ..ImportChoices::default() })
     };
     assert_eq!(at("shop").policy(), at("shop").policy());
     assert_ne!(at("shop").policy(), at("wiki").policy());
@@ -286,7 +270,6 @@ fn password_files_of_two_sites_share_no_role() {
 fn the_secret_that_a_changed_header_leaves_behind_is_reported() {
     let header = format!("proxy_set_header Authorization 'Bearer {SECRET}';");
     assert!(unique("", &header, "").says(Changed, "quoratectl secrets delete"));
-    assert!(!nginx("", &header, "").says(Changed, "quoratectl secrets delete"));
 }
 
 #[test]

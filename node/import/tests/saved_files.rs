@@ -37,7 +37,7 @@ fn every_user_of_a_password_file_is_found() {
     let wide: Vec<u8> = "\u{feff}ann:x\r\nbob:x\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [&wide[..], b"ann:x\rbob:x\r", b"#\n#\nann:x\rbob:x\n", "\u{feff}ann:x\n\u{feff}bob:x".as_bytes()] {
         let text = imported(ImportSource::Htpasswd, bytes).unwrap();
-        assert!(text.ends_with("\"ann\",ann\n\"bob\",bob\n"), "{text}");
+        assert!(text.ends_with("\"ann\",ann@users\n\"bob\",bob@users\n"), "{text}");
     }
 }
 

@@ -88,5 +88,5 @@ fn generated_files_hold_no_control_characters_or_formulas() {
     let text = output(Nginx, "server { x\u{202e}y on; location / { return 200 'a\u{9b}\u{202e}b'; } }");
     assert!(text.contains(r"a\u009b\u202eb") && !text.contains(units::text::is_deceptive), "{text:?}");
     let text = output(Htpasswd, "=SUM(1):x\n+15550100:x\n");
-    assert!(text.ends_with("basic_user,consumer\n\"+15550100\",15550100\n"), "{text}");
+    assert!(text.contains("basic_user,consumer\n\"+15550100\",15550100@users-"), "{text}");
 }

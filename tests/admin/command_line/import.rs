@@ -1,6 +1,7 @@
 //! Generated nginx configurations run in nginx and, imported, in Quorate. A request that nginx rejects must be rejected
-//! by Quorate too, unless the import lists the rejecting or the forwarding location under "No longer protected".
+//! by Quorate too.
 
+mod openness;
 mod plans;
 mod plugins;
 mod route_order;
@@ -24,7 +25,7 @@ use tests::{
 };
 
 const SEEDS: u64 = 40;
-const LOCATIONS: [&str; 14] = [
+const LOCATIONS: [&str; 15] = [
     "/",
     "/a",
     "/a/",
@@ -39,26 +40,25 @@ const LOCATIONS: [&str; 14] = [
     "~ ^/[^/]+/b/",
     "~* ^/b/b",
     "~ json$",
+    r"~ /(b)/\1",
 ];
 const PATHS: [&str; 14] = [
     "/", "/a", "/a.json", "/ab/c", "/a/", "/a/b", "/a/bc", "/a/b/c", "/b/", "/b/7", "/b/7/c", "/b/c", "/b/b/c", "/B/b",
 ];
 
 #[test]
-fn what_nginx_rejects_is_rejected_or_reported() {
+fn what_nginx_rejects_is_rejected() {
     let Some(nginx) = programs::installed("nginx") else { return };
     let dev = Dev::start_with(DevOptions { arguments: vec!["--nodes".into(), "1".into()], ..DevOptions::default() });
     let upstream = Upstream::echo();
-    let (mut rejected, mut forwarded, mut silent) = (0, 0, Vec::new());
+    let (mut rejected, mut forwarded, mut passed) = (0, 0, Vec::new());
     for seed in 0..SEEDS {
         let folder = tempfile::tempdir().unwrap();
         let (file, socket) = (folder.path().join("site.conf"), folder.path().join("socket"));
         let servers = servers(seed, &upstream.url());
         fs::write(&file, &servers).unwrap();
-        let imported = quorate(&["import", "nginx", file.to_str().unwrap(), "--report", "json"]);
-        let report: Value = serde_json::from_str(&imported.stderr).unwrap_or_else(|_| panic!("{imported}"));
-        let exposed = report["remarks"].as_array().unwrap().iter().filter(|remark| remark["kind"] == "exposed");
-        let exposed: Vec<String> = exposed.map(|remark| format!("line {}", remark["line"])).collect();
+        let imported = quorate(&["import", "nginx", file.to_str().unwrap()]);
+        assert_eq!(imported.code, 0, "{imported}");
         dev.ctl().run_file("apply", &imported.stdout, &["--prune", "--yes"]).done();
         let _running = start_nginx(
             &nginx,
@@ -71,16 +71,15 @@ fn what_nginx_rejects_is_rejected_or_reported() {
             let mut old = String::new();
             stream.read_to_string(&mut old).unwrap();
             let new = dev.client(1).send(get(path).host(host));
-            let is_listed = exposed.iter().any(|line| old.ends_with(line) || new.header("x-location") == Some(line));
             match (old.starts_with("HTTP/1.1 4"), new.status == 200) {
-                (true, true) if !is_listed => silent.push(format!("seed {seed}: {host}{path}\n{servers}")),
+                (true, true) => passed.push(format!("seed {seed}: {host}{path}\n{servers}")),
                 (true, false) => rejected += 1,
                 (false, true) => forwarded += 1,
                 _ => {}
             }
         }
     }
-    assert!(silent.is_empty(), "{} requests pass silently:\n{}", silent.len(), silent.join("\n"));
+    assert!(passed.is_empty(), "{} requests pass:\n{}", passed.len(), passed.join("\n"));
     assert!(rejected > SEEDS && forwarded > SEEDS, "{rejected} rejected, {forwarded} forwarded");
 }
 

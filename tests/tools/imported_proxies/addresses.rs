@@ -53,10 +53,11 @@ fn address_rules_admit_the_same_clients_as_nginx() {
     let pair = bench.import("nginx", &program, nginx::start, &text);
     assert!(pair.remarks.iter().all(|remark| remark.starts_with("changed: ")), "{}", pair.description);
 
-    assert!(pair.remarks.iter().any(|remark| remark.contains("--role users-staff")), "{}", pair.description);
+    let role = pair.remarks.iter().find_map(|remark| remark.split_once("--role ")?.1.split('`').next()).unwrap();
     let ctl = bench.dev.ctl();
-    ctl.apply(&quorate(&["import", "htpasswd", users.to_str().unwrap(), "--role", "users-staff"]).stdout);
-    let create = ["-o", "json", "keys", "create", "--consumer", "ada", "--basic-user", "ada", "--password-stdin"];
+    ctl.apply(&quorate(&["import", "htpasswd", users.to_str().unwrap(), "--role", role]).stdout);
+    let consumer = format!("ada@{role}");
+    let create = ["-o", "json", "keys", "create", "--consumer", &consumer, "--basic-user", "ada", "--password-stdin"];
     ctl.run_with_input(create, PASSWORD).done();
 
     let gateways = [

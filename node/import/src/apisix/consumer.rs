@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     credentials::JwtSource,
-    draft::{ConsumerAccess, Draft, Section},
+    draft::{ConsumerAccess, Draft, Reach, Section},
     lookup::Lookup,
     network,
     plans::{PlanTable, ScopedLimit},
@@ -42,11 +42,9 @@ pub fn read<'a>(draft: &mut Draft, root: Lookup<'a>, headers: &mut ConsumerHeade
             group.get("plugins").entries().filter(is_enabled).filter(|(name, _)| !LIMITS.contains(name))
         {
             let (kind, text) = of_one_consumer(name);
-            draft.remarks.push(draft.remark(
-                kind,
-                plugin.line(),
-                format!("consumer group {id}: plugin {name}: {text}"),
-            ));
+            let remark = draft.remark(kind, plugin.line(), format!("consumer group {id}: plugin {name}: {text}"));
+            let members = Reach::Role(draft.role(&id));
+            draft.report(remark, members);
         }
         if is_restricted(draft, group, "") {
             restricted_groups.insert(id);

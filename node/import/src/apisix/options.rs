@@ -2,7 +2,7 @@
 
 use super::{is_enabled, plugins_of};
 use crate::{
-    draft::Draft,
+    draft::{Draft, Reach},
     lookup::Lookup,
     options::{self, KnownOptions, OptionDifference},
     remark::RemarkKind::{Changed, Exposed, Missing},
@@ -250,21 +250,30 @@ pub fn report(draft: &mut Draft, root: Lookup<'_>) {
     }
     for (section, known) in &SECTIONS {
         for node in root.get(section).maps().into_iter().map(Lookup::lenient) {
-            let name = node.either(&["name", "username", "id", "uri"]).text().unwrap_or_default();
-            let subject = format!("{} {name}", section.trim_end_matches('s'));
-            let subject = subject.trim_end();
-            known.report(draft, subject, node, &ENTITY);
-            let (inline, of_inline) = (node.get("upstream"), format!("upstream of {subject}"));
-            UPSTREAM.report(draft, &of_inline, inline, &ENTITY);
-            for target in [node, inline].into_iter().flat_map(|upstream| upstream.get("nodes").maps()) {
-                NODE.report(draft, &format!("node of {subject}"), target, &ENTITY);
-            }
-            let listed = node.get("plugins").get("multi-auth").get("auth_plugins").maps();
-            for (name, config) in plugins_of(node).chain(listed.into_iter().flat_map(Lookup::all_entries)) {
-                if let Some(known) = options::of_plugin(PLUGINS, name).filter(|_| is_enabled(&(name, config))) {
-                    known.report(draft, &format!("plugin {name}"), config, &META);
-                }
-            }
+            let reach = match *section {
+                "routes" | "services" | "plugin_configs" => Reach::Origin(node.origin()),
+                "consumers" => node.get("username").literal().map_or(Reach::All, Reach::Consumer),
+                _ => Reach::All,
+            };
+            draft.confining(&reach, |draft| report_entity(draft, section, node, known));
+        }
+    }
+}
+
+fn report_entity(draft: &mut Draft, section: &str, node: Lookup<'_>, known: &KnownOptions) {
+    let name = node.either(&["name", "username", "id", "uri"]).text().unwrap_or_default();
+    let subject = format!("{} {name}", section.trim_end_matches('s'));
+    let subject = subject.trim_end();
+    known.report(draft, subject, node, &ENTITY);
+    let (inline, of_inline) = (node.get("upstream"), format!("upstream of {subject}"));
+    UPSTREAM.report(draft, &of_inline, inline, &ENTITY);
+    for target in [node, inline].into_iter().flat_map(|upstream| upstream.get("nodes").maps()) {
+        NODE.report(draft, &format!("node of {subject}"), target, &ENTITY);
+    }
+    let listed = node.get("plugins").get("multi-auth").get("auth_plugins").maps();
+    for (name, config) in plugins_of(node).chain(listed.into_iter().flat_map(Lookup::all_entries)) {
+        if let Some(known) = options::of_plugin(PLUGINS, name).filter(|_| is_enabled(&(name, config))) {
+            known.report(draft, &format!("plugin {name}"), config, &META);
         }
     }
 }

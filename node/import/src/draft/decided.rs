@@ -30,6 +30,7 @@ impl Draft {
         if !self.budget.spend(bytes, BYTES_PER_OUTPUT_BYTE) {
             return;
         }
+        self.record_origins(&name, &route);
         if route.guard.is_closed {
             self.closed.push(name.clone());
         }

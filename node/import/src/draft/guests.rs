@@ -9,6 +9,7 @@ use std::rc::Rc;
 /// What decides whether a consumer is admitted, and which limits it has.
 #[derive(Debug)]
 pub(super) struct ConsumerProfile {
+    pub name: String,
     /// The consumer and its roles, as a policy names them.
     principals: Vec<String>,
     plan: Option<String>,
@@ -41,7 +42,7 @@ impl Draft {
         let roles = fields.get("roles").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
         let principals = roles.map(|role| format!("Role::\"{role}\"")).chain([consumer]).collect();
         let plan = fields.get("plan").and_then(Value::as_str).map(str::to_owned);
-        let profile = Rc::new(ConsumerProfile { principals, plan, access });
+        let profile = Rc::new(ConsumerProfile { name: name.to_owned(), principals, plan, access });
         for alias in aliases {
             self.profiles.entry(alias).or_insert_with(|| Rc::clone(&profile));
         }

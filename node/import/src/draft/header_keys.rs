@@ -1,7 +1,7 @@
 //! Limits and conditions that read a header. The gateway evaluates both on the request as it arrived, whereas the old
 //! gateway may have set or removed the header by then.
 
-use super::{Draft, RouteDraft};
+use super::{Draft, Reach, RouteDraft};
 use crate::{ImportSource, remark::RemarkKind};
 use http::HeaderName;
 use serde_json::{Map, Value};
@@ -38,7 +38,9 @@ impl Draft {
                      take a route with other guards: list that proxy in gateway.trusted_proxies and the header in \
                      gateway.trusted_headers, or use a policy"
                 );
-                self.remark_on(route, RemarkKind::Exposed, &message);
+                let patterns = route.paths.iter().map(|rule| rule.pattern.clone()).collect();
+                let reach = Reach::Requests { hosts: route.hosts.clone(), patterns };
+                self.confining(&reach, |draft| draft.remark_on(route, RemarkKind::Exposed, &message));
             }
         }
     }

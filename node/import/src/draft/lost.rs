@@ -1,7 +1,7 @@
 //! Finds requests that a protected route of the old gateway received, and that a weaker route receives now: because the
 //! route is left out, or because a dot in its expression is taken literally.
 
-use super::{Draft, DraftBody, Guard, PathClaim, Section};
+use super::{Draft, DraftBody, Guard, Origin, PathClaim, Reach, Section};
 use crate::{path, remark::RemarkKind, shape};
 use std::{cell::Cell, collections::BTreeSet};
 
@@ -28,6 +28,7 @@ pub(super) struct OldRoute {
     pub guard: Guard,
     /// The names of its rate limits.
     pub limits: Vec<String>,
+    pub origin: Origin,
 }
 
 /// A host, the shape of a path, and a route that takes both.
@@ -54,27 +55,31 @@ impl Draft {
         }
     }
 
-    /// Reports protected routes whose requests a weaker route may now receive.
+    /// Reports protected routes whose requests a weaker route may now receive. All such routes are closed.
     pub fn find_exposed(&mut self) {
         let claims = self
             .taken
             .iter()
             .flat_map(|((host, shape), all)| all.iter().map(|one| (host.as_str(), shape.as_str(), one)));
         let search = ExposureSearch { draft: self, claims: claims.collect(), comparisons: Cell::new(0) };
+        let reaches =
+            |heirs: &[&PathClaim]| BTreeSet::from_iter(heirs.iter().map(|heir| Reach::Origin(heir.old.origin)));
         let mut remarks = Vec::new();
         for lost in &self.lost {
-            if let Some(heir) = search.heir_of_lost(lost) {
+            let heirs = search.heirs_of(lost);
+            if let Some(heir) = heirs.first() {
                 let message = format!(
                     "{}: this protected route is not imported, and {} may receive its requests: add a protected route \
                      for its paths",
                     lost.name,
                     heir.described()
                 );
-                remarks.push(self.remark(RemarkKind::Exposed, lost.line, message));
+                remarks.push((self.remark(RemarkKind::Exposed, lost.line, message), reaches(&heirs)));
             }
         }
         for lost in &self.dotted {
-            if let Some((heir, example)) = search.heir_of_lost(lost).zip(lost.patterns.first()) {
+            let heirs = search.heirs_of(lost);
+            if let Some((heir, example)) = heirs.first().zip(lost.patterns.first()) {
                 let message = format!(
                     "{}: an unescaped dot matched any character, so the route also protected paths such as {}, which \
                      now go to {}: add any that exist to `paths`",
@@ -82,15 +87,18 @@ impl Draft {
                     example.trim_end_matches("{*rest}"),
                     heir.described()
                 );
-                remarks.push(self.remark(RemarkKind::Exposed, lost.line, message));
+                remarks.push((self.remark(RemarkKind::Exposed, lost.line, message), reaches(&heirs)));
             }
         }
         if !search.may_compare() {
             let message = "too many routes to compare, so this list may be incomplete: check the protected paths with \
                            `quoratectl explain`";
-            remarks.push(self.remark(RemarkKind::Exposed, 0, message));
+            remarks.push((self.remark(RemarkKind::Exposed, 0, message), BTreeSet::from([Reach::All])));
         }
-        self.remarks.extend(remarks);
+        for (remark, reaches) in remarks {
+            reaches.into_iter().for_each(|reach| self.set_reach(&remark, reach));
+            self.remarks.push(remark);
+        }
     }
 
     fn shapes_of(&self, host: &str) -> impl Iterator<Item = (&str, &[PathClaim])> + use<'_> {
@@ -101,7 +109,7 @@ impl Draft {
 }
 
 impl<'d> ExposureSearch<'d> {
-    fn heir_of_lost(&self, lost: &LostRoute) -> Option<&'d PathClaim> {
+    fn heirs_of(&self, lost: &LostRoute) -> Vec<&'d PathClaim> {
         let any = [String::new()];
         let hosts = if lost.hosts.is_empty() { &any[..] } else { &lost.hosts };
         let takes = |other: Claimed<'_>, host: &str| match lost.patterns.as_slice() {
@@ -114,14 +122,14 @@ impl<'d> ExposureSearch<'d> {
         let all = || self.draft.entries.get(&Section::Limits).into_iter().flatten().take_while(|_| self.may_compare());
         let alike = |body: &DraftBody| all().filter(|limit| limit.body == *body).map(|limit| &limit.name).collect();
         let needed: Vec<BTreeSet<&String>> = lost.limits.iter().map(alike).collect();
-        let heir = self.others().find(|other| {
-            let OldRoute { guard, limits } = &*other.2.old;
+        let heirs = self.others().filter(|other| {
+            let OldRoute { guard, limits, .. } = &*other.2.old;
             let lacks_limit =
                 !guard.is_closed && needed.iter().any(|alike| !limits.iter().any(|it| alike.contains(it)));
             (lacks_limit || guard.admits_more_than(&lost.guard))
                 && hosts.iter().take_while(|_| self.may_compare()).any(|host| takes(*other, &host.to_ascii_lowercase()))
         });
-        heir.map(|(_, _, heir)| heir)
+        heirs.map(|(_, _, heir)| heir).collect()
     }
 
     /// Whether a route receives some of the requests for this host and shape.
@@ -166,7 +174,7 @@ impl PathClaim {
 }
 
 /// The narrower of two host patterns, if one contains the other.
-fn common_host<'h>(one: &'h str, other: &'h str) -> Option<&'h str> {
+pub(super) fn common_host<'h>(one: &'h str, other: &'h str) -> Option<&'h str> {
     let mut orders = [(one, other), (other, one)].into_iter();
     orders.find(|(inner, outer)| outer.is_empty() || path::is_within(inner, outer)).map(|(inner, _)| inner)
 }

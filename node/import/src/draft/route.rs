@@ -2,7 +2,8 @@
 //! exist in all its paths.
 
 use super::{
-    ConditionsDraft, Draft, DraftBody, DraftEntry, Guard, HeaderEdits, LostRoute, PathClaim, Section, lost::OldRoute,
+    ConditionsDraft, Draft, DraftBody, DraftEntry, Guard, HeaderEdits, LostRoute, Origin, PathClaim, Reach, Section,
+    lost::OldRoute,
 };
 use crate::{
     answer::ResponseDraft,
@@ -88,6 +89,8 @@ pub struct RouteDraft {
     /// `60s`
     pub response_timeout: Option<String>,
     pub remarks: Vec<Remark>,
+    /// What the route is made from. If one of these has lost a protection, the route is closed.
+    pub origins: Vec<Origin>,
 }
 
 impl Draft {
@@ -103,7 +106,9 @@ impl Draft {
         apply(&mut scratch, &mut route);
         let mut limits = scratch.limits_of(&route);
         // A guard without an equivalent counts as a limit that no other route has.
-        limits.extend(route.remarks.iter().any(|one| one.kind == RemarkKind::Exposed).then_some(DraftBody::LeftOut));
+        let has_lost =
+            self.is_exposed(&route.origins) || route.remarks.iter().any(|one| one.kind == RemarkKind::Exposed);
+        limits.extend(has_lost.then_some(DraftBody::LeftOut));
         (route.protection(), limits)
     }
 
@@ -128,11 +133,8 @@ impl Draft {
     /// Reports the values of the wrong type that belong to no route.
     pub fn report_unreadable(&mut self) {
         for (line, fault) in self.budget.take_unreadable() {
-            self.remark_at_line(
-                RemarkKind::Exposed,
-                line,
-                format!("{fault}, so any restriction that it made may not apply: {REMEDY}"),
-            );
+            let message = format!("{fault}, so any restriction that it made may not apply: {REMEDY}");
+            self.confining(&Reach::All, |draft| draft.remark_at_line(RemarkKind::Exposed, line, message));
         }
     }
 
@@ -141,6 +143,7 @@ impl Draft {
         if !self.can_claim(&route) {
             return;
         }
+        let origin = self.adopt(&mut route);
         if let Some(reason) = route.guard.inexpressible_reason() {
             route.guard.is_closed = true;
             self.say(&mut route, RemarkKind::Closed, reason);
@@ -159,7 +162,7 @@ impl Draft {
             }
             route.paths.clear();
         }
-        self.claim(&route, &name);
+        self.claim(&route, &name, origin);
         if route.paths.is_empty() {
             self.leave_out(Section::Routes, &name, route.remarks);
             return;
@@ -205,6 +208,7 @@ impl Draft {
                 remarks: std::mem::take(&mut remarks),
             };
             self.entries.entry(Section::Routes).or_default().push(entry);
+            self.record_origins(&name, &route);
             if route.guard.is_closed {
                 self.closed.push(name.clone());
             }
@@ -240,7 +244,8 @@ impl Draft {
 
     /// The last steps before a route's fields are written.
     pub(super) fn finish(&mut self, route: &mut RouteDraft) {
-        self.report_header_keys(route);
+        let own = Reach::Origin(self.adopt(route));
+        self.confining(&own, |draft| draft.report_header_keys(route));
         self.report_copied_credentials(route);
         self.report_statuses(route);
         self.report_server_counts(route);
@@ -262,8 +267,8 @@ impl Draft {
     }
 
     /// Records what a route matches, for the search for lost protection.
-    fn claim(&mut self, route: &RouteDraft, name: &str) {
-        let old = Rc::new(OldRoute { guard: route.protection(), limits: route.limits.clone() });
+    fn claim(&mut self, route: &RouteDraft, name: &str, origin: Origin) {
+        let old = Rc::new(OldRoute { guard: route.protection(), limits: route.limits.clone(), origin });
         let any = [String::new()];
         for host in if route.hosts.is_empty() { &any[..] } else { &route.hosts } {
             for rule in &route.paths {
@@ -275,7 +280,7 @@ impl Draft {
     }
 
     /// Reports an OpenAPI path that has the pattern and a method of an earlier one, and returns its other methods.
-    fn yield_taken_methods(&self, route: &mut RouteDraft) -> Option<Vec<String>> {
+    fn yield_taken_methods(&mut self, route: &mut RouteDraft) -> Option<Vec<String>> {
         let (written, pattern) = (route.written_paths.as_ref()?, &route.paths.first()?.pattern);
         let (conditions, guard) = (route.conditions.for_path(pattern), route.protection());
         let overlaps = |other: &&PathClaim| {
@@ -284,7 +289,8 @@ impl Draft {
                 && other.methods.iter().any(|method| route.methods.contains(method))
         };
         let others: Vec<_> = self.taken.get(&(String::new(), shape::of(pattern)))?.iter().filter(overlaps).collect();
-        let is_weaker = |other: &PathClaim| other.old.guard.admits_more_than(&guard);
+        let has_lost = self.is_exposed(&route.origins);
+        let is_weaker = |other: &PathClaim| has_lost || other.old.guard.admits_more_than(&guard);
         let other = others.iter().min_by_key(|other| !is_weaker(other))?;
         let (kind, result) = match is_weaker(other) {
             true if other.old.guard == Guard::default() => (RemarkKind::Exposed, "is now open"),
@@ -296,9 +302,13 @@ impl Draft {
              route for it with `match.params` (docs/routes.md)",
             other.route
         );
-        route.remarks.push(self.remark(kind, route.line, message));
+        let remark = self.remark(kind, route.line, message);
         let is_free = |method: &&String| !others.iter().any(|other| other.methods.contains(method));
-        Some(route.methods.iter().filter(is_free).cloned().collect())
+        let free = route.methods.iter().filter(is_free).cloned().collect();
+        let heirs: Vec<Origin> = others.iter().filter(|other| is_weaker(other)).map(|other| other.old.origin).collect();
+        heirs.into_iter().for_each(|heir| self.set_reach(&remark, Reach::Origin(heir)));
+        route.remarks.push(remark);
+        Some(free)
     }
 
     /// Adds a remark about the whole route.

@@ -1,9 +1,8 @@
 //! Limits that count `per: route` in place of a count for a host, a server or one route of the old gateway. Whether that
 //! is the same count shows only when all routes are written.
 
-use super::{Draft, DraftBody, RouteDraft, Section};
+use super::{Draft, DraftBody, Reach, RouteDraft, Section, texts};
 use crate::remark::{Remark, RemarkKind, plain};
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 const DIVIDED: &str =
@@ -30,7 +29,8 @@ impl Draft {
             let Some((OldCount::EachServer, source)) = self.route_counts.get(limit).cloned() else { continue };
             if !self.is_news(&format!("limit {limit} of server {}", route.server_name)) {
                 let message = plain(&format!("{}: {DIVIDED}", source.message));
-                self.remark_once(Remark { kind: RemarkKind::Exposed, message, ..source });
+                let remark = Remark { kind: RemarkKind::Exposed, message, ..source };
+                self.confining(&Reach::Limit(limit.clone()), |draft| draft.remark_once(remark));
             }
         }
     }
@@ -42,8 +42,7 @@ impl Draft {
         let mut users: BTreeMap<&str, Vec<Vec<&str>>> = BTreeMap::new();
         for route in self.entries.get(&Section::Routes).into_iter().flatten() {
             let DraftBody::Fields(fields) = &route.body else { continue };
-            let list =
-                |field| fields.get(field).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+            let list = |field| texts(fields, field);
             for limit in list("limits").filter(|limit| recorded.contains_key(*limit)) {
                 users.entry(limit).or_default().push(list("hosts").collect());
             }
@@ -60,9 +59,10 @@ impl Draft {
                 ),
                 _ => continue,
             };
-            remarks.push(Remark { kind, message: plain(&format!("{}: {text}", source.message)), ..source.clone() });
+            let remark = Remark { kind, message: plain(&format!("{}: {text}", source.message)), ..source.clone() };
+            remarks.push((Reach::Limit(limit.to_owned()), remark));
         }
-        remarks.into_iter().for_each(|remark| self.remark_once(remark));
+        remarks.into_iter().for_each(|(reach, remark)| self.confining(&reach, |draft| draft.remark_once(remark)));
     }
 }
 

@@ -18,7 +18,7 @@ impl Draft {
         }
         let key = (name.to_ascii_lowercase(), value.to_owned());
         let secret = self.header_secrets.get(&key).cloned().unwrap_or_else(|| {
-            let secret = self.secret_name(&self.name_of_unnamed(&format!("header-{}", key.0), value));
+            let secret = self.secret_name(&super::stable_name(&format!("header-{}", key.0), value));
             self.secrets.push(CarriedSecret { name: secret.clone(), value: Some(value.to_owned()), user: None });
             self.header_secrets.insert(key, secret.clone());
             secret
@@ -45,13 +45,11 @@ impl Draft {
                  client's own header in every request, and health checks carry it too"
             );
             self.remark_on(route, RemarkKind::Changed, &message);
-            if self.choices.unique_names {
-                let message = format!(
-                    "header {name}: a changed value gets a new secret, and the old one stays in the cluster: after \
+            let message = format!(
+                "header {name}: a changed value gets a new secret, and the old one stays in the cluster: after \
                      `apply`, find it with `quoratectl secrets list` and remove it with `quoratectl secrets delete`"
-                );
-                self.remark_on(route, RemarkKind::Changed, &message);
-            }
+            );
+            self.remark_on(route, RemarkKind::Changed, &message);
         }
         if !changes.is_empty() {
             route.upstream = self.copy_of(&route.upstream, &changes);

@@ -2,7 +2,12 @@
 
 use super::plans::is_limit;
 use crate::{
-    budget::ITEM_BYTES, draft::Draft, lookup::Lookup, plans::PlanTable, plugin::PluginUse, remark::RemarkKind,
+    budget::ITEM_BYTES,
+    draft::{Draft, Reach},
+    lookup::Lookup,
+    plans::PlanTable,
+    plugin::PluginUse,
+    remark::RemarkKind,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -274,9 +279,10 @@ fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<Plugin
     }
     if node.get("consumer").is_there() || node.get("consumer_group").is_there() {
         let (kind, text) = crate::plugin::of_one_consumer(&name);
-        draft
-            .remarks
-            .extend((!is_limit(node)).then(|| draft.remark(kind, node.line(), format!("plugin {name}: {text}"))));
+        if !is_limit(node) {
+            let reach = reference(node.get("consumer")).map_or(Reach::All, Reach::Consumer);
+            draft.report(draft.remark(kind, node.line(), format!("plugin {name}: {text}")), reach);
+        }
         return None;
     }
     let protocols = node.get("protocols").texts();

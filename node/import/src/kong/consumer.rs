@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     credentials::JwtSource,
-    draft::{ConsumerAccess, Draft, Section},
+    draft::{ConsumerAccess, Draft, Reach, Section},
     lookup::Lookup,
     network,
     plans::PlanTable,
@@ -34,8 +34,11 @@ const OTHER_CREDENTIALS: [(&str, &str); 3] = [
 /// Reads all consumers, and returns their plans.
 pub fn read<'a>(draft: &mut Draft, config: &Config<'a>) -> PlanTable<'a> {
     let (scoped, mut plans) = (ScopedLimits::new(config), PlanTable::default());
-    for plugin in config.root.get("consumer_groups").maps().into_iter().flat_map(listed_plugins) {
-        draft.remarks.extend((!is_limit(plugin)).then(|| lost_plugin(draft, plugin)));
+    for group in config.root.get("consumer_groups").maps() {
+        for plugin in listed_plugins(group).into_iter().filter(|plugin| !is_limit(*plugin)) {
+            let members = group.get("name").text().map_or(Reach::All, |name| Reach::Role(group_role(draft, &name)));
+            draft.report(lost_plugin(draft, plugin), members);
+        }
     }
     let restricted = restricted(draft, config);
     for node in config.root.get("consumers").maps() {

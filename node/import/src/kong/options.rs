@@ -7,7 +7,7 @@ use super::{
     plans::is_limit,
 };
 use crate::{
-    draft::Draft,
+    draft::{Draft, Reach},
     lookup::Lookup,
     options::{self, KnownOptions, OptionDifference},
     remark::RemarkKind::{self, Changed, Exposed, Missing},
@@ -203,8 +203,10 @@ pub fn report(draft: &mut Draft, config: &Config<'_>) {
     let services = config.services.iter().map(|service| ("service", service.node, &SERVICE));
     let routes = config.routes.iter().map(|route| ("route", route.node, &ROUTE));
     for (kind, node, known) in services.chain(routes) {
-        report_entity(draft, &subject(kind, node), node, known);
-        report_plugins(draft, config, &defined, node);
+        draft.confining(&Reach::Origin(node.origin()), |draft| {
+            report_entity(draft, &subject(kind, node), node, known);
+            report_plugins(draft, config, &defined, node, true);
+        });
     }
     for (section, members, field) in
         [("consumers", "groups", "consumer_group"), ("consumer_groups", "consumers", "consumer")]
@@ -219,16 +221,19 @@ pub fn report(draft: &mut Draft, config: &Config<'_>) {
             }
         }
     }
-    report_plugins(draft, config, &defined, root);
+    report_plugins(draft, config, &defined, root, true);
     for owner in [root].into_iter().chain(root.get("consumers").maps()).chain(root.get("upstreams").maps()) {
         for (section, known) in &SECTIONS {
             // A lost membership can admit a caller. A lost credential or target cannot.
             let kind = if matches!(*section, "acls" | "consumer_group_consumers") { Exposed } else { Missing };
             for node in owner.get(section).maps() {
                 let subject = subject(section.trim_end_matches('s'), node);
-                report_entity(draft, &subject, node, known);
-                report_undefined(draft, &defined, &subject, kind, references(node));
-                report_plugins(draft, config, &defined, node);
+                let consumer = names(node).into_iter().next().filter(|_| *section == "consumers");
+                draft.confining(&consumer.map_or(Reach::All, Reach::Consumer), |draft| {
+                    report_entity(draft, &subject, node, known);
+                    report_undefined(draft, &defined, &subject, kind, references(node));
+                    report_plugins(draft, config, &defined, node, false);
+                });
             }
         }
     }
@@ -274,12 +279,20 @@ fn report_undefined<const COUNT: usize>(
                 "{subject}: its {field} is not in this file, so what it sets may not apply: correct the name, or add \
                  the {field} and import again"
             );
-            draft.remark_at_line(kind, node.line(), message);
+            // It may have been meant for any of them.
+            draft.confining(&Reach::All, |draft| draft.remark_at_line(kind, node.line(), message));
         }
     }
 }
 
-fn report_plugins(draft: &mut Draft, config: &Config<'_>, defined: &DefinedNames, owner: Lookup<'_>) {
+/// `is_for_routes` unless the owner is a consumer or a group.
+fn report_plugins(
+    draft: &mut Draft,
+    config: &Config<'_>,
+    defined: &DefinedNames,
+    owner: Lookup<'_>,
+    is_for_routes: bool,
+) {
     for chain in owner.get("filter_chains").maps() {
         report_undefined(draft, defined, "filter chain", Exposed, references(chain));
     }
@@ -292,18 +305,27 @@ fn report_plugins(draft: &mut Draft, config: &Config<'_>, defined: &DefinedNames
             draft.remark_at_line(Missing, node.line(), message);
             continue;
         };
-        report_entity(draft, &subject, node, &PLUGIN);
-        if let Some(known) = options::of_plugin(PLUGINS, &name) {
-            known.report(draft, &subject, node.get("config"), &NOTHING);
+        let is_applied = is_for_routes && node.get("config").is_there() && !node.get("consumer_group").is_there();
+        let reach = reference(node.get("consumer")).map(Reach::Consumer);
+        let report = |draft: &mut Draft| report_plugin(draft, config, &subject, &name, node);
+        match reach.or_else(|| is_applied.then(|| Reach::Origin(node.get("config").origin()))) {
+            Some(reach) => draft.confining(&reach, report),
+            None => report(draft),
         }
-        if is_limit(node) && !config.marks_expressions && !node.get("config").either(&["policy", "strategy"]).is_there()
-        {
-            let message = format!(
-                "{subject}: before version 3, Kong counted in its database by default, but each node now admits the \
+    }
+}
+
+fn report_plugin(draft: &mut Draft, config: &Config<'_>, subject: &str, name: &str, node: Lookup<'_>) {
+    report_entity(draft, subject, node, &PLUGIN);
+    if let Some(known) = options::of_plugin(PLUGINS, name) {
+        known.report(draft, subject, node.get("config"), &NOTHING);
+    }
+    if is_limit(node) && !config.marks_expressions && !node.get("config").either(&["policy", "strategy"]).is_there() {
+        let message = format!(
+            "{subject}: before version 3, Kong counted in its database by default, but each node now admits the \
                  whole amount: remove `scope: node` from the limit"
-            );
-            draft.remark_at_line(Exposed, node.line(), message);
-        }
+        );
+        draft.remark_at_line(Exposed, node.line(), message);
     }
 }
 

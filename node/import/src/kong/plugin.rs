@@ -66,6 +66,7 @@ pub fn answers(name: &str) -> bool {
 /// Applies a route's plugins.
 pub fn apply_all(draft: &mut Draft, config: &Config<'_>, of: &KongRoute<'_>, route: &mut RouteDraft) {
     let plugins = config.plugins_for(of);
+    route.origins.extend(plugins.iter().map(|plugin| plugin.config.origin()));
     identity::apply(draft, &plugins, route);
     // Limits can count per caller only on authenticated routes, so the guard must be complete first.
     for plugin in &plugins {

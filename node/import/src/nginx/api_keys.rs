@@ -106,12 +106,6 @@ impl<'a> ApiKeyCheck<'a> {
         let message = "the values that this `if` accepts are now API keys, each with a consumer of its own: they are \
                        compared with their case, and work once you import the file of --keys";
         draft.remark_once(remark(RemarkKind::Changed, self.block, message));
-        if !draft.choices.unique_names {
-            let message = "the consumers of these keys are named by their label and order: if the cluster has those of \
-                           another import, or of an earlier version of this file, their keys open these routes: use \
-                           --unique-names";
-            draft.remark_once(remark(RemarkKind::Changed, self.block, message));
-        }
     }
 }
 

@@ -41,6 +41,7 @@ pub fn apply(draft: &mut Draft, source: &ActionSource<'_, '_>, scope: &BlockScop
         return close(route, directive, message);
     }
     let asked = asked(draft, source.server, scope);
+    route.origins.extend(asked.iter().flat_map(|location| &location.scope.origins));
     if let Some((check, location)) = asked.and_then(|one| Some((ApiKeyCheck::of_location(one, &draft.budget)?, one))) {
         return check.apply(draft, &location.scope, route);
     }

@@ -104,7 +104,7 @@ const SINGLE: &str = "auth_basic auth_basic_user_file auth_request client_max_bo
 const OF_REQUEST: [&str; 3] = ["$http_", "$arg_", "$cookie_"];
 
 /// Reports everything in a block, and in the blocks inside it, that had an effect and has no equivalent.
-pub fn report_unknown(draft: &mut Draft, context: &str, level: &[Directive]) {
+pub fn report_unknown(draft: &mut Draft, context: &str, level: &[Directive], server: Option<&Directive>) {
     report_misplaced(draft, context, level);
     let is_internal = level.iter().any(|one| one.name == "internal");
     let table = if context == "upstream" { OF_UPSTREAMS } else { READ };
@@ -122,7 +122,12 @@ pub fn report_unknown(draft: &mut Draft, context: &str, level: &[Directive]) {
         }
         if CONTEXTS.contains(&directive.name.as_str()) {
             let inner = if context == "server" && directive.name == "if" { SERVER_IF } else { directive.name.as_str() };
-            report_unknown(draft, inner, directive.inside());
+            let server = server.or((inner == "server").then_some(directive));
+            let report = |draft: &mut Draft| report_unknown(draft, inner, directive.inside(), server);
+            match server.filter(|_| matches!(inner, "server" | "location")) {
+                Some(server) => draft.confining(&super::reach_of(directive, server), report),
+                None => report(draft),
+            }
         }
     }
 }

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     answer::ResponseDraft,
-    draft::{Draft, RouteDraft},
+    draft::{Draft, Reach, RouteDraft},
     ordered::{
         OrderedRoutes, OrderedRule, PathMap, PathTarget, ReplacementStyle, RequestSet, SearchExpression, decoded,
     },
@@ -231,10 +231,10 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             // A block that forwards may be the exception to a later `return`.
             let admits = block.inside().iter().any(|one| one.name == "break" || is_pass(one));
             let kind = if admits || condition::may_refuse(block) { RemarkKind::Exposed } else { RemarkKind::Changed };
-            remark_here(self.draft, kind, block, &format!("`if` on {} {difference}", condition::subject(block)));
+            self.report_if(kind, block, &format!("`if` on {} {difference}", condition::subject(block)), *state);
         }
         if let Some(message) = condition::other_spelling(block, &found) {
-            remark_here(self.draft, RemarkKind::Exposed, block, &message);
+            self.report_if(RemarkKind::Exposed, block, &message, *state);
         }
         let inside = [script_of(block), rest.to_vec()].concat();
         let entered = FlowState { branch: state.location.and(Some(block)), ..*state };
@@ -276,7 +276,14 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
         } else {
             (RemarkKind::Missing, format!("{left_out}, so its block is ignored"))
         };
-        remark_here(self.draft, kind, block, &message);
+        self.report_if(kind, block, &message, *state);
+    }
+
+    /// Reports how an `if` differs, for all requests that come to it.
+    fn report_if(&mut self, kind: RemarkKind, block: &Directive, message: &str, state: FlowState<'f, 'a>) {
+        let server = self.server.directive;
+        let reach = super::reach_of(state.location.map_or(server, |location| location.directive), server);
+        self.draft.confining(&reach, |draft| remark_here(draft, kind, block, message));
     }
 
     fn search(&mut self, requests: &RequestSet, mut state: FlowState<'f, 'a>, rules: &mut Vec<OrderedRule>) {
@@ -457,7 +464,10 @@ impl<'f, 'a> ServerFlow<'f, 'a> {
             let action = self.actions.get(&key).copied().unwrap_or_else(|| {
                 let source =
                     ActionSource { shared: self.shared, server: self.server, scope: &scope, state, cause, mapped };
-                let mut route: RouteDraft = location::action(self.draft, &source, answer.clone());
+                let own = self.draft.new_origin();
+                let describe = |draft: &mut Draft| location::action(draft, &source, answer.clone());
+                let mut route: RouteDraft = self.draft.confining(&Reach::Origin(own), describe);
+                route.origins.push(own);
                 if let Some(bytes) = smaller {
                     route.body_bytes_max = Some(format!("{bytes}B"));
                     let message = "requests that another location sends here keep its smaller client_max_body_size, as \

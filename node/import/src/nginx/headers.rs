@@ -120,7 +120,7 @@ pub fn of_request(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut 
         } else if auth_request::is_unanswered(source, header) {
             route.request_headers.remove(name);
         } else if written == "$remote_user" && route.guard.methods == ["basic"] && !is_reserved_header(name) {
-            route.request_headers.set(name, draft.user_header());
+            route.request_headers.set(name, crate::htpasswd::user_header());
         } else if !auth_request::copy(source.scope, header, route) {
             set_on_request(draft, source.scope, source.mapped, header, &mut route.request_headers);
         }

@@ -50,8 +50,10 @@ pub fn action(draft: &mut Draft, source: &ActionSource<'_, '_>, answer: Option<R
         line: cause.line,
         file: Some(Arc::clone(&cause.file)),
         answer,
+        origins: scope.origins.clone(),
         ..RouteDraft::default()
     };
+    route.origins.extend(state.tried.into_iter().chain(state.page).flat_map(|other| &other.scope.origins));
     if !refuses {
         protect(draft, source, &mut route);
     }

@@ -1,7 +1,7 @@
 //! The order in which nginx tries a server's locations. An exact location wins. Otherwise nginx takes the longest prefix,
 //! searches the locations inside it, and then lets the first matching expression override it, unless it has `^~`.
 
-use super::{BlockScope, guard, remark, syntax::Directive};
+use super::{BlockScope, guard, remark_here, syntax::Directive};
 use crate::{
     draft::Draft,
     ordered::{PathMap, SearchExpression},
@@ -200,8 +200,8 @@ impl<'a> LocationSearch<'a> {
                  back reference, so other routes receive its requests: add a route for its paths",
                 location.kind().1
             );
-            let kind = if may_refuse(location) { RemarkKind::Exposed } else { RemarkKind::Missing };
-            draft.remarks.push(remark(kind, location.directive, message));
+            let kind = if may_refuse(draft, location) { RemarkKind::Exposed } else { RemarkKind::Missing };
+            remark_here(draft, kind, location.directive, &message);
             return Vec::new();
         };
         let scope = location.scope.clone();
@@ -228,8 +228,8 @@ fn report_placeholder(draft: &mut Draft, location: &NginxLocation<'_>) {
     if path.is_empty() || has_placeholder(path) || (path.starts_with('$') && !location.is_expression()) {
         let message = "location: its path is empty or has a variable, so other routes receive its requests: write the \
                        path, or import again with --env";
-        let kind = if may_refuse(location) { RemarkKind::Exposed } else { RemarkKind::Missing };
-        draft.remarks.push(remark(kind, location.directive, message));
+        let kind = if may_refuse(draft, location) { RemarkKind::Exposed } else { RemarkKind::Missing };
+        remark_here(draft, kind, location.directive, message);
     }
 }
 
@@ -247,13 +247,14 @@ pub fn is_pass(directive: &Directive) -> bool {
 }
 
 /// Whether a location does anything but forward every request.
-fn may_refuse(location: &NginxLocation<'_>) -> bool {
+fn may_refuse(draft: &Draft, location: &NginxLocation<'_>) -> bool {
     let rejects = |one: &&Directive| {
         guard::is_guard(&one.name)
             || one.name.starts_with("limit_")
             || ["deny", "if", "internal", "location"].contains(&one.name.as_str())
             || (one.name == "return" && !one.word(0).starts_with('2'))
     };
-    location.directive.inside().iter().any(|one| rejects(&one))
+    draft.is_exposed(&location.scope.origins)
+        || location.directive.inside().iter().any(|one| rejects(&one))
         || location.scope.levels.iter().flat_map(|level| level.iter()).any(rejects)
 }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     answer::ResponseDraft,
-    draft::{Draft, RouteDraft},
+    draft::{Draft, Reach, RouteDraft},
     ordered::{OrderedRoutes, OrderedRule, RequestSet},
     remark::RemarkKind,
 };
@@ -162,12 +162,14 @@ impl<'a> NginxServer<'a> {
                     "server_name {name} is not imported, so its requests may reach another server's routes: add exact \
                      names or a leading wildcard (*.example.com) to `hosts`"
                 );
-                draft.remarks.push(remark(kind, directive, message));
+                draft.report(remark(kind, directive, message), Reach::UnlistedHosts);
             } else {
                 hosts.push(lower);
             }
         }
-        let search = LocationSearch::read(draft, &scope, &label, shared.has_several_servers);
+        // A location that is left out may have had paths of any other.
+        let read = |draft: &mut Draft| LocationSearch::read(draft, &scope, &label, shared.has_several_servers);
+        let search = draft.confining(&super::reach_of(directive, directive), read);
         let is_local = listens(directive).iter().all(|(address, _)| address.is_local);
         let (has_names, reads_host) = (!names.is_empty(), reads_host(directive));
         let groups = super::names::groups_in(directive.inside());

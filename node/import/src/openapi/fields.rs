@@ -1,8 +1,12 @@
 //! Reports the fields of a document, its paths, operations and security schemes that the importer does not know. Other
 //! gateways keep their limits and authorizers in such fields.
 
-use super::{METHODS, resolved};
-use crate::{draft::Draft, lookup::Lookup, remark::RemarkKind};
+use super::{METHODS, resolved, segments::has_partial_parameter};
+use crate::{
+    draft::{Draft, Reach},
+    lookup::Lookup,
+    remark::RemarkKind,
+};
 use std::collections::BTreeSet;
 
 /// The fields of OpenAPI 3 and Swagger 2.0, separated by spaces.
@@ -56,7 +60,11 @@ pub fn report_unknown(draft: &mut Draft, root: Lookup<'_>) {
         owners.extend(schemes.entries().map(|(_, scheme)| (resolved(root, scheme), OF_SCHEME)));
     }
     let mut extensions = BTreeSet::new();
+    // The route for such a path may take requests of others.
+    let are_apart = !root.get("paths").entries().any(|(text, _)| has_partial_parameter(text));
     for (owner, known) in owners {
+        let is_local = are_apart && [OF_PATH, OF_OPERATION].contains(&known);
+        let reach = if is_local { Reach::Origin(owner.origin()) } else { Reach::All };
         for (name, value) in owner.entries() {
             if known.split(' ').any(|one| one == name) || (known == OF_PATH && METHODS.contains(&name)) {
                 continue;
@@ -84,7 +92,9 @@ pub fn report_unknown(draft: &mut Draft, root: Lookup<'_>) {
             } else {
                 (RemarkKind::Changed, "is not a field of OpenAPI and is ignored")
             };
-            draft.remark_once(draft.remark(kind, value.line(), format!("`{name}` {text}")));
+            draft.confining(&reach, |draft| {
+                draft.remark_once(draft.remark(kind, value.line(), format!("`{name}` {text}")))
+            });
         }
     }
     if !extensions.is_empty() {

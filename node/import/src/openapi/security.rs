@@ -3,7 +3,7 @@
 use super::resolved;
 use crate::{
     DefaultAuth,
-    draft::{Draft, Guard},
+    draft::{Draft, Guard, Reach},
     lookup::Lookup,
     remark::RemarkKind,
 };
@@ -79,7 +79,7 @@ impl<'a> SecurityRules<'a> {
                      each scheme, remove `policies: \"off\"` from its routes, and permit only that role in a policy \
                      (docs/policies.md). The schemes are {names}"
                 );
-                draft.remarks.push(draft.remark(RemarkKind::Exposed, 0, message));
+                draft.report(draft.remark(RemarkKind::Exposed, 0, message), Reach::Method(method));
             }
         }
     }

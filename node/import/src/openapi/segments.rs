@@ -90,7 +90,7 @@ fn narrowed(
     }))
 }
 
-fn has_partial_parameter(text: &str) -> bool {
+pub fn has_partial_parameter(text: &str) -> bool {
     let is_whole = |segment: &str| segment.rfind('{') == Some(0) && segment.ends_with('}');
     without_query(text).split('/').any(|segment| segment.contains('{') && !is_whole(segment))
 }

@@ -44,6 +44,9 @@ struct PartKey {
 /// Writes all routes of a configuration.
 pub fn write_ranked(draft: &mut Draft, mut routes: Vec<RouteDraft>) {
     let Some((origins, rules)) = sorted_rules(draft, &mut routes) else { return };
+    for route in &mut routes {
+        draft.adopt(route);
+    }
     let actions = routes.into_iter().map(|route| OrderedAction { route, maps_back: false, is_used: true }).collect();
     let all = OrderedRoutes { actions, ..OrderedRoutes::default() };
     let precedence = all.decide(draft, &rules, RouteNames::Given);
@@ -98,7 +101,7 @@ fn sorted_rules(draft: &Draft, routes: &mut [RouteDraft]) -> Option<(Vec<RuleOri
 }
 
 /// Reports the paths that get no request, and those of equal rank, between which the old gateway's choice is undefined.
-fn report_hidden(draft: &Draft, routes: &mut [RouteDraft], origins: &[RuleOrigin], precedence: &RulePrecedence) {
+fn report_hidden(draft: &mut Draft, routes: &mut [RouteDraft], origins: &[RuleOrigin], precedence: &RulePrecedence) {
     let served: BTreeSet<usize> = precedence.entries.iter().map(|entry| entry.rule).collect();
     let remark = |(first, second): &(usize, usize)| {
         let (winner, loser) = (origins.get(*first)?, origins.get(*second)?);
@@ -112,9 +115,10 @@ fn report_hidden(draft: &Draft, routes: &mut [RouteDraft], origins: &[RuleOrigin
         );
         let is_exposed = is_tie && heir.protection().admits_more_than(&own.protection());
         let kind = if is_exposed { RemarkKind::Exposed } else { RemarkKind::Changed };
-        Some((loser.route, draft.remark(kind, own.line, message)))
+        Some((loser.route, draft.remark(kind, own.line, message), heir.reach(&loser.path.pattern)))
     };
-    for (index, remark) in precedence.hiding.iter().filter_map(remark).collect::<BTreeSet<_>>() {
+    for (index, remark, reach) in precedence.hiding.iter().filter_map(remark).collect::<BTreeSet<_>>() {
+        draft.set_reach(&remark, reach);
         if let Some(route) = routes.get_mut(index) {
             route.remarks.push(remark);
         }

@@ -14,7 +14,7 @@ pub fn apply(draft: &mut Draft, middleware: &TraefikMiddleware<'_>, route: &mut 
         middleware.say(draft, RemarkKind::Changed, &format!("an earlier limit: {}", limit::BEFORE_LOGIN));
     }
     if let Some(name) = config.any_case("headerField").text().filter(|name| !name.is_empty()) {
-        route.request_headers.set(&name, draft.user_header());
+        route.request_headers.set(&name, crate::htpasswd::user_header());
     }
     let lists = route.rejections.iter().filter(|(problem, ..)| *problem == "forbidden");
     for status in lists.map(|(_, status, _)| *status).collect::<Vec<_>>() {
@@ -49,7 +49,7 @@ fn users(draft: &mut Draft, middleware: &TraefikMiddleware<'_>) -> Result<Vec<St
         let (user, hash) = entry.split_once(':').ok_or("an entry of `users` is not USER:HASH")?;
         allowed.push(format!("Consumer::\"{}\"", draft.consumer_of_user(user, hash)?));
         let message = "password hashes are not imported, so each user gets a new password when you import the file of \
-                       --keys. If the cluster already has a consumer of that name, its password opens these routes too";
+                       --keys. A user whose name is already taken gets 403";
         middleware.say(draft, RemarkKind::Changed, message);
     }
     if let Some(file) = middleware.config.any_case("usersFile").literal().filter(|file| !file.is_empty()) {

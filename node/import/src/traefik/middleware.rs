@@ -5,7 +5,7 @@ mod limits;
 
 use super::{basic_auth, headers, local_name, options, redirect};
 use crate::{
-    draft::{Draft, HeaderDraft, HeaderEdits, RouteDraft, Section},
+    draft::{Draft, HeaderDraft, HeaderEdits, Reach, RouteDraft, Section},
     later::UnsupportedFeature,
     limit,
     lookup::Lookup,
@@ -98,7 +98,10 @@ pub fn expanded<'a>(
             let message = "it has several types, and only the first is read: split it and import again";
             middleware.close(draft, route, message);
         }
-        options::check_middleware(draft, local_name(&middleware.name), &middleware.kind, config);
+        route.origins.push(node.origin());
+        draft.confining(&Reach::Origin(node.origin()), |draft| {
+            options::check_middleware(draft, local_name(&middleware.name), &middleware.kind, config)
+        });
         if middleware.kind == "chain" {
             waiting.extend(names(config).into_iter().rev());
         } else {

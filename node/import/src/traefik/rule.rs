@@ -42,7 +42,8 @@ pub fn read(text: &str, budget: &ImportBudget) -> Result<RouterRule, String> {
     if text.contains("{{") {
         return Err("the rule has a template: fill it in, or import again with --env".to_owned());
     }
-    let mut reader = TraefikRuleReader { rest: text.trim(), depth: 0, wider_hosts: Vec::new(), budget };
+    let mut reader =
+        TraefikRuleReader { rest: text.trim(), depth: 0, wider_hosts: Vec::new(), unknown_holds: None, budget };
     let alternatives = reader.either()?;
     if !reader.rest.is_empty() {
         // The rest is not quoted, because it may compare a header with a secret.
@@ -54,10 +55,21 @@ pub fn read(text: &str, budget: &ImportBudget) -> Result<RouterRule, String> {
     Ok(RouterRule { alternatives, wider_hosts: reader.wider_hosts })
 }
 
+/// A rule that matches at least the requests of one that [`read`] rejects.
+pub fn widened(text: &str, budget: &ImportBudget) -> RouterRule {
+    let mut reader =
+        TraefikRuleReader { rest: text.trim(), depth: 0, wider_hosts: Vec::new(), unknown_holds: Some(true), budget };
+    let read = (text.len() <= LENGTH_MAX).then(|| reader.either().ok()).flatten().filter(|_| reader.rest.is_empty());
+    let all = || vec![RuleAlternative { requests: RequestSet::all(), except: Vec::new() }];
+    RouterRule { alternatives: read.unwrap_or_else(all), wider_hosts: Vec::new() }
+}
+
 struct TraefikRuleReader<'a> {
     rest: &'a str,
     depth: usize,
     wider_hosts: Vec<String>,
+    /// Whether a matcher without an equivalent counts as matching. Each negation reverses it. `None` makes it an error.
+    unknown_holds: Option<bool>,
     budget: &'a ImportBudget,
 }
 
@@ -113,7 +125,10 @@ impl TraefikRuleReader<'_> {
     fn one(&mut self) -> Alternatives {
         if self.takes("!") {
             self.depth += 1;
+            let outer = self.unknown_holds;
+            self.unknown_holds = outer.map(|holds| !holds);
             let inner = if self.depth > DEPTH_MAX { None } else { Some(self.one()?) };
+            self.unknown_holds = outer;
             self.depth -= 1;
             let inner = inner.filter(|inner| inner.iter().all(|one| one.except.is_empty()));
             let except = inner.ok_or("a negation inside a negation is not supported: simplify the rule")?;
@@ -141,10 +156,15 @@ impl TraefikRuleReader<'_> {
             self.takes(",");
         }
         // A name such as `$filter` is an ordinary query parameter.
-        if arguments.iter().any(|text| text.starts_with("${") || has_upper_case_placeholder(text)) {
-            return Err("the rule has a variable: fill it in, or import again with --env".to_owned());
-        }
-        let found = self.matcher(name, &arguments)?;
+        let is_variable =
+            |text: &String| text.starts_with("${") || text.contains("{{") || has_upper_case_placeholder(text);
+        let found = if arguments.iter().any(is_variable) {
+            Err("the rule has a variable: fill it in, or import again with --env".to_owned())
+        } else {
+            self.matcher(name, &arguments)
+        };
+        let assumed = self.unknown_holds.map(|holds| Vec::from_iter(holds.then(RequestSet::all)));
+        let found = found.or_else(|reason| assumed.ok_or(reason))?;
         bounded(found.into_iter().map(|requests| RuleAlternative { requests, except: Vec::new() }).collect())
     }
 

@@ -23,7 +23,7 @@ items:
       tls.key: LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0tLS0tCk1JR0hBZ0VBTUJNR0J5cUdTTTQ5QWdFR0NDcUdTTTQ5QXdFSEJHMHdhd0lCQVFRZ0ZhL213VGp6N1JHYUxoU24KQTgrY0xkSmkvdWRCbVgzSmxyQWFaa3ZlOWJ5aFJBTkNBQVFITmdKanUwZFdkTWgzYS9YRHA1Qm12My9IQkVaNwpobE9xRkVPTm0vMDF0aGdjOVhhSW9vN3hTbGMza3lNeWdLOHJnaXNlTDR3eS9HVE4xZHVHbkFjdQotLS0tLUVORCBQUklWQVRFIEtFWS0tLS0tCg==
   - { apiVersion: apps/v1, kind: Deployment, metadata: { name: orders } }
   - { apiVersion: gateway.networking.k8s.io/v1alpha2, kind: TCPRoute, metadata: { name: database } }
-  - { apiVersion: example.com/v1, kind: LoginPolicy, metadata: { name: staff }, spec: { targetRefs: [{ kind: HTTPRoute, name: orders }] } }
+  - { apiVersion: example.com/v1, kind: LoginPolicy, metadata: { name: staff }, spec: { targetRefs: [{ kind: HTTPRoute, name: intranet }] } }
 --- # The routes.
 apiVersion: quorate.dev/v1alpha1
 kind: RouteGuard

@@ -52,7 +52,7 @@ fn tokens_are_checked_as_openid_connect_checked_them() {
         openid("introspection_endpoint: 'https://id.test/ask', client_secret: tulip, introspection_interval: 5", "");
     let field = r#"introspection: { url: "https://id.test/ask", client_id: shop, client_secret: "secret:oidc-shop""#;
     assert!(asking.resources.contains(field) && asking.resources.contains("5s"), "{}", asking.resources);
-    assert!(!asking.resources.contains("audiences") && !format!("{asking:?}").contains("tulip"));
+    assert!(asking.resources.contains("audiences: [shop]") && !format!("{asking:?}").contains("tulip"));
     assert_eq!((asking.secrets.first().unwrap().value.as_deref(), exposed(&asking).as_str()), (Some("tulip"), ""));
 
     assert!(exposed(&openid("client_secret: tulip", "")).contains("a revoked token now works"));

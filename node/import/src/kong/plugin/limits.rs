@@ -1,7 +1,7 @@
 //! Rate limits. Kong counts in fixed calendar windows, like Quorate's quotas. Its `second` window becomes a rate.
 
 use crate::{
-    draft::{Draft, RouteDraft},
+    draft::{Draft, Reach, RouteDraft},
     limit::{self, Allowed},
     lookup::Lookup,
     plugin::PluginUse,
@@ -111,7 +111,9 @@ fn put(
     if is_another && plugin.config.get("namespace").is_there() {
         let text = "its `namespace` is used with different amounts, which now count separately: give the routes one \
                     limit, or lower the amounts";
-        plugin.remark_once(draft, route, RemarkKind::Exposed, text);
+        draft.confining(&Reach::Limit(name.clone()), |draft| {
+            plugin.remark_once(draft, route, RemarkKind::Exposed, text)
+        });
     }
     if !route.limits.contains(&name) {
         route.limits.push(name);

@@ -3,7 +3,7 @@
 //! That one bounds their sum, as the zone did.
 
 use crate::{
-    draft::{Draft, DraftBody, Section},
+    draft::{Draft, DraftBody, Reach, Section},
     nginx::{remark, syntax::Directive},
     remark::{Remark, RemarkKind},
 };
@@ -65,7 +65,8 @@ impl ZoneUses {
                 };
                 let message =
                     format!("{}: zone {zone} is used with different settings, {consequence}", limit.place.message);
-                draft.remarks.push(Remark { kind, message: crate::remark::plain(&message), ..limit.place.clone() });
+                let remark = Remark { kind, message: crate::remark::plain(&message), ..limit.place.clone() };
+                draft.report(remark, Reach::Limit(name.clone()));
             }
         }
     }

@@ -2,7 +2,11 @@
 //! has a port but no address, so servers that only an address kept apart are reported.
 
 use super::{ListenAddress, NginxListener, NginxServer};
-use crate::{draft::Draft, nginx::remark, remark::RemarkKind};
+use crate::{
+    draft::Draft,
+    nginx::{reach_of, remark},
+    remark::RemarkKind,
+};
 use resources::document::LISTENERS_MAX;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -70,7 +74,10 @@ pub(super) fn divide(
             server.label,
             if has_listener { "addresses" } else { "ports" }
         );
-        draft.remarks.push(remark(RemarkKind::Exposed, server.directive, message));
+        draft.report(
+            remark(RemarkKind::Exposed, server.directive, message),
+            reach_of(server.directive, server.directive),
+        );
     }
     groups
 }
