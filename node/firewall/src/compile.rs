@@ -171,9 +171,9 @@ impl Program {
     }
 }
 
-/// Only these rules may be skipped, because every version of the Core Rule Set has some that need unsupported features.
-/// Any other rule was added by the operator, who relies on it.
-const CORE_RULE_SET_IDS: std::ops::RangeInclusive<u32> = 900_000..=999_999;
+/// The beginning of `ver` in the rules of the Core Rule Set. Only these may be skipped, because every version has some that
+/// need unsupported features. Any other rule was added by the operator, who relies on it.
+const CORE_RULE_SET: &str = "OWASP_CRS/";
 
 /// Collects rules in order and records unsupported constructs.
 pub(crate) struct Compiler<'f> {
@@ -194,6 +194,7 @@ pub(crate) struct Compiler<'f> {
 struct OpenChain {
     rule: Result<CompiledRule, String>,
     id: u32,
+    is_of_core: bool,
     place: RulePlace,
     /// `None` if the phase belongs to the other side.
     phase: Option<usize>,
@@ -343,7 +344,15 @@ impl<'f> Compiler<'f> {
                     excluded: Vec::new(),
                     links: Vec::new(),
                 };
-                OpenChain { rule: Ok(rule), id, place, phase, skip_after: value("skipafter").map(str::to_owned) }
+                let is_of_core = value("ver").is_some_and(|version| version.starts_with(CORE_RULE_SET));
+                OpenChain {
+                    rule: Ok(rule),
+                    id,
+                    is_of_core,
+                    place,
+                    phase,
+                    skip_after: value("skipafter").map(str::to_owned),
+                }
             }
         };
         // Phase 1 rules also run for responses, but only configuration rules, which inspect nothing but `TX` variables.
@@ -369,7 +378,7 @@ impl<'f> Compiler<'f> {
         match open.rule {
             // The request side has already reported this rule.
             Err(_) if self.side == Side::Responses && phase == 0 => {}
-            Err(reason) if !CORE_RULE_SET_IDS.contains(&open.id) => {
+            Err(reason) if !open.is_of_core => {
                 return Err(format!("the rule {} cannot be evaluated: {reason}: correct or remove it", open.id));
             }
             Err(reason) => self.unsupported.push(UnsupportedRule { rule: open.id, place: open.place, reason }),

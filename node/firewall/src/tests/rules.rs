@@ -99,12 +99,12 @@ fn only_rules_of_the_core_rule_set_are_skipped() {
         (r#"RESPONSE_BODY "x" "id:ID,phase:4,exec:/bin/a""#, "the action `exec` is not supported"),
     ] {
         let with_id = |id| compile(&format!("SecRule {}\nSecUploadDir /tmp\n", rule.replace("ID", id)));
-        let rules = with_id("900001").unwrap();
+        let rules = with_id("900001,ver:'OWASP_CRS/4.0.0'").unwrap();
         let listed = rules.unsupported().iter().map(|one| format!("{} {} {}", one.place, one.rule, one.reason));
         let directive = "rules/a.conf:2 0 the directive `secuploaddir` is not supported";
         let expected = [format!("rules/a.conf:1 900001 {reason}"), directive.to_owned()];
         assert_eq!(BTreeSet::from_iter(listed), BTreeSet::from(expected));
-        for id in ["1", "899999", "9500001"] {
+        for id in ["1", "999001", "9500001"] {
             let expected = format!("rules/a.conf:1: the rule {id} cannot be evaluated: {reason}: correct or remove it");
             assert_eq!(with_id(id).unwrap_err().to_string(), expected);
         }
