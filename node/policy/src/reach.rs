@@ -18,7 +18,7 @@ pub struct RouteOutline<'r> {
     pub methods: Vec<&'r str>,
     /// Every path begins with one of these.
     pub path_prefixes: Vec<&'r str>,
-    /// Whether the route is exempt from the `forbid`s that read the caller and do not name it.
+    /// Whether the route is exempt from the `forbid`s that read the caller, but neither its name nor one of its attributes.
     pub is_open: bool,
 }
 
@@ -67,8 +67,8 @@ impl ForbidReach {
     /// Whether the statement binds a route in its scope. Once `steps_left` is 0, it is assumed to match some request.
     #[must_use]
     pub fn binds(&self, route: &RouteOutline<'_>, steps_left: &mut usize) -> bool {
-        (!route.is_open || !self.reads_caller || self.named.contains(route.name.as_str()))
-            && self.test.holds(route, steps_left) != Some(false)
+        let selects = || self.named.contains(route.name.as_str()) || self.test.reads_attribute_of(route);
+        (!route.is_open || !self.reads_caller || selects()) && self.test.holds(route, steps_left) != Some(false)
     }
 
     /// Whether [`Self::binds`] reads more of a route than whether it is open.
@@ -111,6 +111,15 @@ impl ReachTest {
             Self::Not(test) => test.reads_route(),
             Self::Action(_) | Self::Route(_) | Self::Attribute(..) | Self::PathPrefix(_) => true,
             Self::Unknown => false,
+        }
+    }
+
+    fn reads_attribute_of(&self, route: &RouteOutline<'_>) -> bool {
+        match self {
+            Self::All(tests) | Self::Any(tests) => tests.iter().any(|test| test.reads_attribute_of(route)),
+            Self::Not(test) => test.reads_attribute_of(route),
+            Self::Attribute(name, _) => route.attributes.contains_key(name.as_str()),
+            Self::Action(_) | Self::Route(_) | Self::PathPrefix(_) | Self::Unknown => false,
         }
     }
 
@@ -231,6 +240,17 @@ mod tests {
             (all("when { context.scopes.contains(\"a\") }"), false, true),
             (all("unless { principal in Role::\"a\" }"), false, true),
             (all("when { resource == Route::\"r\" } unless { principal in Role::\"a\" }"), true, true),
+            (
+                all("when { resource has area && resource.area == \"shop\" } unless { principal in Role::\"a\" }"),
+                true,
+                true,
+            ),
+            (
+                all("when { resource has area && resource.area == \"a\" } unless { principal in Role::\"a\" }"),
+                false,
+                false,
+            ),
+            (all("unless { resource has other || principal in Role::\"a\" }"), false, true),
             (all("when { context.key_id == \"a\" }"), false, true),
             (all("when { context has host }"), true, true),
             (all("when { resource.other == \"a\" }"), true, true),
