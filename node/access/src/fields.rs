@@ -18,6 +18,8 @@ pub struct FieldsSeen {
     pub authorization: bool,
     /// See [`CDN_LOOP`].
     pub cdn_loop: bool,
+    /// An `Accept` that ends with the type of event streams, as browsers and MCP clients send it.
+    pub event_stream: bool,
     /// `Expect`.
     pub expect: bool,
     /// `Content-Length` or `Transfer-Encoding`.
@@ -40,6 +42,7 @@ impl FieldsSeen {
         for (name, value) in headers {
             seen.bytes += name.as_str().len() + value.len() + ": \r\n".len();
             match *name {
+                header::ACCEPT => seen.event_stream |= value.as_bytes().ends_with(b"event-stream"),
                 header::AUTHORIZATION => seen.authorization = true,
                 header::CONTENT_LENGTH | header::TRANSFER_ENCODING => seen.framing = true,
                 header::EXPECT => seen.expect = true,

@@ -170,6 +170,22 @@ async fn a_stream_ends_when_the_policies_deny_it() {
 }
 
 #[tokio::test]
+async fn the_first_forbid_ends_an_event_stream_without_a_credential() {
+    let mut feeding = Feeding::start().await;
+    let mut cluster = Cluster::start(&resources(&feeding.upstream.url())).await;
+    let (mut client, mut request) = (Client::connect(cluster.address()).await, get("/open/a", ""));
+    request.headers_mut().insert("accept", "text/event-stream".parse().unwrap());
+    let mut body = client.send(request).await.unwrap().into_body();
+    assert_eq!(next(&mut body).await.as_deref(), Some("begun"));
+    let feed = soon("the upstream's end", feeding.feeds.recv()).await.unwrap();
+    cluster
+        .apply("policies: { no: 'forbid(principal, action, resource) when { context.client.isLoopback() };' }")
+        .await;
+    let _ = feed.send(data("more")).await;
+    assert_eq!(next(&mut body).await, None);
+}
+
+#[tokio::test]
 async fn a_consumer_that_is_disabled_or_deleted_has_nothing_in_flight() {
     let mut feeding = Feeding::start().await;
     let mut cluster = feeding.cluster().await;
