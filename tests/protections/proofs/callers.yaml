@@ -17,14 +17,14 @@
 - name: a guard with the wildcard of another gateway
   resources: { routes: { admin: { paths: ["/admin/*"] } } }
   only: [catch-all, listener, team, decision]
-  rejected: { all: "/admin/" }
+  rejected: { all: matches only itself }
   passes: { key: $good }
   stopped: [{ key: null, status: [401] }]
 
 - name: a guard with the parameter of another gateway
   resources: { routes: { admin: { paths: ["/admin/:id"] } } }
   only: [catch-all, listener, team, decision]
-  rejected: { all: "/admin/" }
+  rejected: { all: matches only itself }
   passes: { key: $good }
   stopped: [{ key: null, status: [401] }]
 

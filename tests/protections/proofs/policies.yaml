@@ -149,7 +149,8 @@
   proves: [route.mcp, mcp.tools]
   resources:
     routes: { mcp: { mcp: {} }, search: { mcp: { tools: [search] } } }
-  rejected: { decision: decide_only }
+  alone: true
+  rejected: &beside_tools { decision: decide_only, catch-all: without checking tool calls }
   passes:
     key: $good
     method: POST
@@ -164,7 +165,8 @@
     routes:
       mcp: { authenticate: ["token:corp"], mcp: { resource: "https://$host/admin/users", scopes: [read] } }
       search: { authenticate: ["token:corp"], mcp: { tools: [search], scopes: [read, write] } }
-  rejected: { decision: decide_only }
+  alone: true
+  rejected: *beside_tools
   passes:
     token: { iss: "https://id.shop.test", aud: "https://$host/admin/users", scope: read write }
     method: POST

@@ -20,7 +20,7 @@ pub enum RouteGuard {
     Revocation,
     /// It serves no request before the request's line is on disk.
     Log,
-    /// Its header rules, masks, checks, limits, cache, and behaviour in an outage.
+    /// Its header rules, CORS, masks, checks, limits, cache, and behaviour in an outage.
     Options,
 }
 
@@ -100,6 +100,7 @@ impl CompiledRoute {
             cost,
             limit_messages,
             cache,
+            cors,
             // Guards of their own.
             forward_auth: _,
             mcp: _,
@@ -130,7 +131,6 @@ impl CompiledRoute {
             rewrite: _,
             compress: _,
             errors: _,
-            cors: _,
             deprecated: _,
             key_headers: _,
             forward_key: _,
@@ -146,6 +146,8 @@ impl CompiledRoute {
         let charges = |own: &[Name], other: &[Name]| other.iter().all(|limit| is_charged_alike && own.contains(limit));
         let may_lack_caller = self.authenticate.may_lack_caller() && other.authenticate.may_lack_caller();
         changes(&own.headers.request, &headers.request)
+            // A route without `cors` passes the upstream's own headers on, which may admit every origin.
+            && (cors.is_none() || own.cors == *cors)
             && changes(&own.headers.response, &headers.response)
             && changes(&own.headers.always, &headers.always)
             // Policies may lift a mask on one route and not on the other.
