@@ -368,6 +368,10 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
     };
     let question = format!("{pending}After this, no node can be downgraded to a lower feature level. Continue?");
     status.pending_changes.iter().for_each(|change| session.printer.notice(&format!("warning: {change}")));
+    if !status.pending_changes.is_empty() && !session.yes && !crate::confirm::asks(false) {
+        let message = "nothing was changed: these resources can reject more requests at the new level";
+        return Err(Failure::usage(message, "read the changelog's upgrade notes for each, then repeat it with --yes"));
+    }
     session.confirm_after(upgrade_waits_for(&status.nodes), &question)?;
     let reply = session
         .client

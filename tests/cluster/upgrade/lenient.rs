@@ -105,6 +105,8 @@ fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
     ctl.apply(&file);
     assert_eq!(problems(), "");
 
+    let unasked = ctl.run(["cluster", "finalize-upgrade"]);
+    assert!(unasked.code == 2 && unasked.stderr.contains("--yes"), "{unasked}");
     let finalized = ctl.run_json(["cluster", "finalize-upgrade", "--yes"]);
     assert!(number(&finalized.done(), "feature_level") >= 27, "{finalized}");
     for field in ["issuers.corp.consumer", "consumers.exchange.certificates"] {
