@@ -44,6 +44,6 @@ pub use impact::{AccessDifference, AccessImpact, RollbackStates, access_impact, 
 pub use limits::{LimitSelection, billed_consumer, select_limits};
 pub use lookup::RouteLookup;
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};
-pub use running::{RequestLine, RunningCheck};
+pub use running::{RunningCheck, RunningRequest};
 pub use traded::{ExchangeOptions, exchange_claims, inherit_claims};
 pub use who_could::{MethodsAllowed, RouteAccess, RouteCaller, who_could};

@@ -13,13 +13,13 @@ use policy::ContextUse;
 use resources::compile::{Compiled, CompiledRoute};
 use std::{net::IpAddr, sync::Arc};
 
-/// The bytes of text that an unused [`RequestLine`] keeps. Most hosts and paths are shorter.
+/// The bytes of text that an unused [`RunningRequest`] keeps. Most hosts and paths are shorter.
 const KEPT_BYTES_MAX: usize = 256;
 
 /// What policies read of a request, besides its caller and its address. One value serves request after request, so that
 /// filling it does not allocate.
 #[derive(Default)]
-pub struct RequestLine {
+pub struct RunningRequest {
     method: Method,
     is_https: bool,
     host: String,
@@ -38,7 +38,7 @@ pub struct RunningCheck<'c> {
     cache: Mutex<DecisionCache>,
 }
 
-impl RequestLine {
+impl RunningRequest {
     /// Replaces the contents.
     #[inline]
     pub fn set(&mut self, request: &AccessRequest<'_>, other_paths: &[String], base: Option<&Name>) {
@@ -71,7 +71,7 @@ impl<'c> RunningCheck<'c> {
 
     /// Replaces a request's route by its current version, and returns whether the request has other policies now. If the
     /// route is deleted or no longer has the path, its last policies stay.
-    pub fn follow(&self, route: &mut Arc<CompiledRoute>, line: &RequestLine) -> bool {
+    pub fn follow(&self, route: &mut Arc<CompiledRoute>, line: &RunningRequest) -> bool {
         let policies = |route: &CompiledRoute| route.policies.as_ref().map(Arc::as_ptr);
         let current = self.compiled.route_named(&route.name);
         let current = current.filter(|it| !Arc::ptr_eq(it, route) && it.pattern(&line.path).is_some());
@@ -94,7 +94,7 @@ impl<'c> RunningCheck<'c> {
     pub fn denies(
         &self,
         route: &CompiledRoute,
-        line: &RequestLine,
+        line: &RunningRequest,
         credential: Option<&CredentialRef>,
         client: IpAddr,
     ) -> bool {

@@ -16,7 +16,7 @@
 
 use crate::client::key_use::KeyUses;
 use access::{
-    CredentialRef, KnownToken, RequestLine, ResolvedCredentials, RunningCheck, manual_suspension,
+    CredentialRef, KnownToken, ResolvedCredentials, RunningCheck, RunningRequest, manual_suspension,
     problem::{ProblemType, Rejection},
 };
 use machine::{Name, View, Wall};
@@ -72,7 +72,7 @@ pub(crate) struct RequestsInFlight {
 struct RequestList {
     places: Vec<Option<TrackedRequest>>,
     /// Indexed like `places`.
-    lines: Vec<RequestLine>,
+    lines: Vec<RunningRequest>,
     free: Vec<usize>,
     /// The number of cancelled requests still in the list.
     cancelled: usize,
@@ -133,7 +133,7 @@ impl RequestsInFlight {
         self: &Arc<Self>,
         access: TrackedAccess,
         connection: u64,
-        describe: impl FnOnce(&mut RequestLine),
+        describe: impl FnOnce(&mut RunningRequest),
     ) -> RevocationGuard {
         let place = TrackedRequest {
             access,
@@ -150,7 +150,7 @@ impl RequestsInFlight {
             Some(index) => index,
             None => {
                 list.places.push(None);
-                list.lines.push(RequestLine::default());
+                list.lines.push(RunningRequest::default());
                 list.places.len() - 1
             }
         };
@@ -200,7 +200,11 @@ impl RequestsInFlight {
         self.cancel_denied(check, |access, _| access.credential.as_ref().is_some_and(|it| check.has_other_claims(it)));
     }
 
-    fn cancel_denied(&self, check: &RunningCheck<'_>, has_changed: impl Fn(&mut TrackedAccess, &RequestLine) -> bool) {
+    fn cancel_denied(
+        &self,
+        check: &RunningCheck<'_>,
+        has_changed: impl Fn(&mut TrackedAccess, &RunningRequest) -> bool,
+    ) {
         self.cancel_each(|TrackedRequest { access, .. }, line| {
             let is_due = access.is_revocable && has_changed(access, line);
             (is_due && check.denies(&access.route, line, access.credential.as_ref(), access.client))
@@ -275,7 +279,7 @@ impl RequestsInFlight {
         self.cancel_each(|place, _| must_end(place).then_some(why));
     }
 
-    fn cancel_each(&self, mut cause: impl FnMut(&mut TrackedRequest, &RequestLine) -> Option<Cancellation>) {
+    fn cancel_each(&self, mut cause: impl FnMut(&mut TrackedRequest, &RunningRequest) -> Option<Cancellation>) {
         let mut list = self.list.lock();
         let mut wakers = Vec::new();
         let before = list.cancelled;
