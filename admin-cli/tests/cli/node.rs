@@ -3,11 +3,13 @@
 mod audit;
 mod cache;
 mod cluster;
+mod io;
 mod revocations;
 mod upstreams;
 
 use crate::pki::Authority;
 use futures::stream::{self, BoxStream, StreamExt};
+use io::Io;
 use prost::Message;
 use proto::admin::audit_server::AuditServer;
 use proto::admin::ca_server::{Ca, CaServer};
@@ -23,15 +25,11 @@ use proto::admin::*;
 use rcgen::KeyPair;
 use std::collections::VecDeque;
 use std::fmt::Debug;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
+use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
-use tonic::transport::server::Connected;
 use tonic::{Code, Request, Response, Status};
 
 /// A fault to inject into one call.
@@ -210,34 +208,6 @@ async fn serve(node: Node, listener: TcpListener, tls: TlsAcceptor) {
         .serve_with_incoming(incoming)
         .await
         .unwrap();
-}
-
-struct Io(TlsStream<TcpStream>);
-
-impl Connected for Io {
-    type ConnectInfo = ();
-
-    fn connect_info(&self) {}
-}
-
-impl AsyncRead for Io {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for Io {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<std::io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
 }
 
 /// 2026-01-01T00:00:00Z.
