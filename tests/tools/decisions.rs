@@ -29,10 +29,7 @@ const ROUTES: [(&str, &str); 12] = [
         "paths: ['/files/{*rest}'], authenticate: [none], allow_in_path: [encoded-slash, empty-segment, encoded-backslash, encoded-percent]",
     ),
     ("page", "paths: [/page], policies: off, errors: { 401: { headers: { Location: /login } } }"),
-    (
-        "guarded",
-        "paths: [/mode], policies: off, match: { headers: { X-Mode: admin } }, attributes: { intended: fallback }",
-    ),
+    ("guarded", "paths: [/mode], policies: off, match: { headers: { X-Mode: admin } }"),
     ("unguarded", "paths: [/mode], authenticate: [none]"),
     ("orders", "paths: ['/orders/{*rest}'], methods: [GET, HEAD, POST], limits: [wide]"),
     ("open", "paths: ['/open/{*rest}'], authenticate: [none]"),
@@ -159,8 +156,8 @@ impl DecisionScene {
         let rules = "headers: { request: { set: { X-Tenant: { from: 'attribute:tenant' } } } }";
         let routes = ROUTES.map(|(name, fields)| {
             format!(
-                "  {name}: {{ hosts: [{PROXIED}], upstream: api, attributes: {{ kind: {name} }}, {fields}, {rules} }}
-  {name}-decided: {{ hosts: [{DECIDED}], decide_only: true, attributes: {{ kind: {name} }}, {fields}, {rules} }}\n"
+                "  {name}: {{ hosts: [{PROXIED}], upstream: api, attributes: {{ kind: {name}, intended: fallback }}, {fields}, {rules} }}
+  {name}-decided: {{ hosts: [{DECIDED}], decide_only: true, attributes: {{ kind: {name}, intended: fallback }}, {fields}, {rules} }}\n"
             )
         });
         cluster.ctl().apply(&format!(

@@ -84,7 +84,7 @@ fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
         let claims = format!(r#"{{"iss":"corp","aud":"orders","sub":"7","email":"ann@example.com"{mark}}}"#);
         get("/orders").bearer(&hs256(SECRET, claims))
     };
-    assert_eq!(status(get("/admin/7")), 401);
+    assert_eq!(status(get("/admin/7")), 403);
     assert_eq!(status(get("/live").key(text(&archive.facts, "staging"))), 403);
     assert_eq!((status(get("/news")), status(token(""))), (502, 502));
 
