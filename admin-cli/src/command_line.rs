@@ -443,6 +443,12 @@ pub struct PoliciesTest {
     pub resources: Vec<PathBuf>,
     #[command(flatten)]
     pub variables: VariableArgs,
+    /// The owner.
+    #[command(flatten)]
+    pub owner: OwnerArgs,
+    /// Test without the resources that `apply --prune` would delete.
+    #[arg(long)]
+    pub prune: bool,
 }
 
 /// `suspensions`.

@@ -11,9 +11,12 @@ use crate::session::Session;
 use proto::admin::{ExplainReply, PolicyCase, TestPoliciesRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use units::variables::FileVariables;
 
 /// Larger than the cluster's limit, so that users see the cluster's error message.
 const CASES_BYTES_MAX: u64 = 2 * 1024 * 1024;
+/// Maximum bytes that variables add to the cases. It is above the cluster's limit too.
+const FILLED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The format of the test file.
 #[derive(Debug, Deserialize)]
@@ -46,7 +49,8 @@ struct Case {
     /// The listener on which the request arrives.
     #[serde(default)]
     listener: String,
-    expect: ExpectedDecision,
+    /// `allow` or `deny`, once its variables are filled.
+    expect: String,
     /// A policy that must be among the deciding policies.
     policy: Option<String>,
 }
@@ -59,7 +63,7 @@ struct CaseToken {
     claims: Map<String, Value>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum ExpectedDecision {
     Allow,
@@ -92,20 +96,33 @@ fn get() -> String {
 /// Runs the cases on the cluster. Fails if any decision differs from the expected one.
 pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> {
     let (text, name) = file::read_text(&test.cases, CASES_BYTES_MAX)?;
-    let cases = read(&text, &name)?;
-    let (files, variables) = resource_file::read(session, &test.resources, &test.variables).await?;
+    let variables = resource_file::variables(&test.variables)?;
+    let (cases, mut warnings) = read(&text, &name, variables.as_ref())?;
+    let (prune, owner, take_over) = (test.prune, test.owner.owner.unwrap_or_default(), test.owner.take_over);
+    let needs_owner = prune || take_over || !owner.is_empty();
+    if needs_owner && test.resources.is_empty() {
+        let message = "--prune, --owner and --take-over apply to resource files, and none is given";
+        return Err(Failure::usage(message, "name the files with -r"));
+    }
+    let of_files = variables.as_ref().filter(|_| !test.resources.is_empty());
+    let (files, variables) = resource_file::read_with(session, &test.resources, of_files).await?;
     let (fill_variables, variables) = (variables.is_some(), variables.unwrap_or_default());
     session.client.restart();
-    let request =
-        TestPoliciesRequest { files, variables, fill_variables, cases: cases.iter().map(Case::request).collect() };
+    let requests = cases.iter().map(Case::request).collect();
+    let request = TestPoliciesRequest { files, variables, fill_variables, cases: requests, prune, owner, take_over };
     let reply = session.client.read(async |channel| resources(channel).test_policies(request.clone()).await).await?;
     if fill_variables && !reply.knows_variables {
         return Err(resource_file::ignored_variables());
     }
+    if needs_owner && !reply.knows_owner {
+        let message = "the node's release ignores --prune, --owner and --take-over for this command";
+        let hint = "ask a node of a newer release with --endpoint";
+        return Err(Failure::new(Exit::Refused, "unimplemented", message, hint));
+    }
     if reply.results.len() != cases.len() {
         return Err(Failure::malformed("result for each case"));
     }
-    let warnings = resource_file::warnings(&reply.warnings);
+    warnings.extend(resource_file::warnings(&reply.warnings));
     let results: Vec<ResultData> =
         cases.into_iter().zip(reply.results).map(|(case, reply)| case.judge(reply)).collect();
     let failed = results.iter().filter(|result| !result.passed).count();
@@ -120,8 +137,9 @@ pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> 
     }
 }
 
-fn read(text: &str, name: &str) -> Result<Vec<Case>, Failure> {
-    let file: CaseFile = serde_saphyr::from_str(text).map_err(|error| {
+/// Returns the cases with their variables filled, and a warning for each variable that stays text.
+fn read(text: &str, name: &str, variables: Option<&FileVariables>) -> Result<(Vec<Case>, Vec<String>), Failure> {
+    let mut file: CaseFile = serde_saphyr::from_str(text).map_err(|error| {
         let line = error.location().and_then(|at| usize::try_from(at.line()).ok());
         let note = units::text::lookalike_at(text, line.unwrap_or(0));
         Failure::usage(
@@ -129,10 +147,47 @@ fn read(text: &str, name: &str) -> Result<Vec<Case>, Failure> {
             "docs/policies.md describes the fields of a case",
         )
     })?;
-    Ok(file.cases)
+    let (mut bytes_left, mut warnings) = (FILLED_BYTES_MAX, Vec::new());
+    for (case, number) in file.cases.iter_mut().zip(1_usize..) {
+        let wrong = |message: String| Failure::usage(format!("{name}: case {number}: {message}"), "");
+        for text in case.texts() {
+            match variables {
+                Some(variables) => *text = variables.fill(text, &mut bytes_left).map_err(wrong)?,
+                None if text.contains("${") => warnings.push(format!(
+                    "warning: {name}: case {number}: a variable stays text: set it with --var or --var-file"
+                )),
+                None => {}
+            }
+        }
+        if !["allow", "deny"].contains(&case.expect.as_str()) {
+            return Err(wrong("`expect` must be allow or deny".to_owned()));
+        }
+    }
+    Ok((file.cases, warnings))
+}
+
+/// The texts in a claim, at any depth.
+fn texts_of(value: &mut Value) -> Vec<&mut String> {
+    match value {
+        Value::String(text) => vec![text],
+        Value::Array(items) => items.iter_mut().flat_map(texts_of).collect(),
+        Value::Object(fields) => fields.values_mut().flat_map(texts_of).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => Vec::new(),
+    }
 }
 
 impl Case {
+    /// Every value that can have variables. As in resource files, keys have none.
+    fn texts(&mut self) -> Vec<&mut String> {
+        let Self { name, consumer, scopes, token, method, url, ip, headers, tool, listener, expect, policy } = self;
+        let mut texts = vec![name, consumer, method, url, ip, tool, listener, expect];
+        texts.extend(scopes.iter_mut().chain(headers.values_mut()).chain(policy));
+        if let Some(CaseToken { issuer, claims }) = token {
+            texts.extend(claims.values_mut().flat_map(texts_of).chain([issuer]));
+        }
+        texts
+    }
+
     fn request(&self) -> PolicyCase {
         let claims = |token: &CaseToken| Value::Object(token.claims.clone()).to_string();
         PolicyCase {
@@ -150,7 +205,8 @@ impl Case {
     }
 
     fn judge(self, reply: ExplainReply) -> ResultData {
-        let is_expected = reply.allowed == (self.expect == ExpectedDecision::Allow);
+        let expected = if self.expect == "allow" { ExpectedDecision::Allow } else { ExpectedDecision::Deny };
+        let is_expected = reply.allowed == (expected == ExpectedDecision::Allow);
         // In a policy with several statements, each statement is named like `NAME#2`.
         let is_by = |policy: &String| {
             reply
@@ -161,7 +217,7 @@ impl Case {
         ResultData {
             passed: is_expected && self.policy.as_ref().is_none_or(is_by),
             name: if self.name.is_empty() { format!("{} {}", self.method, self.url) } else { self.name },
-            expected: self.expect,
+            expected,
             allowed: reply.allowed,
             stage: reply.stage,
             reason: match self.policy {
@@ -194,21 +250,41 @@ cases:
 
     #[test]
     fn cases_are_read() {
-        let requests: Vec<PolicyCase> = read(CASES, "f").unwrap().iter().map(Case::request).collect();
+        let requests: Vec<PolicyCase> = read(CASES, "f", None).unwrap().0.iter().map(Case::request).collect();
         assert_eq!((requests[0].consumer.as_str(), requests[0].method.as_str()), ("acme", "GET"));
         assert_eq!(
             (requests[1].issuer.as_str(), requests[1].claims.as_str()),
             ("corp", r#"{"sub":"alice","level":3}"#)
         );
-        let wrong = read("cases:\n  - { url: /, expct: allow }", "f.yaml").unwrap_err();
+        let wrong = read("cases:\n  - { url: /, expct: allow }", "f.yaml", None).unwrap_err();
         assert!(wrong.message.starts_with("f.yaml: ") && wrong.message.contains("expct"), "{wrong:?}");
+    }
+
+    #[test]
+    fn variables_fill_the_values_of_a_case() {
+        let text =
+            "cases: [{ url: '/${A}', headers: { x: '$${A}' }, token: { issuer: '${A}', claims: { aud: ['${A}'] } },
+            expect: '${WANTED}' }]";
+        let with = |wanted: &str| {
+            let variables =
+                FileVariables::new([("A", "a\"b"), ("WANTED", wanted)].map(|it| (it.0.into(), it.1.into())));
+            read(text, "f", Some(&variables.unwrap()))
+        };
+        let case = with("deny").unwrap().0[0].request();
+        assert_eq!([case.url, case.issuer, case.claims], ["/a\"b", "a\"b", r#"{"aud":["a\"b"]}"#]);
+        assert_eq!(case.headers, ["x: ${A}"]);
+        assert_eq!(with("alow").unwrap_err().message, "f: case 1: `expect` must be allow or deny");
+        let unknown = read(text, "f", Some(&FileVariables::default())).unwrap_err();
+        assert!(unknown.message.starts_with("f: case 1: unknown variable A"), "{unknown:?}");
+        let (_, warnings) = read("cases: [{ url: '/${A}', expect: deny }]", "f", None).unwrap();
+        assert!(warnings[0].contains("case 1: a variable stays text"), "{warnings:?}");
     }
 
     #[test]
     fn the_decision_and_the_policy_must_be_as_expected() {
         let judged = |allowed, policy: &str| {
             let reply = ExplainReply { allowed, policies: vec![policy.to_owned()], ..ExplainReply::default() };
-            read(CASES, "f").unwrap().remove(0).judge(reply)
+            read(CASES, "f", None).unwrap().0.remove(0).judge(reply)
         };
         assert!(judged(true, "readers").passed && judged(true, "readers#2").passed);
         assert!(!judged(false, "readers").passed);

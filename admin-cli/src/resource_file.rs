@@ -209,12 +209,25 @@ pub async fn read(
     files: &[PathBuf],
     options: &VariableArgs,
 ) -> Result<(Vec<admin::ResourceFile>, Option<Vec<FileVariable>>), Failure> {
-    let variables = FileVariables::from_options(&options.variable_files, &options.variables)
-        .map_err(|message| Failure::usage(message, ""))?;
+    read_with(session, files, variables(options)?.as_ref()).await
+}
+
+/// Reads the variables that the options name. `None` if `$` is text.
+pub fn variables(options: &VariableArgs) -> Result<Option<FileVariables>, Failure> {
+    FileVariables::from_options(&options.variable_files, &options.variables)
+        .map_err(|message| Failure::usage(message, ""))
+}
+
+/// Like [`read`], with variables that have been read. Their file may be a pipe, which can be read only once.
+pub async fn read_with(
+    session: &Session,
+    files: &[PathBuf],
+    variables: Option<&FileVariables>,
+) -> Result<(Vec<admin::ResourceFile>, Option<Vec<FileVariable>>), Failure> {
     if files.is_empty() && variables.is_some() {
         return Err(Failure::usage("variables fill resource files, and none is given", ""));
     }
-    let files = read_filling(files, variables.as_ref())?;
+    let files = read_filling(files, variables)?;
     session.client.restart();
     let Some(variables) = variables else { return Ok((files, None)) };
     // A node of an older release would store `${NAME}` as text.

@@ -14,7 +14,7 @@ use crate::render::Block;
 use crate::resources::resources;
 use crate::session::Session;
 use crate::written::Written;
-use judgement::{Regression, TrafficVerdict, WatchedRoute, judge};
+use judgement::{Regression, SPELLING, TrafficVerdict, WatchedRoute, judge};
 use ledger::{CountsByRoute, OutcomeLedger, counts, pooled, since};
 use progress::WatchProgress;
 use proto::admin::{
@@ -53,6 +53,10 @@ pub struct TrafficWatch {
     began: Instant,
     /// A team does not see failed handshakes, so a silence after such a change is the only sign of them.
     deletes_certificate: bool,
+    /// The ports that the change closes, and the listeners that were closed at any count. No node counts their clients.
+    closed: BTreeSet<String>,
+    /// Whether a later revision has affected routes. It could have added a guard too.
+    has_later_change: bool,
     /// What was being watched when the traffic broke.
     broken: Option<(WatchRequest, Vec<TouchedRoute>)>,
 }
@@ -120,6 +124,8 @@ impl TrafficWatch {
             ledger,
             began: Instant::now(),
             deletes_certificate: false,
+            closed: BTreeSet::new(),
+            has_later_change: false,
             broken: None,
         })
     }
@@ -230,6 +236,8 @@ impl TrafficWatch {
                     let silent = reply.nodes.iter().filter(|node| node.process == 0);
                     notes
                         .extend(silent.map(|node| format!("the node {} did not always report its traffic", node.node)));
+                    self.closed.extend(closed_entrances(&reply));
+                    self.has_later_change |= !reply.touched_later.is_empty();
                     self.ledger.add(&reply);
                     let after = self.ledger.sums();
                     progress.show(&pooled(&after, touched.iter().map(|one| &one.route)), end);
@@ -242,6 +250,10 @@ impl TrafficWatch {
                     let waits = is_last && extra_counts < EXTRA_COUNTS_MAX && self.ledger.gaps().next().is_some();
                     extra_counts += u32::from(waits);
                     if (is_broken && was_broken) || (!is_broken && is_last && !waits) {
+                        if let TrafficVerdict::Broken(found) = &verdict {
+                            let guarded = found.iter().map(|one| &one.route).filter(|route| untouched.contains(*route));
+                            touched.extend(guarded.map(untouched_route));
+                        }
                         self.broken = is_broken.then_some((request, touched));
                         return WatchEnd::Judged(verdict);
                     }
@@ -275,10 +287,12 @@ impl TrafficWatch {
         if !lost.is_empty() {
             return TrafficVerdict::Broken(lost.into_iter().map(|one| one.regression).collect());
         }
-        let others = untouched.iter().map(|route| TouchedRoute { route: route.clone(), ..TouchedRoute::default() });
-        let others = self.watched(&Vec::from_iter(others), after, time);
-        let missing = missing.iter().map(|one| one.regression.sentence());
-        verdict.doubting(missing.chain(others.iter().filter_map(WatchedRoute::side_effect)).chain(self.ledger.gaps()))
+        let others = self.watched(&Vec::from_iter(untouched.iter().map(untouched_route)), after, time);
+        if let guarded @ TrafficVerdict::Broken(_) = judge(&others) {
+            return guarded;
+        }
+        let doubts = self.closed.iter().cloned().chain(missing.iter().map(|one| one.regression.sentence()));
+        verdict.doubting(doubts.chain(others.iter().filter_map(WatchedRoute::side_effect)).chain(self.ledger.gaps()))
     }
 
     /// Judges the traffic after a rollback, counted for `time`. `None` if the cluster does not respond.
@@ -313,9 +327,11 @@ impl TrafficWatch {
             let others = predecessors.iter().filter_map(|from| heirs.get(from)).flatten().copied();
             pooled(after, BTreeSet::from_iter(others.chain(predecessors).filter(|other| *other != route)))
         };
+        // A changed route guards the other spellings of its paths on any route, touched or not.
+        let of_guards = (!self.has_later_change).then(|| SPELLING.to_owned());
         let watched = touched.iter().map(|TouchedRoute { route, causes, predecessors, controls }| WatchedRoute {
             name: route.clone(),
-            causes: causes.clone(),
+            causes: causes.iter().chain(&of_guards).cloned().collect(),
             before: self.before.counts.each_ref().map(|all| pooled(all, predecessors.iter().chain([route]))),
             lead_ins: time.div_duration_f64(self.before.lead_in),
             after: pooled(after, [route]),
@@ -338,6 +354,19 @@ impl WatchData {
         }
         blocks
     }
+}
+
+fn untouched_route(route: impl Into<String>) -> TouchedRoute {
+    TouchedRoute { route: route.into(), ..TouchedRoute::default() }
+}
+
+/// A sentence for each port at which clients may be refused.
+fn closed_entrances(reply: &WatchReply) -> impl Iterator<Item = String> {
+    let ports =
+        reply.closed_ports.iter().map(|port| format!("port {port} is closed now, so its clients are not counted"));
+    ports.chain(reply.nodes.iter().flat_map(|node| {
+        node.closed_listeners.iter().map(|listener| format!("the listener {listener} was closed on {}", node.node))
+    }))
 }
 
 /// Stops watching the routes that a later change touches too: their failures could be its own.

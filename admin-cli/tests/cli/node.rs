@@ -568,6 +568,7 @@ impl Resources for Node {
         };
         Ok(Response::new(TestPoliciesReply {
             knows_variables: true,
+            knows_owner: true,
             results: request.cases.iter().map(decide).collect(),
             warnings: Vec::new(),
         }))

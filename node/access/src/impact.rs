@@ -1,13 +1,16 @@
 //! Finds which consumers gain or lose access to which routes when resources change, by comparing each decision before
 //! and after. A decision that reads the request is not guessed: it is reported as depending on the request.
 //!
-//! This file compares the two versions of each route. `moves.rs` finds the requests that change their route. Whatever is
-//! not compared gets a note, so an empty result means that nothing is gained.
+//! This file compares the two versions of each route. `moves.rs` finds the requests that change their route, and
+//! `outside.rs` what a team may learn of others. Whatever is not compared gets a note, so an empty result means that
+//! nothing is gained.
 
 mod content;
 mod forward_auth;
+mod listeners;
 mod mcp;
 mod moves;
+mod outside;
 mod samples;
 #[cfg(test)]
 mod tests;
@@ -63,6 +66,8 @@ pub struct AccessImpact {
     pub differences: Vec<AccessDifference>,
     /// Notes on other gains, and on what was not compared.
     pub notes: Vec<String>,
+    /// Notes on the requests that begin to be rejected, as far as no difference shows them.
+    pub rejections: Vec<String>,
 }
 
 /// The effect of a change on one consumer and one route.
@@ -103,7 +108,7 @@ pub fn access_impact(old: &Compiled, before: &Registry, after: &Registry, stop: 
 
 impl AccessImpact {
     /// Like [`access_impact`]. With a team, the whole cluster decides, but only the team's routes and consumers are
-    /// compared, counted and named.
+    /// compared, counted and named. Other gains get notes that name nothing outside the team.
     #[must_use]
     pub fn for_team(
         team: Option<&Name>,
@@ -120,6 +125,12 @@ impl AccessImpact {
                 .retain(|id| Name::new(document_of(id)).is_ok_and(|name| scope.has(Kind::Policy, &name)));
         }
         impact
+    }
+
+    /// Only the notes on credentials that may pass as another caller. Their cost does not grow with the number of routes.
+    #[must_use]
+    pub fn of_credentials(before: &Registry, after: &Registry) -> Vec<String> {
+        weakened::of_callers(ComparedScope { team: None, before, after }, false)
     }
 }
 
@@ -156,7 +167,8 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
     let ComparedScope { before, after, .. } = scope;
     let new = Compiled::new(after, old);
     let mut impact = AccessImpact::default();
-    let (policies, has_moved) = (changed_policies(before, after), scope.moves_boundary());
+    let has_moved = scope.moves_boundary();
+    let policies = changed_policies(before, after, has_moved);
     let (changed, step) = changed_consumers(scope, &mut impact.notes);
     let statements = StatementChange::of_policies(before, after);
     let sample = LazyCell::new(|| sample(scope, step, &changed, &statements));
@@ -173,10 +185,14 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
     let sampled = || &*sample;
     let of_content =
         routes.values().filter_map(|[old, new]| Some(content::notes((*old)?, (*new)?, &policies))).flatten();
-    let notes = moves.notes(&sampled).take_while(|_| !stop()).chain(weakened::of_callers(scope, has_moved));
-    let mut notes = notes.chain(of_routes).chain(of_content);
-    impact.notes.extend(notes.by_ref().take(NOTES_MAX));
-    impact.notes.extend(Some(notes.count()).filter(|more| *more > 0).map(|more| format!("and {more} more such notes")));
+    let of_outsiders =
+        routes.values().take_while(|_| !stop()).flat_map(|versions| outside::of_route(scope, *versions, &policies));
+    let notes = listeners::gains(old, &new).into_iter().chain(outside::of_other_routes(scope, [old, &new], &changed));
+    let notes = notes.chain(moves.notes(&sampled).take_while(|_| !stop()));
+    let notes = notes.chain(weakened::of_callers(scope, has_moved));
+    impact.notes.extend(bounded(notes.chain(of_routes).chain(of_content).chain(of_outsiders)));
+    let rejections = moves.rejections(&sampled).take_while(|_| !stop());
+    impact.rejections = bounded(listeners::rejections(old, &new).into_iter().chain(rejections));
     for (&name, &[old_route, new_route]) in &routes {
         if stop() {
             return impact;
@@ -200,7 +216,7 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         }
         let sides = old_side.as_ref().zip(new_side.as_ref());
         let lifted = sides.and_then(|(old, new)| content::lifted_masks([old, new], compared, &policies));
-        let moved = old_side.iter().chain(&new_side).find_map(|side| content::moving_callers(side, &changed));
+        let moved = content::moving_callers([old_side.as_ref(), new_side.as_ref()], compared);
         let untested = new_side.iter().chain(&old_side).find_map(RouteVersion::untested_methods);
         for note in [lifted, moved, untested].into_iter().flatten() {
             match impact.notes.len().cmp(&(2 * NOTES_MAX)) {
@@ -232,6 +248,15 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         }
     }
     impact
+}
+
+/// The first notes, and the number of the others. Equal ones count once, or they would count the routes outside a team.
+fn bounded(notes: impl Iterator<Item = String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let mut notes = notes.filter(|note| seen.insert(note.clone()));
+    let mut first = Vec::from_iter(notes.by_ref().take(NOTES_MAX));
+    first.extend(Some(notes.count()).filter(|more| *more > 0).map(|more| format!("and {more} more such notes")));
+    first
 }
 
 /// The first names, and the number of the others. `None` if there are none.
@@ -291,9 +316,13 @@ fn sample<'r>(scope: ComparedScope<'r>, step: usize, changed: &Pairs<'r>, statem
     sampled.chain(changed.iter().map(|(name, pair)| (*name, *pair))).collect()
 }
 
-fn changed_policies<'r>(before: &'r Registry, after: &'r Registry) -> BTreeSet<&'r str> {
-    let changed = changed_keys(&before.documents, &after.documents);
-    changed.filter(|(kind, _)| *kind == Kind::Policy).map(|(_, name)| name.as_str()).collect()
+/// The policies that are edited, or that apply to other routes because they enter or leave a team.
+fn changed_policies<'r>(before: &'r Registry, after: &'r Registry, has_moved: bool) -> BTreeSet<&'r str> {
+    let edited = changed_keys(&before.documents, &after.documents).filter(|(kind, _)| *kind == Kind::Policy);
+    let all = before.documents_of(Kind::Policy).take_while(|_| has_moved).map(|(name, _)| name);
+    let moved =
+        all.filter(|name| before.team_of_document(Kind::Policy, name) != after.team_of_document(Kind::Policy, name));
+    edited.map(|(_, name)| name).chain(moved).map(Name::as_str).collect()
 }
 
 /// Whether a route's decision can change for a consumer that is itself unchanged.
@@ -467,6 +496,11 @@ impl RouteVersion {
             registry.team_of_document(Kind::Route, &self.route.name) == Some(team)
                 || self.document.accept_teams.contains(team)
         })
+    }
+
+    /// Whether the route has a condition that only an identified caller can meet.
+    fn reads_caller(&self) -> bool {
+        self.document.conditions.as_ref().is_some_and(|conditions| conditions.read_caller())
     }
 
     /// Whether a consumer meets the route's conditions on roles and attributes.

@@ -3,7 +3,9 @@
 
 mod erase;
 
-use super::{Admin, CallingOperator, caller, name, owners, usage, write::Write};
+use super::{
+    Admin, CallingOperator, caller, name, owners, resource_files::gains_of_deleted_consumer, usage, write::Write,
+};
 use machine::{
     Command, Feature, Name, Registry, cap,
     consumer::{Consumer, ConsumerEdit, ConsumerPatch, ConsumerSpec},
@@ -158,6 +160,9 @@ impl Admin {
             }
         }
         let mut notices = warnings(caller, &view.registry, &edit);
+        if matches!(edit, ConsumerEdit::Delete { .. }) && !self.is_retry(write) {
+            notices.extend(gains_of_deleted_consumer(&view, &name));
+        }
         let done = self.write(caller, write, Command::EditConsumer { name: name.clone(), edit }).await?;
         let registry = &self.applied(done.index).await?.registry;
         // Before a retry, the consumer may have passed to another owner.

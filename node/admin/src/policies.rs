@@ -15,7 +15,7 @@ use access::{
 };
 use machine::{Name, ProposalRejection, Registry, View, Wall, resource::Change};
 use pki::problem::{PLACES_MAX, Problem};
-use proto::admin::{ExplainReply, Place, PolicyCase, TestPoliciesReply, TestPoliciesRequest};
+use proto::admin::{ApplyRequest, ExplainReply, Place, PolicyCase, TestPoliciesReply, TestPoliciesRequest};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use units::credentials::redacted;
@@ -34,11 +34,18 @@ impl Admin {
         caller: &CallingOperator,
         request: TestPoliciesRequest,
     ) -> Result<TestPoliciesReply, Problem> {
-        let requests = read_cases(&request.cases)?;
+        let TestPoliciesRequest { files, cases, variables, fill_variables, prune, owner, take_over } = request;
+        let requests = read_cases(&cases)?;
         let view = self.read().await?;
         let now = now(&view, self.raft());
-        let (changes, remarks) =
-            self.changes_by(caller, &view, request.files, (request.variables, request.fill_variables)).await?;
+        // Without these options, the files may also edit resources that an `apply` would need their owner for.
+        let keep_owners = !prune && owner.is_empty() && !take_over;
+        let (changes, remarks) = if files.is_empty() && keep_owners {
+            Default::default()
+        } else {
+            let options = ApplyRequest { prune, owner, take_over, keep_owners, ..ApplyRequest::default() };
+            self.plan_request(caller, &view, ApplyRequest { files, variables, fill_variables, ..options }).await?
+        };
         let team = caller.team.clone();
         let decide = move |abandoned: &CancellationToken| {
             let registry = view.registry.preview(&changes, view.at.tick)?;
@@ -51,7 +58,7 @@ impl Admin {
             .take(PLACES_MAX)
             .map(|(result, number)| at_case(number, format!("tests no authentication or policy: {}", result.reason)));
         let warnings = warnings.chain(remarks).collect();
-        Ok(TestPoliciesReply { results, warnings, knows_variables: true })
+        Ok(TestPoliciesReply { results, warnings, knows_variables: true, knows_owner: true })
     }
 
     /// Computes which consumers gain or lose access to which routes through a change.

@@ -3,9 +3,11 @@
 //! resources first, the file is planned again.
 
 mod books;
+mod deletion;
 mod preview;
 mod watch;
 
+pub(super) use deletion::gains_of_deleted_consumer;
 pub(super) use preview::{check_revision, needs_consent};
 
 use super::{
@@ -182,15 +184,17 @@ impl Resources for Admin {
                     }
                     // Runs as a job, because it scans every resource that could refer to this one.
                     let (whole, own) = (Arc::clone(&view), self.seen_by(caller, Arc::clone(&view)).await?);
-                    let changes = self.jobs.run(caller, move |_| deleted_within(&whole, &own, object, &name)).await??;
+                    let gone = name.clone();
+                    let changes = self.jobs.run(caller, move |_| deleted_within(&whole, &own, object, &gone)).await??;
                     self.check_credit(caller, &view, &changes, request.delete_credit)?;
-                    let warnings = self.busy_route_warnings(caller, &view, &changes).await?;
-                    Ok((changes, warnings))
+                    let busy = self.busy_route_warnings(caller, &view, &changes).await?;
+                    let gains = self.gains_of_deletion(caller, &view, (object, &name), &changes).await?;
+                    Ok((changes, Vec::from_iter(busy.into_iter().map(|(_, message)| message).chain(gains))))
                 }
             })
             .await?;
         let mut result = done.result();
-        result.notices.extend(warnings.into_iter().flatten().map(|(_, message)| message));
+        result.notices.extend(warnings.into_iter().flatten());
         Ok(Response::new(result))
     }
 

@@ -35,6 +35,8 @@ pub struct StatementCallers {
     form: String,
     /// Whether a condition reads the route, so that it can decide differently on another one.
     pub reads_route: bool,
+    /// The consumer of `principal == Consumer::"acme"` in its head. Such a statement applies to no other caller.
+    pub only_consumer: Option<String>,
     /// Each mention, and whether it is in the caller's favour. One that could be either counts against it.
     pub mentions: Vec<(NamedCaller, bool)>,
 }
@@ -59,7 +61,11 @@ impl RoutePolicies {
 impl StatementCallers {
     fn of(statement: &cedar_policy::Policy) -> Option<Self> {
         let (json, permits) = (statement.to_json().ok()?, statement.effect() == Effect::Permit);
-        let mut found = Self { permits, form: json.to_string(), reads_route: reads_route(&json), mentions: Vec::new() };
+        let head = |pointer: &str| json.get("principal")?.pointer(pointer)?.as_str();
+        let is_for_one = (head("/op"), head("/entity/type")) == (Some("=="), Some("Consumer"));
+        let only_consumer = head("/entity/id").filter(|_| is_for_one).map(str::to_owned);
+        let (form, reads_route) = (json.to_string(), reads_route(&json));
+        let mut found = Self { permits, form, reads_route, only_consumer, mentions: Vec::new() };
         found.add_entities(json.get("principal")?, permits);
         for condition in json.get("conditions")?.as_array()? {
             found.add_test(condition.get("body")?, Some(permits == (condition.get("kind")? == "when")));

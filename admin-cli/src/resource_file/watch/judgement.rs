@@ -28,6 +28,8 @@ const DOUBTED_MIN: u64 = 3;
 pub const SERVED: &str = "served";
 /// The cause for requests that no longer arrive.
 pub const VANISHED: &str = "vanished";
+/// The cause for requests whose path another route guards in another spelling.
+pub const SPELLING: &str = "spelling";
 /// The rejections that are meant.
 const WITHDRAWN: [&str; 2] = ["revoked", "excluded"];
 /// An unknown or wrong credential.
@@ -297,6 +299,7 @@ impl Regression {
             "unauthenticated" => "were rejected for lack of a credential",
             "token" => "were rejected for their token",
             "forbidden" => "were rejected as forbidden",
+            SPELLING => "were rejected, because another route guards another spelling of their path",
             "limited" => "were rejected by a limit",
             "invalid" => "were rejected as invalid",
             "unreachable" => "failed to reach the upstream",

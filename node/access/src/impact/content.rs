@@ -66,16 +66,22 @@ pub(super) fn lifted_masks(
     Some(format!("{names} may see values that a mask of the route {} hid", new.route.name))
 }
 
-/// Names the changed consumers that begin or cease to meet a route's conditions, so that their requests move.
-pub(super) fn moving_callers(side: &RouteVersion, consumers: &Pairs<'_>) -> Option<String> {
-    side.route.conditions()?;
-    let moves = |(was, is): (&Consumer, &Consumer)| side.may_choose(was) != side.may_choose(is);
+/// Names the callers that begin or cease to meet a route's conditions, so that their requests move. A caller that the
+/// route does not identify meets none.
+pub(super) fn moving_callers([old, new]: [Option<&RouteVersion>; 2], consumers: &Pairs<'_>) -> Option<String> {
+    let readers = Vec::from_iter([old, new].into_iter().flatten().filter(|side| side.reads_caller()));
+    let name = &readers.first()?.route.name;
+    let (old, new) = (old.or(new)?, new.or(old)?);
+    let moves = |(was, is): (&Consumer, &Consumer)| {
+        let [knew, knows] = [(old, was), (new, is)].map(|(side, it)| side.identifies(it) && side.accepts(it));
+        readers.iter().any(|side| knew != knows && side.may_choose(is) || side.may_choose(was) != side.may_choose(is))
+    };
     let names = consumers.iter().filter(|(_, (was, is))| was.zip(*is).is_some_and(moves));
-    let names = listed(names.map(|(name, _)| name.to_string()))?;
-    Some(format!(
-        "{names} may move to or from the route {} by its `match`: what that gains was not compared",
-        side.route.name
-    ))
+    let names = match old.route.identifies_like(&new.route) {
+        true => listed(names.map(|(name, _)| name.to_string()))?,
+        false => "every caller".to_owned(),
+    };
+    Some(format!("{names} may move to or from the route {name} by its `match`: what that gains was not compared"))
 }
 
 /// Whether the same caller can get other masks from the two versions of a route.
@@ -112,7 +118,7 @@ pub(super) fn may_lose_masks(from: &CompiledRoute, to: &CompiledRoute) -> bool {
         || Mask::are_overtaken(from.mask_settings(), to.mask_settings())
 }
 
-fn has_exception(mask: &Mask) -> bool {
+pub(super) fn has_exception(mask: &Mask) -> bool {
     mask.unless_permitted.is_some() || !mask.unless_roles.is_empty()
 }
 

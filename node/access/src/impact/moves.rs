@@ -2,8 +2,11 @@
 //! table and the search for readings decide each sample, before and after. A move gets a note unless it is shown to gain
 //! nothing. What changes for requests that stay on their route is compared in `impact.rs` and `content.rs`.
 
+mod rejections;
+
 use super::{
     ComparedScope, Pairs, RouteVersion, UNNAMED_METHOD, content, listed,
+    outside::OUTSIDERS,
     samples::{self, OTHER_METHOD, SampleFiller},
 };
 use crate::{
@@ -14,6 +17,7 @@ use crate::{
 use http::{HeaderMap, HeaderValue, Method};
 use machine::{Name, Registry, View, Wall, resource::Kind};
 use policy::Outlook;
+use rejections::Rejections;
 use resources::{
     compile::{Compiled, CompiledRoute},
     document::Route,
@@ -23,6 +27,7 @@ use resources::{
 use std::{
     cell::{LazyCell, RefCell},
     collections::{BTreeMap, BTreeSet},
+    fmt,
     net::Ipv4Addr,
     sync::Arc,
 };
@@ -33,6 +38,8 @@ const STEPS_MAX: usize = 60_000_000;
 const SAMPLE_STEPS: usize = 200;
 /// Maximum evaluations of a statement to name the consumers that gain moved requests.
 const EVALUATIONS_MAX: usize = 500_000;
+/// Stands for a route that the operator may not see.
+const OUTSIDE: &str = "a route outside the team";
 
 /// A route before and after the change.
 pub(super) type RouteVersions<'c> = [Option<&'c Arc<CompiledRoute>>; 2];
@@ -47,6 +54,7 @@ pub(super) struct MoveSearch<'c> {
     steps_left: usize,
     /// By the route that the requests reach now, and the one that had or guarded them.
     found: BTreeMap<(&'c Name, Option<&'c Name>), MovedRequests<'c>>,
+    rejected: Rejections<'c>,
     /// Routes with conditions that may have stopped guarding other spellings of their paths.
     unknown_guards: BTreeSet<&'c Name>,
 }
@@ -58,6 +66,12 @@ struct RoutedSample<'s> {
     method: &'s Method,
     /// Whether it is derived from a route that the operator may not see.
     is_hidden: bool,
+}
+
+impl fmt::Display for RoutedSample<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}{}{}", self.method, self.host.name, self.path, self.host.listener.suffix())
+    }
 }
 
 struct MovedRequests<'c> {
@@ -97,6 +111,7 @@ impl<'c> MoveSearch<'c> {
             edited,
             steps_left: STEPS_MAX,
             found: BTreeMap::new(),
+            rejected: Rejections::new(),
             unknown_guards: BTreeSet::new(),
         }
     }
@@ -112,11 +127,13 @@ impl<'c> MoveSearch<'c> {
                  take too long"
             ));
         }
-        let names = self.unknown_guards.iter().filter(|name| self.scope.has(Kind::Route, name));
+        let (own, hidden): (Vec<&&Name>, Vec<_>) =
+            self.unknown_guards.iter().partition(|name| self.scope.has(Kind::Route, name));
         notes.extend(
-            listed(names.map(ToString::to_string)).map(|names| {
-                format!("other spellings of the paths of routes with conditions were not compared: {names}")
-            }),
+            listed(hidden.first().map(|_| OUTSIDE.to_owned()).into_iter().chain(own.iter().map(ToString::to_string)))
+                .map(|names| {
+                    format!("other spellings of the paths of routes with conditions were not compared: {names}")
+                }),
         );
         notes
     }
@@ -206,12 +223,13 @@ impl<'c> MoveSearch<'c> {
     /// Compares a sample that meets the conditions of the routes in `met`.
     fn compare(&mut self, sample: RoutedSample<'_>, met: &[&CompiledRoute]) {
         let [from, to] = [self.states[0].0, self.states[1].0].map(|state| route_of(state, sample, met));
-        let Some(to) = to.filter(|to| to.upstream.is_ok()) else { return };
-        let now = guards(&self.states[1], to, sample);
-        if now.is_rejected {
-            return;
-        }
+        let to = to.filter(|to| to.upstream.is_ok());
         let then = from.map(|from| guards(&self.states[0], from, sample)).unwrap_or_default();
+        let now = to.map(|to| guards(&self.states[1], to, sample)).unwrap_or_default();
+        if let Some(from) = from {
+            self.find_rejections(sample, (from, &then), to.map(|to| (to, &now)));
+        }
+        let Some(to) = to.filter(|_| !now.is_rejected) else { return };
         let was_guarded = then.is_rejected || !then.routes.is_empty();
         let (from, is_unguarded) = match from {
             Some(from) if from.name == to.name => {
@@ -228,10 +246,7 @@ impl<'c> MoveSearch<'c> {
             None if matches!(self.changed.get(&to.name), Some([None, _])) => return,
             _ => (from, false),
         };
-        if !self.sees(to) && from.is_some_and(|from| !self.sees(from)) {
-            return;
-        }
-        let (is_assumed, RoutedSample { host, path, method, is_hidden }) = (!met.is_empty(), sample);
+        let (is_assumed, RoutedSample { method, is_hidden, .. }) = (!met.is_empty(), sample);
         let first = MovedRequests {
             from,
             to,
@@ -249,7 +264,7 @@ impl<'c> MoveSearch<'c> {
             (moved.is_unguarded, moved.is_assumed, moved.example) = (is_unguarded, is_assumed, None);
         }
         if moved.example.is_none() && !is_hidden && is_unguarded == moved.is_unguarded {
-            moved.example = Some(format!("{method} {}{path}{}", host.name, host.listener.suffix()));
+            moved.example = Some(sample.to_string());
         }
     }
 
@@ -280,7 +295,7 @@ impl<'c> MoveSearch<'c> {
         evaluations_left: &mut usize,
     ) -> String {
         let MovedRequests { from, to, is_unguarded, is_assumed, example, .. } = moved;
-        let outside = || "a route outside the team".to_owned();
+        let outside = || OUTSIDE.to_owned();
         let requests = example.as_ref().map_or("requests".to_owned(), |it| format!("requests such as {it}"));
         let source = from.map(|from| if self.sees(from) { from.name.to_string() } else { outside() });
         let kind = if to.authenticate.is_open() { "open " } else { "" };
@@ -334,7 +349,8 @@ impl<'c> MoveSearch<'c> {
         *evaluations_left = left;
         let names = consumers().iter().filter(|(_, (was, is))| gains(*was, *is, false)).map(|it| it.0.to_string());
         let tokens = moved.to.authenticate.takes_tokens().then(|| "tokens".to_owned());
-        listed(tokens.into_iter().chain(names)).map(|names| format!("{names} may gain them"))
+        let outsiders = (self.scope.team.is_some() && moved.to.authenticate.identifies()).then(|| OUTSIDERS.to_owned());
+        listed(tokens.into_iter().chain(outsiders).chain(names)).map(|names| format!("{names} may gain them"))
     }
 
     fn sees(&self, route: &CompiledRoute) -> bool {
@@ -347,12 +363,12 @@ impl<'c> MoveSearch<'c> {
     }
 }
 
-/// The routes that change their document or a default, or that may stop sharing servers with another route. Policies
+/// The routes that change their document, team or a default, or that may stop sharing servers with another route. Policies
 /// affect neither routing nor guards.
-fn edited<'c>(before: &Compiled, changed: &BTreeMap<&'c Name, RouteVersions<'_>>) -> BTreeSet<&'c Name> {
+pub(super) fn edited<'c>(before: &Compiled, changed: &BTreeMap<&'c Name, RouteVersions<'_>>) -> BTreeSet<&'c Name> {
     let settings = |route: &Arc<CompiledRoute>| {
         let defaults = (route.cuts_on_revoke, route.serves_isolated, route.isolated_max, route.body_bytes_max);
-        (route.respelling, defaults)
+        (route.respelling, route.team.clone(), defaults)
     };
     let forwarding = LazyCell::new(|| {
         let routes = before.routes.iter().filter(|route| matches!(route.upstream, Ok(Some(_))));

@@ -1,5 +1,7 @@
 //! What the comparison reports for changes of small clusters.
 
+mod surroundings;
+
 use super::*;
 use machine::Tick;
 

@@ -1,7 +1,7 @@
 //! Decides whether `apply --watch` may leave a state behind. There are only two: the one before the change, and the
 //! earlier routing with the present access half. No revision had the second, so sampled requests are decided on it.
 
-use super::RouteVersion;
+use super::{RouteVersion, samples};
 use machine::{Name, Registry, consumer::Consumer, resource::Kind};
 use policy::Outlook;
 use resources::{
@@ -52,6 +52,15 @@ impl RollbackStates {
     #[must_use]
     pub fn undone(&self) -> BTreeMap<Name, RouteExposure> {
         watched_routes((&self.result.registry, &self.result.compiled), (&self.now.registry, &self.now.compiled))
+    }
+
+    /// Whether the rollback changes a route that may guard other spellings of the paths of `route`.
+    #[must_use]
+    pub fn may_unguard(&self, undone: &BTreeMap<Name, RouteExposure>, route: &str) -> bool {
+        let now = &self.now.compiled;
+        let Some(own) = Name::new(route).ok().and_then(|name| now.route_named(&name)) else { return false };
+        let mut guards = undone.keys().flat_map(|name| [now, &self.result.compiled].map(|it| it.route_named(name)));
+        guards.any(|guard| guard.is_some_and(|guard| samples::may_overlap(own.written(), guard.written())))
     }
 
     /// Why the result must not be left behind, if there is a reason.
@@ -235,7 +244,7 @@ impl ResourceState {
 }
 
 /// A default route that only responds with an error admits no caller.
-fn only_rejects(route: &CompiledRoute) -> bool {
+pub(super) fn only_rejects(route: &CompiledRoute) -> bool {
     matches!(route.destination(), Destination::Respond(fixed) if fixed.status.as_u16() >= 400)
 }
 

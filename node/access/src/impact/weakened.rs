@@ -28,12 +28,8 @@ pub(super) fn of_route(
     let Some(new) = new else { return notes };
     let name = &new.name;
     notes.extend(old.and_then(|old| credentials(old, new)));
-    if let Some(validate) = old.and_then(|old| old.written().validate.as_ref()) {
-        let (kind, document) = validate.description.document();
-        let [was, is] = [scope.before, scope.after].map(|state| state.document(kind, document).map(|it| &it.bytes));
-        notes.extend(
-            (was != is).then(|| format!("the change of the {kind} {document} on the route {name} was not compared")),
-        );
+    if let Some((kind, document)) = old.and_then(|old| changed_description(scope, old)) {
+        notes.push(format!("the change of the {kind} {document} on the route {name} was not compared"));
     }
     let teams = new.written().accept_teams.iter().filter(|team| old.is_none_or(|old| !old.accepts_team(Some(team))));
     notes.extend(teams.map(|team| format!("the callers of the team {team} may gain the route {name}")));
@@ -62,6 +58,13 @@ pub(super) fn of_route(
     let named = Vec::from_iter(BTreeSet::from_iter(named)).join(", ");
     notes.extend((!named.is_empty()).then(|| format!("tokens of {named} may gain the route {name}")));
     notes
+}
+
+/// The API or schema that a route validates against, if it changes.
+pub(super) fn changed_description<'c>(scope: ComparedScope<'_>, route: &'c CompiledRoute) -> Option<(Kind, &'c Name)> {
+    let (kind, document) = route.written().validate.as_ref()?.description.document();
+    let [was, is] = [scope.before, scope.after].map(|state| state.document(kind, document).map(|it| &it.bytes));
+    (was != is).then_some((kind, document))
 }
 
 /// Tells of issuers and consumers whose change lets a credential pass, or pass as another caller.

@@ -2,7 +2,7 @@
 //! erasure in the audit log.
 
 use super::may_read;
-use crate::{Admin, CallingOperator, name, write::Write};
+use crate::{Admin, CallingOperator, name, resource_files::gains_of_deleted_consumer, write::Write};
 use machine::{
     Command, Feature, Name, Registry,
     plan::{ConsumerPart, WINDOWS_KEPT},
@@ -24,13 +24,16 @@ impl Admin {
         let view = self.read().await?;
         let registry = &view.registry;
         registry.require(Feature::Erasure)?;
+        let mut gains = Vec::new();
         if !self.is_retry(write) && registry.consumers.contains_key(&name) {
             caller.check_consumer(registry, &name)?;
             self.check_credit(caller, &view, &[Change::DeleteConsumer { name: name.clone() }], request.delete_credit)?;
+            gains = gains_of_deleted_consumer(&view, &name);
         }
         let is_of_file = registry.consumers.contains_key(&name) && !registry.is_sign_up(&name);
         let command = Command::EraseConsumer { name, precondition: write.precondition() };
         let mut result = self.write(caller, write, command).await?.result();
+        result.notices.extend(gains);
         if is_of_file {
             let notice = "remove the consumer from its resource file too, or the next `apply` creates it again";
             result.notices.push(notice.to_owned());

@@ -47,6 +47,21 @@ impl Admin {
         self.preview(caller, view, plan, request.compare_access).await
     }
 
+    /// Plans the files of `request` as an `apply` of them would.
+    pub(crate) async fn plan_request(
+        &self,
+        caller: &CallingOperator,
+        view: &Arc<View>,
+        mut request: ApplyRequest,
+    ) -> Result<(Vec<Change>, Vec<Place>), Problem> {
+        let removal = super::removal(request.prune, &request.delete)?;
+        let variables = super::variables(std::mem::take(&mut request.variables), request.fill_variables)?;
+        let file = self.parse(caller, std::mem::take(&mut request.files), variables).await?;
+        let claim = owners::claim(caller, &request, &view.registry)?;
+        let plan = self.plan_apply(caller, view, &file, &removal, &claim).await?;
+        Ok((plan.changes, warnings(plan.warnings)))
+    }
+
     pub(crate) async fn preview(
         &self,
         caller: &CallingOperator,
@@ -79,7 +94,8 @@ impl Admin {
         let place = |(route, message)| Place { field: format!("routes.{route}"), message, ..Place::default() };
         first.extend(lost.filter(|(route, _)| !is_deleted(route)).map(place));
         let access = impact.differences.into_iter().map(access_change).collect();
-        let mut preview = ApplyReply { access, access_notes: impact.notes, violations, ..reply(Some(plan), result) };
+        let access_notes = [impact.notes, impact.rejections].concat();
+        let mut preview = ApplyReply { access, access_notes, violations, ..reply(Some(plan), result) };
         preview.warnings.splice(..0, first);
         Ok(preview)
     }

@@ -18,8 +18,10 @@ use proto::{
 use resources::{
     ChangePlan, Diagnostic,
     compile::Compiled,
+    document::SharedItem,
     history::{RollbackDraft, Timeline},
     lost_requests::touched::{FailureCause, RouteExposure, exposed_routes, routes_by_upstream, watched_routes},
+    team::territory,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -70,7 +72,10 @@ impl Admin {
         if revision == 0 || !routes.is_empty() {
             reply.nodes = self.outcomes(routes.into_iter().collect(), revision).await;
         }
-        reply.nodes.iter_mut().for_each(|node| node.routes.retain(|one| scope.has_route(&one.route)));
+        for node in &mut reply.nodes {
+            node.routes.retain(|one| scope.has_route(&one.route));
+            node.closed_listeners.retain(|name| scope.has_listener(name));
+        }
         Ok(reply)
     }
 
@@ -127,6 +132,9 @@ impl Admin {
             );
             let undone = states.undone();
             let explained = broken.iter().filter(|one| {
+                if one.causes.iter().any(|seen| seen == FailureCause::Spelling.as_str()) {
+                    return states.may_unguard(&undone, &one.route);
+                }
                 let Some(exposure) = undone.get(one.route.as_str()) else { return false };
                 // If the guards are as they were, the access half is the likelier cause of these two.
                 let is_of_access = |cause| matches!(cause, FailureCause::Forbidden | FailureCause::Token);
@@ -175,6 +183,12 @@ impl WatchScope {
         (name.is_empty() && self.team.is_none()) || Name::new(name).is_ok_and(|name| self.has(Kind::Route, &name))
     }
 
+    /// Whether the caller's routes may be served on this listener.
+    fn has_listener(&self, name: &str) -> bool {
+        let is_it = |item: &SharedItem| matches!(item, SharedItem::Document(Kind::Listener, it) if it.as_str() == name);
+        self.team.as_ref().is_none_or(|team| territory(&self.registry, team).uses.iter().any(is_it))
+    }
+
     /// Whether the document is the caller's, or was until the watched change deleted it.
     fn has(&self, kind: Kind, name: &Name) -> bool {
         let Some(team) = &self.team else { return true };
@@ -202,8 +216,11 @@ impl WatchScope {
         };
         if checked == 0 {
             let before = timeline.without(revision..);
-            let exposed =
-                watched_routes((&before, &Compiled::new(&before, &known_compiled)), (&known, &known_compiled));
+            let old = Compiled::new(&before, &known_compiled);
+            let exposed = watched_routes((&before, &old), (&known, &known_compiled));
+            let ports = old.listeners.iter().filter(|(name, _)| self.has_listener(name.as_str())).map(|it| it.1.port);
+            let closed = ports.filter(|port| known_compiled.listeners.iter().all(|(_, is)| is.port != *port));
+            reply.closed_ports = closed.map(u32::from).collect();
             reply.touched = self.touched(&exposed, &known_compiled);
         }
         reply

@@ -2,7 +2,7 @@
 //! rolls back: an edit of routing may cause any failure, and an edit of access only rejections.
 
 use super::{
-    is_narrowed,
+    METHODS, is_narrowed,
     revocations::{read, replaces_keys, revokes_tokens},
     takers,
 };
@@ -29,6 +29,8 @@ pub enum FailureCause {
     Token,
     /// A policy or an authorization service denied it.
     Forbidden,
+    /// Another route guards its path in another spelling. The change of that route can cause this.
+    Spelling,
     /// A limit rejected it.
     Limited,
     /// The route rejected its form or content.
@@ -51,11 +53,12 @@ pub enum FailureCause {
 
 impl FailureCause {
     /// What an edit of a route, or of anything that it uses, may cause.
-    const OF_ROUTING: [Self; 8] = [
+    const OF_ROUTING: [Self; 9] = [
         Self::NoRoute,
         Self::Unauthenticated,
         Self::Token,
         Self::Forbidden,
+        Self::Spelling,
         Self::Limited,
         Self::Invalid,
         Self::Upstream,
@@ -70,6 +73,7 @@ impl FailureCause {
             Self::Unauthenticated => "unauthenticated",
             Self::Token => "token",
             Self::Forbidden => "forbidden",
+            Self::Spelling => "spelling",
             Self::Limited => "limited",
             Self::Invalid => "invalid",
             Self::Unreachable => "unreachable",
@@ -181,7 +185,7 @@ pub fn exposed_routes(before: (&Registry, &Compiled), after: (&Registry, &Compil
         let found = takers(&compiled.table, &route.source.1).into_iter().filter_map(|at| compiled.routes.get(at));
         found.map(|other| other.name.clone()).filter(|other| *other != route.name).collect()
     };
-    let mut moves = Vec::new();
+    let (mut moves, mut shadowed) = (Vec::new(), Vec::new());
     for (name, versions) in recompiled(before.1, after.1, !change.issuers.is_empty()) {
         let [old, new] = versions.map(|route| route.map(Arc::as_ref));
         let mut exposure = match (old, new) {
@@ -203,6 +207,15 @@ pub fn exposed_routes(before: (&Registry, &Compiled), after: (&Registry, &Compil
                 exposure.add_new_requests();
             }
         }
+        let is_placed = |new: &&CompiledRoute| old.is_none_or(|old| old.revision() != new.revision());
+        if let Some(rest) = new.filter(is_placed).and_then(|new| with_other_methods(new.written())) {
+            // The method is checked last, so these requests now get 405 instead of a less specific route.
+            let [had, have] = [before.1, after.1].map(|state| {
+                let found = takers(&state.table, &rest).into_iter().filter_map(|at| state.routes.get(at));
+                BTreeSet::from_iter(found.map(|other| &other.name))
+            });
+            shadowed.extend(had.difference(&have).map(|other| (*other).clone()));
+        }
         if !exposure.causes.is_empty() {
             exposed.insert(name.clone(), exposure);
         }
@@ -212,7 +225,16 @@ pub fn exposed_routes(before: (&Registry, &Compiled), after: (&Registry, &Compil
         heir.add_new_requests();
         heir.predecessors.insert(from);
     }
+    for name in shadowed {
+        exposed.entry(name).or_default().causes.insert(FailureCause::NoRoute);
+    }
     exposed
+}
+
+/// A route for the common methods that this one does not take, if there are any.
+fn with_other_methods(route: &Route) -> Option<Route> {
+    let methods = Vec::from_iter(METHODS.into_iter().filter(|method| !route.methods.contains(method)));
+    (!route.methods.is_empty() && !methods.is_empty()).then(|| Route { methods, ..route.clone() })
 }
 
 /// Whether a group of an MCP server lists a tool in place of another, whose calls then end on the base route. A tool
@@ -284,7 +306,7 @@ impl<'r> DocumentChange<'r> {
     }
 
     fn exposure(&self, states: [&Compiled; 2], old: &CompiledRoute, new: &CompiledRoute) -> RouteExposure {
-        use FailureCause::{Credential, Forbidden, Limited, Token, Unauthenticated, Unreachable};
+        use FailureCause::{Credential, Forbidden, Limited, Spelling, Token, Unauthenticated, Unreachable};
         let has_changed =
             |route: &CompiledRoute| route.policies.as_ref().is_some_and(|it| it.are_of_any(&self.policies));
         let [before, after] = states;
@@ -313,7 +335,7 @@ impl<'r> DocumentChange<'r> {
             (is_rerouted, FailureCause::OF_ROUTING.as_slice()),
             (has_other_targets, &[Unreachable]),
             ((&old.authenticate, &old.key_headers) != (&new.authenticate, &new.key_headers), &[Credential]),
-            (has_changed(old) || has_changed(new), &[Unauthenticated, Forbidden]),
+            (has_changed(old) || has_changed(new), &[Unauthenticated, Forbidden, Spelling]),
             (self.issuers.iter().any(takes), &[Token, Credential, Forbidden, Limited]),
         ] {
             causes.extend(more.iter().filter(|_| applies));

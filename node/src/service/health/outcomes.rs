@@ -92,7 +92,14 @@ impl OutcomeWatch {
                 since_revision: listed(&since.unwrap_or_default()),
             })
         });
-        NodeOutcomes { node: String::new(), process: self.process, routes: outcomes.collect(), counts_all: true }
+        let closed = gateway.listeners().into_iter().flatten().filter(|port| port.problem.is_some());
+        NodeOutcomes {
+            node: String::new(),
+            process: self.process,
+            routes: outcomes.collect(),
+            counts_all: true,
+            closed_listeners: closed.map(|port| port.name.to_string()).collect(),
+        }
     }
 }
 
@@ -173,6 +180,7 @@ fn cause_of(reason: Reason) -> FailureCause {
         | (R::RequestsInFlight | R::WorkerLate | R::Memory | R::OpenFiles | R::Stopping, ..) => FailureCause::Cluster,
         (R::NoTarget | R::ConnectRefused | R::ConnectTimeout, ..) => FailureCause::Unreachable,
         (R::NoMatch | R::OtherMethods | R::McpToolNotListed, ..) => FailureCause::NoRoute,
+        (R::GuardedAsRead | R::NotPermittedAsRead, ..) => FailureCause::Spelling,
         (_, "Keys, passwords and certificates", _) => FailureCause::Unauthenticated,
         (_, "Tokens", _) => FailureCause::Token,
         (_, "Policies, limits and suspensions", "403") | (R::ForwardAuthDenied, ..) => FailureCause::Forbidden,
@@ -208,8 +216,8 @@ fn since_revision(gateway: &GatewayHandle, history: &ResourceHistory, revision: 
     };
     let (mut excluded, mut unintended) = (BTreeMap::new(), BTreeMap::new());
     for (_, one) in failures.iter().take_while(|(at_ms, _)| *at_ms >= change.at.0) {
-        let cause =
-            Some(cause_of(one.reason)).filter(|it| matches!(it, FailureCause::Forbidden | FailureCause::Limited));
+        let cause = Some(cause_of(one.reason))
+            .filter(|it| matches!(it, FailureCause::Forbidden | FailureCause::Spelling | FailureCause::Limited));
         let Some(key) = one.route.as_ref().zip(cause) else { continue };
         *if is_withdrawn(one) { &mut excluded } else { &mut unintended }.entry(key).or_insert(0_u64) += 1;
     }
@@ -284,6 +292,7 @@ mod tests {
             (Reason::CrossSiteCookie, FailureCause::Unauthenticated),
             (Reason::OtherAudience, FailureCause::Token),
             (Reason::NotPermitted, FailureCause::Forbidden),
+            (Reason::GuardedAsRead, FailureCause::Spelling),
             (Reason::UsedUp, FailureCause::Limited),
             (Reason::McpOrigin, FailureCause::Invalid),
             (Reason::ClientLeft, FailureCause::Upstream),
