@@ -1,6 +1,7 @@
 //! Changes through Git: previews, variables, messages, enforced rules and contexts. `watch` has `apply --watch`.
 
 mod files;
+mod previews;
 mod watch;
 
 use std::{fs, process::Command};

@@ -18,7 +18,7 @@ exceptions! {
     VIEWER: "admin-api.md" "A viewer may call `resources/apply` with `dry_run`.",
     TOKENS: "resources.md" "as if each had a key",
     PATHS: "gitops.md" "Leaves requests of a busy route without a route",
-    TEAM: "gitops.md" "A team's operator sees only the team's own routes and consumers in it.",
+    TEAM: "gitops.md" "A team's operator sees only the names of the team's own routes and consumers.",
     // Retry
     OBJECT_GONE: "rules/operate.md" "An `apply`, a rollback, a deletion or a member change | It gets the outcome",
     NEW_SECRET: "rules/operate.md" "`keys/create` | It returns a new secret for the same key, and ends the first one",

@@ -1,96 +1,70 @@
-//! The law Gain: whatever a request gains across a change, `diff` had announced. A gain is admission, another upstream
-//! or a lifted mask. Each seed edits overlapping routes in front of two real servers. The law compares responses, so it
-//! needs no model.
+//! The laws Gain, Loss and Secrecy: whatever a request gains across a change was announced to every reader, `diff` names
+//! what it loses, and a team learns no name of others. A gain is admission, another upstream or a lifted mask. Each seed
+//! changes overlapping routes in front of two real servers. The laws compare responses, so they need no model.
 
-use crate::{
-    generate::below,
-    in_parallel,
-    run::applying,
-    seeds_or,
-    site::{FIRST_ADMIN, Site},
+mod world;
+
+use crate::{in_parallel, seeds_or};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+    ops::Range,
 };
-use std::{collections::BTreeMap, net::Ipv4Addr, ops::Range};
 use tests::{
     Upstream,
     json::{Value, json, list, text},
     upstream::Reply,
 };
+use world::{Announcement, CONSUMERS, Change, METHODS, Neighbourhood, Probe, ROUTES, Resources, UPSTREAMS};
 
-const FIXED_SEEDS: Range<u64> = 0..3;
-const CHANGES: usize = 10;
-
-const ROUTES: [&str; 4] = ["north", "east", "south", "west"];
-const UPSTREAMS: [&str; 2] = ["blue", "green"];
-const CONSUMERS: [&str; 2] = ["abe", "zed"];
-const PATTERNS: [&str; 7] = ["/{*rest}", "/{*rest}", "/a/{*rest}", "/a/{id}", "/a/b", "/{area}/b", "/c"];
-const HOST_PATTERNS: [&[&str]; 5] = [&[], &[], &[], &["www.example.com"], &["*.example.com"]];
-const ACTIONS: [&[&str]; 5] =
-    [&[], &["GET"], &["GET", "SEE-CARDS"], &["GET", "POST"], &["GET", "POST", "PUT", "PATCH", "DELETE"]];
-const FIELDS: [&str; 9] = ["match", "hosts", "hosts", "paths", "paths", "methods", "upstream", "authenticate", "mask"];
-
-const HOSTS: [&str; 3] = ["www.example.com", "api.example.com", "example.org"];
-/// Each path, and the spelling that routes name.
-const PATHS: [(&str, &str); 8] = [
-    ("/a/b", "/a/b"),
-    ("/a/7", "/a/7"),
-    ("/a/7/8", "/a/7/8"),
-    ("/c", "/c"),
-    ("/d/b", "/d/b"),
-    ("/d", "/d"),
-    ("/A/7", "/a/7"),
-    ("/c/", "/c"),
-];
-/// No route and no policy names the last.
-const METHODS: [&str; 3] = ["GET", "POST", "PROPFIND"];
+const FIXED_SEEDS: Range<u64> = 0..6;
+const CHANGES: usize = 20;
 const CARD: &str = "4111111111114711";
+/// The fixed seeds must have a gain or a loss for each of these.
+const REACHED: [&str; 7] = [
+    "diff, edit: admission",
+    "diff, edit: loss",
+    "diff, listeners: admission",
+    "diff, move: admission",
+    "a team's diff, edit: admission",
+    "a team's diff, edit: loss",
+    "delete, deletion: admission",
+];
 
-#[derive(Clone, Copy, Debug)]
-struct Probe {
-    consumer: Option<&'static str>,
-    method: &'static str,
-    host: &'static str,
-    path: (&'static str, &'static str),
-}
+/// One check of a law: `READER, KIND OF CHANGE: WHAT`, and the evidence if the law is broken.
+type Finding = (String, Option<String>);
 
-struct Neighbourhood {
-    random: u64,
-    site: Site,
-    keys: BTreeMap<&'static str, String>,
-    probes: Vec<Probe>,
+/// One announcement of a change, as the laws read it for one request.
+struct Reading<'r> {
+    told: &'r Announcement,
+    /// Before and after.
+    states: [&'r Resources; 2],
+    probe: Probe,
 }
 
 #[test]
 fn generated_neighbours_gain_only_what_was_announced() {
-    let results = in_parallel(seeds_or(FIXED_SEEDS), |seed| {
-        run(seed).map_err(|failure| format!("QUORATE_SEEDS={seed}..{}: {failure}\n", seed + 1))
-    });
-    let failures: String = results.iter().filter_map(|result| result.clone().err()).collect();
-    assert!(failures.is_empty(), "{failures}");
-    let mut gains = BTreeMap::<_, usize>::new();
-    results.into_iter().flatten().flatten().for_each(|gain| *gains.entry(gain).or_default() += 1);
-    eprintln!("Announced: {gains:?}");
-    assert!(!gains.is_empty() || seeds_or(FIXED_SEEDS) != FIXED_SEEDS, "no request gained anything");
-}
-
-/// Whether a probe is respelled, and a note names a route of its usual spelling. A route for other methods guards it too.
-fn names_guard(note: &str, file: &Value, probe: Probe) -> bool {
-    let (written, usual) = probe.path;
-    let matches = |pattern: &Value| {
-        let mut segments = usual.split('/');
-        let mut parts = pattern.as_str().unwrap().split('/').peekable();
-        while let Some(part) = parts.next_if(|part| *part != "{*rest}") {
-            if !segments.next().is_some_and(|segment| segment == part || part.starts_with('{')) {
-                return false;
+    let seeds = seeds_or(FIXED_SEEDS);
+    let (mut kept, mut broken) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, (BTreeSet<u64>, String)>::new());
+    for (seed, findings) in in_parallel(seeds.clone(), |seed| (seed, run(seed))) {
+        for (group, breach) in findings {
+            match breach {
+                None => *kept.entry(group).or_default() += 1,
+                Some(breach) => {
+                    let first = format!("QUORATE_SEEDS={seed}..{}: {breach}", seed + 1);
+                    broken.entry(group).or_insert((BTreeSet::new(), first)).0.insert(seed);
+                }
             }
         }
-        parts.next().is_some() == segments.next().is_some()
-    };
-    let paths_of = |name: &str| file["routes"][name]["paths"].as_array().into_iter().flatten();
-    written != usual && ROUTES.iter().filter(|name| note.contains(**name)).any(|name| paths_of(name).any(matches))
+    }
+    eprintln!("Announced: {kept:#?}");
+    let failures = broken.iter().map(|(group, (seeds, first))| format!("\nBROKEN {group}, in {seeds:?}\n{first}\n"));
+    assert!(broken.is_empty(), "{}", String::from_iter(failures));
+    let missed = Vec::from_iter(REACHED.into_iter().filter(|group| !kept.contains_key(*group)));
+    assert!(missed.is_empty() || seeds != FIXED_SEEDS, "never reached: {missed:?}");
 }
 
-/// Returns the kind of each gain.
-fn run(seed: u64) -> Result<Vec<&'static str>, String> {
+fn run(seed: u64) -> Vec<Finding> {
     let servers = UPSTREAMS.map(|name| {
         Upstream::at(Ipv4Addr::LOCALHOST.into(), 0, move |_| Reply {
             headers: vec![("content-type", "application/json".to_owned())],
@@ -98,48 +72,40 @@ fn run(seed: u64) -> Result<Vec<&'static str>, String> {
             ..Reply::default()
         })
     });
-    let (mut world, mut file) = Neighbourhood::open(seed, &servers);
-    let (mut seen, mut gains) = (world.observe(), Vec::new());
+    let (mut world, mut resources) = Neighbourhood::open(seed, &servers);
+    let (mut seen, mut findings) = (world.observe(&resources), Vec::new());
     for _ in 0..CHANGES {
-        let (next, preview) = world.change(&file);
-        let now = world.observe();
-        let mut routes = BTreeMap::new();
+        let Change { kind, next, announcements } = world.change(&resources);
+        let (now, states) = (world.observe(&next), [&resources, &next]);
+        let mut judge = |told: &Announcement, what: &str, holds: bool, evidence: &dyn Fn() -> String| {
+            let (rows, notes) = (json!(told.rows), &told.notes);
+            let breach =
+                || format!("{}\nbefore: {resources}\nafter: {next}\n{:?} {rows}\n{notes:#?}", evidence(), told.team);
+            findings.push((format!("{}, {kind}: {what}", told.source), (!holds).then(breach)));
+        };
+        for told in announcements.iter().filter(|told| told.team.is_some()) {
+            let name = foreign_name(told, states);
+            judge(told, "secrecy", name.is_none(), &|| format!("the team learns {name:?}"));
+        }
         for ((probe, old), new) in world.probes.clone().into_iter().zip(&seen).zip(&now) {
-            let Some(new) = new else { continue };
-            for gain in gains_between(old.as_ref(), new) {
-                let [route, named] = [probe.path.0, probe.path.1].map(|path| {
-                    let key = (probe.method, probe.host, path, probe.consumer);
-                    routes.entry(key).or_insert_with(|| world.route_of(key)).clone()
-                });
-                let notes = list(&preview, "access_notes").iter().filter_map(Value::as_str);
-                let is_uncompared = notes.clone().any(|it| {
-                    (it.contains("may move to or from") && names_caller(it, probe))
-                        || (it.starts_with("other spellings") && names_guard(it, &file, probe))
-                });
-                let mut notes = notes.filter(|note| note.contains(&format!("route {route}")));
-                let is_announced = match gain {
-                    _ if is_uncompared => true,
-                    "upstream" => notes.any(|it| it.contains(&format!("the upstream {}", text(new, "upstream")))),
-                    "mask" => notes.any(|it| it.contains("mask") && names_caller(it, probe)),
-                    // A request in another spelling also needs the route that names its path.
-                    _ => {
-                        notes.any(|it| it.starts_with("requests") && names_caller(it, probe))
-                            || [&route, &named].iter().any(|route| has_row(&preview, route, probe))
-                    }
-                };
-                if !is_announced {
-                    let (rows, notes) = (&preview["access"], &preview["access_notes"]);
-                    return Err(format!(
-                        "a gain of {gain} is announced\n{probe:?} on {route}: {old:?} became {new}\n\
-                         before: {file}\nafter: {next}\n{rows}\n{notes}"
-                    ));
+            let readings = announcements.iter().map(|told| Reading { told, states, probe });
+            let Some(new) = new else {
+                for reading in readings.filter(|reading| old.is_some() && reading.must_name_loss()) {
+                    judge(reading.told, "loss", reading.names_loss(), &|| format!("{probe:?} is now rejected"));
                 }
-                gains.push(gain);
+                continue;
+            };
+            for gain in gains_between(old.as_ref(), new) {
+                let [route, named] = [probe.path.0, probe.path.1].map(|path| world.route_of(&next, probe, path));
+                for reading in readings.clone() {
+                    let holds = reading.names_gain(gain, [&route, &named], text(new, "upstream"));
+                    judge(reading.told, gain, holds, &|| format!("{probe:?} on {route}: {old:?} became {new}"));
+                }
             }
         }
-        (file, seen) = (next, now);
+        (resources, seen) = (next, now);
     }
-    Ok(gains)
+    findings
 }
 
 /// `old` is `None` if the request was rejected.
@@ -150,144 +116,135 @@ fn gains_between(old: Option<&Value>, new: &Value) -> Vec<&'static str> {
     gains.into_iter().filter_map(|(gain, is_gained)| is_gained.then_some(gain)).collect()
 }
 
-/// Whether a note that names who gains includes this caller.
-fn names_caller(note: &str, probe: Probe) -> bool {
-    ["anyone", "every caller", "a mask may no longer apply", "were guarded by", "were rejected"]
-        .into_iter()
-        .chain(probe.consumer)
-        .any(|words| note.contains(words))
+/// A route or consumer outside the reader's team that it is told of.
+fn foreign_name(told: &Announcement, states: [&Resources; 2]) -> Option<&'static str> {
+    let all = format!("{:?} {:?}", told.rows, told.notes);
+    let words = BTreeSet::from_iter(all.split(|letter: char| !letter.is_alphanumeric()));
+    let ids = ROUTES.map(|name| ("routes", name)).into_iter().chain(CONSUMERS.map(|name| ("consumers", name)));
+    let mut foreign = ids.filter(|(section, name)| states.iter().all(|it| it.team_of(section, name) != told.team));
+    foreign.find(|(_, name)| words.contains(name)).map(|(_, name)| name)
 }
 
-fn has_row(preview: &Value, route: &str, probe: Probe) -> bool {
-    let method = json!(if probe.method == METHODS[2] { "OTHER" } else { probe.method });
-    let mut rows = list(preview, "access").iter().filter(|row| row["route"] == route);
-    rows.any(|row| {
-        (row["anyone"] == true || row["consumer"] == json!(probe.consumer))
-            && ["gains", "depends"].iter().any(|field| list(row, field).contains(&method))
-    })
-}
-
-impl Neighbourhood {
-    fn open(seed: u64, servers: &[Upstream; 2]) -> (Self, Value) {
-        let mut probes = Vec::new();
-        for consumer in CONSUMERS.map(Some).into_iter().chain([None]) {
-            for (host, path) in HOSTS.into_iter().flat_map(|host| PATHS.map(|path| (host, path))) {
-                probes.extend(METHODS.map(|method| Probe { consumer, method, host, path }));
-            }
-        }
-        let mut world = Self { random: seed, site: Site::start(), keys: BTreeMap::new(), probes };
-        let mut file = json!({ "routes": {}, "consumers": { "abe": { "roles": ["staff"] }, "zed": {} } });
-        for (name, server) in UPSTREAMS.into_iter().zip(servers) {
-            file["upstreams"][name] = json!({ "targets": [server.url()] });
-        }
-        loop {
-            ROUTES.into_iter().for_each(|name| file["routes"][name] = world.route());
-            CONSUMERS.into_iter().for_each(|name| file["policies"][name] = world.permit(name));
-            if world.apply(&file).is_some() {
-                break;
-            }
-        }
-        for name in CONSUMERS {
-            let body = json!({ "consumer": name, "write": world.site.request_id() });
-            let (_, created) = world.site.call(FIRST_ADMIN, "keys/create", &body);
-            world.keys.insert(name, text(&created, "key").to_owned());
-        }
-        (world, file)
-    }
-
-    /// Applies the first edit that the node accepts: it rejects routes that it cannot tell apart. Returns the new file
-    /// and its preview.
-    fn change(&mut self, file: &Value) -> (Value, Value) {
-        loop {
-            let mut next = file.clone();
-            (0..=self.pick(&[0, 0, 1])).for_each(|_| self.edit(&mut next));
-            if let Some(preview) = (next != *file).then(|| self.apply(&next)).flatten() {
-                return (next, preview);
-            }
-        }
-    }
-
-    fn edit(&mut self, file: &mut Value) {
-        let (name, consumer, upstream) = (self.pick(&ROUTES), self.pick(&CONSUMERS), self.pick(&UPSTREAMS));
-        match below(&mut self.random, 14) {
-            _ if file["routes"][name].is_null() => file["routes"][name] = self.route(),
-            0 => drop(file["routes"].as_object_mut().unwrap().remove(name)),
-            1..=3 => file["policies"][consumer] = self.permit(consumer),
-            4 | 6 => file["consumers"][consumer] = self.pick(&[json!({}), json!({ "roles": ["staff"] })]),
-            5 => {
-                file["upstreams"][upstream]["exact_paths"] = (file["upstreams"][upstream]["exact_paths"] != true).into()
-            }
-            _ => {
-                let field = self.pick(&FIELDS);
-                self.set(&mut file["routes"][name], field);
-            }
-        }
-    }
-
-    fn route(&mut self) -> Value {
-        let mut route = json!({});
-        FIELDS.into_iter().for_each(|field| self.set(&mut route, field));
-        route
-    }
-
-    fn set(&mut self, route: &mut Value, field: &str) {
-        let mask = |unless: &str, value: Value| json!([{ "fields": ["card"], unless: value }]);
-        route[field] = match field {
-            "hosts" => json!(self.pick(&HOST_PATTERNS)),
-            "match" => self.pick(&[json!([]), json!([]), json!([]), json!({ "role": "staff" })]),
-            "paths" => json!([self.pick(&PATTERNS)]),
-            "methods" => self.pick(&[json!([]), json!([]), json!([]), json!(["GET"]), json!(["POST"])]),
-            "upstream" => json!(self.pick(&[UPSTREAMS[0], UPSTREAMS[0], UPSTREAMS[1]])),
-            "authenticate" => json!([self.pick(&["api_key", "api_key", "none"])]),
-            _ => self.pick(&[
-                json!([]),
-                json!([]),
-                json!([{ "fields": ["card"] }]),
-                json!([{ "fields": ["card"], "with": "last4" }, { "fields": ["card"] }]),
-                mask("unless_roles", json!(["staff"])),
-                mask("unless_permitted", json!("SEE-CARDS")),
-                mask("unless_permitted", json!("SEE-CARDS")),
-            ]),
+impl Reading<'_> {
+    /// `route` has the request now, and `named` has its usual spelling.
+    fn names_gain(&self, gain: &str, [route, named]: [&str; 2], upstream: &str) -> bool {
+        let all = || self.told.notes.iter().filter(|note| !is_loss(note));
+        let is_uncompared = all().any(|note| {
+            (note.contains("may move to or from") && self.names_caller(note))
+                || (note.starts_with("other spellings") && self.is_respelled() && self.names_former_route(note))
+        });
+        let is_of_port = |port| all().any(|it| it.contains(&format!("port {port} may gain")) && it.contains(route));
+        // A team is told nothing further of a request that touches a route outside it.
+        let is_outside = all().any(|note| {
+            let is_on = |route: &str| match self.sees("routes", route) {
+                true => note.contains(&format!("route {route}")) && note.contains("a route outside the team"),
+                false => note.contains("route outside the team"),
+            };
+            let is_accepted = note.contains("routes outside the team that accept") && self.names_caller(note);
+            is_on(route) || (is_accepted && self.may_meet_foreign_route())
+        });
+        let on = |route: &str| {
+            let words = format!("route {route}");
+            all().filter(move |note| note.contains(&words))
         };
-        route.as_object_mut().unwrap().retain(|_, value| *value != json!([]));
+        let is_admitted = |route: &str| {
+            self.has_row(route, "gains")
+                || on(route).any(|note| note.contains("outside the team may gain the route") && self.names_caller(note))
+        };
+        is_uncompared
+            || is_outside
+            || self.probe.port.is_some_and(is_of_port)
+            || match gain {
+                "upstream" => on(route).any(|note| note.contains(&format!("the upstream {upstream}"))),
+                "mask" => on(route).any(|note| note.contains("mask") && self.names_caller(note)),
+                // A request in another spelling also needs the route that names its path.
+                _ => {
+                    on(route).any(|note| note.starts_with("requests") && self.names_caller(note))
+                        || is_admitted(route)
+                        || is_admitted(named)
+                }
+            }
     }
 
-    fn permit(&mut self, consumer: &str) -> Value {
-        let actions = Vec::from_iter(self.pick(&ACTIONS).iter().map(|action| format!(r#"Action::"{action}""#)));
-        let action = if actions.is_empty() { String::new() } else { format!(" in [{}]", actions.join(", ")) };
-        format!(r#"permit(principal == Consumer::"{consumer}", action{action}, resource);"#).into()
+    /// Only `diff` names losses, and for a team those of its own callers on its own routes.
+    fn must_name_loss(&self) -> bool {
+        self.told.source.ends_with("diff")
+            && self.probe.consumer.is_none_or(|name| self.sees("consumers", name))
+            && !self.may_meet_foreign_route()
     }
 
-    /// Returns the preview of a file, or `None` if the node rejects it.
-    fn apply(&mut self, file: &Value) -> Option<Value> {
-        let mut body = applying(&file.to_string());
-        (body["prune"], body["compare_access"], body["dry_run"]) = (true.into(), true.into(), true.into());
-        let (status, preview) = self.site.call(FIRST_ADMIN, "resources/apply", &body);
-        assert!(status < 500, "{preview}");
-        (status == 200).then_some(())?;
-        (body["dry_run"], body["write"]) = (false.into(), self.site.request_id());
-        let (status, response) = self.site.call(FIRST_ADMIN, "resources/apply", &body);
-        assert_eq!(status, 200, "{response}");
-        Some(preview)
+    fn names_loss(&self) -> bool {
+        let is_named = |note: &String| {
+            let is_for_all = !note.contains("may lose them") || self.names_loser(note);
+            (note.contains("may move to or from") && self.names_caller(note))
+                || (note.starts_with("other spellings") && self.is_respelled())
+                || self.probe.port.is_some_and(|port| note.contains(&format!("port {port} may lose")))
+                || (is_loss(note) && note.starts_with("requests") && is_for_all && self.names_former_route(note))
+        };
+        self.told.notes.iter().any(is_named)
+            || self.states.iter().flat_map(|state| self.matching_routes(state)).any(|it| self.has_row(it, "loses"))
     }
 
-    /// The body of each probe that is admitted.
-    fn observe(&mut self) -> Vec<Option<Value>> {
-        let requests = Vec::from_iter(self.probes.iter().map(|Probe { consumer, method, host, path }| {
-            let key = consumer.map_or(String::new(), |name| format!("x-api-key: {}\r\n", self.keys[name]));
-            format!("{method} {} HTTP/1.1\r\nhost: {host}\r\n{key}\r\n", path.0)
-        }));
-        let responses = self.site.gateway.ask_all(&requests).expect("the gateway responds");
-        responses.iter().map(|response| (response.status == 200).then(|| response.json())).collect()
+    fn names_loser(&self, note: &str) -> bool {
+        let caller = self.probe.consumer.unwrap_or("callers without a credential");
+        note.contains(": callers may lose") || note.contains(caller)
     }
 
-    fn route_of(&mut self, (method, host, path, consumer): (&str, &str, &str, Option<&str>)) -> String {
-        let key = consumer.map_or("", |name| &self.keys[name]);
-        let body = json!({ "method": method, "url": format!("http://{host}{path}"), "key": key });
-        text(&self.site.call(FIRST_ADMIN, "resources/explain", &body).1, "route").to_owned()
+    /// Whether a note that names who gains includes this caller.
+    fn names_caller(&self, note: &str) -> bool {
+        let own =
+            self.probe.consumer.map(|it| if self.sees("consumers", it) { it } else { "callers outside the team" });
+        ["anyone", "every caller", "a mask may no longer apply", "were guarded by", "were rejected"]
+            .into_iter()
+            .chain(own)
+            .any(|words| note.contains(words))
     }
 
-    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
-        items[below(&mut self.random, items.len())].clone()
+    fn names_former_route(&self, note: &str) -> bool {
+        let name = |route| if self.sees("routes", route) { route } else { "a route outside the team" };
+        self.matching_routes(self.states[0]).any(|route| note.contains(name(route)))
     }
+
+    fn may_meet_foreign_route(&self) -> bool {
+        self.states.iter().flat_map(|state| self.matching_routes(state)).any(|route| !self.sees("routes", route))
+    }
+
+    /// The routes whose path matches the probe in either spelling. A route for other methods guards it too.
+    fn matching_routes<'s>(&self, state: &'s Resources) -> impl Iterator<Item = &'static str> + use<'s> {
+        let (written, usual) = self.probe.path;
+        ROUTES.into_iter().filter(move |name| {
+            let pattern = state.file["routes"][name]["paths"][0].as_str();
+            pattern.is_some_and(|pattern| matches(pattern, written) || matches(pattern, usual))
+        })
+    }
+
+    fn has_row(&self, route: &str, field: &str) -> bool {
+        let method = json!(if self.probe.method == METHODS[2] { "OTHER" } else { self.probe.method });
+        self.told.rows.iter().filter(|row| row["route"] == route).any(|row| {
+            (row["anyone"] == true || row["consumer"] == json!(self.probe.consumer))
+                && [field, "depends"].iter().any(|field| list(row, field).contains(&method))
+        })
+    }
+
+    fn is_respelled(&self) -> bool {
+        self.probe.path.0 != self.probe.path.1
+    }
+
+    fn sees(&self, section: &str, name: &str) -> bool {
+        self.told.team.is_none() || self.states.iter().any(|state| state.team_of(section, name) == self.told.team)
+    }
+}
+
+fn is_loss(note: &str) -> bool {
+    note.contains(" lose ")
+}
+
+fn matches(pattern: &str, path: &str) -> bool {
+    let (mut parts, mut segments) = (pattern.split('/').peekable(), path.split('/'));
+    while let Some(part) = parts.next_if(|part| *part != "{*rest}") {
+        if !segments.next().is_some_and(|segment| segment == part || part.starts_with('{')) {
+            return false;
+        }
+    }
+    parts.next().is_some() == segments.next().is_some()
 }

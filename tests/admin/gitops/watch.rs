@@ -22,7 +22,7 @@ use tests::{
 };
 
 /// Repeats these requests, about 100 times a second.
-fn traffic(node: &Node, calls: &[Call]) -> Load {
+pub(super) fn traffic(node: &Node, calls: &[Call]) -> Load {
     let load = Load::start(1, |_| {
         let (client, calls) = (node.client(), calls.to_vec());
         move || {

@@ -78,7 +78,8 @@ impl Run {
                 || self.reach.excuses(exceptions::PATHS, new != 200 && routes[1].is_some_and(|it| it.is_mistyped))
                 || self.reach.excuses(
                     exceptions::TEAM,
-                    is_hidden(Id::Route(route)) || consumer.map(Id::Consumer).is_some_and(is_hidden),
+                    (is_hidden(Id::Route(route)) || consumer.map(Id::Consumer).is_some_and(is_hidden))
+                        && (new != 200 || preview["access_notes"].to_string().contains("outside the team")),
                 );
             let rule = if new == 200 { "a gain is announced" } else { "a loss is announced" };
             ensure!(is_announced, Law::Preview, rule, "{old} became {new}: {}\n{preview}", self.shown(cell));
