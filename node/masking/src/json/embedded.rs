@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 /// Maximum strings within each other. Each is parsed once more, so a deeper one is masked entirely.
 const STRINGS_MAX: usize = 3;
+/// Maximum brackets of a text that begin no JSON. Each restarts the parser, so the rest counts as invalid JSON.
+const FAILURES_MAX: usize = 256;
 
 /// A text in which paths have masked something.
 struct MaskedText {
@@ -90,7 +92,11 @@ impl JsonMasker {
         (inner.tool, inner.bytes_max) = (self.tool.take(), self.bytes_max);
         let (mut rest, mut out) = (text.as_bytes(), Vec::new());
         let (mut value, mut unparsed, mut is_readable) = (Vec::new(), Vec::new(), inner.strings <= STRINGS_MAX);
-        while is_readable && let Some(start) = memchr::memchr2(b'{', b'[', rest) {
+        let mut failures = 0;
+        while is_readable
+            && failures < FAILURES_MAX
+            && let Some(start) = memchr::memchr2(b'{', b'[', rest)
+        {
             let (before, from) = rest.split_at_checked(start).unwrap_or_default();
             let masked_before = inner.masked;
             rest = from;
@@ -100,6 +106,7 @@ impl JsonMasker {
             out.extend(before.iter().chain(if is_parsed { &value } else { read }));
             unparsed.extend(before.iter().chain(if is_parsed { &[] } else { read }));
             is_readable = is_parsed || inner.masked == masked_before;
+            failures += usize::from(!is_parsed);
             inner.forget_value();
         }
         out.extend_from_slice(rest);
