@@ -112,6 +112,8 @@ enum SequenceStep {
 fn section() -> impl Strategy<Value = String> {
     let parts = (0..6, select(HOSTS), select(PATHS), select(MATCHES), select(TARGETS), select(OPTIONS));
     let route = parts.prop_map(|(number, hosts, paths, conditions, target, options)| {
+        // Tools are called with POST.
+        let conditions = if options.starts_with("mcp") && conditions.starts_with("methods") { "" } else { conditions };
         format!("routes: {{r{number}: {{{hosts} paths: [{paths}], {conditions} {target}, {options}}}}}")
     });
     let policy = (0..3, select(POLICIES)).prop_map(|(number, text)| format!("policies: {{p{number}: '{text}'}}"));
