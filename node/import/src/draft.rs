@@ -18,7 +18,7 @@ mod route_counts;
 mod upstream_copies;
 
 pub use conditions::{ConditionsDraft, TestDraft};
-pub use exposure::{Origin, Reach, texts};
+pub use exposure::{Reach, RouteOrigin, texts};
 pub use guard::{Guard, GuestAccess};
 pub use guests::ConsumerAccess;
 pub use headers::{HeaderDraft, HeaderEdits};

@@ -4,7 +4,7 @@
 //! budget, and the importer then closes the route or reports it. Code that handles several types itself asks for
 //! [`Lookup::lenient`]. Watched by `a_value_of_another_shape_never_changes_the_output_in_silence`.
 
-use crate::draft::Origin;
+use crate::draft::RouteOrigin;
 use crate::{
     budget::{ITEM_BYTES, ImportBudget},
     variables::{has_placeholder, has_upper_case_placeholder},
@@ -30,8 +30,8 @@ impl<'a> Lookup<'a> {
     }
 
     /// Tells this node from all others.
-    pub fn origin(self) -> Origin {
-        Origin::Parsed(self.node.map_or(0, |node| std::ptr::from_ref(node).addr()))
+    pub fn origin(self) -> RouteOrigin {
+        RouteOrigin::Parsed(self.node.map_or(0, |node| std::ptr::from_ref(node).addr()))
     }
 
     /// The same node, in which values of the wrong type are not noted.

@@ -29,7 +29,7 @@ pub use syntax::is_match;
 
 use crate::{
     FindIncluded,
-    draft::{Draft, Origin, Reach},
+    draft::{Draft, Reach, RouteOrigin},
     mistake,
     remark::{Remark, RemarkKind},
 };
@@ -65,7 +65,7 @@ struct BlockScope<'a> {
     levels: Vec<Arc<[&'a Directive]>>,
     innermost: &'a [Directive],
     /// The blocks themselves.
-    origins: Vec<Origin>,
+    origins: Vec<RouteOrigin>,
     /// What rewrites did to the requests for which the directives are read.
     rewrites: RewriteHistory,
     /// What `set` has assigned for those requests.
@@ -203,8 +203,8 @@ fn has_locations(server: &Directive) -> bool {
     server.inside().iter().any(|one| one.name == "location")
 }
 
-fn origin_of(block: &[Directive]) -> Origin {
-    Origin::Parsed(block.as_ptr().addr())
+fn origin_of(block: &[Directive]) -> RouteOrigin {
+    RouteOrigin::Parsed(block.as_ptr().addr())
 }
 
 /// The requests that pass a server or one of its locations. After a rewrite, they may end in any location.

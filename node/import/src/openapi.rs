@@ -12,7 +12,7 @@ mod unchecked;
 use crate::{
     FindIncluded,
     budget::BYTES_PER_OUTPUT_BYTE,
-    draft::{ConditionsDraft, Draft, Guard, Origin, RouteDraft, Section},
+    draft::{ConditionsDraft, Draft, Guard, RouteDraft, RouteOrigin, Section},
     lookup::Lookup,
     mistake,
     path::PathRule,
@@ -52,7 +52,7 @@ struct OperationGroup {
     guard: Guard,
     said: Vec<(RemarkKind, String)>,
     /// The operations and their paths.
-    origins: Vec<Origin>,
+    origins: Vec<RouteOrigin>,
 }
 
 /// Reads a document.

@@ -24,7 +24,7 @@ const NAMES_SHOWN: usize = 5;
 
 /// Something that routes are made from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Origin {
+pub enum RouteOrigin {
     /// A block or node of the parsed configuration, by its address.
     Parsed(usize),
     /// A route of the draft, before it is divided into several.
@@ -36,9 +36,9 @@ pub enum Origin {
 pub enum Reach {
     All,
     /// Those of the routes with this origin.
-    Origin(Origin),
+    Origin(RouteOrigin),
     /// The same, as far as they have a path in common with this pattern.
-    Overlap(Origin, String),
+    Overlap(RouteOrigin, String),
     /// Those of the route with this name in the resource file.
     Route(String),
     /// Those of the routes with this limit.
@@ -65,9 +65,9 @@ pub(super) struct Exposures {
     pending: Vec<Remark>,
     reaches: BTreeMap<Remark, BTreeSet<Reach>>,
     /// The names of the written routes, by their origins.
-    routes: BTreeMap<Origin, Vec<String>>,
+    routes: BTreeMap<RouteOrigin, Vec<String>>,
     /// The origins that are the reach of some remark.
-    exposed: BTreeSet<Origin>,
+    exposed: BTreeSet<RouteOrigin>,
     drafted: usize,
     /// The names of the policies that close them.
     policies: Vec<String>,
@@ -115,7 +115,7 @@ impl Draft {
     }
 
     /// Whether one of these has lost a protection. A route that is left out then counts as protected.
-    pub fn is_exposed(&self, origins: &[Origin]) -> bool {
+    pub fn is_exposed(&self, origins: &[RouteOrigin]) -> bool {
         origins.iter().any(|origin| self.exposures.exposed.contains(origin))
     }
 
@@ -125,13 +125,13 @@ impl Draft {
         routes.any(|route| !self.budget.spend(1, 1) || route == name)
     }
 
-    pub const fn new_origin(&mut self) -> Origin {
+    pub const fn new_origin(&mut self) -> RouteOrigin {
         self.exposures.drafted += 1;
-        Origin::Drafted(self.exposures.drafted)
+        RouteOrigin::Drafted(self.exposures.drafted)
     }
 
     /// Makes a route the reach of its own remarks, before it is divided and only one part keeps them.
-    pub fn adopt(&mut self, route: &mut RouteDraft) -> Origin {
+    pub fn adopt(&mut self, route: &mut RouteDraft) -> RouteOrigin {
         let origin = self.new_origin();
         route.origins.push(origin);
         route.remarks.iter().for_each(|remark| self.set_reach(remark, Reach::Origin(origin)));

@@ -1,7 +1,7 @@
 //! Finds requests that a protected route of the old gateway received, and that a weaker route receives now: because the
 //! route is left out, or because a dot in its expression is taken literally.
 
-use super::{Draft, DraftBody, Guard, Origin, PathClaim, Reach, Section};
+use super::{Draft, DraftBody, Guard, PathClaim, Reach, RouteOrigin, Section};
 use crate::{path, remark::RemarkKind, shape};
 use std::{cell::Cell, collections::BTreeSet};
 
@@ -28,7 +28,7 @@ pub(super) struct OldRoute {
     pub guard: Guard,
     /// The names of its rate limits.
     pub limits: Vec<String>,
-    pub origin: Origin,
+    pub origin: RouteOrigin,
 }
 
 /// A host, the shape of a path, and a route that takes both.

@@ -2,8 +2,8 @@
 //! exist in all its paths.
 
 use super::{
-    ConditionsDraft, Draft, DraftBody, DraftEntry, Guard, HeaderEdits, LostRoute, Origin, PathClaim, Reach, Section,
-    lost::OldRoute,
+    ConditionsDraft, Draft, DraftBody, DraftEntry, Guard, HeaderEdits, LostRoute, PathClaim, Reach, RouteOrigin,
+    Section, lost::OldRoute,
 };
 use crate::{
     answer::ResponseDraft,
@@ -90,7 +90,7 @@ pub struct RouteDraft {
     pub response_timeout: Option<String>,
     pub remarks: Vec<Remark>,
     /// What the route is made from. If one of these has lost a protection, the route is closed.
-    pub origins: Vec<Origin>,
+    pub origins: Vec<RouteOrigin>,
 }
 
 impl Draft {
@@ -267,7 +267,7 @@ impl Draft {
     }
 
     /// Records what a route matches, for the search for lost protection.
-    fn claim(&mut self, route: &RouteDraft, name: &str, origin: Origin) {
+    fn claim(&mut self, route: &RouteDraft, name: &str, origin: RouteOrigin) {
         let old = Rc::new(OldRoute { guard: route.protection(), limits: route.limits.clone(), origin });
         let any = [String::new()];
         for host in if route.hosts.is_empty() { &any[..] } else { &route.hosts } {
@@ -305,7 +305,8 @@ impl Draft {
         let remark = self.remark(kind, route.line, message);
         let is_free = |method: &&String| !others.iter().any(|other| other.methods.contains(method));
         let free = route.methods.iter().filter(is_free).cloned().collect();
-        let heirs: Vec<Origin> = others.iter().filter(|other| is_weaker(other)).map(|other| other.old.origin).collect();
+        let heirs: Vec<RouteOrigin> =
+            others.iter().filter(|other| is_weaker(other)).map(|other| other.old.origin).collect();
         heirs.into_iter().for_each(|heir| self.set_reach(&remark, Reach::Origin(heir)));
         route.remarks.push(remark);
         Some(free)
