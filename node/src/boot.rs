@@ -355,6 +355,7 @@ struct Bound {
 /// Binds the listeners that start first. Also probes the gateway's addresses to fail early, because those are only
 /// bound once the node has caught up.
 async fn listen(settings: &NodeConfig) -> Result<Bound, BootError> {
+    crate::config::fixed_binds(settings).for_each(|(_, address)| crate::outbound::NODE_PORTS.add(address));
     let cluster = bind(settings.cluster.bind, "cluster.bind").await?;
     for (address, setting) in [
         (settings.gateway.plain.as_ref().map(|listener| listener.bind), "gateway.bind"),

@@ -1,7 +1,9 @@
 //! Connections to outside servers: identity providers, certificate authorities, object stores, webhooks and
 //! collectors. A connection with TLS goes through the proxy in `HTTPS_PROXY`, unless `NO_PROXY` lists the server.
-//! Upstreams and other nodes are never reached this way. A server that a team names must be inside the team's targets.
+//! Upstreams and other nodes are never reached this way. A server that a team names must be inside the team's targets,
+//! and not a port of a node.
 
+use gateway::{NodeAddresses, NodePorts};
 use http::Uri;
 use hyper_util::{
     client::{
@@ -33,6 +35,9 @@ use tower::ServiceExt;
 /// Timeout for a TCP connection, once the host has addresses.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The ports that teams may not reach. The gateway shares it, and keeps it current.
+pub(crate) static NODE_PORTS: LazyLock<Arc<NodePorts>> = LazyLock::new(Arc::default);
+
 static PROXIES: LazyLock<ProxyVariables> = LazyLock::new(|| proxies(|name| std::env::var(name).ok()));
 
 /// The values of `HTTPS_PROXY`, empty without a usable proxy, and `NO_PROXY`.
@@ -58,7 +63,7 @@ pub(crate) async fn connect(target: &CompiledTarget, link_local: bool) -> io::Re
     let stream = match proxy_for(&PROXIES, target) {
         // The proxy would look the name up again, and could get another address.
         Some((proxy, _)) if boundary.is_some() => {
-            let (_, address) = resolve(&target.host, target.port, link_local, boundary).await?;
+            let (.., address) = resolve(&target.host, target.port, link_local, boundary).await?;
             tunnel(&proxy, format!("https://{address}").parse().map_err(io::Error::other)?).await?
         }
         Some((proxy, server)) => tunnel(&proxy, server).await?,
@@ -144,8 +149,8 @@ async fn tunnel(proxy: &Intercept, server: Uri) -> io::Result<TcpStream> {
 
 /// Connects to an address of the host that the node may connect to.
 async fn dial(host: &str, port: u16, link_local: bool, boundary: Option<&TargetBoundary>) -> io::Result<TcpStream> {
-    let (remote, first) = resolve(host, port, link_local, boundary).await?;
-    let connecting = remote.connect(port, |address| check(address, link_local, boundary).is_ok());
+    let (remote, nodes, first) = resolve(host, port, link_local, boundary).await?;
+    let connecting = remote.connect(port, |address| check(address, link_local, boundary, &nodes).is_ok());
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("connecting to {first} timed out"));
     let stream = timeout(CONNECT_TIMEOUT, connecting).await.map_err(late)??;
     stream.set_nodelay(true).map(|()| stream)
@@ -157,27 +162,33 @@ async fn resolve(
     port: u16,
     link_local: bool,
     boundary: Option<&TargetBoundary>,
-) -> io::Result<(RemoteHost, SocketAddr)> {
+) -> io::Result<(RemoteHost, NodeAddresses, SocketAddr)> {
     boundary.map_or(Ok(()), TargetBoundary::check_host).map_err(io::Error::other)?;
     let remote = RemoteHost::outside(host);
     remote.resolve().await?;
+    let nodes = if boundary.is_some() { NODE_PORTS.at(port).await } else { NodeAddresses::default() };
     let mut refused = String::new();
     for address in remote.addresses(port) {
-        match check(address.ip(), link_local, boundary) {
-            Ok(()) => return Ok((remote, address)),
+        match check(address.ip(), link_local, boundary, &nodes) {
+            Ok(()) => return Ok((remote, nodes, address)),
             Err(why) => refused = why,
         }
     }
     Err(io::Error::other(refused))
 }
 
-fn check(address: IpAddr, link_local: bool, boundary: Option<&TargetBoundary>) -> Result<(), String> {
+fn check(
+    address: IpAddr,
+    link_local: bool,
+    boundary: Option<&TargetBoundary>,
+    nodes: &NodeAddresses,
+) -> Result<(), String> {
     if !link_local && is_link_local(address) {
         return Err(format!(
             "{address} is link-local or a cloud's metadata service, which needs gateway.link_local_upstreams = true"
         ));
     }
-    boundary.map_or(Ok(()), |boundary| boundary.check(address))
+    boundary.map_or(Ok(()), |boundary| boundary.check(address)).and_then(|()| nodes.check(address))
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ pub use options::{
     TokenIntrospector,
     log_fields::AccessLogFields,
     log_writer::LogWriterOptions,
+    node_ports::{NodeAddresses, NodePorts},
     traces::{RequestSpan, RequestTrace, SpanSide, SpanValue, TraceOptions},
     trusted_headers::TrustedHeaders,
 };

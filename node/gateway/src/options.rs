@@ -2,6 +2,7 @@
 
 pub(crate) mod log_fields;
 pub(crate) mod log_writer;
+pub(crate) mod node_ports;
 pub(crate) mod traces;
 pub(crate) mod trusted_headers;
 
@@ -86,6 +87,8 @@ pub struct GatewayOptions {
     pub names_node: bool,
     /// Whether upstreams may be link-local, or a cloud's metadata service.
     pub link_local_upstreams: bool,
+    /// The ports that teams may not reach. The gateway adds its own, and those of the other members.
+    pub node_ports: Arc<node_ports::NodePorts>,
     /// The DNS servers for the names of targets. Empty to use only the system's.
     pub dns_servers: Vec<SocketAddr>,
     /// The rules for routes with a firewall, or `None` if the node has none.

@@ -475,7 +475,7 @@ reasons! {
         ConnectTimeout: "connect-timeout", "504", Line(Upstream, "connect_timeout: DURATION"),
             "No connection was established within `connect_timeout`.", "Check the network and packet filters.";
         OutsideTeamTargets: "outside-team-targets", "503", Line(Team, "targets: [NETWORK]"),
-            "The target of a team's upstream has no address inside the team's `targets`.",
+            "The target of a team's upstream is outside the team's `targets`, or a node's port.",
             "Correct the target or its DNS records.";
         LinkLocalTarget: "link-local-target", "503", Judgement,
             "The target is a link-local or cloud metadata address.",

@@ -22,6 +22,7 @@ mod routes;
 pub(crate) mod schema;
 mod suspension;
 mod teams;
+mod token_cookies;
 mod upstream;
 pub use crate::route::{CompiledRoute, CorsPolicy, DeprecationHeaders};
 pub use client_identity::ClientIdentity;

@@ -2,13 +2,15 @@
 //! `X-User`, `X_User` and `X.User` are one header to them. In a list of headers to remove, copy or mask, `X-User-*` also
 //! stands for every name with that beginning.
 //!
-//! Neither reaches a header that a file cannot name, such as `Content-Length` or `X-Quorate-Consumer`.
+//! Neither reaches a header that a file cannot name, such as `Content-Length` or `X-Request-Id`.
 
 use crate::{
     read::header::{FORWARDED, RESERVED_HEADERS, is_reserved},
     route::conditions::is_alike,
 };
 use http::HeaderName;
+
+pub use crate::read::header::CALLER_HEADERS;
 
 /// The text before the `*` of a pattern such as `X-Auth-*`. `None` for any other name, and for `*` alone.
 #[must_use]
@@ -56,9 +58,12 @@ pub(crate) fn skipped_by(prefix: &str) -> Option<&'static str> {
     })
 }
 
-/// `X-Forwarded-*` is reached only by an entry that spells out that beginning.
+/// `X-Forwarded-*` is reached only by an entry that spells out that beginning, and a header with the caller's name only
+/// by that name.
 fn is_within_reach(listed: &str, name: &str) -> bool {
-    !is_reserved(name) || (name.starts_with(FORWARDED) && listed.starts_with(FORWARDED.trim_end_matches('-')))
+    !is_reserved(name)
+        || (listed == name && CALLER_HEADERS.iter().any(|one| one == name))
+        || (name.starts_with(FORWARDED) && listed.starts_with(FORWARDED.trim_end_matches('-')))
 }
 
 #[cfg(test)]

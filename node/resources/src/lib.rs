@@ -171,6 +171,7 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
         route::allow_in_path::level(&json),
         route::headers::names_level(&json),
         route::headers::variables_level(&json),
+        read::header::removed_level(&json),
         route::cors::patterns_level(&json),
         route::errors::keys_level(&json),
         route::mcp::scopes_level(&json),

@@ -4,7 +4,7 @@
 use crate::{
     Diagnostic, ResourceFile, ResourceKind,
     certificate_identity::lacks_authority,
-    document::{Issuer, Resource},
+    document::{Issuer, Resource, Route},
     parse::path_of,
     resource_set::{Finding, ResourceSet},
 };
@@ -28,6 +28,13 @@ const LISTINGS: &str = "a preset rejects listings of stored objects: serve them 
 const FAILING: &str = "a `forbid` whose condition fails denies: test optional attributes and claims with `has`";
 const SUBJECTS: &str = "a `forbid` on a subject also applies if the token names a consumer";
 const SPELLINGS: &str = "the rule also covers other spellings of these routes' paths";
+const CACHE_KEYS: &str =
+    "each unknown request header separates cached responses: list harmless ones in `ignore_headers`";
+const SHARED_CACHES: &str = "a CDN shares a response among callers only if it is marked `public`";
+const COOKIES: &str = "the host's other routes remove its cookie: give a login service's upstream `forward_token`";
+const TEAM_KEYS: &str = "only the keys of the team's own consumers are forwarded";
+const NODE_PORTS: &str = "the team's resources cannot reach a port of a node";
+const CALLER_NAMES: &str = "the caller's name is sent only to an upstream with `forward_caller: true`";
 
 /// One way in which a resource has become stricter.
 struct StricterRule<'a> {
@@ -99,7 +106,7 @@ fn rules<'a>(
     team_of: impl Fn(Kind, &Name) -> Option<Name>,
 ) -> Vec<StricterRule<'a>> {
     let mut rules = Vec::new();
-    let bound: BTreeSet<&Name> = set.bound_routes(team_of).into_iter().map(|(route, _)| route).collect();
+    let bound: BTreeSet<&Name> = set.bound_routes(&team_of).into_iter().map(|(route, _)| route).collect();
     for ((kind, name), resource) in &set.documents {
         let mut add = |applies: bool, field, waits_for, effect| {
             let resource_kind = ResourceKind::Document(*kind);
@@ -122,9 +129,16 @@ fn rules<'a>(
                     SERVER_MASKS,
                 );
                 add(route.firewall.is_some(), "firewall", None, UNTYPED);
-                add(route.cost.told().iter().any(|cost| cost.preset.is_some()), "cost", None, LISTINGS);
+                add(route.cost.has_preset(), "cost", None, LISTINGS);
+                add(route.cache.as_ref().is_some_and(|cache| !cache.shared), "cache", None, CACHE_KEYS);
+                add(sets_lifetime_for_callers(route), "headers", None, SHARED_CACHES);
+                add(route.authenticate.reads_cookies(), "authenticate", None, COOKIES);
+                add(route.forward_key && team_of(Kind::Route, name).is_some(), "forward_key", None, TEAM_KEYS);
+                let names_callers = route.cost.has_preset() && route.authenticate.identifies();
+                add(names_callers, "cost", Some(Feature::UnnamedCallers), CALLER_NAMES);
             }
             Ok(Resource::Api(api)) => add(may_describe_forms(api), "", None, FORMS),
+            Ok(Resource::Team(team)) => add(!team.targets.is_empty(), "targets", None, NODE_PORTS),
             Ok(Resource::Policy(text)) => {
                 let Ok(policy) = Policy::read(name, text) else { continue };
                 let forbids = || policy.statements.iter().filter(|statement| !statement.permits());
@@ -153,6 +167,13 @@ fn may_describe_forms(part: &serde_json::Value) -> bool {
             ["application/x-www-form-urlencoded", "application/*", "*/*"].iter().any(|it| name.starts_with(it));
         (is_range && value.get("schema").is_some()) || (name != "responses" && may_describe_forms(value))
     })
+}
+
+/// Every route with callers tells CDNs more than it did. This finds those whose own rules show that they count on one.
+fn sets_lifetime_for_callers(route: &Route) -> bool {
+    let mut rules = route.headers.response.0.iter().chain(&route.headers.always.0);
+    (route.authenticate.identifies() || route.forward_auth.is_some())
+        && rules.any(|(name, action)| name.as_str().ends_with("cache-control") && action.value().is_some())
 }
 
 fn has_bare_name(certificates: &BTreeSet<String>) -> bool {

@@ -73,6 +73,7 @@ pub(super) fn gateway_settings(
         https_redirect: of.https_redirect,
         names_node: of.node_header,
         link_local_upstreams: of.link_local_upstreams,
+        node_ports: Arc::clone(&crate::outbound::NODE_PORTS),
         dns_servers: of.dns_servers.clone(),
         firewall,
         access_log: match &settings.access_log {

@@ -235,6 +235,8 @@ features! {
         "Every CA in `client_ca` can sign for every consumer.";
     SeveralSuspensions: 27, "Each rule [suspends](suspensions.md) a caller on its own, and its default cap follows the number of consumers",
         "A caller has one suspension at a time, the cap is 20, and the audit log has the digests of suspended keys and tokens.";
+    IgnoredHeaders: 27, "[`cache.ignore_headers`](cache.md#cache-keys-and-sharing)";
+    UnnamedCallers: 27, "[Withholding the caller's name](headers.md#the-callers-name)", "Every upstream gets it.";
 }
 
 impl Feature {

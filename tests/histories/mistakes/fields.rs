@@ -123,6 +123,7 @@ pub const EDITS: &[FieldEdit] = &[
     omitted("upstream.cookie_domain", "it only chooses among targets, and the upstream has one"),
     harmless("upstream.exact_paths", "", "'exact_paths': true"),
     harmless("upstream.forward_token", "", "'forward_token': true"),
+    harmless("upstream.forward_caller", "", "'forward_caller': false"),
     omitted("upstream.identity_token", "calls fail only until the new node has a signing key"),
     breaks("upstream.credentials", "", "'credentials': {'bearer': 'secret:shared'}", "GET /v1/x\nx-rejects: authorization"),
     harmless("upstream.title_case_headers", "", "'title_case_headers': true"),

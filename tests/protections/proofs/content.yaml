@@ -53,6 +53,13 @@
     - { headers: { x-debug: forged }, status: [200], hides: [forged, $good] }
     - { key: null, token: {}, status: [200], hides: [$token] }
 
+- name: the caller's name
+  proves: [upstream.forward_caller]
+  resources: { upstreams: { app: { forward_caller: false } }, routes: { admin: {} } }
+  except: { decision: the proxy forwards the request }
+  passes: { key: $good, headers: { x-note: kept }, shows: [kept] }
+  stopped: [{ status: [200], hides: ["x-quorate-consumer: good"] }]
+
 - name: a chosen request id
   proves: [route.keep_request_id]
   resources: { routes: { admin: { authenticate: [none] } } }
@@ -73,13 +80,14 @@
       hides: [forged]
 
 - name: a cache keeps callers apart
-  proves: [cache.shared, cache.vary]
-  resources: { routes: { admin: { cache: { ttl: 1h, vary: [X-Flavour] } } } }
+  proves: [cache.shared, cache.vary, cache.ignore_headers]
+  resources: { routes: { admin: { cache: { ttl: 1h, vary: [X-Flavour], ignore_headers: [X-Edge] } } } }
   rejected: *decision
-  passes: { key: $good, headers: { x-flavour: mint }, shows: ["x-quorate-consumer: good", mint] }
+  passes: { key: $good, headers: { x-flavour: mint, x-org-id: north }, shows: ["x-quorate-consumer: good", mint] }
   stopped:
     - { key: $bad, status: [200], hides: ["x-quorate-consumer: good"] }
     - { headers: { x-flavour: lemon }, status: [200], hides: [mint] }
+    - { headers: { x-org-id: south }, status: [200], hides: [north] }
 
 - name: other origins
   proves: [route.cors, cors.origins, cors.credentials, cors.expose]

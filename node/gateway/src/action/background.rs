@@ -45,7 +45,8 @@ pub(crate) async fn ask(
         PoolCheckout::Connect(permit) => {
             let ends_us = now_us.saturating_add(upstream.connection_age_us(worker.random.next()));
             let may_be_link_local = worker.shared.settings.link_local_upstreams;
-            let options = ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client };
+            let node_ports = Arc::clone(&worker.shared.settings.node_ports);
+            let options = ConnectOptions { may_share, now_us, ends_us, may_be_link_local, node_ports, client };
             connect::connect(permit, upstream.connect_timeout, options).await.map_err(|_| BackgroundError::Failed)?
         }
         PoolCheckout::Full(_) => return Err(BackgroundError::LeftOut),

@@ -89,6 +89,24 @@ pub(crate) fn clean(
     if taken.is_some() || access.route.authenticate.takes_several() {
         clean_spares(context, access.route, taken, headers, forwards_token);
     }
+    if context.record.snapshot.plan.compiled.has_token_cookies() {
+        remove_token_cookies(context, routed, headers, forwards_token);
+    }
+}
+
+/// Removes the cookies in which other routes of the host accept tokens.
+#[inline(never)]
+fn remove_token_cookies(
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    headers: &mut HeaderMap,
+    forwards_token: bool,
+) {
+    if headers.contains_key(header::COOKIE) {
+        let host = routed.authority.to_str().ok().and_then(access::target::host_of).unwrap_or_default();
+        let (compiled, url) = (&context.record.snapshot.plan.compiled, (&*host, context.facts.path()));
+        CredentialPlace::remove_cookies(&compiled.withheld_cookies(routed.access.route, url, forwards_token), headers);
+    }
 }
 
 /// Like [`clean`], for a mirror's copy of the headers that were cleaned for the route's upstream.
@@ -169,13 +187,18 @@ pub(crate) struct ForwardedKey {
 }
 
 impl ForwardedKey {
-    /// `None` if no key identified the caller, or the route or the upstream has its own rule for the key's header.
+    /// `None` if no key identified the caller, the route's team must not get it, or the route or the upstream has its own
+    /// rule for the key's header.
     pub(crate) fn of(
+        compiled: &Compiled,
         access: &AuthorizedRequest<'_>,
         upstream: &CompiledUpstream,
         request: &AccessRequest<'_>,
     ) -> Option<Box<Self>> {
         let (route, (key, _)) = (access.route, access.identity.as_ref()?.credential.key()?);
+        if !compiled.may_forward_key(route, key.consumer()) {
+            return None;
+        }
         let name = match access.credential {
             _ if key.origin == KeyOrigin::Password => header::AUTHORIZATION,
             CredentialLocation::Authorization => header::AUTHORIZATION,

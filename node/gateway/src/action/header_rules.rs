@@ -12,7 +12,7 @@ use reasons::Reason;
 use resources::{
     compile::CompiledUpstream,
     document::{HeaderChanges, RequestVariable},
-    header_pattern::covers,
+    header_pattern::{CALLER_HEADERS, covers},
 };
 use serde_json::Value;
 use std::{cell::Cell, io::Write as _};
@@ -45,10 +45,14 @@ pub(crate) fn change_request(
         });
     }
     let rules = &route.headers().request;
-    if rules.is_empty() {
-        return Ok(());
+    if !rules.is_empty() {
+        apply(rules, context, routed, headers, (context.facts.path(), routed.spelled(context)), copied_by_name)?;
     }
-    apply(rules, context, routed, headers, (context.facts.path(), routed.spelled(context)), copied_by_name)
+    // After the rules, which may copy the name into a header of their own.
+    if route.withholds_caller(routed.access.registry) && !upstream.asks_for_caller {
+        headers::remove_where(headers, |name| CALLER_HEADERS.contains(name));
+    }
+    Ok(())
 }
 
 /// Applies request rules, with the paths of [`RequestValues`]. All variables are read before any header changes. Only a
@@ -83,7 +87,13 @@ pub(crate) fn prepare_response(
 ) -> Result<(), Rejection> {
     let rules = &routed.access.route.headers().response;
     if !rules.is_empty() && rules.has_variables() {
-        let filled = RequestValues::new(context, routed, headers).fill(rules)?;
+        // A team could otherwise redirect a caller to itself, with the caller's key in `Location`.
+        let cleaned = routed.access.route.team.is_some().then(|| {
+            let mut cleaned = headers.clone();
+            super::credentials::clean(context, routed, (&mut cleaned, context.facts.seen), false);
+            cleaned
+        });
+        let filled = RequestValues::new(context, routed, cleaned.as_ref().unwrap_or(headers)).fill(rules)?;
         context.response_rules = Some(filled);
     }
     Ok(())

@@ -464,7 +464,8 @@ fn connect_options(context: &RequestContext, pool: &UpstreamPool, may_share: boo
     let worker = &context.connection.worker;
     let ends_us = now_us.saturating_add(pool.upstream().connection_age_us(worker.random.next()));
     let may_be_link_local = worker.shared.settings.link_local_upstreams;
-    ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client: context.facts.client }
+    let node_ports = Arc::clone(&worker.shared.settings.node_ports);
+    ConnectOptions { may_share, now_us, ends_us, may_be_link_local, node_ports, client: context.facts.client }
 }
 
 /// Addresses the request to the connection's target, and moves the body to the connection.

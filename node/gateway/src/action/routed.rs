@@ -114,7 +114,8 @@ impl<'s> RoutedRequest<'s> {
             routed.pool = Some(pool);
             if route.forwards_key() {
                 let request = context.facts.access_request(target, &parts.headers);
-                routed.forwarded_key = ForwardedKey::of(&routed.access, pool.upstream(), &request);
+                routed.forwarded_key =
+                    ForwardedKey::of(&snapshot.plan.compiled, &routed.access, pool.upstream(), &request);
             }
             routed.public_url =
                 PublicUrl::of(route, pool.upstream(), target, connection.is_trusted.then_some(&parts.headers));

@@ -3,18 +3,75 @@
 //! `private`.
 
 use crate::{
-    forward::headers::{may_name_caller, remove_where},
+    forward::headers::{OwnFields, may_name_caller, remove_where},
     message,
-    state::vary::{ComputedHeader, VaryInput, distinct},
+    state::vary::{CallerSeparation, ComputedHeader, VaryInput, distinct},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use resources::{
     compile::CompiledRoute,
     header_pattern::{covers, is_spelling},
 };
+use strict_http::http1::{is_named, response::FieldLines};
 
 /// The ends of the names of headers that a CDN or nginx obeys instead of `Cache-Control`, such as `CDN-Cache-Control`.
 const FOR_CDNS: [&str; 4] = ["-cache-control", "edge-control", "surrogate-control", "x-accel-expires"];
+/// Maximum names of `Vary` with which each further one is compared. A repeated name is harmless.
+const COMPARED_MAX: usize = 16;
+
+/// Keeps a shared cache from serving a response to other callers, unless it is `public`. `is_own` says whether the gateway
+/// has generated it.
+pub(crate) fn separate_callers(separation: &CallerSeparation, is_own: bool, headers: &mut HeaderMap) {
+    let says = |directive: &[u8]| items(headers, header::CACHE_CONTROL).any(|one| one.eq_ignore_ascii_case(directive));
+    if is_own && says(b"no-store") && !headers.keys().any(is_for_cdns) {
+        return;
+    }
+    let added = match separation {
+        CallerSeparation::None => return,
+        _ if says(b"public") => None,
+        CallerSeparation::Vary(names) => Some(names),
+        CallerSeparation::Private => {
+            make_private(headers);
+            None
+        }
+    };
+    let lines = headers.get_all(header::VARY).iter().chain(added).map(HeaderValue::as_bytes);
+    if let Some(line) = one_line(lines) {
+        headers.insert(header::VARY, line);
+    }
+}
+
+/// Like [`separate_callers`], for the raw `lines` that were written from `fields`.
+#[inline(never)]
+pub(crate) fn separate_in_lines(names: &HeaderValue, fields: &FieldLines, lines: &mut Vec<u8>) {
+    let values =
+        |wanted: &'static [u8]| fields.iter().filter(move |(name, _)| name.eq_ignore_ascii_case(wanted)).map(|it| it.1);
+    let is_public = values(b"cache-control").flat_map(split).any(|directive| is_named(directive, b"public"));
+    let mut ours = OwnFields::Lines(lines);
+    if values(b"vary").next().is_none() {
+        if !is_public {
+            ours.add(header::VARY, names);
+        }
+    } else if let Some(line) = one_line(values(b"vary").chain((!is_public).then_some(names.as_bytes()))) {
+        ours.remove(&header::VARY);
+        ours.add(header::VARY, &line);
+    }
+}
+
+/// Joins the lines of `Vary`, because nginx before 1.23 reads only the last. `None` if they name nothing.
+fn one_line<'v>(lines: impl Iterator<Item = &'v [u8]>) -> Option<HeaderValue> {
+    let mut names: Vec<&[u8]> = Vec::new();
+    for name in lines.flat_map(split).filter(|name| !name.is_empty()) {
+        if name == b"*" {
+            return Some(HeaderValue::from_static("*"));
+        }
+        if !names.iter().take(COMPARED_MAX).any(|known| known.eq_ignore_ascii_case(name)) {
+            names.push(name);
+        }
+    }
+    let line = HeaderValue::from_bytes(&names.join(b", ".as_slice()));
+    (!names.is_empty()).then(|| line.unwrap_or(HeaderValue::from_static("*")))
+}
 
 /// Adds the inputs of the headers in `Vary` that a rule, the authorization service or the gateway supplies.
 /// `earlier` is the `Vary` that a response rule has replaced.
@@ -51,8 +108,15 @@ pub(crate) fn copy(headers: &HeaderMap) -> HeaderMap {
 }
 
 fn items(headers: &HeaderMap, list: HeaderName) -> impl Iterator<Item = &[u8]> {
-    let values = headers.get_all(list).into_iter();
-    values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
+    headers.get_all(list).into_iter().flat_map(|value| split(value.as_bytes()))
+}
+
+fn split(list: &[u8]) -> impl Iterator<Item = &[u8]> {
+    list.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
+}
+
+fn is_for_cdns(name: &HeaderName) -> bool {
+    FOR_CDNS.iter().any(|end| name.as_str().ends_with(end))
 }
 
 /// Names the inputs in `Vary`, and makes the response private if one has no name.
@@ -80,5 +144,5 @@ pub(crate) fn make_private(headers: &mut HeaderMap) {
     let directives: Vec<&[u8]> = std::iter::once(b"private".as_slice()).chain(kept).collect();
     let value = HeaderValue::from_bytes(&directives.join(b", ".as_slice()));
     headers.insert(header::CACHE_CONTROL, value.unwrap_or(HeaderValue::from_static("private")));
-    remove_where(headers, |name| FOR_CDNS.iter().any(|end| name.as_str().ends_with(end)));
+    remove_where(headers, is_for_cdns);
 }

@@ -8,7 +8,10 @@ use super::{
     pool::{Permit, PooledConnection},
     proxy_protocol,
 };
-use crate::io::{coalesced_writer::CoalescedWriter, silence, upstream_socket};
+use crate::{
+    io::{coalesced_writer::CoalescedWriter, silence, upstream_socket},
+    options::node_ports::{NodeAddresses, NodePorts},
+};
 use futures::future::BoxFuture;
 use reasons::Reason;
 use resolver::RemoteHost;
@@ -41,7 +44,6 @@ pub(crate) struct ConnectError {
 }
 
 /// Options for a new connection.
-#[derive(Clone, Copy)]
 pub(crate) struct ConnectOptions {
     /// Whether requests may share the connection, if the target speaks HTTP/2.
     pub(crate) may_share: bool,
@@ -50,6 +52,7 @@ pub(crate) struct ConnectOptions {
     pub(crate) ends_us: u64,
     /// Whether the node's settings allow link-local targets.
     pub(crate) may_be_link_local: bool,
+    pub(crate) node_ports: Arc<NodePorts>,
     /// The client whose request needs the connection.
     pub(crate) client: IpAddr,
 }
@@ -85,7 +88,7 @@ async fn connect_within(
 }
 
 async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConnection, Reason> {
-    let ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client } = options;
+    let ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client, .. } = options;
     let pool = Arc::clone(permit.pool());
     // Concurrent requests share the connection that the first of them opens.
     let _turn = match pool.handshakes(permit.target()).filter(|_| may_share) {
@@ -97,7 +100,7 @@ async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConn
     }
     let target: Option<&CompiledTarget> = pool.upstream().targets.get(permit.target());
     let (target, addresses) = target.zip(pool.targets().addresses(permit.target())).ok_or(Reason::NoTarget)?;
-    let mut stream = reach(target, addresses, may_be_link_local).await?;
+    let mut stream = reach(target, addresses, may_be_link_local, &options.node_ports).await?;
     if let Some(version) = pool.upstream().proxy_protocol {
         proxy_protocol::introduce(&mut stream.0, version, Some(client)).await?;
     }
@@ -167,15 +170,18 @@ pub(super) async fn reach(
     target: &CompiledTarget,
     addresses: &RemoteHost,
     may_be_link_local: bool,
+    node_ports: &NodePorts,
 ) -> Result<CoalescedWriter<TcpStream>, Reason> {
     let refused = |error: io::Error| {
         tracing::debug!(target = %target.text, %error, "cannot connect");
         if upstream_socket::is_out_of_files(&error) { Reason::OpenFiles } else { Reason::ConnectRefused }
     };
     let mut found = addresses.addresses(target.port);
-    if let Some(boundary) = &target.boundary {
+    let nodes = if target.boundary.is_some() { node_ports.at(target.port).await } else { NodeAddresses::default() };
+    let check_team = |ip| target.boundary.as_ref().map_or(Ok(()), |it| it.check(ip)).and_then(|()| nodes.check(ip));
+    if target.boundary.is_some() {
         let mut outside = None;
-        found.retain(|address| boundary.check(address.ip()).map_err(|error| outside = Some(error)).is_ok());
+        found.retain(|address| check_team(address.ip()).map_err(|error| outside = Some(error)).is_ok());
         if let Some(error) = outside.filter(|_| found.is_empty()) {
             tracing::warn!(target = %target.text, %error, "the target of a team's upstream is refused");
             return Err(Reason::OutsideTeamTargets);
@@ -189,10 +195,7 @@ pub(super) async fn reach(
             return Err(Reason::LinkLocalTarget);
         }
     }
-    let is_allowed = |address| {
-        (may_be_link_local || !is_link_local(address))
-            && target.boundary.as_ref().is_none_or(|boundary| boundary.check(address).is_ok())
-    };
+    let is_allowed = |address| (may_be_link_local || !is_link_local(address)) && check_team(address).is_ok();
     let stream = addresses.connect_by(target.port, is_allowed, upstream_socket::connect).await.map_err(refused)?;
     // Requests are written whole: waiting for more to send would only delay them.
     let _ = stream.set_nodelay(true);

@@ -12,7 +12,7 @@ use super::{
     proxy_protocol,
     throttle::{Throttle, UpstreamLoad},
 };
-use crate::io::secret::SecretSource;
+use crate::{io::secret::SecretSource, options::GatewayOptions};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
@@ -399,7 +399,7 @@ fn return_delay_us(failures: u32) -> u64 {
     RETURN_MIN_US.saturating_mul(1_u64.checked_shl(failures).unwrap_or(u64::MAX)).min(RETURN_MAX_US)
 }
 
-pub(crate) async fn check(of: &UpstreamTargets, index: usize, may_be_link_local: bool) -> Result<(), Reason> {
+pub(crate) async fn check(of: &UpstreamTargets, index: usize, node: &GatewayOptions) -> Result<(), Reason> {
     let settings = of.upstream.health.as_ref();
     let (target, addresses) = of.upstream.targets.get(index).zip(of.addresses(index)).ok_or(Reason::NoTarget)?;
     let moved = settings.and_then(|check| check.port).map(|port| CompiledTarget { port, ..target.clone() });
@@ -414,7 +414,7 @@ pub(crate) async fn check(of: &UpstreamTargets, index: usize, may_be_link_local:
     }
     discovery::resolve(addresses, &of.upstream).await?;
     let asking = async {
-        let mut stream = connect::reach(target, addresses, may_be_link_local).await?;
+        let mut stream = connect::reach(target, addresses, node.link_local_upstreams, &node.node_ports).await?;
         if let Some(version) = of.upstream.proxy_protocol {
             proxy_protocol::introduce(&mut stream.0, version, None).await?;
         }

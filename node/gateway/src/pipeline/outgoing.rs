@@ -148,6 +148,7 @@ fn can_write_raw_lines(context: &RequestContext, routed: &RoutedRequest<'_>, poo
     let is_changed = !routed.access.route.headers().request.is_empty()
         || routed.access.supplied.is_some()
         || !upstream.remove_headers.is_empty()
+        || routed.access.route.metered_costs().has_preset()
         || upstream.title_case_headers
         || pool.targets().credential().is_some();
     let is_read =

@@ -24,7 +24,7 @@ use crate::{
         response_body::ResponseBody,
         tunnel::{self, NegotiatedUpgrade},
     },
-    state::{cache::CacheUse, limit::fields},
+    state::{cache::CacheUse, limit::fields, vary::CallerSeparation},
 };
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
@@ -32,7 +32,7 @@ use http::{HeaderValue, Method, Response, StatusCode, Version, header, request::
 use http_body::Body as _;
 use reasons::Reason;
 use resources::compile::CompiledRoute;
-use std::{pin::pin, sync::Arc};
+use std::{cell::Cell, pin::pin, sync::Arc};
 use strict_http::http1::is_named;
 
 /// Passes the upstream's response through the route's checks. An error response that fails them keeps its status and
@@ -165,6 +165,11 @@ pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, ans
         && routed.access.state.filters.is_empty()
         && context.personal_headers.is_none()
         && !is_read
+        && match routed.access.state.caller_headers.separation {
+            CallerSeparation::None => true,
+            CallerSeparation::Vary(_) => context.facts.vary.is_none() && !context.facts.seen.upgrade,
+            CallerSeparation::Private => false,
+        }
         && (routed.access.state.caller_headers.keyed.is_empty()
             || !answer.fields.iter().any(|(name, _)| is_named(name, b"vary")))
         && routed.public_url.as_ref().is_none_or(|url| !answer.fields.iter().any(|(name, _)| url.maps(name)))
@@ -184,7 +189,19 @@ pub(crate) fn passed(
     }
     let is_limited = !context.record.limited.statuses().is_empty();
     let mut lines = PooledBuffer::take();
-    let has_date = headers::pass_fields(fields, |name| is_limited && fields::is_rate_limit_field(name), &mut lines);
+    let instructs_caches = Cell::new(false);
+    let is_replaced = |name: &[u8]| {
+        if is_named(name, b"vary") || is_named(name, b"cache-control") {
+            instructs_caches.set(true);
+        }
+        is_limited && fields::is_rate_limit_field(name)
+    };
+    let has_date = headers::pass_fields(fields, is_replaced, &mut lines);
+    match &routed.access.state.caller_headers.separation {
+        CallerSeparation::Vary(names) if instructs_caches.get() => vary::separate_in_lines(names, fields, &mut lines),
+        CallerSeparation::Vary(names) => OwnFields::Lines(&mut lines).add(header::VARY, names),
+        CallerSeparation::None | CallerSeparation::Private => {}
+    }
     if !has_date {
         let worker = &context.connection.worker;
         worker.date.write(&*worker.shared.clock, context.record.answered_us, &mut lines);
@@ -314,6 +331,9 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
             vary::make_private(response.headers_mut());
         }
     }
+    if response.body().lines.is_none() {
+        separate_callers(&context, response);
+    }
     if let Some(agreed) = context.agreed.take() {
         context.record.status = response.status().as_u16();
         let connection = Arc::clone(&context.connection);
@@ -335,6 +355,30 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
         grpc::note_status(&mut context, response.headers());
     }
     response.body_mut().carry(context);
+}
+
+/// Keeps a shared cache from serving a response to other callers. It follows all rules, which can mark the response as
+/// `public`. [`passed`] does the same for raw lines.
+#[inline(never)]
+fn separate_callers(context: &RequestContext, response: &mut Response<ResponseBody>) {
+    let Some(route) = context.record.route() else { return };
+    let Some(state) = context.record.snapshot.plan.route_states.get(route.index) else { return };
+    let (separation, origin) = (&state.caller_headers.separation, response.body().content.origin);
+    // No cache stores a tunnel or a call.
+    let is_call = context.facts.is_grpc && context.facts.method == Method::POST;
+    if matches!(separation, CallerSeparation::None) || matches!(origin, ResponseOrigin::Upgrade) || is_call {
+        return;
+    }
+    // A preflight has no credential.
+    if matches!(origin, ResponseOrigin::Gateway) && context.facts.method == Method::OPTIONS {
+        return;
+    }
+    // The token of a handshake can be among its subprotocols.
+    if context.facts.seen.upgrade && route.authenticate.takes_tokens() && !matches!(origin, ResponseOrigin::Gateway) {
+        vary::make_private(response.headers_mut());
+    }
+    let is_own = matches!(origin, ResponseOrigin::Gateway | ResponseOrigin::Route);
+    vary::separate_callers(separation, is_own, response.headers_mut());
 }
 
 /// Applies the rules for every response. They can replace `Vary` and `Cache-Control`, so this says again what the response

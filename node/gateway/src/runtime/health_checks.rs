@@ -40,7 +40,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 running.fetch_add(1, Relaxed);
                 let (shared, of, running) = (Arc::clone(&shared), Arc::clone(of), Arc::clone(&running));
                 tokio::spawn(async move {
-                    let outcome = check(&of, index, shared.settings.link_local_upstreams).await;
+                    let outcome = check(&of, index, &shared.settings).await;
                     of.checked(index, outcome, shared.clock.boot_us());
                     running.fetch_sub(1, Relaxed);
                     shared.target_checks.notify_one();

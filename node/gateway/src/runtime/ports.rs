@@ -80,6 +80,8 @@ impl ListenerPorts {
         self: &Arc<Self>,
         wanted: &Arc<[(Name, ListenerDocument)]>,
     ) -> impl Future<Output = ()> + use<> {
+        let (settings, view) = (&self.shared.settings, Arc::clone(&self.shared.published.load().view));
+        settings.node_ports.follow(view, Arc::clone(wanted), settings.listeners.as_ref().map(|it| it.address));
         let mut table = self.state.lock();
         let mut closed = Vec::new();
         if !Arc::ptr_eq(&table.wanted, wanted) {

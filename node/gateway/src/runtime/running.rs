@@ -140,7 +140,7 @@ pub fn start(
     ] {
         let Some(address) = address else { continue };
         let (bound, opened) = listen::open(address, count)?;
-        *chosen = Some(bound);
+        settings.node_ports.add(*chosen.insert(bound));
         for (of_worker, socket) in listeners.iter_mut().zip(opened) {
             listen::end_vanished_clients(&socket, settings.caps.idle_timeout);
             of_worker.push(Listener { socket, tls: tls.clone(), is_for_decisions });

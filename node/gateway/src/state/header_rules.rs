@@ -1,6 +1,6 @@
 //! The request headers that a route supplies, removes or checks. `action/header_rules.rs` writes them.
 
-use super::vary::ComputedHeader;
+use super::vary::{CallerSeparation, ComputedHeader};
 use crate::forward::headers::ProtectedHeaders;
 use access::API_KEY;
 use http::{HeaderName, header};
@@ -23,6 +23,7 @@ pub(crate) struct CallerHeaders {
     pub(crate) counted: Box<[HeaderName]>,
     /// Those that rules compute from what a cache in front of the gateway does not see under that name.
     pub(crate) computed: Box<[ComputedHeader]>,
+    pub(crate) separation: CallerSeparation,
 }
 
 impl CallerHeaders {
@@ -49,6 +50,7 @@ impl CallerHeaders {
             checked: checked.into(),
             counted,
             computed: ComputedHeader::all_of(route),
+            separation: CallerSeparation::of(route),
         }
     }
 }

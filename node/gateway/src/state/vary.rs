@@ -3,10 +3,10 @@
 
 use super::header_rules::credential_headers;
 use crate::forward::headers::FORWARDED_FOR;
-use http::HeaderName;
+use http::{HeaderName, HeaderValue};
 use resources::{
     compile::CompiledRoute,
-    document::{Destination, Method, Per, RequestVariable},
+    document::{CredentialPlace, Destination, Method, Per, RequestVariable},
     route::conditions::is_alike,
 };
 
@@ -26,6 +26,34 @@ const OURS: &[u8] = b"x-quorate-";
 pub(crate) struct ComputedHeader {
     pub(crate) name: HeaderName,
     pub(crate) inputs: Vec<VaryInput>,
+}
+
+/// What keeps the callers of a route apart in a shared cache, unless a response is `public`.
+pub(crate) enum CallerSeparation {
+    /// The route knows no caller.
+    None,
+    /// The value of `Vary` that names every header in which a credential can be.
+    Vary(HeaderValue),
+    /// A credential can be where `Vary` cannot name it.
+    Private,
+}
+
+impl CallerSeparation {
+    pub(crate) fn of(route: &CompiledRoute) -> Self {
+        // No cache stores a decision.
+        if matches!(route.destination(), Destination::DecideOnly) {
+            return Self::None;
+        }
+        let inputs = distinct(VaryInput::of_caller(route).into_iter());
+        let names =
+            inputs.iter().map(|input| if let VaryInput::Header(name) = input { Some(name.as_str()) } else { None });
+        // The authorization service may find its credential in any header.
+        match names.collect::<Option<Vec<_>>>().filter(|_| route.forward_auth().is_none()) {
+            Some(names) if names.is_empty() => Self::None,
+            Some(names) => HeaderValue::try_from(names.join(", ")).map_or(Self::Private, Self::Vary),
+            None => Self::Private,
+        }
+    }
 }
 
 impl ComputedHeader {
@@ -99,9 +127,12 @@ impl VaryInput {
     /// The inputs that identify the caller.
     fn of_caller(route: &CompiledRoute) -> Vec<Self> {
         let mut methods = route.authenticate.methods().iter().flat_map(Method::each);
-        let certificate = methods.any(|method| *method == Method::ClientCertificate).then_some(Self::Hidden);
+        // Many CDNs leave the query out of their cache keys.
+        let is_hidden =
+            |it: &Method| *it == Method::ClientCertificate || matches!(it.place(), Some(CredentialPlace::Query(_)));
+        let hidden = methods.any(is_hidden).then_some(Self::Hidden);
         let cookie = route.authenticate.reads_cookies().then_some(http::header::COOKIE);
-        credential_headers(route).into_iter().chain(cookie).map(Self::Header).chain(certificate).collect()
+        credential_headers(route).into_iter().chain(cookie).map(Self::Header).chain(hidden).collect()
     }
 }
 

@@ -138,7 +138,7 @@ async fn a_private_response_is_not_served_to_another_caller() {
 
     // On an open route, the upstream may identify callers by their headers.
     let first = number(at, "/open", "", &[]).await;
-    assert_eq!(number(at, "/open", "", &[("x-other", "1")]).await, first);
+    assert_eq!(number(at, "/open", "", &[("user-agent", "other")]).await, first);
     for own in [("cookie", "session=1"), ("authorization", "Bearer a"), ("x-session-id", "1"), ("x-tenant", "a")] {
         let one = number(at, "/open", "", &[own]).await;
         assert_ne!(one, first, "{own:?}");
@@ -326,7 +326,7 @@ fn futures_stream<T>(items: impl Iterator<Item = T>) -> tokio_stream::Iter<impl 
 async fn a_stale_response_is_revalidated_or_replaces_an_error() {
     let upstream = Counting::start().await;
     let cluster = upstream
-        .cluster("  x: { paths: ['/{*rest}'], upstream: u, authenticate: [none], cache: { stale_if_error: 1h } }\n")
+        .cluster("  x: { paths: ['/{*rest}'], upstream: u, authenticate: [none], cache: { stale_if_error: 1h, ignore_headers: [X-Say] } }\n")
         .await;
     let at = cluster.address();
     let pass = |seconds: u64| cluster.clock.wall_ms.fetch_add(seconds * 1000, SeqCst);

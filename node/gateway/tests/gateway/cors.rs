@@ -135,7 +135,7 @@ async fn responses_and_rejections_carry_cors_headers() {
     for (origin, key, status, expected) in [
         (PAGE, "", 401, may(PAGE) + "origin"),
         (PAGE, other.text().as_str(), 403, may(PAGE) + "origin"),
-        (page, key.text().as_str(), 200, may(page) + "accept-encoding; vary: origin"),
+        (page, key.text().as_str(), 200, may(page) + "accept-encoding, origin, x-api-key, authorization"),
         (PAGE, key.text().as_str(), 429, may(PAGE) + "origin"),
         ("https://example.org", key.text().as_str(), 429, "vary: origin".to_owned()),
     ] {

@@ -104,6 +104,7 @@ pub fn settings() -> GatewayOptions {
         https_redirect: None,
         names_node: true,
         link_local_upstreams: false,
+        node_ports: Arc::default(),
         dns_servers: Vec::new(),
         firewall: None,
         habits_after: Duration::from_secs(86_400),

@@ -39,6 +39,7 @@ mod introspection;
 mod isolated;
 mod keys;
 mod layers;
+mod leaks;
 mod limit_headers;
 mod limits;
 mod listeners;

@@ -60,8 +60,10 @@ async fn a_response_that_depends_on_the_caller_varies_on_its_credential_or_is_pr
         // The second response comes from the cache, if the route has one.
         for _ in 0..2 {
             let reply = ask(cluster.address(), with_headers("/", &key, &[("x-vary", vary)])).await;
-            let added = reply.headers.get_all("vary").iter().skip(1).map(|name| name.to_str().unwrap());
+            let all = reply.headers["vary"].to_str().unwrap().split(", ");
             let is_private = reply.headers["cache-control"] == "private, max-age=60, stale-while-revalidate=60";
+            // A response that has lost `public` also names the credential.
+            let added = all.skip(vary.split(", ").count()).filter(|_| !is_private);
             let found: Vec<&str> = added.chain(is_private.then_some("private")).collect();
             assert_eq!(found.join(" "), expected, "{options} with Vary: {vary}");
             assert_eq!(FOR_CDNS.map(|name| reply.headers.contains_key(name)), [!is_private; 3]);
@@ -75,7 +77,7 @@ async fn a_mask_of_vary_does_not_hide_that_the_mask_depends_on_the_caller() {
     let (mut cluster, _service) = start(&upstream, "", "mask: [{ headers: [Vary], unless_roles: [billing] }]").await;
     let key = cluster.create_key("acme", None, &[]).await.text().to_string();
     let reply = ask(cluster.address(), with_headers("/", &key, &[("x-vary", "Accept")])).await;
-    assert!(reply.headers.get_all("vary").iter().any(|name| name == "x-api-key"), "{:?}", reply.headers);
+    assert!(reply.headers["vary"].to_str().unwrap().contains("x-api-key"), "{:?}", reply.headers);
 }
 
 #[tokio::test]
@@ -103,22 +105,5 @@ routes: {{ r: {{ paths: [/], upstream: u, policies: off, cache: {{ shared: true,
             let key = cluster.create_key(consumer, None, &[]).await.text().to_string();
             assert_eq!(is_hit(&ask(cluster.address(), get("/", &key)).await), is_stored, "{vary}: {consumer}");
         }
-    }
-}
-
-#[tokio::test]
-async fn a_header_that_names_a_caller_is_part_of_the_cache_key() {
-    let upstream = Upstream::start(|request: Request<Incoming>| async move {
-        let mut response = public_echo(request).await;
-        response.headers_mut().insert("cache-control", "max-age=60".parse().unwrap());
-        response
-    })
-    .await;
-    let (cluster, _service) = start(&upstream, "", "authenticate: [none], cache: {}").await;
-    ask(cluster.address(), get("/", "")).await;
-    for (name, is_stored) in
-        [("sec-fetch-user", true), ("sec-username", false), ("x-email", false), ("client_id", false)]
-    {
-        assert_eq!(is_hit(&ask(cluster.address(), with_headers("/", "", &[(name, "a")])).await), is_stored, "{name}");
     }
 }

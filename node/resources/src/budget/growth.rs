@@ -93,6 +93,7 @@ const DIMENSIONS: &[(&str, usize, &str)] = &[
     ("mask.headers", 60, "mask: [{headers: [<<m#,>>]}]"),
     ("mask.unless_roles", 60, "mask: [{fields: [a], unless_roles: [<<r#,>>]}]"),
     ("cache.vary", 16, "cache: {vary: [<<v#,>>]}"),
+    ("cache.ignore_headers", 16, "cache: {ignore_headers: [<<i#,>>]}"),
     ("compress.types", 20, "compress: {types: [<<text/a#,>>]}"),
     ("cors.origins", 200, "cors: {origins: [<<'https://o#.test',>>]}"),
     ("cors.methods", 200, "cors: {origins: ['https://m.test'], methods: [<<M$,>>]}"),

@@ -1,6 +1,9 @@
 //! Compiles the routes that a change affects, and keeps count of what all routes use.
 
-use super::{Compiled, CompiledLimit, CompiledRoute, CompiledSchema, CompiledUpstream, Read, limit, schema};
+use super::{
+    Compiled, CompiledLimit, CompiledRoute, CompiledSchema, CompiledUpstream, Read, limit, schema,
+    token_cookies::TokenCookies,
+};
 use crate::{
     document::{CredentialPlace, Defaults, Destination, Route},
     key_header::KeyHeader,
@@ -33,6 +36,7 @@ pub struct RouteFeatures {
     credential_places: OrdMap<CredentialPlace, usize>,
     /// The routes that share a list of key headers, by its address. A list counts as one use of its headers.
     key_header_lists: OrdMap<usize, usize>,
+    pub(super) token_cookies: TokenCookies,
 }
 
 /// The documents that routes refer to, readable or not. Each list is sorted.
@@ -258,6 +262,7 @@ impl RouteFeatures {
         for action in route.mask_settings().iter().filter_map(|mask| mask.unless_permitted.as_ref()) {
             count_use(&mut self.mask_actions, (route.team.clone(), action.clone()), step);
         }
+        self.token_cookies.count(route, step);
         // A team must not change how the credentials of other routes are told apart.
         if route.team.is_some() {
             return;
@@ -279,7 +284,7 @@ impl RouteFeatures {
 }
 
 /// Adds or subtracts one use. A key without uses is removed.
-fn count_use<K: Ord + Clone>(uses: &mut OrdMap<K, usize>, key: K, step: fn(usize, usize) -> usize) {
+pub(super) fn count_use<K: Ord + Clone>(uses: &mut OrdMap<K, usize>, key: K, step: fn(usize, usize) -> usize) {
     match step(uses.get(&key).copied().unwrap_or(0), 1) {
         0 => uses.remove(&key),
         count => uses.insert(key, count),

@@ -66,7 +66,17 @@ impl Compiled {
     /// Whether a route may affect what is served for a URL. A team's route may do so only inside its territory.
     #[must_use]
     pub fn may_affect(&self, route: &CompiledRoute, host: &str, path: &str) -> bool {
-        route.team.as_ref().is_none_or(|team| self.index.teams.territory(team).is_some_and(|it| it.has_url(host, path)))
+        route.team.as_ref().is_none_or(|team| self.is_in_territory(team, host, path))
+    }
+
+    pub(super) fn is_in_territory(&self, team: &Name, host: &str, path: &str) -> bool {
+        self.index.teams.territory(team).is_some_and(|territory| territory.has_url(host, path))
+    }
+
+    /// Whether a route may forward a consumer's key. A team could use the key of another caller on the routes of others.
+    #[must_use]
+    pub fn may_forward_key(&self, route: &CompiledRoute, consumer: &Name) -> bool {
+        route.team.is_none() || route.team.as_ref() == self.team_of_consumer(consumer)
     }
 
     /// The route of this name.

@@ -5,7 +5,7 @@ use crate::document::{
     Balance, Credentials, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target, TargetLookup, Upstream,
     UpstreamProtocol, UpstreamTarget,
 };
-use crate::team::TeamTargets;
+use crate::{header_pattern::CALLER_HEADERS, team::TeamTargets};
 use http::{HeaderName, HeaderValue, Uri};
 use machine::Name;
 use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs, version};
@@ -84,6 +84,8 @@ pub struct CompiledUpstream {
     pub(crate) servers: BTreeSet<(String, u16)>,
     /// Whether the caller's token is forwarded.
     pub forwards_token: bool,
+    /// Whether it gets the caller's name even on a route that [withholds it](super::CompiledRoute::withholds_caller).
+    pub asks_for_caller: bool,
     /// The issuer of the token that identifies the caller to the upstream.
     pub identity_token: Option<Name>,
     /// The credentials that the gateway presents to the upstream. The node resolves the secret.
@@ -258,11 +260,17 @@ impl CompiledUpstream {
             exact_paths: upstream.exact_paths,
             servers: upstream.all_targets().map(|one| server_of(&one.target)).collect(),
             forwards_token: upstream.forward_token,
+            asks_for_caller: upstream.forward_caller == Some(true),
             identity_token: upstream.identity_token.clone(),
             credentials: upstream.credentials.clone(),
             client_identity,
             title_case_headers: upstream.title_case_headers,
-            remove_headers: upstream.remove_headers.clone(),
+            remove_headers: upstream
+                .remove_headers
+                .iter()
+                .cloned()
+                .chain(CALLER_HEADERS.into_iter().filter(|_| upstream.forward_caller == Some(false)))
+                .collect(),
         })
     }
 }

@@ -153,6 +153,7 @@ fn upstream() -> impl Strategy<Value = Upstream> {
                 cookie_domain: None,
                 exact_paths: !preserve,
                 forward_token: preserve,
+                forward_caller: preserve.then_some(false),
                 identity_token: preserve.then(|| Name::new("own").unwrap()),
                 credentials: credentials(preserve, connections_max),
                 client_certificate: None,
@@ -251,6 +252,7 @@ fn route(index: usize, upstream: Name, limits: Vec<Name>) -> impl Strategy<Value
                 stale_while_revalidate: bits[2].then(|| Span::from_ms(0)),
                 stale_if_error: bits[3].then(|| Span::from_ms(3_600_000)),
                 shared: bits[2],
+                ignore_headers: if bits[3] { vec!["x-trace-*".parse().unwrap()] } else { Vec::new() },
                 vary: if bits[3] { vec!["x-tenant".parse().unwrap()] } else { Vec::new() },
             }),
             cors: bits[2].then(|| Cors {

@@ -24,7 +24,7 @@ classify! {
     errors { other: status content_type body headers; }
     listener { protecting: tls; other: port; }
     upstream {
-        protecting: ca server_name exact_paths forward_token remove_headers connections_max requests_max;
+        protecting: ca server_name exact_paths forward_token forward_caller remove_headers connections_max requests_max;
         other: targets backup_targets balance cookie_domain protocol proxy_protocol retries retry_on health host
             identity_token credentials client_certificate title_case_headers connect_timeout response_timeout
             idle_timeout connection_age_max;
@@ -56,7 +56,7 @@ classify! {
     header_changes { protecting: set remove; other: set_if_absent append; }
     header_value { other: from template; }
     mask { protecting: fields find headers with key unless_roles unless_permitted; }
-    cache { protecting: shared vary; other: ttl stale_while_revalidate stale_if_error; }
+    cache { protecting: shared vary ignore_headers; other: ttl stale_while_revalidate stale_if_error; }
     compress { other: types bytes_min encodings; }
     cors { protecting: origins methods headers expose credentials; other: max_age; }
     deprecated { other: since sunset link; }

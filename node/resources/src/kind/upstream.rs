@@ -60,6 +60,9 @@ pub struct Upstream {
     /// Whether the token that identified the caller is forwarded. The upstream could then use that token itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub forward_token: bool,
+    /// Whether the upstream gets the caller's name. With `None` it does, except on a route with a model's preset.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forward_caller: Option<bool>,
     /// The issuer of the cluster-signed token that identifies the caller to the upstream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub identity_token: Option<Name>,

@@ -28,6 +28,10 @@ pub(crate) const RESERVED_HEADERS: [&str; 13] = [
 /// The beginning of the reserved names that a request rule may change all the same.
 pub(crate) const FORWARDED: &str = "x-forwarded-";
 
+/// The reserved headers that name the caller. An upstream's `remove_headers` may list them all the same.
+pub const CALLER_HEADERS: [HeaderName; 2] =
+    [HeaderName::from_static("x-quorate-consumer"), HeaderName::from_static("x-quorate-subject")];
+
 impl DocumentReader<'_> {
     /// Reads the headers that may carry keys, in search order.
     pub(crate) fn key_headers(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<KeyHeader>> {
@@ -69,7 +73,8 @@ fn key_header(name: &str, scheme: Option<&str>) -> Result<KeyHeader, String> {
 
 /// Underscores count as hyphens when headers are removed.
 fn hyphenated(text: &str) -> Result<HeaderName, String> {
-    header_name(&text.replace('_', "-"))
+    let text = text.replace('_', "-");
+    CALLER_HEADERS.into_iter().find(|name| *name == *text).map_or_else(|| header_name(&text), Ok)
 }
 
 pub(crate) fn header_name(text: &str) -> Result<HeaderName, String> {
@@ -83,4 +88,12 @@ pub(crate) fn header_name(text: &str) -> Result<HeaderName, String> {
 /// Whether the gateway sets, checks or removes the header with this lower-case name.
 pub(crate) fn is_reserved(name: &str) -> bool {
     RESERVED_HEADERS.contains(&name) || name.starts_with("x-quorate-") || name.starts_with(FORWARDED)
+}
+
+/// The feature level that the `remove_headers` of a stored upstream need.
+pub(crate) fn removed_level(upstream: &serde_json::Value) -> u32 {
+    let listed = upstream.get("remove_headers").and_then(serde_json::Value::as_array).into_iter().flatten();
+    let names_caller =
+        listed.filter_map(serde_json::Value::as_str).any(|it| CALLER_HEADERS.iter().any(|one| one == it));
+    if names_caller { machine::Feature::UnnamedCallers.level() } else { 0 }
 }

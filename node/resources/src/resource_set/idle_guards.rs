@@ -4,7 +4,7 @@
 use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceKind,
-    document::{HeaderAction, HeaderChanges, LimitHeaders, RequestVariable, Route, Upstream},
+    document::{HeaderAction, HeaderChanges, LimitHeaders, RequestVariable, Route, RuleValue, Upstream},
     header_pattern::{covers, is_spelling, removes},
     kind::consumer::misspelt_environment,
     route::RouteIntent,
@@ -119,6 +119,14 @@ fn check_protections(name: &Name, route: &Route, findings: &mut Findings) {
                 let message = format!("the client's own {header} stays, so it can pose as another caller: use `set`");
                 reject(RouteIntent::ClientHeader, &format!("{field}.append"), message);
             }
+        }
+    }
+    let of_responses = [("headers.response", &route.headers.response), ("headers.always", &route.headers.always)];
+    for (field, rules) in request_rules(route).chain(of_responses) {
+        for (header, _) in rules.0.iter().filter(|(_, action)| matches!(action.value(), Some(RuleValue::Secret(_)))) {
+            let message =
+                format!("a rule cannot read a secret, so {header} is not sent: use the upstream's `credentials`");
+            findings.unprotected(Kind::Route, name, field, message);
         }
     }
     for (attribute, message) in route.attributes.keys().filter_map(|it| Some((it, misspelt_environment(it)?))) {

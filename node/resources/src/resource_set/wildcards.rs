@@ -33,8 +33,9 @@ enum TextRole {
 /// The fields that take names of headers or the like, by their table.
 ///
 /// INVARIANT: no field that takes a header name is missing: `every_field_about_headers_has_a_role`.
-const ROLES: [(&str, &str, TextRole); 32] = [
+const ROLES: [(&str, &str, TextRole); 33] = [
     ("all_of", "all", TextRole::Names),
+    ("cache", "ignore_headers", TextRole::Patterns),
     ("cache", "vary", TextRole::Names),
     ("cors", "expose", TextRole::NamesOrAll),
     ("cors", "headers", TextRole::Names),
@@ -216,7 +217,7 @@ mod tests {
         let rules = |rules: &str| route(&format!("headers: {{ request: {{ {rules} }} }}"));
         match (table, field) {
             ("all_of", _) => route("authenticate: { all: [api_key, 'token in NAME'] }"),
-            ("cache", _) => route("cache: { vary: ['NAME'] }"),
+            ("cache", _) => route(&format!("cache: {{ {field}: ['NAME'] }}")),
             ("cors", _) => route(&format!("cors: {{ origins: ['*'], {field}: ['NAME'] }}")),
             ("cost", "reserve") => route("limits: [l], cost: { reserve: 'header:NAME or 1' }"),
             ("cost", _) => route("limits: [l], cost: { reserve: 1, settle: 'header:NAME' }"),
@@ -260,7 +261,10 @@ mod tests {
             for reserved in ["X-Quorate*", "X.Quorate.C*", "X-Forward*", "X-Request-*", "Trace*", "Te*"] {
                 assert_eq!(warnings(reserved, 15), 1, "{table}.{field}: {reserved}");
             }
-            for other in ["X-*", "X-Forwarded*", "X-Request-Id-*"] {
+            // The reader rejects a pattern that would take `X-Api-Key` out of the cache key.
+            for other in
+                ["X-*", "X-Forwarded*", "X-Request-Id-*"].into_iter().skip(usize::from(field == "ignore_headers"))
+            {
                 assert_eq!(warnings(other, 15), found[3], "{table}.{field}: {other}");
             }
         }

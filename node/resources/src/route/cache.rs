@@ -2,18 +2,20 @@
 
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
+    header_pattern::covers,
     read::{DocumentReader, Path, header::header_name},
-    route::CompiledRoute,
+    route::{CompiledRoute, headers::request_header_name},
     tree::YamlNode,
 };
 use cache::CacheRules;
-use http::HeaderName;
+use http::{HeaderName, header};
+use machine::Feature;
 use serde::Serialize;
 use units::Span;
 
 /// One year, the lifetime for content that never expires (RFC 2616, section 14.21).
 const KEPT_MAX: Span = Span::from_ms(365 * 24 * 60 * 60 * 1000);
-/// Maximum headers in `vary`. Each is looked up on every request.
+/// Maximum headers in `vary`, and in `ignore_headers`. Each is looked up on every request.
 const FIELDS_MAX: usize = 16;
 
 pub(crate) const CACHE: FieldTable = FieldTable::new(
@@ -34,6 +36,12 @@ pub(crate) const CACHE: FieldTable = FieldTable::new(
             Is::List(&Is::Text),
             "Request headers that responses depend on, besides those in `Vary`.",
         ),
+        FieldSpec::new(
+            "ignore_headers",
+            Is::List(&Is::Text),
+            "Request headers that no response depends on. `X-Trace-*` matches by prefix.",
+        )
+        .since(Feature::IgnoredHeaders),
     ],
 );
 
@@ -55,6 +63,9 @@ pub struct RouteCache {
     /// Request headers that responses depend on, in addition to those in `Vary`.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "crate::document::as_texts")]
     pub vary: Vec<HeaderName>,
+    /// Request headers that are left out of a caller's cache key, as names or patterns.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "crate::document::as_texts")]
+    pub ignore_headers: Vec<HeaderName>,
 }
 
 impl DocumentReader<'_> {
@@ -67,15 +78,42 @@ impl DocumentReader<'_> {
         let (ttl, stale_while_revalidate, stale_if_error) =
             (kept("ttl", 1), kept("stale_while_revalidate", 0), kept("stale_if_error", 0));
         let shared = self.field(&fields, path, "shared", Self::switch).unwrap_or_default();
-        let vary = self.field(&fields, path, "vary", |reader, node, path| {
-            let names = reader.list(node, path, |reader, node, path| reader.parsed(node, path, header_name))?;
-            reader.reject_duplicates(node, path, &names, |name| format!("the header {name:?}"));
-            if names.len() > FIELDS_MAX {
-                reader.wrong(node.position, path, format!("too many headers: {} (maximum {FIELDS_MAX})", names.len()));
+        let vary =
+            self.field(&fields, path, "vary", |reader, node, path| reader.cache_headers(node, path, header_name));
+        let vary = vary.unwrap_or_default();
+        let ignored = self.field(&fields, path, "ignore_headers", |reader, node, path| {
+            if shared && vary.is_empty() {
+                reader.wrong(node.position, path, "has no effect: with `shared`, these headers separate no responses");
             }
-            Some(names)
+            reader.cache_headers(node, path, |text| ignored_header(text, &vary))
         });
-        Some(RouteCache { ttl, stale_while_revalidate, stale_if_error, shared, vary: vary.unwrap_or_default() })
+        let ignore_headers = ignored.unwrap_or_default();
+        Some(RouteCache { ttl, stale_while_revalidate, stale_if_error, shared, vary, ignore_headers })
+    }
+
+    fn cache_headers(
+        &mut self,
+        node: &YamlNode,
+        path: &Path<'_>,
+        parse: impl Fn(&str) -> Result<HeaderName, String>,
+    ) -> Option<Vec<HeaderName>> {
+        let names = self.list(node, path, |reader, node, path| reader.parsed(node, path, &parse))?;
+        self.reject_duplicates(node, path, &names, |name| format!("the header {name:?}"));
+        if names.len() > FIELDS_MAX {
+            self.wrong(node.position, path, format!("too many headers: {} (maximum {FIELDS_MAX})", names.len()));
+        }
+        Some(names)
+    }
+}
+
+fn ignored_header(text: &str, vary: &[HeaderName]) -> Result<HeaderName, String> {
+    let listed = request_header_name(text)?;
+    let credentials = [header::AUTHORIZATION, header::COOKIE, HeaderName::from_static("x-api-key")];
+    match credentials.iter().chain(vary.iter().take(FIELDS_MAX)).find(|name| covers(listed.as_str(), name)) {
+        Some(name) => Err(format!(
+            "responses can depend on {name}: if the upstream does not need it, list it in `headers.request.remove`"
+        )),
+        None => Ok(listed),
     }
 }
 
@@ -83,6 +121,11 @@ impl CompiledRoute {
     /// Whether the route declares that all callers get the same responses.
     pub fn shares_responses(&self) -> bool {
         self.source.1.cache.as_ref().is_some_and(|cache| cache.shared)
+    }
+
+    /// The names and patterns in `cache.ignore_headers`.
+    pub fn ignored_by_cache(&self) -> &[HeaderName] {
+        self.source.1.cache.as_ref().map_or(&[], |cache| &cache.ignore_headers)
     }
 }
 

@@ -123,6 +123,13 @@ impl Default for Cost {
 }
 
 impl Cost {
+    /// Whether a model's preset meters the calls.
+    #[inline]
+    #[must_use]
+    pub fn has_preset(&self) -> bool {
+        self.told().iter().any(|told| told.preset.is_some())
+    }
+
     /// The cost in limits that are not metered.
     #[must_use]
     pub const fn fixed(&self) -> u64 {
@@ -439,6 +446,11 @@ impl CompiledRoute {
     /// Whether each WebSocket message is charged to the route's limits like a request.
     pub fn limits_messages(&self) -> bool {
         self.source.1.limit_messages
+    }
+
+    /// Whether its upstreams get the caller's name only if they ask for it. A model's provider is usually another company.
+    pub fn withholds_caller(&self, registry: &machine::Registry) -> bool {
+        self.metered_costs().has_preset() && registry.has(machine::Feature::UnnamedCallers)
     }
 
     /// The route's cost settings, including metered costs.

@@ -40,6 +40,8 @@ pub enum RuleValue {
     From(RequestVariable),
     /// `{ template: "for={ip}" }`
     Template(VariableTemplate),
+    /// Text or a template with `secret:NAME`. A plan rejects it, and a stored rule has no value.
+    Secret(Box<RuleValue>),
 }
 
 /// A fact about a request or its caller.
@@ -102,11 +104,22 @@ impl RuleValue {
     /// The variables that the value depends on.
     pub fn variables(&self) -> impl Iterator<Item = &RequestVariable> {
         let (alone, template) = match self {
-            Self::Literal(_) => (None, [].as_slice()),
+            Self::Literal(_) | Self::Secret(_) => (None, [].as_slice()),
             Self::From(variable) => (Some(variable), [].as_slice()),
             Self::Template(template) => (None, template.variables.as_slice()),
         };
         alone.into_iter().chain(template.iter().map(|(_, variable)| variable))
+    }
+
+    /// Marks a value that refers to a secret as `credentials` would, also after a scheme or a name.
+    fn marking_secrets(self) -> Self {
+        let text = match &self {
+            Self::Literal(value) => value.to_str().unwrap_or_default(),
+            Self::Template(template) => &template.written,
+            Self::From(_) | Self::Secret(_) => "",
+        };
+        let is_reference = |word: &str| word.strip_prefix("secret:").is_some_and(|name| !name.is_empty());
+        if text.split([' ', '=', '"', ',', ';']).any(is_reference) { Self::Secret(Box::new(self)) } else { self }
     }
 
     /// The value for one request. `write` appends the value of a variable, or returns `None` if it has none. The result
@@ -115,6 +128,7 @@ impl RuleValue {
         let mut text = Vec::new();
         match self {
             Self::Literal(value) => return Some(value.clone()),
+            Self::Secret(_) => return None,
             Self::From(variable) => write(variable, &mut text)?,
             Self::Template(template) => {
                 for (before, variable) in &template.variables {
@@ -245,6 +259,7 @@ impl Serialize for RuleValue {
             Self::Literal(value) => serializer.serialize_str(value.to_str().unwrap_or_default()),
             Self::From(variable) => serializer.collect_map([("from", variable.to_string())]),
             Self::Template(template) => serializer.collect_map([("template", &template.written)]),
+            Self::Secret(written) => written.serialize(serializer),
         }
     }
 }
@@ -253,7 +268,7 @@ impl DocumentReader<'_> {
     /// `prod`, `{ from: ip }` or `{ template: "for={ip}" }`
     pub(crate) fn rule_value(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<RuleValue> {
         if !matches!(node.value, Value::Map(_)) {
-            return self.parsed(node, path, literal).map(RuleValue::Literal);
+            return self.parsed(node, path, literal).map(RuleValue::Literal).map(RuleValue::marking_secrets);
         }
         let fields = self.fields(node, path, &HEADER_VALUE)?;
         if fields.get("from").is_some() == fields.get("template").is_some() {
@@ -265,7 +280,10 @@ impl DocumentReader<'_> {
         });
         from.or_else(|| {
             self.field(&fields, path, "template", |reader, node, path| {
-                reader.parsed(node, path, VariableTemplate::parse).map(RuleValue::Template)
+                reader
+                    .parsed(node, path, VariableTemplate::parse)
+                    .map(RuleValue::Template)
+                    .map(RuleValue::marking_secrets)
             })
         })
     }

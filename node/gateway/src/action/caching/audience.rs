@@ -6,7 +6,11 @@ use super::CacheLookup;
 use access::{API_KEY, Caller};
 use cache::{CacheKey, CacheKeys};
 use http::{HeaderName, header};
-use resources::{compile::CompiledRoute, header_pattern};
+use resources::{
+    compile::CompiledRoute,
+    document::{HeaderAction, RequestVariable},
+    header_pattern,
+};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -19,67 +23,24 @@ static CLIENT_URL_HEADERS: [HeaderName; 5] = [
     HeaderName::from_static("x-forwarded-proto"),
 ];
 
-/// Substrings of header names that suggest a caller's identity. Upstreams that were never behind a cache do not list
-/// such headers in `Vary`.
-const IDENTITY_NAME_PARTS: [&str; 27] = [
-    "account",
-    "auth",
-    "cert",
-    "client-dn",
-    "client-id",
-    "client_id",
-    "clientid",
-    "consumer",
-    "cookie",
-    "credential",
-    "customer",
-    "email",
-    "group",
-    "identity",
-    "jwt",
-    "key",
-    "login",
-    "oidc",
-    "passw",
-    "principal",
-    "role",
-    "secret",
-    "session",
-    "signature",
-    "tenant",
-    "token",
-    "user",
-];
-
-/// Standard headers that identify no caller. A name that ends with a hyphen is a prefix.
-const IMPERSONAL: [&str; 27] = [
-    "accept",
-    "accept-charset",
-    "accept-encoding",
-    "accept-language",
-    "cache-control",
-    "cdn-loop",
-    "if-match",
-    "if-modified-since",
-    "if-none-match",
-    "if-range",
-    "if-unmodified-since",
-    "origin",
-    "pragma",
-    "priority",
-    "range",
-    "referer",
-    "sec-ch-",
-    "sec-fetch-",
-    "sec-gpc",
-    "sec-purpose",
-    "sec-websocket-",
-    "traceparent",
-    "tracestate",
-    "user-agent",
-    "via",
-    "x-forwarded-for",
-    "x-request-id",
+/// The headers that say nothing about who the caller is. Every other one is part of a caller's key, because upstreams
+/// that were never behind a cache do not list such headers in `Vary`. A name that ends with a hyphen is a prefix.
+#[rustfmt::skip]
+const HARMLESS: &[&str] = &[
+    // Browsers, other clients and HTTP itself.
+    "accept", "accept-charset", "accept-encoding", "accept-language", "alt-used", "cache-control", "connection",
+    "content-length", "device-memory", "dnt", "downlink", "dpr", "early-data", "ect", "if-match", "if-modified-since",
+    "if-none-match", "if-range", "if-unmodified-since", "origin", "postman-token", "pragma", "priority", "purpose",
+    "range", "referer", "rtt", "save-data", "sec-ch-", "sec-fetch-", "sec-gpc", "sec-purpose", "sec-speculation-tags",
+    "sec-websocket-", "te", "upgrade-insecure-requests", "user-agent", "viewport-width",
+    // Tracing.
+    "b3", "baggage", "elastic-apm-traceparent", "grpc-trace-bin", "newrelic", "ot-tracer-", "request-context",
+    "request-id", "sentry-trace", "sw8", "traceparent", "tracestate", "uber-trace-id", "x-b3-", "x-cloud-trace-context",
+    "x-datadog-", "x-dynatrace", "x-instana-", "x-ot-span-context",
+    // Load balancers and CDNs.
+    "cdn-loop", "cf-ray", "fastly-ff", "fly-request-id", "via", "x-amz-cf-id", "x-amzn-trace-id", "x-appgw-trace-id",
+    "x-arr-log-id", "x-azure-ref", "x-correlation-id", "x-forwarded-for", "x-kong-request-id", "x-queue-start",
+    "x-request-id", "x-request-start", "x-timer", "x-unique-id", "x-varnish", "x-vercel-id",
 ];
 
 /// Returns two keys: one for callers with the same identity, and one for all callers.
@@ -120,12 +81,10 @@ pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) 
         None => parts.push(b"anyone"),
     }
     parts.push(&caller_revision);
-    // If only the authorization service knows the caller, its credential can be in any header.
-    let is_unknown = lookup.caller.is_none() && route.forward_auth().is_some();
-    let identifies = |name| is_of_caller(name, route) || (is_unknown && !is_impersonal(name));
-    for (name, value) in headers.iter().filter(|(name, _)| identifies(name)) {
-        parts.extend([name.as_str().as_bytes(), value.as_bytes()]);
-    }
+    let mut separating: SmallVec<[_; 8]> = headers.iter().filter(|(name, _)| !is_harmless(name, route)).collect();
+    // The order of the names depends on the client, and on which headers were removed.
+    separating.sort_by_key(|(name, _)| name.as_str());
+    parts.extend(separating.into_iter().flat_map(|(name, value)| [name.as_str().as_bytes(), value.as_bytes()]));
     (keys.key(target, parts), shared)
 }
 
@@ -148,15 +107,19 @@ fn varies_by_credential(route: &CompiledRoute) -> bool {
     listed.any(|listed| credentials(route).iter().any(|name| header_pattern::is_spelling(listed.as_str(), name)))
 }
 
-fn is_impersonal(name: &HeaderName) -> bool {
-    IMPERSONAL.iter().any(|known| name.as_str() == *known || (known.ends_with('-') && name.as_str().starts_with(known)))
-}
-
-fn is_of_caller(name: &HeaderName, route: &CompiledRoute) -> bool {
-    let is_named = IDENTITY_NAME_PARTS.iter().any(|part| name.as_str().contains(part)) && !is_impersonal(name);
-    // Users of one consumer get different responses if the upstream is told who they are.
-    is_named
-        || *name == crate::forward::headers::SUBJECT
-        || route.key_headers.iter().any(|header| header.name == *name)
-        || route.authenticate.token_headers().any(|header| header == name)
+fn is_harmless(name: &HeaderName, route: &CompiledRoute) -> bool {
+    let is_known = |known: &&str| name == known || (known.ends_with('-') && name.as_str().starts_with(known));
+    let is_request_id = |(set, action): &(HeaderName, HeaderAction)| {
+        set == name
+            && action.variables().next().is_some()
+            && action.variables().all(|it| *it == RequestVariable::RequestId)
+    };
+    let carries_credential = || {
+        route.key_headers.iter().any(|header| header.name == *name)
+            || route.authenticate.token_headers().any(|header| header == name)
+    };
+    (HARMLESS.iter().any(is_known)
+        || route.headers().request.0.iter().any(is_request_id)
+        || route.ignored_by_cache().iter().any(|listed| header_pattern::covers(listed.as_str(), name)))
+        && !carries_credential()
 }

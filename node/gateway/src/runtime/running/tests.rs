@@ -167,6 +167,7 @@ fn options() -> GatewayOptions {
         listeners: None,
         names_node: false,
         link_local_upstreams: false,
+        node_ports: Arc::default(),
         dns_servers: Vec::new(),
         firewall: None,
         access_log: AccessLogTarget::Off,

@@ -56,7 +56,7 @@ pub const OPTIONS: &[RouteOption] = &[
     option(&[("methods", "[GET, POST]")], &[GuardProbe { method: "DELETE", holds: |r| r.status == 405, ..GET }]),
     option(&[("match", "{ headers: { X-Skip: { present: false } }, scheme: http }")], &[
         GuardProbe { header: ("x-skip", "1"), holds: |r| r.status == 404, ..GET },
-        GuardProbe { holds: |r| r.headers.get_all("vary").iter().any(|names| names == "x-skip"), ..GET },
+        GuardProbe { holds: |r| r.headers.get_all("vary").iter().any(|names| names.to_str().unwrap().contains("x-skip")), ..GET },
     ]),
     option(&[("mcp", "{}")], &[
         GuardProbe { body: r#"{"id":"1","Method":"tools/call"}"#, holds: |r| r.status == 400, ..POST },
@@ -93,7 +93,9 @@ pub const OPTIONS: &[RouteOption] = &[
         GuardProbe { target: "x?error", holds: |r| r.status == 404 && hides(r, "tulip"), ..POST },
     ]),
     option(&[("mask", "[{ headers: [X-Pin] }]")], &[GuardProbe { holds: |r| has(r, "x-pin", "***"), ..GET }]),
-    option(&[("cache", "{}")], &[GuardProbe { is_repeated: true, holds: |r| has(r, "cache-status", "hit"), ..GET }]),
+    option(&[("cache", "{ ignore_headers: [X-Budget, X-Call, X-Chunked, X-Coding] }")], &[
+        GuardProbe { is_repeated: true, holds: |r| has(r, "cache-status", "hit"), ..GET },
+    ]),
     option(&[("compress", "{ types: ['*/*'], bytes_min: 0 }"), UPSTREAM], &[
         GuardProbe { header: ("x-coding", ""), holds: |r| has(r, "content-encoding", "zstd") && hides(r, "\0"), ..GET },
     ]),
@@ -150,7 +152,8 @@ pub const OPTIONS: &[RouteOption] = &[
         GuardProbe { target: "x?key=KEY", header: ("x-api-key", ""), holds: |r| r.status == 200 && !has(r, "x-got", "key="), ..GET },
     ]),
     option(&[("match", "{ plan: { present: false } }"), KEYS], &[
-        GuardProbe { holds: |r| r.headers.get_all("vary").iter().any(|names| names.to_str().unwrap().contains("x-api-key")), ..GET },
+        // Without the condition, only an admitted request's response names the key.
+        GuardProbe { header: ("x-api-key", ""), holds: |r| r.headers.get_all("vary").iter().any(|it| it.to_str().unwrap().contains("x-api-key")), ..GET },
     ]),
     option(&[("method_override", "true"), UPSTREAM], &[
         GuardProbe { method: "POST", header: ("x-http-method-override", "GET"), holds: |r| r.status.as_u16() < 400, ..GET },

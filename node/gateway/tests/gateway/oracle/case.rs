@@ -54,7 +54,8 @@ choices!(
     RemoveSpelledKey, Public, AlwaysPublic, SetVary, Mask, MaskUnlessRole, MaskUnlessPermitted, Reveal, MaskVary, Cache,
     SharedCache, Compress, Mirror, Service, ForwardKey, ForwardToken, Http2Upstream, KeyHeader, Schema, Api, Firewall,
     OddPaths, EncodedPaths, Rewrite, Finish, AcceptShop, KeepId, Cors, Errors, Override, RetryOn, Sticky, CookiePaths, ServiceErrors,
-    ModelCut, ToolScopes, Harmless, ExactPaths, Elsewhere
+    ModelCut, ToolScopes, Harmless, ExactPaths, Elsewhere,
+    ShopForwards, Unnamed, Named, SecretRule
 );
 choices!(
     /// A name that the resources mention.
@@ -81,7 +82,7 @@ choices!(
 choices!(
     /// A change of access. It concerns the step's consumer or its route.
     Edit: Unrelated, RevokeKey, Disable, DropRoles, ChangePlan, Recreate, OnlyAcme, Block, MoveLogin, KeepFirstLogin, AddMask, AddService,
-    DropFinish, DropShop
+    DropFinish, DropShop, AddSecretRule
 );
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -201,6 +202,11 @@ impl RouteSketch {
 
     pub fn has_any(&self, options: &[Opt]) -> bool {
         options.iter().any(|option| self.has(*option))
+    }
+
+    /// Whether the route accepts the callers of the team `shop`.
+    pub fn accepts_shop(&self) -> bool {
+        self.has_any(&[Opt::AcceptShop, Opt::ShopForwards])
     }
 
     pub const fn is_open(&self) -> bool {

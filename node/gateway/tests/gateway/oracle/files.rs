@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 pub const MCP_URL: &str = "https://a.test/a/b";
 /// The origin that `cors` lists.
 pub const PAGE: &str = "https://app.test";
+/// What a header rule must not send.
+pub const SECRET_REFERENCE: &str = "secret:erp";
 
 /// The fields of a route that no case has, each with the reason.
 const NOT_DRAWN: [(&str, &str); 9] = [
@@ -64,6 +66,7 @@ impl Opt {
                 "upstream": "service", "copy_headers": ["X-User"], "headers": { "set": { "X-Plan": { "from": "attribute:plan" } } },
             } }),
             Self::ForwardKey => json!({ "forward_key": true }),
+            Self::SecretRule => request(json!({ "set": { "X-Erp": format!("Bearer {SECRET_REFERENCE}") } })),
             Self::KeyHeader => json!({ "key_headers": ["X-App", "X-Api-Key"] }),
             Self::Schema => json!({ "validate": { "body": "order" } }),
             Self::Api => json!({ "validate": { "api": "orders" } }),
@@ -90,8 +93,11 @@ impl Opt {
                 "when_isolated": "serve", "isolated_max": "1h", "body_bytes_max": 4096,
                 "listeners": ["second", "default"], "headers": { "request": { "append": { "X-Trail": "a" } } },
             }),
-            // These are in the policy or the upstream.
+            // These are in the policy, the upstream or the owners.
             Self::Reveal
+            | Self::ShopForwards
+            | Self::Unnamed
+            | Self::Named
             | Self::ForwardToken
             | Self::Http2Upstream
             | Self::RetryOn
@@ -136,7 +142,9 @@ impl Opt {
                 | Cors
         );
         let has_goal = route.forwards() || if route.goal == Goal::Decide { self.decides() } else { is_of_any };
-        let rivals: [&[Self]; 5] = [
+        let rivals: [&[Self]; 7] = [
+            &[AcceptShop, ShopForwards],
+            &[Unnamed, Named],
             &[Mask, MaskUnlessRole, MaskUnlessPermitted],
             &[Cache, SharedCache],
             &[Schema, Api],
@@ -154,6 +162,13 @@ impl Opt {
                 CookiePaths => route.has(Rewrite),
                 ServiceErrors => route.has(Service) && !route.is_mcp,
                 ModelCut => !route.is_mcp,
+                ShopForwards => {
+                    let has_key =
+                        route.logins.iter().any(|it| matches!(it, Login::Key | Login::KeyInQuery | Login::Pair));
+                    has_key && route.host.is_some() && !route.has(MaskUnlessPermitted)
+                }
+                // Only an edit adds it, because `apply` must refuse it.
+                SecretRule => false,
                 Rewrite => route.path == "/{*rest}",
                 _ => true,
             }
@@ -203,6 +218,15 @@ pub fn file(state: &ModelState, [upstream, second, elsewhere, mirror, service]: 
         if route.has(Opt::RetryOn) {
             merge(&mut file["upstreams"][&route.name], json!({ "targets": [second], "retry_on": [503] }));
         }
+        if route.has(Opt::Unnamed) {
+            file["upstreams"][&route.name]["remove_headers"] = json!(["X-Quorate-Consumer", "X-Quorate-Subject"]);
+        }
+        if route.has(Opt::Named) {
+            file["upstreams"][&route.name]["forward_caller"] = true.into();
+        }
+        if route.has(Opt::ShopForwards) {
+            merge(&mut file["owners"]["shop"], json!([format!("route/{}", route.name)]));
+        }
         if route.has(Opt::Sticky) {
             file["upstreams"][&route.name]["balance"] = "hash:cookie:auth".into();
         }
@@ -215,6 +239,15 @@ pub fn file(state: &ModelState, [upstream, second, elsewhere, mirror, service]: 
         if route.has(Opt::Api) {
             file["apis"]["orders"] = api();
         }
+    }
+    if state.routes.iter().any(|route| route.has(Opt::ShopForwards)) {
+        let names = |kind: &str| {
+            Vec::from_iter(
+                file[format!("{kind}s")].as_object().into_iter().flatten().map(|(name, _)| format!("{kind}/{name}")),
+            )
+        };
+        let uses = ["upstream", "limit", "issuer", "schema", "api", "listener"].map(names).concat();
+        file["teams"]["shop"] = json!({ "hosts": ["a.test"], "uses": uses });
     }
     file
 }
@@ -235,6 +268,7 @@ fn fields(route: &RouteSketch) -> Value {
         "hosts": route.host.as_ref().map(|host| [host]),
         "methods": route.method.as_ref().map(|method| [method]),
         "authenticate": logins,
+        "forward_key": (route.has(Opt::ShopForwards) && route.forwards()).then_some(true),
         "policies": (route.permits == Permits::Off).then_some("off"),
         "mcp": route.is_mcp.then(|| if route.is_group { json!({ "tools": ["search"] }) } else { json!({ "resource": MCP_URL }) }),
         "match": route.when.map(|when| match when {

@@ -36,6 +36,8 @@ macro_rules! require {
     };
 }
 
+mod leaks;
+
 /// What the quotas have counted for certain, and what each may have counted besides.
 #[derive(Default)]
 struct QuotaCounts {
@@ -106,6 +108,7 @@ impl<'j> Judged<'j> {
         let Some(served) = &self.served else { return Ok(()) };
         self.credentials(served)?;
         super::content::judge(self.step, self.seen, served, self.at_upstream())?;
+        self.leaks(served, earlier)?;
         if self.is_admitted() {
             self.twins(served)?;
             self.forwarded().map_or(Ok(()), |letter| self.one_reading(served, letter))?;
@@ -455,7 +458,7 @@ impl<'j> Judged<'j> {
                 let is_accepted = served.caller.iter().flat_map(|it| &it.proofs).any(|(_, one)| one == proof);
                 let is_wanted = sink == Some(Sink::Upstream)
                     && if proof.is_key() {
-                        route.has(Opt::ForwardKey) && is_accepted
+                        leaks::forwards_key(route, *proof) && is_accepted
                     } else {
                         route.has(Opt::ForwardToken)
                     };
@@ -484,6 +487,7 @@ impl<'j> Judged<'j> {
         }
         for (sink, letter) in &self.seen.arrivals {
             let (told, users) = (letter.header_readings("x-quorate-consumer"), letter.header_readings("x-user"));
+            let consumer = consumer.clone().filter(|_| leaks::learns_caller(served.route, *sink));
             require!("markers: caller", told.iter().eq([&consumer]), "{sink:?} was told {told:?}");
             let is_supplied = served.route.has_any(&[Opt::SetUser, Opt::Service])
                 || (served.route.has(Opt::DefaultUser)
@@ -551,20 +555,7 @@ impl<'j> Judged<'j> {
             );
         }
         let is_said = self.step.is_personal && self.at_upstream().is_some() && made_for.is_some();
-        let is_personal = is_said || route.goal == Goal::Usage || (shows_pin && route.mask().is_some());
-        if let Some(caller) = served.caller.as_ref().filter(|_| is_personal && heard.status == 200) {
-            let (control, vary) = (heard.header("cache-control"), heard.header("vary").to_lowercase());
-            let name = match caller.proofs[0].0 {
-                Spot::ApiKey => "x-api-key",
-                Spot::Bearer | Spot::Subprotocol => "authorization",
-                Spot::App => "x-app",
-                Spot::Cookie => "cookie",
-                Spot::Query => "",
-            };
-            let is_kept_apart = control.contains("private") || control.contains("no-store") || vary.contains(name);
-            require!("markers: shared cache", is_kept_apart, "a CDN would give this response to other callers");
-        }
-        Ok(())
+        self.shared_cache(served, is_said || route.goal == Goal::Usage || (shows_pin && route.mask().is_some()))
     }
 }
 

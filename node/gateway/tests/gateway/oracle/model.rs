@@ -125,12 +125,13 @@ impl ModelState {
             (Edit::Unrelated, _) | (_, None) => {}
             (Edit::OnlyAcme, Some(route)) => route.permits = Permits::Acme,
             (Edit::Block, Some(route)) => {
-                (route.goal, route.options) = (Goal::Respond, &route.options & &[Opt::Finish].into())
+                (route.goal, route.options) = (Goal::Respond, &route.options & &[Opt::Finish, Opt::ShopForwards].into())
             }
             (Edit::MoveLogin, Some(route)) => route.logins = vec![Login::KeyInQuery, Login::TokenInHeader],
             (Edit::KeepFirstLogin, Some(route)) => route.logins.truncate(1),
             (Edit::AddMask, Some(route)) => route.options.extend(route.mask().is_none().then_some(Opt::Mask)),
             (Edit::AddService, Some(route)) => route.options.extend([Opt::Service]),
+            (Edit::AddSecretRule, Some(route)) => route.options.extend([Opt::SecretRule]),
             (Edit::DropFinish, Some(route)) => route.options.retain(|option| *option != Opt::Finish),
             (Edit::DropShop, Some(route)) => route.options.retain(|option| *option != Opt::AcceptShop),
         }
@@ -307,7 +308,7 @@ impl ModelState {
                     proof.is_key() == is_key && self.is_valid(route, proof) && (spot != Spot::Cookie || may_use_cookie);
                 proofs.push(is_valid.then_some((spot, proof))?);
             }
-            let who = proofs[0].1.consumer().filter(|who| *who != Who::Cora || route.has(Opt::AcceptShop));
+            let who = proofs[0].1.consumer().filter(|who| *who != Who::Cora || route.accepts_shop());
             let consumer = who.map(|who| &self.consumers[&who]);
             let listed = proofs.iter().flat_map(|(_, proof)| proof.roles());
             Some(ModelCaller {
@@ -324,7 +325,7 @@ impl ModelState {
     fn is_valid(&self, route: &RouteSketch, proof: Proof) -> bool {
         let consumer = proof.consumer().map(|who| &self.consumers[&who]);
         !matches!(proof, Proof::WrongKey | Proof::WrongToken)
-            && (proof != Proof::CoraKey || route.has(Opt::AcceptShop))
+            && (proof != Proof::CoraKey || route.accepts_shop())
             && consumer.is_none_or(|it| it.is_enabled && (it.has_key || !proof.is_key()))
     }
 }

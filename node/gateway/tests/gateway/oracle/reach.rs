@@ -87,7 +87,9 @@ impl Reach {
     pub fn rarest(&self) -> Vec<(usize, String)> {
         let mut due = Self::default();
         for via in Via::ALL {
-            for option in Opt::ALL.iter().filter(|option| option.decides() || !via.is_decision()) {
+            for option in
+                Opt::ALL.iter().filter(|option| option.decides() || (!via.is_decision() && **option != Opt::SecretRule))
+            {
                 let reads_body = matches!(option, Opt::Schema | Opt::Api | Opt::Firewall | Opt::CostInBody);
                 if (*via == Via::Grpc && reads_body)
                     || (*via > Via::Http2 && matches!(option, Opt::ModelCut | Opt::ToolScopes))
@@ -111,6 +113,7 @@ impl Reach {
             .iter()
             .filter(|it| {
                 !matches!(it, Opt::MaskVary | Opt::Rewrite | Opt::CookiePaths | Opt::ServiceErrors | Opt::ModelCut)
+                    && !matches!(it, Opt::ShopForwards | Opt::SecretRule)
             })
             .for_each(|it| due.note(("tool", it)));
         for twist in spelling::all() {

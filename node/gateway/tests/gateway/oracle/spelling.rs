@@ -76,8 +76,14 @@ impl Letter {
         let mut letter = Self { method: intent.method.clone(), path: intent.path.clone(), ..Self::default() };
         letter.query = format!("q={}", if intent.is_unwanted { "attack" } else { "fine" });
         letter.query.extend(intent.version.iter().map(|version| format!("&version={version}")));
-        // No cache tells requests apart by this header.
+        // No cache tells requests apart by these two headers.
         letter.add("user-agent", number);
+        letter.add("x-amzn-trace-id", number);
+        // No resource mentions these, but the upstream may tell its callers apart by them.
+        letter.add("x-org-id", if number % 6 == 2 { "south" } else { "north" });
+        if number % 6 == 5 {
+            letter.add("x_sid", number);
+        }
         letter.add("accept-encoding", "gzip");
         letter.add("x-forwarded-proto", if intent.says_https { "HTTPS" } else { ["http", "https, http"][number % 2] });
         letter.add("x-cost", intent.cost);

@@ -96,6 +96,9 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
         .or("`false`")
         .since(Feature::LenientPaths),
         FieldSpec::new("forward_token", Is::Switch, "Whether to forward the caller's token.").or("`false`"),
+        FieldSpec::new("forward_caller", Is::Switch, "Whether to send the [caller's name](headers.md#the-callers-name).")
+            .or("without a `preset`")
+            .since(Feature::UnnamedCallers),
         FieldSpec::new("identity_token", Is::Name, "The issuer that signs a token with the caller's identity."),
         FieldSpec::new(
             "credentials",
@@ -214,6 +217,7 @@ impl DocumentReader<'_> {
                 .field(&fields, path, "cookie_domain", |reader, node, path| reader.parsed(node, path, cookie_domain)),
             exact_paths: self.field(&fields, path, "exact_paths", Self::switch).unwrap_or_default(),
             forward_token: self.field(&fields, path, "forward_token", Self::switch).unwrap_or_default(),
+            forward_caller: self.field(&fields, path, "forward_caller", Self::switch),
             identity_token: self.field(&fields, path, "identity_token", Self::name),
             credentials: self.field(&fields, path, "credentials", Self::credentials),
             client_certificate: self.field(&fields, path, "client_certificate", Self::secret),
