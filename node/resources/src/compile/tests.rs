@@ -134,7 +134,7 @@ fn each_route_has_its_slice_of_the_policies() {
     let compiled = Compiled::new(&registry(TEXT), &Compiled::default());
     assert_eq!(state(&compiled, "/a"), "a to u Some(Policies(2, Request))");
     assert_eq!(state(&compiled, "/b"), "b to v None");
-    assert_eq!(state(&compiled, "/c"), "all to u None");
+    assert_eq!(state(&compiled, "/c"), "all to u Some(Policies(1, Request))", "the forbid does not read the caller");
     assert_eq!(compiled.unreadable, Vec::<String>::new());
 }
 
@@ -161,7 +161,7 @@ fn routes_know_their_limits_and_are_refused_without_them() {
     let unread = Compiled::new(&registry, &after);
     assert!(state(&unread, "/b").starts_with("b refused: limit y:"), "{}", state(&unread, "/b"));
     assert!(unread.unreadable[0].starts_with("limit y:"));
-    assert_eq!(state(&unread, "/c"), "all to u None", "nothing else is");
+    assert_eq!(state(&unread, "/c"), state(&before, "/c"), "nothing else is");
     registry.documents.remove(&(Kind::Limit, Name::new("x").unwrap()));
     registry.documents.remove(&(Kind::Limit, Name::new("y").unwrap()));
     registry.resources_revision += 1;

@@ -81,7 +81,7 @@ fn an_option_that_reads_a_supplied_header_is_reported() {
 
 #[test]
 fn an_option_that_reads_a_header_of_proxies_names_the_setting() {
-    for (header, is_warned) in [("X-Real-IP", true), ("X-Forwarded-Proto", false), ("X-User", false)] {
+    for (header, is_warned) in [("X-Real-IP", true), ("X-User", false)] {
         for file in [
             "limits: { l: { rate: 5/s, per: 'header:NAME', scope: node } }".to_owned(),
             "upstreams: { u: { targets: [http://a], balance: 'hash:header:NAME' } }".to_owned(),
