@@ -303,7 +303,8 @@ impl JsonMasker {
 
     fn holding_of_value(&self) -> StringHolding {
         match (self.muted, self.value_part()) {
-            (Some(_), MessagePart::Data) | (None, MessagePart::Text) => StringHolding::Held,
+            (Some(_), part) if part.is_data() => StringHolding::Held,
+            (None, MessagePart::Text | MessagePart::Wrapped) => StringHolding::Held,
             (Some(_), _) => StringHolding::Passed,
             _ if self.finds || self.next.1.is_some() => StringHolding::Held,
             _ if self.value_positions().is_empty() => StringHolding::Passed,
@@ -405,7 +406,7 @@ impl JsonMasker {
     /// depend on it.
     fn write_masked(&mut self, value: &str, is_covered: bool, out: &mut Vec<u8>) {
         let Some(rule) = self.muted.map(|(_, rule)| rule).or(self.next.1) else { return };
-        let is_data = self.value_part() == MessagePart::Data;
+        let is_data = self.value_part().is_data();
         let replacement = match is_covered || self.muted.is_some() {
             true => self.rules.get(rule).map_or(COVER, |rule| rule.with.cover()).into(),
             false => self.rules.replacement(rule, value),
@@ -427,9 +428,10 @@ impl JsonMasker {
         self.next_part = level.part.of_member(name);
         self.next = match (rest, level.part, self.next_part) {
             (Some([]), ..) => self.rules.step(&self.rules.naming(&level.positions, name), name),
-            (_, MessagePart::Result, MessagePart::Content | MessagePart::Data) => {
+            (_, MessagePart::Result, MessagePart::Content | MessagePart::Structured) => {
                 self.rules.step_in_result(&self.roots, &level.positions, name)
             }
+            (.., MessagePart::Wrapped) => self.rules.step_into_wrapper(&level.positions, name),
             _ => self.rules.step(&level.positions, name),
         };
     }

@@ -27,7 +27,10 @@ pub(crate) enum MessagePart {
     Content,
     /// The text of such a block.
     Text,
-    /// `structuredContent` and all below it, and the JSON in a text.
+    Structured,
+    /// `structuredContent.result`, in which Python's SDK wraps a list or a text.
+    Wrapped,
+    /// All else below `structuredContent`, and the JSON in a text.
     Data,
     Other,
 }
@@ -39,9 +42,15 @@ impl MessagePart {
             (Self::Message, _) => Self::Envelope,
             (Self::Result, "content" | "contents") | (Self::Content, "resource") => Self::Content,
             (Self::Content, "text") => Self::Text,
-            (Self::Result, STRUCTURED) | (Self::Data, _) => Self::Data,
+            (Self::Result, STRUCTURED) => Self::Structured,
+            (Self::Structured, "result") => Self::Wrapped,
+            _ if self.is_data() => Self::Data,
             _ => Self::Other,
         }
+    }
+
+    pub(crate) const fn is_data(self) -> bool {
+        matches!(self, Self::Structured | Self::Wrapped | Self::Data)
     }
 }
 
@@ -55,6 +64,12 @@ impl MaskRules {
             STRUCTURED => (united([&to, &begun_here, from, roots]), masked.or(masked_here)),
             _ => (united([&to, &begun_here]), masked),
         }
+    }
+
+    /// As [`Self::step`], into [`MessagePart::Wrapped`]. A path may leave the wrapper out, as the text does.
+    pub(crate) fn step_into_wrapper(&self, from: &Positions, name: &str) -> (Positions, Option<usize>) {
+        let (to, masked) = self.step(from, name);
+        (united([&to, from]), masked)
     }
 
     /// The positions of JSON in a text of the result at `of_result`. Python's SDK wraps a list as `{"result": […]}` only
@@ -219,6 +234,12 @@ mod tests {
             assert_eq!(text_beside(path, &format!("Ann ({SSN}) is 7"), &data), "Ann (#) is 7", "{path}");
             let fenced = format!("```json\n{data}\n```");
             assert_eq!(text_beside(path, &fenced, &Value::Null), fenced.replace(SSN, "#"), "{path}");
+        }
+        let fenced = format!("Ann:\n```json\n{data}\n```");
+        for path in ["result.structuredContent.ssn", "ssn", "**.ssn"] {
+            for wrapped in [json!([data]), json!(data.to_string()), json!(fenced)] {
+                assert!(text_beside(path, &data.to_string(), &json!({ "result": wrapped })).contains("age"));
+            }
         }
         let wrapped = json!({ "result": [data] });
         assert!(text_beside("result.structuredContent.result.ssn", &data.to_string(), &wrapped).contains("age"));

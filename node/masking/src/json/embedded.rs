@@ -53,8 +53,8 @@ impl JsonMasker {
             let result = self.levels.iter().rev().find(|level| level.part == MessagePart::Result);
             let positions = self.rules.of_text(&self.roots, result.map_or(own, |level| &level.positions), own);
             self.mask_embedded(text, &positions, MessagePart::Data)
-        } else if !own.is_empty() && matches!(sent.first(), Some(b'{' | b'[')) {
-            let part = if part == MessagePart::Data { part } else { MessagePart::Other };
+        } else if !own.is_empty() && (part == MessagePart::Wrapped || matches!(sent.first(), Some(b'{' | b'['))) {
+            let part = if part.is_data() { MessagePart::Data } else { MessagePart::Other };
             self.mask_embedded(text, &own.clone(), part)
         } else {
             None
