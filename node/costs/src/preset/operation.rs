@@ -70,6 +70,10 @@ const STORED: &[&str] = &[
     "activity",
     "history",
 ];
+/// Reports on all use of an account. What follows such a word only selects a part of the report.
+const REPORTS: &[&str] = &["usage", "usagereport", "costreport", "spend"];
+/// The id of one of these names the provider's customer, and not an object of one caller.
+const ACCOUNTS: &[&str] = &["accounts", "organizations", "workspaces"];
 /// The listings of models: the usual one, Azure's, the older one of OpenAI, and Ollama's.
 const MODEL_LISTINGS: &[&str] = &["models", "deployments", "engines", "tags"];
 
@@ -90,6 +94,8 @@ impl OperationPath {
         let mut segments: Vec<Vec<String>> = segments.iter().map(words_of).collect();
         // What precedes the API's version belongs to the upstream's address.
         let version = segments.iter().position(|words| words.first().is_some_and(|word| is_version(word)));
+        // One at the end is that of a single operation, as in `/spend/logs/v2`.
+        let version = version.filter(|at| at + 1 < segments.len());
         segments.drain(..version.unwrap_or(0));
         // Collections and names alternate after the version, or after Azure's `openai`. Elsewhere, a collection's word may
         // itself be a name, or part of the upstream's address.
@@ -165,8 +171,12 @@ impl OperationPath {
         let is_plural = |word: &str| word.ends_with('s') && !word.ends_with("ss") && !word.ends_with("us");
         let is_id = |(collection, id): (&String, &String)| match is_stored(collection) {
             true => !id.is_empty() && !is_stored(id),
-            false => is_plural(collection) && !NAMED.contains(&collection.as_str()) && id.contains(char::is_numeric),
+            false if NAMED.iter().chain(ACCOUNTS).any(|word| word == collection) => false,
+            false => is_plural(collection) && id.contains(char::is_numeric),
         };
+        if self.0.iter().any(|word| REPORTS.contains(&word.as_str())) {
+            return true;
+        }
         let last = self.operation();
         // Anthropic's deployments are its customers' agents.
         let is_of_models = self.0.iter().any(|word| word == "models")

@@ -14,6 +14,7 @@ fn listings_of_stored_objects_are_rejected_in_every_spelling() {
         cachedContents tunedModels corpora corpora/-/documents models/m/operations agents/sessions chatkit/threads \
         projects/123/locations/us-east1/batchPredictionJobs deployments/gpt4/chat/completions files/list batches:list \
         organization/usage/completions organization/costs organization/projects/p1/api_keys organizations/cost_report \
+        organization/usage/images organizations/usage_report/claude_code spend/logs/v2 accounts/acme1/batchJobs \
         spend/logs widgets models/../files files/f1/.. chat/completions%3F/c1 chat/completions/%252e";
     for (path, preset) in paths.split_whitespace().flat_map(|path| Preset::ALL.map(|preset| (path, preset))) {
         for uri in [
