@@ -281,8 +281,12 @@ impl<'s> FormReading<'s> {
     fn write_value(self, shape: Option<&FormShape>, text: &str, json: &mut String) {
         let names = |wanted| shape.is_some_and(|shape| shape.names(wanted));
         let is_untyped = shape.is_none_or(FormShape::is_untyped);
+        let is_only_boolean = names("boolean") && !names("string") && !names("number");
         let is_typed = match text.as_bytes() {
             _ if self.prefers_strings && (is_untyped || names("string")) => false,
+            // As checkboxes, Python and PHP send them.
+            b"on" | b"True" | b"1" if is_only_boolean => return json.push_str("true"),
+            b"False" | b"0" if is_only_boolean => return json.push_str("false"),
             [b'-' | b'0'..=b'9', .., b'0'..=b'9'] | [b'0'..=b'9'] => {
                 (is_untyped || names("number")) && serde_json::from_str::<f64>(text).is_ok()
             }
