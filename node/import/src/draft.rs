@@ -232,7 +232,7 @@ impl Draft {
             secret_names: BTreeMap::new(),
             plan_names: BTreeMap::new(),
             attached: None,
-            names: BTreeMap::from([(Section::Policies, BTreeMap::from([(CLOSED.to_owned(), 2)]))]),
+            names: BTreeMap::new(),
             shared: BTreeMap::new(),
             counters: BTreeMap::new(),
             consumers: BTreeMap::new(),
@@ -242,7 +242,7 @@ impl Draft {
             limit_headers: BTreeMap::new(),
             route_counts: BTreeMap::new(),
             closed: Vec::new(),
-            closing: vec![CLOSED.to_owned()],
+            closing: Vec::new(),
             exposures: exposure::Exposures::default(),
             lost: Vec::new(),
             dotted: Vec::new(),
@@ -505,15 +505,15 @@ impl Draft {
         let closed = self.closed.iter().filter(|route| there.contains(route.as_str()));
         let lines: Vec<String> =
             closed.map(|route| format!("forbid(principal, action, resource == Route::\"{route}\");\n")).collect();
-        while self.closing.len() * CLOSED_ROUTES_MAX < lines.len() {
-            let name = self.name(Section::Policies, CLOSED);
-            self.closing.push(name);
-        }
         let policies = self.entries.entry(Section::Policies).or_default();
         policies.retain(|policy| !self.closing.contains(&policy.name));
-        for (name, lines) in self.closing.iter().zip(lines.chunks(CLOSED_ROUTES_MAX)) {
-            let body = DraftBody::Policy(OPENING.to_owned() + &lines.concat());
-            policies.push(DraftEntry { name: name.clone(), body, remarks: Vec::new() });
+        self.closing.clear();
+        for lines in lines.chunks(CLOSED_ROUTES_MAX) {
+            let text = OPENING.to_owned() + &lines.concat();
+            // The policy of another import must not replace it.
+            let name = stable_name(CLOSED, &text);
+            self.closing.push(name.clone());
+            policies.push(DraftEntry { name, body: DraftBody::Policy(text), remarks: Vec::new() });
         }
         if policies.is_empty() {
             self.entries.remove(&Section::Policies);

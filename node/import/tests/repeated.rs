@@ -194,7 +194,9 @@ fn unique_names_keep_the_warning_about_a_shared_role() {
 fn what_a_second_import_leaves_in_force_is_named() {
     assert!(Imported::new(Htpasswd, "users", "ann:x").says(Changed, "--prune"));
     let closed = nginx("", "auth_jwt on;", "");
-    assert!(closed.1["policies"]["closed-by-import"].as_str().unwrap().contains("quoratectl policies delete"));
+    let policies = closed.1["policies"].as_object().unwrap();
+    let (_, policy) = policies.iter().find(|(name, _)| name.starts_with("closed-by-import-")).unwrap();
+    assert!(policy.as_str().unwrap().contains("quoratectl policies delete"));
 }
 
 #[test]
