@@ -208,6 +208,7 @@ async fn a_reference_to_a_secret_is_never_sent_as_text() {
         "headers: { request: { set_if_absent: { X-A: 'Bearer secret:erp' } } }",
         "headers: { response: { append: { X-A: 'key=secret:erp' } } }",
         "headers: { always: { set: { X-A: 'secret:erp' } } }",
+        r#"headers: { always: { set: { X-A: "Token token='secret:erp'" } } }"#,
         "forward_auth: { upstream: u, headers: { set: { X-A: { template: 'secret:{consumer}' } } } }",
     ] {
         let said = objection(&cluster, &route(options));

@@ -62,7 +62,7 @@ fn a_wider_closed_match_takes_no_requests_from_another_namespace() {
 #[test]
 fn text_stays_text() {
     let mut world = World::new();
-    for text in ["{host}", "secret:a", "${HOME}", "\" }, x: { \\", "// a # b", "é\u{2028}\u{85}\u{feff}😀", "true"] {
+    for text in ["{host}", "${HOME}", "\" }, x: { \\", "// a # b", "é\u{2028}\u{85}\u{feff}😀", "true"] {
         let pair = json!([{ "name": "a", "value": text }]);
         let filter = json!({ "type": "RequestHeaderModifier", "requestHeaderModifier": { "set": pair } });
         let backends = json!([{ "name": "a", "port": 80 }]);
@@ -79,6 +79,7 @@ fn text_stays_text() {
     }
     for filter in [
         "{ type: RequestHeaderModifier, requestHeaderModifier: { remove: ['X-*'] } }",
+        "{ type: RequestHeaderModifier, requestHeaderModifier: { set: [{ name: a, value: 'secret:a' }] } }",
         "{ type: URLRewrite, urlRewrite: { hostname: 'a:1' } }",
         "{ type: URLRewrite, urlRewrite: { path: { type: ReplacePrefixMatch, replacePrefixMatch: '/{rest}' } } }",
         "{ type: URLRewrite, urlRewrite: { path: { type: ReplaceFullPath, replaceFullPath: '/a/../b' } } }",

@@ -119,7 +119,11 @@ impl RuleValue {
             Self::From(_) | Self::Secret(_) => "",
         };
         let is_reference = |word: &str| word.strip_prefix("secret:").is_some_and(|name| !name.is_empty());
-        if text.split([' ', '=', '"', ',', ';']).any(is_reference) { Self::Secret(Box::new(self)) } else { self }
+        if text.split([' ', '=', '"', '\'', '{', ',', ';']).any(is_reference) {
+            Self::Secret(Box::new(self))
+        } else {
+            self
+        }
     }
 
     /// The value for one request. `write` appends the value of a variable, or returns `None` if it has none. The result
