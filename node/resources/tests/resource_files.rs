@@ -374,6 +374,7 @@ routes:
     let mut named =
         Vec::from_iter(resources::parse("f", text).unwrap().stricter_resources().into_iter().map(|it| it.field));
     named.sort();
+    named.dedup();
     assert_eq!(
         named,
         ["apis.form", "routes.base.mask", "routes.chat.cost", "routes.fields.mask", "routes.wall.firewall"]

@@ -177,10 +177,10 @@ async fn a_stored_route_sends_an_opaque_token_only_to_a_provider_that_must_own_i
     };
     let claims = crate::tokens::signer::base64(r#"{"iss":"https://agency.test"}"#);
     let of_agency = format!("{}.{claims}.AA", crate::tokens::signer::base64(r#"{"alg":"ES256"}"#));
-    let (both, nobody) = (json!(["token:agency", "token:opaque"]), &[][..]);
+    let (both, no_provider) = (json!(["token:agency", "token:opaque"]), &[][..]);
     for (team, methods, token, hosts) in [
-        (None, json!(["token"]), "good-1", nobody),
-        (None, both.clone(), "good-2", nobody),
+        (None, json!(["token"]), "good-1", no_provider),
+        (None, both.clone(), "good-2", no_provider),
         (None, json!(["token:agency in x-token", "token:opaque"]), "good-3", &["id.example.com"]),
         (Some("shop"), json!(["token"]), "unknown", &["id.example.com"]),
         (Some("shop"), both.clone(), "good-4", &["id.example.com"]),
