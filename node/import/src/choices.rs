@@ -40,7 +40,7 @@ pub struct ImportChoices {
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub role: Option<String>,
     /// Generated names are always unique, so this flag is not needed.
-    #[arg(long, hide = true)]
+    #[arg(long)]
     pub unique_names: bool,
     /// Kong, APISIX, nginx, Traefik: name of this configuration, which keeps its limits, its upstreams and the roles of
     /// its password files apart from those of other imports. Use the same name when you import the configuration again.
