@@ -13,7 +13,7 @@ use tests::{
 
 const SECRET: &str = "a shared secret of more than thirty-two bytes";
 
-/// Port 1 has no listener, so a request that is admitted gets 502.
+/// Port 1 has no listener, so a request that is admitted gets 503.
 const RESOURCES: &str = r#"
 upstreams:
   site: { targets: ["http://127.0.0.1:1"] }
@@ -86,7 +86,7 @@ fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
     };
     assert_eq!(status(get("/admin/7")), 403);
     assert_eq!(status(get("/live").key(text(&archive.facts, "staging"))), 403);
-    assert_eq!((status(get("/news")), status(token(""))), (502, 502));
+    assert_eq!((status(get("/news")), status(token(""))), (503, 503));
 
     let problems = || {
         let health: serde_json::Value = ctl.run_json(["cluster", "health"]).stdout.parse().unwrap();
@@ -112,6 +112,6 @@ fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
     for field in ["issuers.corp.consumer", "consumers.exchange.certificates"] {
         assert!(finalized.stderr.contains(field), "{field}: {finalized}");
     }
-    assert_ne!(status(token("")), 502);
-    assert_eq!(status(token(r#","email_verified":true"#)), 502);
+    assert_ne!(status(token("")), 503);
+    assert_eq!(status(token(r#","email_verified":true"#)), 503);
 }
