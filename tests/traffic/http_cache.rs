@@ -103,7 +103,7 @@ fn the_http_cache_conformance_suite_passes() {
     ctl().apply(&format!(
         "upstreams: {{ suite: {{ targets: ['http://127.0.0.1:{port}'] }} }}
 routes:
-  suite: {{ hosts: [127.0.0.1], paths: ['/test/{{*rest}}'], upstream: suite, authenticate: [none], cache: {{ ttl: 30s }} }}
+  suite: {{ hosts: [127.0.0.1], paths: ['/test/{{*rest}}'], upstream: suite, authenticate: [none], cache: {{ ttl: 30s, ignore_headers: [Req-Num, 'Test-*'] }} }}
   suite-state: {{ hosts: [127.0.0.1], paths: ['/config/{{*rest}}', '/state/{{*rest}}'], upstream: suite, authenticate: [none] }}",
     ));
     let mut command = Command::new(node);
