@@ -79,14 +79,18 @@ fn check_names_what_an_upgrade_changes_in_an_export() {
 fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
     let Some(archive) = Archive::unpack(&backup()) else { return };
     let (node, ctl) = archive.restore(&[]);
+    // A backup lacks the key that decrypts its secrets.
+    ctl.run_with_input(["-o", "json", "secrets", "set", "signing"], SECRET).done();
     let status = |call| node.client().send(call).status;
+    let assert_admitted = |call| node.client().send(call).problem(503, "upstream-unavailable");
     let token = |mark: &str| {
         let claims = format!(r#"{{"iss":"corp","aud":"orders","sub":"7","email":"ann@example.com"{mark}}}"#);
         get("/orders").bearer(&hs256(SECRET, claims))
     };
     assert_eq!(status(get("/admin/7")), 403);
     assert_eq!(status(get("/live").key(text(&archive.facts, "staging"))), 403);
-    assert_eq!((status(get("/news")), status(token(""))), (503, 503));
+    assert_admitted(get("/news"));
+    assert_admitted(token(""));
 
     let problems = || {
         let health: serde_json::Value = ctl.run_json(["cluster", "health"]).stdout.parse().unwrap();
@@ -112,6 +116,6 @@ fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
     for field in ["issuers.corp.consumer", "consumers.exchange.certificates"] {
         assert!(finalized.stderr.contains(field), "{field}: {finalized}");
     }
-    assert_ne!(status(token("")), 503);
-    assert_eq!(status(token(r#","email_verified":true"#)), 503);
+    assert_eq!(status(token("")), 403);
+    assert_admitted(token(r#","email_verified":true"#));
 }
