@@ -118,12 +118,9 @@ impl RuleValue {
             Self::Template(template) => &template.written,
             Self::From(_) | Self::Secret(_) => "",
         };
-        let is_reference = |word: &str| word.strip_prefix("secret:").is_some_and(|name| !name.is_empty());
-        if text.split([' ', '=', '"', '\'', '{', ',', ';']).any(is_reference) {
-            Self::Secret(Box::new(self))
-        } else {
-            self
-        }
+        let is_reference =
+            |word: &str| word.trim_start_matches("${").strip_prefix("secret:").is_some_and(|name| !name.is_empty());
+        if text.split([' ', '=', '"', '\'', ',', ';']).any(is_reference) { Self::Secret(Box::new(self)) } else { self }
     }
 
     /// The value for one request. `write` appends the value of a variable, or returns `None` if it has none. The result
