@@ -6,6 +6,7 @@ mod form;
 mod json;
 mod models;
 mod operation;
+mod output_field;
 mod path_models;
 mod prompt;
 mod request;
@@ -13,6 +14,7 @@ mod usage;
 mod usage_event;
 
 pub use json::JsonSpan;
+pub use output_field::OutputField;
 pub use request::ModelRequest;
 pub use usage_event::{UsageEventFilter, UsageRequest};
 
@@ -47,6 +49,8 @@ pub struct ModelCall {
     output: OutputBound,
     /// Set if the upstream reports the usage only after this change to the request.
     pub usage_request: Option<UsageRequest>,
+    /// Set if the request leaves its output unbounded, and its operation has a field for a maximum.
+    pub output_field: Option<OutputField>,
 }
 
 /// The most output that a request asks for.
@@ -77,6 +81,8 @@ impl Preset {
     pub const ALL: [Self; 3] = [Self::OpenAi, Self::Anthropic, Self::Gemini];
     /// The output tokens to reserve for a request that states no maximum, unless the route sets another number.
     pub const DEFAULT_MAX_TOKENS: u64 = 4096;
+    /// The output that a call without a maximum is assumed to be capable of. Few models can write more.
+    pub const LONGEST_OUTPUT_TOKENS: u64 = 128_000;
     /// The number of prices of a model: output, input, cache read, cache write, long cache write.
     pub const PRICES: usize = 5;
 
@@ -113,6 +119,12 @@ impl ModelCall {
         let [output, inputs @ ..] = all_prices(prices);
         let prompt = Decimal::whole(self.prompt).times(inputs.into_iter().max().unwrap_or_default());
         Decimal::whole(self.output.tokens(default_max)).times(output).plus(prompt).rounded_up()
+    }
+
+    /// The output tokens that [`Self::reservation`] covers for each completion.
+    #[must_use]
+    pub fn reserved_maximum(&self, default_max: u64) -> u64 {
+        self.output.each(default_max)
     }
 
     /// Whether the call runs no model, so that it costs nothing whatever its response says.
@@ -204,9 +216,12 @@ impl OutputBound {
     /// One completion without a maximum.
     const OPEN: Self = Self { choices: 1, stated: 0, is_open: true, extra: 0 };
 
+    fn each(self, default_max: u64) -> u64 {
+        if self.is_open { self.stated.max(default_max) } else { self.stated }
+    }
+
     fn tokens(self, default_max: u64) -> u64 {
-        let each = if self.is_open { self.stated.max(default_max) } else { self.stated };
-        each.saturating_add(self.extra).saturating_mul(self.choices)
+        self.each(default_max).saturating_add(self.extra).saturating_mul(self.choices)
     }
 }
 

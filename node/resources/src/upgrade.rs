@@ -25,6 +25,7 @@ const SERVER_MASKS: &str = "the masks of a base route also apply to its groups o
 const FORMS: &str = "URL-encoded forms are validated against their schemas";
 const UNTYPED: &str = "a body without `Content-Type` is blocked unless it is JSON: send its type";
 const LISTINGS: &str = "a preset rejects listings of stored objects: serve them on a route without it";
+const MAXIMA: &str = "near the end of a quota, a call without a maximum output gets `default_max_tokens`";
 const FAILING: &str = "a `forbid` whose condition fails denies: test optional attributes and claims with `has`";
 const SUBJECTS: &str = "a `forbid` on a subject also applies if the token names a consumer";
 const SPELLINGS: &str = "the rule also covers other spellings of these routes' paths";
@@ -130,6 +131,7 @@ fn rules<'a>(
                 );
                 add(route.firewall.is_some(), "firewall", None, UNTYPED);
                 add(route.cost.has_preset(), "cost", None, LISTINGS);
+                add(route.cost.has_preset(), "cost", None, MAXIMA);
                 add(route.cache.as_ref().is_some_and(|cache| !cache.shared), "cache", None, CACHE_KEYS);
                 add(sets_lifetime_for_callers(route), "headers", None, SHARED_CACHES);
                 add(route.authenticate.reads_cookies(), "authenticate", None, COOKIES);

@@ -160,7 +160,7 @@ impl OperationPath {
     }
 
     /// Whether the operation is in this group, such as `images`.
-    fn is_in(&self, group: &str) -> bool {
+    pub(super) fn is_in(&self, group: &str) -> bool {
         self.0.iter().rev().nth(1).is_some_and(|segment| segment == group)
     }
 

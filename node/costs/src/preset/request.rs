@@ -2,7 +2,7 @@
 //! read it differently, or if its response would not report the usage.
 
 use super::{
-    ModelCall, OutputBound, Preset, UsageRequest, form,
+    ModelCall, OutputBound, OutputField, Preset, UsageRequest, form,
     json::JsonSpan,
     models::{self, ModelRole, NamedModels, check_name},
     operation::{self, OperationPath},
@@ -60,6 +60,7 @@ impl Preset {
             prompt: 0,
             output: OutputBound::default(),
             usage_request: None,
+            output_field: None,
         };
         if !is_plain {
             return Err("a path with an encoded ?, #, % or backslash cannot be metered: remove it".into());
@@ -131,6 +132,7 @@ impl ModelCall {
             (Preset::Anthropic, _) => anthropic_output(body, &self.models)?,
             (Preset::Gemini, _) => gemini_output(body)?,
         };
+        self.output_field = self.output.is_open.then(|| OutputField::of(self.api, path, body)).flatten();
         Ok(())
     }
 }

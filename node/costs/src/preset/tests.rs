@@ -2,6 +2,7 @@
 
 mod escapes;
 mod listings;
+mod maxima;
 
 use super::*;
 use Preset::{Anthropic, Gemini, OpenAi};

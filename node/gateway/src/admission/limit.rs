@@ -27,7 +27,12 @@ pub(crate) use metered::HeldCost;
 pub(crate) use quotas::{HeldRates, QuotaCharges};
 
 use crate::{
-    admission::{authorize::AuthorizedRequest, cost::MeteredCall, facts::AdmissionFacts, record::AccessRecord},
+    admission::{
+        authorize::AuthorizedRequest,
+        cost::{MeteredCall, model::bound_output},
+        facts::AdmissionFacts,
+        record::AccessRecord,
+    },
     state::{
         failures::LimitRejection,
         limit::{
@@ -154,7 +159,9 @@ pub(crate) async fn limit(
             // Boxed so that the future stays small for requests that do not wait.
             ReserveAttempt::Waits(parts) => Box::pin(metered::wait(worker, facts, record, access, traits, parts)).await,
         };
-        return reserved.map(LimitsPassed);
+        reserved?;
+        bound_output(record, limits, traits);
+        return Ok(LimitsPassed(()));
     }
     let mut attempt = Attempt::new(worker, limits, traits, &record.limited);
     let spent = match attempt.spend(&mut record.limited, must_wait) {

@@ -13,12 +13,13 @@ use http::{Response, header, request::Parts};
 use reasons::Reason;
 use resources::document::BodyForm;
 
-/// Asks for the usage of a stream, if the route's preset needs that. The other filters have seen the client's own body.
+/// Asks for the usage of a stream and sets a maximum output, if the route's preset needs that. The other filters have
+/// seen the client's own body.
 ///
 /// # Errors
 /// If the changed body cannot be buffered.
 pub(crate) fn request(cx: &mut FilterContext<'_>, head: &mut Parts, body: &mut UploadBody) -> Result<(), Rejection> {
-    let Some(changed) = cx.metering().and_then(|mut call| call.body_asking_for_usage()) else { return Ok(()) };
+    let Some(changed) = cx.metering().and_then(|mut call| call.changed_body()) else { return Ok(()) };
     message::remove_body_headers(&mut head.headers);
     head.headers.insert(header::CONTENT_LENGTH, changed.len().into());
     if body.replace(changed) { Ok(()) } else { Err(Rejection::new(ProblemType::Overloaded, Reason::BodiesHeld)) }

@@ -5,6 +5,7 @@ pub(crate) mod fields;
 pub(crate) mod kept;
 pub(crate) mod local;
 pub(crate) mod locals;
+pub(crate) mod open_calls;
 pub(crate) mod places;
 mod short_months;
 pub(crate) mod slots;

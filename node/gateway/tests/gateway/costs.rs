@@ -414,3 +414,53 @@ async fn a_route_can_close_the_stream_of_a_client_that_has_left() {
     // The reported input and the reserved output.
     assert_eq!(scene.costs(1).await, [r#"{"t":125}"#]);
 }
+
+/// Calls to a model that responds with the maximum it was given, under a limit with these fields. The model waits
+/// until it has `together` calls.
+async fn model_under(limit: &str, together: usize) -> Scene {
+    let route = "  r: { paths: ['/{*rest}'], upstream: u, policies: off, limits: [t], cost: { preset: openai } }";
+    let mut scene = Scene::new(&format!("  t: {{ per: consumer, {limit} }}"), route).await;
+    let barrier = Arc::new(tokio::sync::Barrier::new(together));
+    let model = Upstream::start(move |request| {
+        let barrier = Arc::clone(&barrier);
+        async move {
+            let body = request.into_body().collect().await.unwrap().to_bytes();
+            barrier.wait().await;
+            let maximum = &serde_json::from_slice::<serde_json::Value>(&body).unwrap()["max_completion_tokens"];
+            let text = format!(r#"{{"maximum":{maximum},"usage":{{"prompt_tokens":1,"completion_tokens":1}}}}"#);
+            Response::builder().header("content-type", "application/json").body(full(text)).unwrap()
+        }
+    });
+    scene.cluster.apply(&format!("upstreams: {{ u: {{ targets: ['{}'] }} }}", model.await.url())).await;
+    scene
+}
+
+#[tokio::test]
+async fn a_call_gets_its_reserved_maximum_only_near_the_end_of_a_quota() {
+    for (limit, more, expected) in [
+        ("quota: 20000/day", "", Some(4096)),
+        ("quota: 20000/day, scope: node", "", Some(4096)),
+        ("quota: 20000/day", r#","stream":true"#, Some(4096)),
+        ("quota: 20000/day", r#","max_completion_tokens":9000"#, Some(9000)),
+        ("quota: 20000/day", r#","max_tokens":9000"#, None),
+        ("quota: 1000000/day", "", None),
+        ("quota: 20000/day, mode: shadow", "", None),
+        ("rate: 20000/min, burst: 20000", "", None),
+    ] {
+        let scene = model_under(limit, 1).await;
+        let reply = scene.post("/v1/chat/completions", &format!(r#"{{"messages":[]{more}}}"#)).await;
+        assert_eq!(reply.json()["maximum"].as_u64(), expected, "{limit} {more}");
+    }
+}
+
+#[tokio::test]
+async fn parallel_calls_without_a_maximum_share_the_room_of_a_quota() {
+    // Enough for the longest output of two calls.
+    let scene = model_under("quota: 300000/day", 5).await;
+    for round in 1..=2 {
+        let calls = futures::future::join_all((0..5).map(|_| scene.post("/v1/chat/completions", r#"{"messages":[]}"#)));
+        let replies = calls.await;
+        assert_eq!(replies.iter().filter(|reply| reply.json()["maximum"].is_null()).count(), 2, "{replies:?}");
+        scene.costs(5 * round).await;
+    }
+}

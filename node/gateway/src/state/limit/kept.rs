@@ -5,6 +5,7 @@ use super::{
     fields::RateLimitFields,
     local::Now,
     locals::LocalBuckets,
+    open_calls::OpenCalls,
     places::LocalPlaces,
     short_months::ShortMonths,
     slots::{Entries, SlotCharge, Slots},
@@ -42,6 +43,7 @@ pub(crate) struct NodeLimit {
     subjects: Option<Arc<Subjects>>,
     /// The requests in flight that the node counts by itself. They outlast every edit of the limit.
     pub(crate) places: Option<Arc<LocalPlaces>>,
+    pub(crate) open_calls: Arc<OpenCalls>,
     pub(crate) meter: LimitMeter,
 }
 
@@ -189,7 +191,8 @@ impl NodeLimits {
                 None => (None, limit.subjects_max.map(|most| Arc::new(Subjects::new(most, &limit.per)))),
             };
             let meter = LimitMeter::new(limit.name.as_str(), limit.is_enforced);
-            Arc::new(NodeLimit { compiled: Arc::clone(limit), locals, subjects, places, meter })
+            let open_calls = known.map_or_else(Arc::default, |known| Arc::clone(&known.open_calls));
+            Arc::new(NodeLimit { compiled: Arc::clone(limit), locals, subjects, places, open_calls, meter })
         };
         Self(limits.iter().map(|limit| (limit.name.clone(), share(limit))).collect())
     }
