@@ -220,3 +220,25 @@ async fn streams_over_the_limit_get_refused_stream() {
     let gateway = cluster.gateway.clone();
     until("the others", || gateway.status().in_flight == 4).await;
 }
+
+#[tokio::test]
+async fn a_request_on_a_skipped_stream_ends_the_connection() {
+    const GOAWAY: u8 = 7;
+    const PROTOCOL_ERROR: u32 = 1;
+    let cluster = Cluster::start(&resources(&Upstream::echo().await.url())).await;
+    for streams in [&[5, 3][..], &[3, 1], &[1, 7, 9, 13, 5], &[1, 3, 2]] {
+        let mut client = connect(cluster.address(), &[]).await;
+        client.write_all(&Vec::from_iter(streams.iter().flat_map(|stream| open(*stream, "/open/x")))).await.unwrap();
+        loop {
+            let mut header = [0; 9];
+            soon("a frame", client.read_exact(&mut header)).await.unwrap();
+            let mut payload = vec![0; u32::from_be_bytes([0, header[0], header[1], header[2]]) as usize];
+            client.read_exact(&mut payload).await.unwrap();
+            assert_ne!(header[3], RST_STREAM, "{streams:?}");
+            if header[3] == GOAWAY {
+                assert_eq!(payload[4..8], PROTOCOL_ERROR.to_be_bytes(), "{streams:?}");
+                break;
+            }
+        }
+    }
+}

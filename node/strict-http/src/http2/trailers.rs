@@ -5,6 +5,7 @@
 //! in front: an empty `age`, which leaves the compression table unchanged and is never forwarded as a trailer.
 
 use super::{HEADER_BYTES, HEADERS};
+use std::ops::Range;
 
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 4;
@@ -15,14 +16,20 @@ const PRIORITY_BYTES: usize = 5;
 const PAYLOAD_BYTES_MAX: usize = 16_384;
 /// Entry 21 of the static table (RFC 7541, appendix A).
 const EMPTY_AGE: u8 = 0x80 | 21;
+/// Maximum gaps in the stream ids that are remembered. Clients skip ids once, if at all. A request in a further gap only
+/// gets a stream error.
+const GAPS_MAX: usize = 64;
 
 /// Follows the frames of one client connection and marks its trailers.
 #[derive(Debug)]
 pub struct TrailerMarker {
     /// Bytes of the current frame that are still to come.
     left: usize,
-    /// The newest stream. A further header block on it or on an older stream holds trailers.
+    /// The newest stream. A further header block on it or on an older stream holds trailers, unless the client skipped that.
     newest: u32,
+    /// The ids that the client has skipped. A request with one of them must reach the parser unmarked, which then ends the
+    /// connection (RFC 9113, section 5.1.1).
+    gaps: Vec<Range<u32>>,
     /// An incomplete frame header, or an incomplete frame of trailers.
     held: Vec<u8>,
 }
@@ -31,7 +38,7 @@ impl TrailerMarker {
     /// `preface_bytes` is the length of the client's preface, which precedes its frames.
     #[must_use]
     pub const fn new(preface_bytes: usize) -> Self {
-        Self { left: preface_bytes, newest: 0, held: Vec::new() }
+        Self { left: preface_bytes, newest: 0, gaps: Vec::new(), held: Vec::new() }
     }
 
     /// Takes received bytes. Returns how many of them the parser gets unchanged, which is nearly always all. What it
@@ -54,8 +61,11 @@ impl TrailerMarker {
             let length = payload_bytes(header);
             if let [_, _, _, HEADERS, _, stream @ ..] = *header {
                 let stream = u32::from_be_bytes(stream) & (u32::MAX >> 1);
-                if stream <= self.newest && length <= PAYLOAD_BYTES_MAX {
+                if stream <= self.newest && length <= PAYLOAD_BYTES_MAX && self.was_opened(stream) {
                     return bytes;
+                }
+                if stream > self.newest + 2 && self.gaps.len() < GAPS_MAX {
+                    self.gaps.push(self.newest + 1..stream);
                 }
                 self.newest = self.newest.max(stream);
             }
@@ -63,6 +73,12 @@ impl TrailerMarker {
         }
         self.left -= bytes.len();
         &[]
+    }
+
+    /// Whether the client has opened this stream, which is not newer than its newest. Its streams have odd ids.
+    #[cold]
+    fn was_opened(&self, stream: u32) -> bool {
+        stream % 2 == 1 && !self.gaps.iter().any(|gap| gap.contains(&stream))
     }
 
     #[cold]
