@@ -14,11 +14,12 @@ use std::{
     collections::HashMap,
     io,
     net::SocketAddr,
-    sync::{Arc, LazyLock, Weak},
+    sync::{Arc, LazyLock, Weak, mpsc},
+    thread,
     time::{Duration, Instant},
 };
 use tokio::{
-    runtime::{Builder, Runtime},
+    runtime::{Builder, Handle, Runtime},
     sync::{Semaphore, watch},
     task::AbortHandle,
     time::{sleep, timeout},
@@ -45,8 +46,8 @@ const RETRIES_MAX: usize = 16;
 
 static NAMES: LazyLock<Mutex<HashMap<NameQuery, Weak<NameOwner>>>> = LazyLock::new(Mutex::default);
 static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(|| watch::Sender::new(()));
-/// Never dropped, so the end of the process does not wait for it.
-static RUNTIME: Mutex<Option<Runtime>> = Mutex::new(None);
+/// Its thread is never joined, so the end of the process does not wait for it.
+static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 static RETRIES: Semaphore = Semaphore::const_new(RETRIES_MAX);
 
@@ -106,7 +107,7 @@ struct LookupFailure {
     count: u32,
 }
 
-/// Signals that the servers of some name that stands for several have changed.
+/// Signals that the servers of some name that stands for several have changed, or that its first lookup has ended.
 #[must_use]
 pub fn changes() -> watch::Receiver<()> {
     CHANGES.subscribe()
@@ -171,6 +172,12 @@ impl FollowedName {
         self.known().servers.clone()
     }
 
+    /// Whether no lookup has ended yet. [`changes`] signals the end of the first.
+    #[must_use]
+    pub fn awaits_first_lookup(&self) -> bool {
+        self.0.entry.state.borrow().phase == LookupPhase::First
+    }
+
     /// Whether the name has lost the servers that it had.
     #[must_use]
     pub fn is_gone(&self) -> bool {
@@ -233,12 +240,23 @@ impl FollowedName {
         }
         let mut runtime = RUNTIME.lock();
         if runtime.is_none() {
-            let built = Builder::new_multi_thread().worker_threads(1).thread_name("resolver").enable_all().build();
+            let built = start_runtime(thread::Builder::new().name("resolver".to_owned()));
             *runtime = built.inspect_err(|error| tracing::error!(%error, "cannot start the resolver")).ok();
-            drop(runtime.as_ref().map(|runtime| runtime.spawn(system::follow())));
         }
         *task = runtime.as_ref().map(|runtime| runtime.spawn(Arc::clone(&self.0.entry).follow()).abort_handle());
     }
+}
+
+/// Starts the thread that runs all lookups. A runtime that starts its own thread would panic if it cannot.
+fn start_runtime(thread: thread::Builder) -> io::Result<Handle> {
+    // The thread comes first, because dropping an unused runtime within another one panics too.
+    let (sender, receiver) = mpsc::sync_channel::<Runtime>(1);
+    thread.spawn(move || receiver.recv().map(|runtime| runtime.block_on(system::follow())))?;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let handle = runtime.handle().clone();
+    // The thread waits for this.
+    let _ = sender.send(runtime);
+    Ok(handle)
 }
 
 impl Drop for NameOwner {
@@ -333,6 +351,7 @@ impl NameEntry {
             Ok(LookupResult { found, ttl, failure }) => (Some(found), ttl, failure),
             Err(error) => (None, RETRY_MAX, Some(error)),
         };
+        let is_first = self.state.borrow().phase == LookupPhase::First;
         let (mut has_changed, mut before, mut count, mut denials) = (false, None, 0, 0);
         self.state.send_modify(|state| {
             state.phase = LookupPhase::Pausing { is_doubted: false };
@@ -356,6 +375,8 @@ impl NameEntry {
         if has_changed && !kind.is_one_server() {
             let servers = self.state.borrow().known.servers.len();
             tracing::info!(name, servers, "the DNS records of an upstream changed");
+        }
+        if (has_changed || is_first) && !kind.is_one_server() {
             CHANGES.send_replace(());
         }
         let Some(error) = error else {
@@ -392,5 +413,17 @@ impl NameEntry {
                 failure.count = 0;
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_thread_that_cannot_start_is_an_error() {
+        assert!(start_runtime(thread::Builder::new().stack_size(usize::MAX / 4)).is_err());
+        let runtime = start_runtime(thread::Builder::new()).unwrap();
+        runtime.spawn(async { sleep(Duration::from_millis(1)).await }).await.unwrap();
     }
 }

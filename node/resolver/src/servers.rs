@@ -74,7 +74,7 @@ pub(crate) enum SourceRelation {
 impl NameServers {
     /// The servers of a setting. They have no search domains.
     pub(crate) fn at(addresses: &[SocketAddr]) -> Self {
-        Self::new(addresses, Vec::new(), ResolverOpts::default())
+        Self::new(addresses, Vec::new(), ResolverOpts::default(), NameServerConfig::udp_and_tcp)
     }
 
     /// The servers of a `resolv.conf`. If it names none, this machine is asked, as the C library does.
@@ -84,7 +84,8 @@ impl NameServers {
             Ok((config, options)) => {
                 let addresses: Vec<_> = config.name_servers().iter().map(|it| (it.ip, DNS_PORT).into()).collect();
                 let own_domain = config.domain().filter(|_| config.search().is_empty());
-                Self::new(&addresses, config.search().iter().chain(own_domain).cloned().collect(), options)
+                let search = config.search().iter().chain(own_domain).cloned().collect();
+                Self::new(&addresses, search, options, transports(text))
             }
             Err(error) => {
                 tracing::warn!(%error, "/etc/resolv.conf cannot be used: correct its search domains");
@@ -93,7 +94,7 @@ impl NameServers {
         }
     }
 
-    fn new(addresses: &[SocketAddr], search: Vec<Name>, mut options: ResolverOpts) -> Self {
+    fn new(addresses: &[SocketAddr], search: Vec<Name>, mut options: ResolverOpts, transports: Transports) -> Self {
         // A name is only looked up once its last result is in doubt.
         options.cache_size = 0;
         options.use_hosts_file = ResolveHosts::Never;
@@ -101,7 +102,7 @@ impl NameServers {
         options.attempts = options.attempts.saturating_sub(1);
         options.timeout = options.timeout.max(Duration::from_secs(1));
         let client = |address: &SocketAddr| {
-            let mut server = NameServerConfig::udp_and_tcp(address.ip());
+            let mut server = transports(address.ip());
             server.connections.iter_mut().for_each(|connection| connection.port = address.port());
             let config = ResolverConfig::from_parts(None, Vec::new(), vec![server]);
             let builder = Resolver::builder_with_config(config, TokioRuntimeProvider::default());
@@ -151,6 +152,16 @@ impl NameServers {
         names.insert(if name.matches('.').count() >= self.ndots { 0 } else { names.len() }, full);
         names
     }
+}
+
+/// Says over which protocols a server is asked.
+type Transports = fn(IpAddr) -> NameServerConfig;
+
+/// `options use-vc` asks for TCP alone. hickory does not report that option.
+fn transports(resolv_conf: &str) -> Transports {
+    let lines = resolv_conf.lines().filter_map(|line| line.split(['#', ';']).next()?.strip_prefix("options"));
+    let is_tcp_only = lines.flat_map(str::split_whitespace).any(|option| option == "use-vc");
+    if is_tcp_only { NameServerConfig::tcp } else { NameServerConfig::udp_and_tcp }
 }
 
 type SuppliedResult<T> = Result<(T, RecordSupplier), NameError>;
@@ -279,6 +290,18 @@ mod tests {
         assert_eq!(tried("options ndots:5", "db.eu"), "db.eu.a.test. db.eu.b.test. db.eu.");
         assert_eq!(tried("options ndots:5", "db.eu."), "db.eu.");
         assert_eq!(tried("", "localhost"), "localhost.");
+    }
+
+    #[tokio::test]
+    async fn use_vc_sends_queries_over_tcp() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let text = "search a.test\noptions ndots:2 use-vc # for the firewall";
+        assert_eq!(NameServers::of_system(text).ndots, 2);
+        let addresses = [listener.local_addr().unwrap()];
+        let servers = NameServers::new(&addresses, Vec::new(), ResolverOpts::default(), transports(text));
+        let (asking, accepting) = (pin!(servers.services("a.test")), pin!(listener.accept()));
+        assert!(matches!(select(asking, accepting).await, Either::Right(_)));
+        assert_eq!(transports("options ndots:2 # use-vc")(addresses[0].ip()).connections.len(), 2);
     }
 
     #[test]
