@@ -24,6 +24,7 @@ mod surroundings;
 mod suspension;
 #[cfg(test)]
 mod tests;
+mod upstream_needs;
 mod wildcards;
 
 pub(crate) use conditions::is_open;
@@ -209,6 +210,7 @@ impl ResourceSet {
         self.check_in_flight(callers, &mut findings);
         self.check_supplied_headers(&mut findings);
         self.check_undone_headers(&mut findings);
+        self.check_upstream_needs(callers, &mut findings);
         self.check_suspensions(&mut findings);
         self.check_certificates(&mut findings);
         self.check_ports(callers, &mut findings);

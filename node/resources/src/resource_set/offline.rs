@@ -1,6 +1,6 @@
 //! The warnings about guards for a file without a cluster. They compare only the resources of the file.
 
-use super::{Findings, ResourceSet, check_wildcards, idle_guards, overlaps};
+use super::{Findings, ResourceSet, check_wildcards, idle_guards, overlaps, upstream_needs};
 use crate::{Diagnostic, ResourceFile, ResourceKind, document::Route};
 use machine::{FEATURE_LEVEL_MAX, Name, resource::Kind};
 
@@ -19,6 +19,9 @@ impl ResourceFile {
         for (name, route) in &routes {
             overlaps::check_tested_headers(name, route, &mut findings);
             idle_guards::check(name, route, &mut findings);
+        }
+        for (name, _) in set.of_kind(Kind::Upstream) {
+            set.upstream(name).into_iter().for_each(|it| upstream_needs::check_servers(name, it, &mut findings));
         }
         set.check_supplied_headers(&mut findings);
         set.check_undone_headers(&mut findings);

@@ -125,8 +125,9 @@ fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
         limit_headers: _,
         translate: _,
         response_timeout: _,
-        priority: _,
         exact_paths: _,
+        // Compared with the upstreams in `upstream_needs.rs`.
+        priority: _,
         // An error in `idle_guards.rs`.
         conditions: _,
         // Compared with the limits' own settings in `limit.rs`.

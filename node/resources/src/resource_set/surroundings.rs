@@ -6,7 +6,7 @@
 
 use super::{
     Callers, IndexedRoute, ResourceIndex, ResourceSet, conditions, fallback, idle_guards, in_flight, index::references,
-    stored, supplied_headers,
+    stored, supplied_headers, upstream_needs,
 };
 use crate::{
     ResourceFile, ResourceKind,
@@ -91,9 +91,17 @@ impl ResourceSet {
     /// The readable routes outside this set.
     pub(super) fn routes_elsewhere(&self) -> impl Iterator<Item = &Route> {
         let routes = self.surroundings.iter().flat_map(|index| index.routes.iter());
-        routes
-            .filter(|route| route.refusal.is_none() && !self.documents.contains_key(&(Kind::Route, route.name.clone())))
-            .map(|route| &*route.source.1)
+        routes.filter(|route| self.is_elsewhere(route)).map(|route| &*route.source.1)
+    }
+
+    /// Those of [`Self::routes_elsewhere`] that use an upstream.
+    pub(super) fn users_elsewhere(&self, upstream: &Name) -> impl Iterator<Item = &Route> {
+        let routes = self.surroundings.iter().flat_map(|index| index.users_of(Kind::Upstream, upstream));
+        routes.filter(|route| self.is_elsewhere(route)).map(|route| &*route.source.1)
+    }
+
+    fn is_elsewhere(&self, route: &IndexedRoute) -> bool {
+        route.refusal.is_none() && !self.documents.contains_key(&(Kind::Route, route.name.clone()))
     }
 }
 
@@ -175,6 +183,11 @@ impl DocumentSelection<'_> {
                 let is_read = supplied_headers::is_read(upstream) || idle_guards::changes_headers(upstream);
                 let users = index.users_of(kind, name).take_while(|_| is_read);
                 users.filter(|route| can_warn(upstream, &route.source.1)).for_each(|route| self.add_route(route));
+                let users = index.users_of(kind, name).take_while(|_| upstream.requests_max.is_none());
+                for route in users.filter(|route| upstream_needs::has_priority(&route.source.1)) {
+                    self.add_route(route);
+                    self.add_upstreams(&route.source.1);
+                }
             }
             Resource::Limit(_) => {
                 self.keys.insert((Kind::Suspension, name.clone()));
@@ -214,7 +227,9 @@ impl DocumentSelection<'_> {
             let key = (Kind::Upstream, name.clone());
             let read = || stored(Kind::Upstream, name, self.index.documents.get(&key)?).ok();
             if let Some(Resource::Upstream(upstream)) = self.upstreams.entry(name.clone()).or_insert_with(read)
-                && can_warn(upstream, route)
+                && (can_warn(upstream, route)
+                    || upstream_needs::depends_on_routes(upstream)
+                    || upstream_needs::has_priority(route))
             {
                 self.keys.insert(key);
             }

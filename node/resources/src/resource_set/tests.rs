@@ -220,3 +220,46 @@ fn an_option_without_its_apparent_effect_is_reported() {
         assert_eq!(warns(&[&route("").replace("/r", &format!("'{path}'"))], "only itself"), is_warned, "{path}");
     }
 }
+
+const IDLE: &str = "it has no effect, because";
+
+#[test]
+fn a_setting_that_the_servers_cannot_use_is_reported() {
+    let (one, two, tls) = ("targets: [http://a]", "targets: [http://a, http://b]", "targets: [https://a]");
+    for (setting, idle, useful) in [
+        ("balance: round-robin", one, "targets: ['dns://a:80']"),
+        ("balance: 'hash:ip'", "targets: [http://a], backup_targets: [http://b]", two),
+        ("retry_on: [503]", one, "targets: [http://a], backup_targets: [http://b]"),
+        ("", "targets: [{ url: http://a, weight: 3 }]", "targets: [{ url: http://a, weight: 3 }, http://b]"),
+        ("server_name: a", one, tls),
+        ("protocol: auto", two, tls),
+    ] {
+        let is_warned = |servers| warns(&[&format!("upstreams: {{ u: {{ {servers}, {setting} }} }}")], IDLE);
+        assert_eq!([idle, useful].map(is_warned), [true, false], "{setting}");
+    }
+}
+
+#[test]
+fn a_setting_that_no_route_of_its_upstream_can_use_is_reported() {
+    let upstream = |setting: &str| format!("upstreams: {{ u: {{ targets: [http://a, http://b], {setting} }} }}");
+    let (open, posts) = ("authenticate: [none]", "methods: [POST, PATCH]");
+    for (setting, idle, useful) in [
+        ("retry_on: [429]", posts, "methods: [POST, DELETE]"),
+        ("retry_on: [429]", "mcp: {}", "methods: [POST], forward_auth: { upstream: u }"),
+        ("retries: 3", posts, ""),
+        ("balance: 'hash:consumer'", open, ""),
+        ("balance: 'hash:claim:org'", "", "authenticate: [token]"),
+        ("forward_caller: true", open, ""),
+    ] {
+        let (upstream, idle) = (upstream(setting), route(idle));
+        assert!(warns(&[&upstream, &idle], IDLE) && warns(&[&idle, &upstream], IDLE), "{setting}");
+        assert!(!warns(&[&upstream], IDLE), "{setting}");
+        // One route that can use it is enough, also if the change does not name that route.
+        let other = route(useful).replace("r: { paths: [/r]", "other: { paths: [/other]");
+        assert!(!warns(&[&other, &upstream, &idle], IDLE) && !warns(&[&other, &idle, &upstream], IDLE), "{setting}");
+    }
+    for (setting, is_warned) in [("", true), ("requests_max: 5", false)] {
+        let (upstream, route) = (upstream(setting), route("priority: high"));
+        assert_eq!([warns(&[&upstream, &route], IDLE), warns(&[&route, &upstream], IDLE)], [is_warned; 2]);
+    }
+}
