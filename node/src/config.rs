@@ -507,7 +507,7 @@ fn settle_caps(written: &WrittenGateway, tls: &WrittenGatewayTls) -> Result<Clie
         proxy_idle_timeout,
         body_rate_min: written.body_rate_min()?.0,
         body_bytes_max: written.body_bytes_max()?.0,
-        streams_max: ClientCaps::DEFAULT.streams_max,
+        streams_max: ClientCaps::streams(requests_per_address_max),
     })
 }
 

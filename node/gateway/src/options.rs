@@ -224,7 +224,7 @@ impl ClientCaps {
         proxy_idle_timeout: Duration::from_secs(620),
         body_rate_min: 100,
         body_bytes_max: 64 * 1024 * 1024,
-        streams_max: 128,
+        streams_max: Self::streams(Self::requests_per_address(REQUESTS_MAX)),
     };
 
     /// One address's default share of the node's connections.
@@ -237,6 +237,17 @@ impl ClientCaps {
     #[must_use]
     pub const fn requests_per_address(requests_max: usize) -> usize {
         requests_max.div_ceil(10)
+    }
+
+    /// The streams of one connection. A gRPC channel is one connection, so it gets all that its client may have. A proxy
+    /// has many clients, so their cap lowers it only to 128.
+    #[must_use]
+    pub const fn streams(requests_per_address_max: usize) -> u32 {
+        match requests_per_address_max {
+            ..128 => 128,
+            requests @ 128..65_536 => requests as u32,
+            _ => 65_536,
+        }
     }
 
     /// The bounds on the head of a request.

@@ -4,7 +4,7 @@
 use crate::{
     Diagnostic, ResourceFile, ResourceKind,
     certificate_identity::lacks_authority,
-    document::{Issuer, Resource, Route},
+    document::{Balance, Issuer, Resource, Route},
     parse::path_of,
     resource_set::{Finding, ResourceSet},
 };
@@ -33,6 +33,7 @@ const CACHE_KEYS: &str =
     "each unknown request header separates cached responses: list harmless ones in `ignore_headers`";
 const SHARED_CACHES: &str = "a CDN shares a response among callers only if it is marked `public`";
 const COOKIES: &str = "the host's other routes remove its cookie: give a login service's upstream `forward_token`";
+const STICKY: &str = "a request that a cookie has placed gets 504 after a timeout, and no other target";
 const TEAM_KEYS: &str = "only the keys of the team's own consumers are forwarded";
 const NODE_PORTS: &str = "the team's resources cannot reach a port of a node";
 const CALLER_NAMES: &str = "the caller's name is sent only to an upstream with `forward_caller: true`";
@@ -139,6 +140,7 @@ fn rules<'a>(
                 let names_callers = route.cost.has_preset() && route.authenticate.identifies();
                 add(names_callers, "cost", Some(Feature::UnnamedCallers), CALLER_NAMES);
             }
+            Ok(Resource::Upstream(it)) => add(matches!(it.balance, Balance::Cookie(_)), "balance", None, STICKY),
             Ok(Resource::Api(api)) => add(may_describe_forms(api), "", None, FORMS),
             Ok(Resource::Team(team)) => add(!team.targets.is_empty(), "targets", None, NODE_PORTS),
             Ok(Resource::Policy(text)) => {

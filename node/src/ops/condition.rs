@@ -134,7 +134,7 @@ impl Condition {
         {
             return Err(NotReady::Removed);
         }
-        if self.gateway.get().is_none() || raft.lease().expiry_us() == 0 {
+        if !self.gateway.get().is_some_and(gateway::GatewayHandle::knows_targets) || raft.lease().expiry_us() == 0 {
             return Err(NotReady::CatchingUp);
         }
         if local.authority_ms == 0 {
@@ -158,7 +158,7 @@ impl Condition {
         // A node that has served without a lease must not leave the rotation when it gets one.
         let has_served = self.has_served.load(Ordering::Relaxed);
         let can_serve = match local.authority_ms {
-            _ if local.awaits_replication && !has_served => false,
+            _ if (local.awaits_replication && !has_served) || !gateway.knows_targets() => false,
             0 => gateway.status().serves_isolated,
             _ => has_served || !self.awaits_places(raft),
         };

@@ -33,6 +33,9 @@ pub(crate) async fn ask(
     client: IpAddr,
 ) -> Result<UpstreamResponse, BackgroundError> {
     let upstream = Arc::clone(pool.upstream());
+    if pool.targets().lack_servers() {
+        return Err(BackgroundError::Failed);
+    }
     let place = match pool.targets().throttle() {
         Some(throttle) => Some(throttle.enter_if_free(&*worker.shared.clock).ok_or(BackgroundError::LeftOut)?),
         None => None,

@@ -39,12 +39,14 @@ impl<'r> AffinityCookie<'r> {
     pub(super) fn choose(&self, context: &mut RequestContext, headers: &HeaderMap) -> u64 {
         let values = |cookie: &CredentialPlace| cookie.values(None, headers).into_iter().filter(|it| !it.is_empty());
         let noted = values(&self.cookies.own).filter_map(|slot| str::from_utf8(&slot).ok()?.parse::<u64>().ok());
+        context.has_affinity_cookie = true;
         let slot = match noted.min_by_key(|slot| *slot < self.offset()) {
             Some(slot) if slot >= self.offset() => return slot % SLOTS,
             Some(of_host) => of_host,
             // The request id is random, and gives an authorization service and the upstream the same slot.
             None => {
                 let named = values(&self.cookies.named).next();
+                context.has_affinity_cookie = named.is_some();
                 forward::affinity(named.as_deref().unwrap_or(&context.facts.request_id)) % SLOTS
             }
         };

@@ -27,6 +27,7 @@ use crate::{
 use access::problem::{ProblemType, Rejection};
 use http::{Response, StatusCode, header};
 use reasons::Reason;
+use resources::{compile::CompiledUpstream, document::Balance};
 use std::{cell::OnceCell, sync::Arc, time::Duration};
 use strict_http::http1::response::FieldLines;
 use tokio::time::Instant;
@@ -65,6 +66,8 @@ struct Forwarding<'f> {
     /// Whether the connection is tied to this client's identity, and so must serve no other client.
     logs_in: bool,
     may_share: bool,
+    /// See [`UpstreamRequest::may_stream`].
+    may_stream: bool,
     /// When the current attempt began.
     now_us: u64,
     declined: Option<Box<DeclinedAttempt>>,
@@ -87,22 +90,23 @@ pub(crate) async fn forward(
     let worker = Arc::clone(&context.connection.worker);
     // A request moves to other targets of its upstream at most once.
     let (successor, mut pool) = (OnceCell::new(), pool);
-    if pool.upstream().targets.is_empty() {
+    if pool.targets().lack_servers() {
         // Boxed because it is rare: the upstream's names were applied only a moment ago, or are gone.
         let (before, patience) = (Arc::clone(&context.record.snapshot), pool.targets().lookup_patience());
         if let Some(found) = Box::pin(found(&worker, before, context.record.route, pool, patience)).await {
             pool = successor.get_or_init(|| found);
         }
     }
-    overload::shed_for_upstream(&worker, || pool.busy())?;
-    let mut forwarding = Forwarding::new(&worker, pool, request, context.record.decided_us);
+    let may_stream = request.may_stream(context);
+    overload::shed_for_upstream(&worker, pool, may_stream || context.facts.seen.upgrade)?;
+    let mut forwarding = Forwarding::new(&worker, pool, request, may_stream, context.record.decided_us);
     if context.upload.is_some() || pool.targets().throttle().is_some() || request.mirrored.is_some() {
         forwarding.prepare(context, request).await?;
     }
     while forwarding.retry.begin_attempt(pool) {
         context.enter(TracedStage::Upstream);
         let (taken, is_pinned) = forwarding.check_out(context, request.affinity);
-        forwarding.time_attempt(context, &taken, request);
+        forwarding.time_attempt(context, &taken);
         let mut pooled = match taken {
             PoolCheckout::Idle(pooled) if forwarding.retry.may_repeat() => pooled,
             other => match forwarding.make_ready(context, other, request.response_timeout).await {
@@ -140,8 +144,10 @@ pub(crate) async fn forward(
             }
             Ok(response) => {
                 record_answer(context, pool, &pooled, &mut forwarding.place, &response, forwarding.now_us);
-                let idle_timeout =
-                    if is_call { pool.upstream().call_idle_timeout } else { pool.upstream().idle_timeout };
+                let idle_timeout = request.idle_timeout(pool.upstream(), is_call);
+                if forwarding.may_stream {
+                    pooled.count_as_stream();
+                }
                 let body = UpstreamBody::new(pooled, forwarding.watch, idle_timeout, context.record.answered_us);
                 return Ok(UpstreamResponse::new(response, body));
             }
@@ -163,6 +169,23 @@ impl UpstreamRequest<'_> {
         self.routed.map_or(Some(Clearance::OF_QUESTION), |_| Clearance::of(&context.record))
     }
 
+    /// How long the upstream may be silent within its response.
+    #[inline]
+    fn idle_timeout(&self, upstream: &CompiledUpstream, is_call: bool) -> Duration {
+        match self.routed {
+            _ if is_call => upstream.call_idle_timeout,
+            Some(routed) => routed.access.route.idle_timeout_of(upstream),
+            None => upstream.idle_timeout,
+        }
+    }
+
+    /// Whether this is a gRPC call or asks for events, so that its response may last for hours.
+    #[inline]
+    fn may_stream(&self, context: &RequestContext) -> bool {
+        let accepted = self.head.headers.get(header::ACCEPT).map_or(&[][..], http::HeaderValue::as_bytes);
+        context.facts.is_grpc || accepted.starts_with(EVENTS) || accepted.ends_with(EVENTS)
+    }
+
     async fn confirm(&mut self, context: &mut RequestContext) -> Result<(), Rejection> {
         let Some(routed) = self.routed else { return Ok(()) };
         context.confirm(routed.waiting_to_be_sent(self.head.headers)).await
@@ -171,7 +194,13 @@ impl UpstreamRequest<'_> {
 
 impl<'f> Forwarding<'f> {
     #[inline]
-    fn new(worker: &'f Worker, pool: &'f Arc<UpstreamPool>, request: &UpstreamRequest<'_>, now_us: u64) -> Self {
+    fn new(
+        worker: &'f Worker,
+        pool: &'f Arc<UpstreamPool>,
+        request: &UpstreamRequest<'_>,
+        may_stream: bool,
+        now_us: u64,
+    ) -> Self {
         let logs_in = request.logs_in || pool.upstream().proxy_protocol.is_some();
         Self {
             worker,
@@ -182,6 +211,7 @@ impl<'f> Forwarding<'f> {
             declined: None,
             logs_in,
             may_share: pool.can_share() && !logs_in && !request.head.headers.contains_key(header::UPGRADE),
+            may_stream,
             now_us,
         }
     }
@@ -235,17 +265,21 @@ impl<'f> Forwarding<'f> {
     }
 
     /// Begins to time the wait for the target.
-    fn time_attempt(&self, context: &mut RequestContext, taken: &PoolCheckout, request: &UpstreamRequest<'_>) {
+    fn time_attempt(&self, context: &mut RequestContext, taken: &PoolCheckout) {
         let target = match taken {
             PoolCheckout::Idle(pooled) => pooled.target(),
             PoolCheckout::Connect(permit) => permit.target(),
             PoolCheckout::Full(_) | PoolCheckout::NoTarget => return,
         };
-        let accepted = request.head.headers.get(header::ACCEPT).map_or(&[][..], http::HeaderValue::as_bytes);
-        let may_stream = context.facts.is_grpc || accepted.starts_with(EVENTS) || accepted.ends_with(EVENTS);
         // `now_us` can be older than the gateway's last checks and waits, which are not the target's time.
         let now_us = self.worker.shared.clock.boot_us();
-        context.record.begin_attempt(self.worker, (self.pool, target), context.upload.as_ref(), may_stream, now_us);
+        context.record.begin_attempt(
+            self.worker,
+            (self.pool, target),
+            context.upload.as_ref(),
+            self.may_stream,
+            now_us,
+        );
     }
 
     /// Waits until the connection can take the request. `None` if this attempt has failed.
@@ -435,14 +469,17 @@ impl<'f> Forwarding<'f> {
             return Err(rejection);
         }
         pooled.condemn_idle(self.now_us);
-        if pool.has_answered_since(target, self.now_us) {
+        if pool.targets().has_answered_since(target, self.now_us) {
             // The target serves other requests, so a slow route must not eject it.
             pool.meter.unanswered();
             pool.note_failure(target);
         } else {
             no_answer(self.worker, pool, target, NO_ANSWER_IN_TIME);
         }
-        let (may_move, was_forgotten) = (self.may_move(context, is_pinned), pooled.is_reused() && pooled.is_silent());
+        // Another target would start a new session, and replace the browser's cookie.
+        let is_placed = context.has_affinity_cookie && matches!(pool.upstream().balance, Balance::Cookie(_));
+        let may_move = !is_placed && self.may_move(context, is_pinned);
+        let was_forgotten = pooled.is_reused() && pooled.is_silent();
         if was_forgotten {
             // Targets usually share a firewall, so the retry would wait on the next target's forgotten connection.
             pool.close_unused(self.now_us);
@@ -512,7 +549,7 @@ fn record_answer(
     if let Some(place) = place.take().filter(|_| !status.is_server_error()) {
         place.answered(&*context.connection.worker.shared.clock);
     }
-    pool.targets().answered(pooled.target(), began_us);
+    pool.targets().answered(pooled.target(), context.record.answered_us);
     pool.note_answer(pooled, response, began_us, context.record.answered_us);
 }
 
@@ -576,7 +613,7 @@ async fn found(
         let route = snapshot.plan.route_states.get(route.filter(|_| is_same)?)?;
         let of_document = |of: &&Arc<UpstreamPool>| Arc::ptr_eq(of.targets().document(), pool.targets().document());
         let found = route.pools().find(of_document)?;
-        if !Arc::ptr_eq(found.targets(), pool.targets()) && !found.upstream().targets.is_empty() {
+        if !Arc::ptr_eq(found.targets(), pool.targets()) && !found.targets().lack_servers() {
             return Some(Arc::clone(found));
         }
         drop(snapshot);

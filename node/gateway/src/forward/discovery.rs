@@ -55,6 +55,11 @@ impl Discovery {
         Some(complete)
     }
 
+    /// Whether one of the upstream's `dns://` and `srv://` names has had no lookup yet, not even a failed one.
+    pub(super) fn awaits_lookup(&self, upstream: &CompiledUpstream) -> bool {
+        upstream.names.iter().any(|name| self.follow(name).awaits_first_lookup())
+    }
+
     /// Starts to look up the upstream's `dns://` and `srv://` names. Other names are looked up when they are first used.
     pub(super) fn hosts(&self, upstream: &CompiledUpstream) -> UpstreamHosts {
         let names = upstream.names.iter().map(|name| self.follow(name)).inspect(FollowedName::want);

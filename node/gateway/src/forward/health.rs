@@ -3,71 +3,58 @@
 //! A target is skipped while the upstream's health check fails, and after requests to it have failed. Client requests
 //! are not used to probe it: the node connects to it or runs the check, and only then sends requests again, with a slow
 //! start. If no target is healthy, requests try them anyway, since the check itself may be at fault.
+//!
+//! A target that joins a healthy one waits for its first check. Targets that begin together, as at a node's start, count as
+//! healthy until that check fails: otherwise the first to pass would get all requests.
+
+mod probe;
+
+pub(crate) use probe::check;
 
 use super::{
-    connect,
     connect_cause::ConnectCause,
     credential::{UpstreamCertificate, UpstreamCredential},
-    discovery::{self, Discovery, UpstreamHosts},
-    proxy_protocol,
+    discovery::{Discovery, UpstreamHosts},
     throttle::{Throttle, UpstreamLoad},
 };
-use crate::{io::secret::SecretSource, options::GatewayOptions};
-use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Request, Response, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::{
-    body::Incoming,
-    client::conn::{http1, http2},
-};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use crate::io::secret::SecretSource;
 use machine::Registry;
 use metrics::gauge;
 use parking_lot::Mutex;
 use reasons::Reason;
 use resolver::RemoteHost;
-use resources::{
-    compile::{CompiledProbe, CompiledTarget, CompiledUpstream, HandshakeFailure},
-    document::UpstreamProtocol,
-};
+use resources::compile::{CompiledTarget, CompiledUpstream, HandshakeFailure};
 use std::{
-    pin::pin,
     sync::{
         Arc,
         atomic::{
-            AtomicBool, AtomicU32, AtomicU64,
+            AtomicBool, AtomicU8, AtomicU32, AtomicU64,
             Ordering::{AcqRel, Relaxed},
         },
     },
     time::Duration,
-};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    time::timeout,
 };
 
 /// Initial delay before a failed target is probed. It doubles with each further failure.
 const RETURN_MIN_US: u64 = 500_000;
 /// Maximum delay before a failed target is probed.
 const RETURN_MAX_US: u64 = 10_000_000;
-/// Timeout for the connection that probes whether a target is back.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Consecutive requests without a response after which a target is skipped although it accepts connections.
 const UNANSWERED_MAX: u32 = 5;
-/// Consecutive failed checks before a target is skipped. A single failure may be just a lost packet.
+/// Consecutive failed checks before a target that has passed one is skipped. A single failure may be just a lost packet.
 const FAILED_CHECKS_MAX: u32 = 2;
 /// Over this time, a recovered target's share of requests grows from a tenth to its full share.
 const SLOW_START_US: u64 = 10_000_000;
 /// The due time while a check is running or none is scheduled.
 pub(crate) const NOT_DUE: u64 = u64::MAX;
-/// The standard gRPC health check (<https://grpc.io/docs/guides/health-checking/>). An empty message asks about the
-/// server as a whole, and a healthy server responds with `SERVING`.
-const GRPC_HEALTH_METHOD: &str = "/grpc.health.v1.Health/Check";
-const GRPC_HEALTH_REQUEST: &[u8] = &[0; 5];
-const GRPC_SERVING: &[u8] = &[0, 0, 0, 0, 2, 8, 1];
-const GRPC_ANSWER_BYTES_MAX: usize = 1024;
-/// Identifies health checks in the logs of upstreams.
-const USER_AGENT: HeaderValue = HeaderValue::from_static("quorate-health-check");
+/// The time of a target's last response is this precise, so that the workers rarely write to their shared cache line.
+const ANSWERED_STEP_US: u64 = 1_000;
+
+/// The verdicts of the health check. Before its first result, a target is `PRESUMED` healthy, or is `HELD_BACK`.
+const PRESUMED: u8 = 0;
+const PASSING: u8 = 1;
+const HELD_BACK: u8 = 2;
+const FAILING: u8 = 3;
 
 /// The targets of all upstreams, in the order of the compiled resources.
 #[derive(Default)]
@@ -84,6 +71,10 @@ pub(crate) struct UpstreamTargets {
     /// `None` if the upstream has no concurrency limit.
     throttle: Option<Arc<Throttle>>,
     pub(super) hosts: UpstreamHosts,
+    /// Whether the first lookup of a `dns://` or `srv://` name had not ended when this was built.
+    awaits_lookup: bool,
+    /// Whether the targets that came with this change, or that its lookup finds, wait for their first check.
+    holds_back_new: bool,
     /// In the order of `upstream.targets`.
     pub(crate) targets: Vec<Arc<TargetHealth>>,
 }
@@ -91,8 +82,10 @@ pub(crate) struct UpstreamTargets {
 /// The node's health state for one target.
 #[derive(Default)]
 pub(crate) struct TargetHealth {
-    /// Whether the upstream's check fails.
-    fails_checks: AtomicBool,
+    /// The verdict of the upstream's check, such as [`PASSING`].
+    verdict: AtomicU8,
+    /// When the target last began a response, on any worker.
+    answered_us: AtomicU64,
     /// Whether requests have failed and the target has not been seen to recover since.
     pub(crate) fails_requests: AtomicBool,
     /// How often the target has failed since it last responded to a request. Determines the backoff.
@@ -107,6 +100,15 @@ pub(crate) struct TargetHealth {
     pub(super) away: Mutex<Option<(Reason, u64)>>,
     /// The last TLS handshake that failed. It is read only for a failure with that reason, so it is never cleared.
     pub(super) handshake: Mutex<Option<Arc<HandshakeFailure>>>,
+}
+
+/// Requests go to the targets of the lowest rank.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum TargetRank {
+    Healthy,
+    /// The target waits for its first check.
+    Unchecked,
+    Ejected,
 }
 
 /// A target as this node sees it.
@@ -132,10 +134,17 @@ impl NodeTargets {
         let all: Vec<Arc<UpstreamTargets>> = upstreams
             .iter()
             .map(|upstream| {
+                // Asked before the servers are read: a lookup that ends in between must not look as if it had found none.
+                let awaits_lookup = discovery.awaits_lookup(upstream);
                 let complete = discovery.complete(upstream);
                 match known(upstream.name.as_str()) {
-                    Some(of) if of.is_of(upstream, complete.as_ref()) => Arc::clone(of),
-                    of => Arc::new(UpstreamTargets::new(Arc::clone(upstream), complete, of.map(|of| &**of), discovery)),
+                    Some(of) if of.is_of(upstream, complete.as_ref()) && of.awaits_lookup == awaits_lookup => {
+                        Arc::clone(of)
+                    }
+                    of => {
+                        let (document, before) = (Arc::clone(upstream), of.map(|of| &**of));
+                        Arc::new(UpstreamTargets::new(document, complete, awaits_lookup, before, discovery))
+                    }
                 }
             })
             .collect();
@@ -201,6 +210,7 @@ impl UpstreamTargets {
     pub(crate) fn new(
         document: Arc<CompiledUpstream>,
         complete: Option<CompiledUpstream>,
+        awaits_lookup: bool,
         before: Option<&Self>,
         discovery: &Discovery,
     ) -> Self {
@@ -213,8 +223,15 @@ impl UpstreamTargets {
             let mut all = alike.into_iter().flat_map(Self::each);
             all.find(|(target, _)| *target.text == *text).map(|(_, health)| Arc::clone(health))
         };
-        let targets = upstream.targets.iter().map(|target| known(&target.text).unwrap_or_default());
-        let targets: Vec<_> = targets.collect();
+        let kept: Vec<_> = upstream.targets.iter().map(|target| known(&target.text)).collect();
+        let holds_back_new = match alike {
+            // What a first lookup finds belongs to the change that has started it.
+            Some(before) if before.awaits_lookup && Arc::ptr_eq(&before.document, &document) => before.holds_back_new,
+            _ => upstream.health.is_some() && kept.iter().flatten().any(|kept| kept.rank() == TargetRank::Healthy),
+        };
+        let verdict = if holds_back_new { HELD_BACK } else { PRESUMED };
+        let new = || Arc::new(TargetHealth { verdict: verdict.into(), ..TargetHealth::default() });
+        let targets = kept.into_iter().map(|kept| kept.unwrap_or_else(new)).collect();
         // Keep the credential: its value is resolved only when documents or secrets change.
         let credential = match before.filter(|before| Arc::ptr_eq(&before.document, &document)) {
             Some(before) => before.credential.clone(),
@@ -225,7 +242,8 @@ impl UpstreamTargets {
             None => document.client_identity.as_ref().map(|identity| Arc::new(UpstreamCertificate::new(identity))),
         };
         let throttle = Throttle::of(&upstream, before.and_then(Self::throttle));
-        Self { hosts: discovery.hosts(&upstream), document, upstream, credential, certificate, throttle, targets }
+        let hosts = discovery.hosts(&upstream);
+        Self { hosts, awaits_lookup, holds_back_new, document, upstream, credential, certificate, throttle, targets }
     }
 
     /// Whether this was built from this document, with these servers.
@@ -264,13 +282,31 @@ impl UpstreamTargets {
         self.hosts.get(target)
     }
 
-    /// How long a request waits for the first servers of an upstream that has none.
+    /// Whether requests must wait for a lookup: there is no server, or only backup targets before a name's first lookup.
+    #[inline]
+    pub(crate) fn lack_servers(&self) -> bool {
+        let has_only_backups = || self.each().all(|(target, health)| target.is_backup() || !health.is_well());
+        self.targets.is_empty() || (self.awaits_lookup && has_only_backups())
+    }
+
+    /// Whether every name has been looked up, and every target has had its first check.
+    pub(crate) fn are_known(&self) -> bool {
+        let is_checked = |health: &Arc<TargetHealth>| matches!(health.verdict.load(Relaxed), PASSING | FAILING);
+        !self.awaits_lookup && (self.upstream.health.is_none() || self.targets.iter().all(is_checked))
+    }
+
+    /// How long a request waits while the targets [lack servers](Self::lack_servers).
     pub(crate) fn lookup_patience(&self) -> Duration {
         if self.hosts.are_gone() { Duration::ZERO } else { self.upstream.connect_timeout }
     }
 
-    pub(super) fn is_well(&self, target: usize) -> bool {
-        self.targets.get(target).is_some_and(|health| health.is_well())
+    pub(super) fn rank(&self, target: usize) -> TargetRank {
+        self.targets.get(target).map_or(TargetRank::Ejected, |health| health.rank())
+    }
+
+    /// Whether a target has responded to any request of this node since `since_us`.
+    pub(crate) fn has_answered_since(&self, target: usize, since_us: u64) -> bool {
+        self.targets.get(target).is_some_and(|health| health.answered_us.load(Relaxed) > since_us)
     }
 
     /// Slow start: the tenths of its share that a target does not get yet. Nine right after recovery, falling to zero.
@@ -297,6 +333,9 @@ impl UpstreamTargets {
     pub(crate) fn answered(&self, target: usize, now_us: u64) {
         let Some(health) = self.targets.get(target) else { return };
         // Read first: there is nearly always nothing to write, and writes would bounce the cache line between workers.
+        if now_us > health.answered_us.load(Relaxed).saturating_add(ANSWERED_STEP_US) {
+            health.answered_us.store(now_us, Relaxed);
+        }
         if health.unanswered.load(Relaxed) > 0 || health.failures.load(Relaxed) > 0 {
             health.unanswered.store(0, Relaxed);
             health.failures.store(0, Relaxed);
@@ -332,7 +371,7 @@ impl UpstreamTargets {
             Ok(()) => {
                 health.failed_checks.store(0, Relaxed);
                 let was_failing = health.fails_requests.swap(false, AcqRel);
-                if health.fails_checks.swap(false, Relaxed) || was_failing {
+                if health.verdict.swap(PASSING, Relaxed) == FAILING || was_failing {
                     self.note_return(health, target, now_us);
                 }
             }
@@ -346,8 +385,9 @@ impl UpstreamTargets {
                     *shown = reason;
                 }
                 let failed = health.failed_checks.fetch_add(1, Relaxed).saturating_add(1);
-                let is_enough = interval.is_some() && failed >= FAILED_CHECKS_MAX;
-                if is_enough && !health.fails_checks.swap(true, Relaxed) {
+                let has_passed = health.verdict.load(Relaxed) == PASSING;
+                let is_enough = interval.is_some() && (failed >= FAILED_CHECKS_MAX || !has_passed);
+                if is_enough && health.verdict.swap(FAILING, Relaxed) != FAILING {
                     self.note_failure(health, target, reason, now_us);
                 }
             }
@@ -390,101 +430,21 @@ impl UpstreamTargets {
 }
 
 impl TargetHealth {
+    /// Whether the target is not ejected.
     fn is_well(&self) -> bool {
-        !self.fails_requests.load(Relaxed) && !self.fails_checks.load(Relaxed)
+        self.rank() != TargetRank::Ejected
+    }
+
+    fn rank(&self) -> TargetRank {
+        match self.verdict.load(Relaxed) {
+            _ if self.fails_requests.load(Relaxed) => TargetRank::Ejected,
+            PRESUMED | PASSING => TargetRank::Healthy,
+            HELD_BACK => TargetRank::Unchecked,
+            _ => TargetRank::Ejected,
+        }
     }
 }
 
 fn return_delay_us(failures: u32) -> u64 {
     RETURN_MIN_US.saturating_mul(1_u64.checked_shl(failures).unwrap_or(u64::MAX)).min(RETURN_MAX_US)
-}
-
-pub(crate) async fn check(of: &UpstreamTargets, index: usize, node: &GatewayOptions) -> Result<(), Reason> {
-    let settings = of.upstream.health.as_ref();
-    let (target, addresses) = of.upstream.targets.get(index).zip(of.addresses(index)).ok_or(Reason::NoTarget)?;
-    let moved = settings.and_then(|check| check.port).map(|port| CompiledTarget { port, ..target.clone() });
-    let target = moved.as_ref().unwrap_or(target);
-    let probe = settings.map_or(&CompiledProbe::Tcp, |check| &check.probe);
-    let protocol = of.upstream.protocol;
-    let mut headers = HeaderMap::new();
-    headers.insert(header::USER_AGENT, USER_AGENT);
-    headers.insert(header::HOST, settings.and_then(|check| check.host.as_ref()).unwrap_or(&target.authority).clone());
-    if let (Some(credential), CompiledProbe::Get(_) | CompiledProbe::Grpc) = (&of.credential, probe) {
-        credential.write(&mut headers).map_err(|_| Reason::NoUpstreamCredential)?;
-    }
-    discovery::resolve(addresses, &of.upstream).await?;
-    let asking = async {
-        let mut stream = connect::reach(target, addresses, node.link_local_upstreams, &node.node_ports).await?;
-        if let Some(version) = of.upstream.proxy_protocol {
-            proxy_protocol::introduce(&mut stream.0, version, None).await?;
-        }
-        let Some(tls) = &target.tls else {
-            return ask(stream, target, probe, headers, protocol == UpstreamProtocol::Http2).await;
-        };
-        let stream = connect::secure(of, index, &tls.http2_config, stream).await?;
-        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        ask(stream, target, probe, headers, is_http2 || protocol == UpstreamProtocol::Http2).await
-    };
-    timeout(settings.map_or(RETURN_TIMEOUT, |check| check.timeout), asking).await.unwrap_or(Err(Reason::CheckTimeout))
-}
-
-/// Sends the health probe. For a TCP probe, accepting the connection is enough.
-async fn ask<S>(
-    stream: S,
-    target: &CompiledTarget,
-    probe: &CompiledProbe,
-    headers: HeaderMap,
-    is_http2: bool,
-) -> Result<(), Reason>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let request = match probe {
-        CompiledProbe::Tcp => return Ok(()),
-        CompiledProbe::Get(path) => Request::get(path.clone()).body(Full::default()),
-        CompiledProbe::Grpc => Request::post(GRPC_HEALTH_METHOD)
-            .header(header::CONTENT_TYPE, "application/grpc")
-            .header(header::TE, "trailers")
-            .body(Full::new(Bytes::from_static(GRPC_HEALTH_REQUEST))),
-    };
-    let mut request = request.map_err(|_| Reason::CheckRequest)?;
-    request.headers_mut().extend(headers);
-    if is_http2 || matches!(probe, CompiledProbe::Grpc) {
-        let scheme = if target.tls.is_some() { "https" } else { "http" };
-        let host = request.headers_mut().remove(header::HOST);
-        let authority = host.as_ref().and_then(|host| host.to_str().ok()).unwrap_or_default();
-        let address = format!("{scheme}://{authority}{}", request.uri());
-        *request.uri_mut() = address.parse().map_err(|_| Reason::CheckRequest)?;
-        let opened = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
-        let (mut sender, connection) = opened.map_err(|_| Reason::ClosedAtOnce)?;
-        return judge(sender.send_request(request), connection, probe).await;
-    }
-    request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|_| Reason::ClosedAtOnce)?;
-    judge(sender.send_request(request), connection, probe).await
-}
-
-/// Evaluates the probe's response while driving its connection.
-async fn judge(
-    answer: impl Future<Output = hyper::Result<Response<Incoming>>>,
-    connection: impl Future,
-    probe: &CompiledProbe,
-) -> Result<(), Reason> {
-    let mut judging = pin!(async {
-        let answer = answer.await.map_err(|_| Reason::CheckNotAnswered)?;
-        if !answer.status().is_success() && !answer.status().is_redirection() {
-            return Err(Reason::CheckStatus);
-        }
-        if matches!(probe, CompiledProbe::Grpc) {
-            let body = Limited::new(answer.into_body(), GRPC_ANSWER_BYTES_MAX).collect().await;
-            let message = body.map_err(|_| Reason::CheckNotAnswered)?.to_bytes();
-            return if *message == *GRPC_SERVING { Ok(()) } else { Err(Reason::CheckStatus) };
-        }
-        Ok(())
-    });
-    tokio::select! {
-        judged = &mut judging => judged,
-        // The response may have arrived together with the end of the connection.
-        _ = connection => judging.await,
-    }
 }

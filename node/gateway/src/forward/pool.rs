@@ -7,7 +7,7 @@ pub(crate) use connection::{Permit, PooledConnection, SendFailure};
 
 use super::{
     balance::{self, ErrorRate, TargetLoad},
-    health::UpstreamTargets,
+    health::{TargetRank, UpstreamTargets},
     http1::Http1Connection,
     http2::{Handshakes, SharedConnections, SharedSender},
     retry::RetryBudget,
@@ -22,7 +22,13 @@ use resources::{
     compile::CompiledUpstream,
     document::{Balance, UpstreamProtocol},
 };
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
 
 /// Idle connections are kept for 50 s, less than the 60 s or more that servers commonly allow.
 const IDLE_MAX_US: u64 = 50_000_000;
@@ -38,6 +44,8 @@ pub(crate) struct UpstreamPool {
     /// The node-wide state of the upstream's targets.
     targets: Arc<UpstreamTargets>,
     state: Mutex<PoolState>,
+    /// See [`Self::streams`].
+    streams: AtomicUsize,
     /// One entry per target. Empty if the upstream only uses HTTP/1.
     handshakes: Vec<Handshakes>,
     /// Counters of successful and of failed connection attempts.
@@ -74,8 +82,6 @@ struct PooledTarget {
     turn: u64,
     latency_us: u64,
     errors: ErrorRate,
-    /// When the last response began. Recorded only if the upstream has several targets.
-    answered_us: u64,
     /// Whether the target has been seen to keep an HTTP/1 connection open after a response.
     keeps_connections: bool,
     /// Whether the target's name has lost its addresses. Its connections then take no further request.
@@ -150,6 +156,7 @@ impl UpstreamPool {
             meter: UpstreamMeter::new(&name, worker),
             handshakes: (0..handshakes).map(|_| Handshakes::default()).collect(),
             state: Mutex::new(PoolState { targets: pooled.collect(), turn: 0, retry_budget: RetryBudget::FULL }),
+            streams: AtomicUsize::new(0),
             targets,
         }
     }
@@ -210,9 +217,10 @@ impl UpstreamPool {
         for _ in 0..state.targets.len() {
             let Some(index) = self.next(&state, wanted.affinity, passed) else { break };
             passed.insert(index);
-            // A standby replaces targets that have failed, not targets that are busy.
+            // A standby or an unchecked target replaces targets that have failed, not targets that are busy.
             // Nor can any other take the place of a busy target that the request names.
-            if full.is_some() && (self.tier(index) > busy_tier || balance::named(wanted.affinity).is_some()) {
+            let is_reserve = || self.tier(index) > busy_tier || self.targets.rank(index) == TargetRank::Unchecked;
+            if full.is_some() && (is_reserve() || balance::named(wanted.affinity).is_some()) {
                 continue;
             }
             busy_tier = self.tier(index);
@@ -298,14 +306,16 @@ impl UpstreamPool {
         }
         let suits =
             |index: usize| upstream.targets.get(index).map_or(0, |of| balance::suits(affinity, &of.text, of.weight));
-        let named = balance::named(affinity).filter(|index| !passed.holds(*index) && self.targets.is_well(*index));
+        // Another node may have checked a new target already, and have begun a session there.
+        let is_usable = |index: &usize| !passed.holds(*index) && self.targets.rank(*index) != TargetRank::Ejected;
+        let named = balance::named(affinity).filter(is_usable);
         named
             .or_else(|| left.map(|(index, _)| index).min_by_key(|index| (self.class(*index), u64::MAX - suits(*index))))
     }
 
     /// Requests are balanced among the targets of the lowest class.
-    fn class(&self, index: usize) -> (bool, usize) {
-        (!self.targets.is_well(index), self.tier(index))
+    fn class(&self, index: usize) -> (TargetRank, usize) {
+        (self.targets.rank(index), self.tier(index))
     }
 
     fn tier(&self, index: usize) -> usize {
@@ -339,18 +349,13 @@ impl UpstreamPool {
 
     /// Whether a healthy target is left for a request that has `tried` these.
     pub(crate) fn has_healthy_besides(&self, tried: TargetSet) -> bool {
-        (0..self.upstream().targets.len()).any(|index| !tried.holds(index) && self.targets.is_well(index))
+        (0..self.upstream().targets.len())
+            .any(|index| !tried.holds(index) && self.targets.rank(index) == TargetRank::Healthy)
     }
 
     /// Takes one retry from the [`RetryBudget`]. Returns `false` if it has none.
     pub(super) fn spend_retry(&self) -> bool {
         self.state.lock().retry_budget.spend()
-    }
-
-    /// Whether a target that is one of several has responded to a request of this worker since `since_us`.
-    pub(crate) fn has_answered_since(&self, target: usize, since_us: u64) -> bool {
-        let targets = &self.state.lock().targets;
-        targets.len() > 1 && targets.get(target).is_some_and(|target| target.answered_us > since_us)
     }
 
     /// Records a response and the time to its head. Slow and failing targets get fewer requests.
@@ -364,7 +369,6 @@ impl UpstreamPool {
             let has_failed = balance::is_error(response);
             target.latency_us = balance::average_latency(target.latency_us, latency_us, has_failed);
             target.errors.note(has_failed);
-            target.answered_us = now_us;
             target.keeps_connections |= has_proved_reuse;
         }
     }
@@ -397,6 +401,11 @@ impl UpstreamPool {
     /// Updates the metric of requests in flight.
     pub(crate) fn show_in_flight(&self) {
         self.meter.show_in_flight(self.busy());
+    }
+
+    /// How many of the [`Self::busy`] connections carry a WebSocket, or the response to a gRPC call or a request for events.
+    pub(crate) fn streams(&self) -> usize {
+        self.streams.load(Relaxed)
     }
 
     /// Connections that carry a request, or are being opened for one.

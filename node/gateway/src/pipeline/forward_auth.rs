@@ -279,7 +279,7 @@ fn relay(
     if context.facts.is_grpc {
         let problem = problem_of(refusal.status());
         context.record.problem = Some(problem);
-        return grpc::reject(Rejection::new(problem, DENIED), context.facts.request_id());
+        return grpc::reject(Rejection::new(problem, DENIED), context.facts.request_id(), context.grpc_type.as_deref());
     }
     let (head, content) = refusal.into_parts();
     let mut response = Response::new(ResponseBody::new(FilteredBody::new(content, ResponseOrigin::Gateway)));

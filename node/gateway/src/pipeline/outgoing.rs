@@ -166,7 +166,7 @@ impl Outgoing {
         parts: &'r mut Parts,
         (body, affinity): (UploadBody, u64),
     ) -> UpstreamRequest<'r> {
-        let most = routed.access.route.response_timeout.unwrap_or(pool.upstream().response_timeout);
+        let most = routed.access.route.response_timeout_of(pool.upstream());
         let deadline = if context.facts.is_grpc { grpc::deadline(&parts.headers) } else { None };
         // Written last, so that neither the mirror nor the cache has seen it.
         if let Some(key) = &routed.forwarded_key {

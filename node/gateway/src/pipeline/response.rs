@@ -113,14 +113,19 @@ pub(crate) fn of_upstream(
     if let Some(mut call) = context.record.metering() {
         call.answered(answer.status(), answer.headers());
     }
-    // An upstream that closes the connection reads no more of the request body.
-    context.leaves_unread = context.is_uploading() && unread::says_close(answer.headers());
+    context.leaves_unread = context.is_uploading() && may_end_upload(&answer);
     headers::clean_answer(&mut answer).map_err(unavailable)?;
     if let Some(fetch) = fetch {
         answer = fetch.settle(context, answer);
         routed.map_urls(context, answer.headers_mut());
     }
     Ok(of_content(context, answer))
+}
+
+/// Whether the upstream may read no more of the request body. Over HTTP/2 it says so only after the response, by a reset,
+/// when it is too late to tell the client.
+fn may_end_upload(answer: &Response<ResponseContent>) -> bool {
+    answer.version() == Version::HTTP_2 || !answer.status().is_success() || unread::says_close(answer.headers())
 }
 
 /// Builds the response for content from the upstream or the cache.
@@ -245,7 +250,7 @@ pub(crate) fn of_rejection(
     context.record.clue = diagnosis::of_rejection(context, &parts.headers, &rejection);
     context.leaves_unread = context.is_uploading();
     if context.facts.is_grpc {
-        grpc::reject(rejection, context.facts.request_id())
+        grpc::reject(rejection, context.facts.request_id(), context.grpc_type.as_deref())
     } else {
         let custom = context.record.snapshot.plan.compiled.custom_error(context.record.route, rejection.selector());
         rejection.response(context.facts.request_id(), custom).map(ResponseBody::text)

@@ -19,7 +19,7 @@ use crate::{
     state::cache::invalidations::OutdatedUrl,
 };
 use access::{FieldsSeen, problem::Rejection};
-use http::{HeaderMap, header, request::Parts};
+use http::{HeaderMap, HeaderValue, header, request::Parts};
 use reasons::Reason;
 use resources::document::{HeaderChanges, Priority};
 use smallvec::SmallVec;
@@ -45,8 +45,12 @@ pub(crate) struct RequestContext {
     pub(crate) upgrade: Option<Box<StreamUpgrade>>,
     /// `None` if the route does not compress, or the client accepts none of its codings.
     pub(crate) coding: Option<Box<NegotiatedCoding>>,
-    /// Whether part of the request body will never be read, so that the connection must close after the response.
+    /// Whether part of the request body may never be read, so that the connection must close after the response.
     pub(crate) leaves_unread: bool,
+    /// Whether a cookie of the client has chosen its target.
+    pub(crate) has_affinity_cookie: bool,
+    /// See [`grpc::other_codec`].
+    pub(crate) grpc_type: Option<Box<HeaderValue>>,
     /// The route's response rules with this request's values, if they have variables.
     pub(crate) response_rules: Option<HeaderChanges>,
     /// Response headers for this client alone: those of an authorization service's admission, and an affinity cookie.
@@ -122,6 +126,8 @@ impl RequestContext {
             upgrade,
             coding: None,
             leaves_unread: false,
+            has_affinity_cookie: false,
+            grpc_type: if is_grpc { grpc::other_codec(&parts.headers) } else { None },
             response_rules: None,
             personal_headers: None,
             open_write: None,

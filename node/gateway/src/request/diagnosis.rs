@@ -55,12 +55,12 @@ pub(super) fn at_end(
             of_body(context, None, true)
         }
         Reason::NoAnswerInTime => {
-            let timeout = record.route()?.response_timeout.unwrap_or(upstream?.response_timeout);
+            let timeout = record.route()?.response_timeout_of(upstream?);
             let has_own_deadline = is_grpc && Duration::from_micros(now_us.saturating_sub(record.began_us)) < timeout;
             Some(if has_own_deadline { FailureClue::Incurable } else { FailureClue::after(timeout) })
         }
         Reason::AnswerStoodStill if is_grpc => Some(FailureClue::after(upstream?.call_idle_timeout)),
-        Reason::AnswerStoodStill | Reason::Idle => Some(FailureClue::after(upstream?.idle_timeout)),
+        Reason::AnswerStoodStill | Reason::Idle => Some(FailureClue::after(record.route()?.idle_timeout_of(upstream?))),
         Reason::UpstreamError
         | Reason::ClosedAtOnce
         | Reason::ClosedWithoutAnswer

@@ -26,6 +26,13 @@ pub(crate) fn is_call(parts: &Parts) -> bool {
         })
 }
 
+/// The media type of a call whose messages are not Protobuf. Its client ignores the status of a rejection of another type.
+pub(crate) fn other_codec(headers: &HeaderMap) -> Option<Box<HeaderValue>> {
+    let media = headers.get(header::CONTENT_TYPE)?.as_bytes().split(|byte| *byte == b';').next()?.trim_ascii();
+    let is_other = !matches!(media, b"application/grpc" | b"application/grpc+proto");
+    is_other.then(|| HeaderValue::from_bytes(media).ok().map(Box::new))?
+}
+
 /// Whether a request line, as the upstream gets it, is `POST /package.Service/Method`. Any client can send gRPC's
 /// content type, but only to the paths of its route. Without a package, the service or the method must begin with a
 /// capital letter, or `/files/upload` would qualify.
@@ -98,7 +105,7 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// Builds a rejection for a gRPC client: no body, and a gRPC status in place of the HTTP status.
-pub(crate) fn reject(rejection: Rejection, request_id: &str) -> Response<ResponseBody> {
+pub(crate) fn reject(rejection: Rejection, request_id: &str, media: Option<&HeaderValue>) -> Response<ResponseBody> {
     const CANCELLED: u16 = 1;
     let code = if rejection.is_aborted() { CANCELLED } else { status(rejection.problem) };
     let message = match rejection.detail() {
@@ -108,7 +115,7 @@ pub(crate) fn reject(rejection: Rejection, request_id: &str) -> Response<Respons
     let mut response = rejection.response(request_id, None).map(|_| ResponseBody::text(Bytes::new()));
     *response.status_mut() = StatusCode::OK;
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    headers.insert(header::CONTENT_TYPE, media.cloned().unwrap_or(HeaderValue::from_static("application/grpc")));
     headers.insert(STATUS, HeaderValue::from(code));
     if let Ok(message) = HeaderValue::from_str(&utf8_percent_encode(&message, NOT_IN_MESSAGE).to_string()) {
         headers.insert(MESSAGE, message);
@@ -169,7 +176,7 @@ mod tests {
     #[test]
     fn a_rejection_has_a_grpc_status_and_message() {
         let rejection = Rejection::new(ProblemType::RateLimited, reasons::Reason::UsedUp).telling("100 % used");
-        let response = reject(rejection, "id");
+        let response = reject(rejection, "id", None);
         let headers = response.headers();
         assert_eq!((response.status().as_u16(), &headers[STATUS]), (200, &HeaderValue::from_static("8")));
         assert_eq!(headers[MESSAGE], "A rate limit is exceeded: 100 %25 used");

@@ -1,4 +1,4 @@
-//! The task that starts the checks of upstream targets when they are due. `forward/health.rs` has the checks.
+//! The task that starts the checks of upstream targets when they are due. `forward/health/probe.rs` has the checks.
 
 use crate::{
     forward::health::{NOT_DUE, check},

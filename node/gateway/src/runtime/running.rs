@@ -1,6 +1,7 @@
 //! The running data plane: its threads and listeners, the publication of views, and shutdown.
 
 mod access_log;
+mod first_checks;
 mod latencies;
 mod namesakes;
 
@@ -188,6 +189,7 @@ pub fn start(
         withheld_headers: settings.access_log_fields.headers.iter().map(|_| false.into()).collect(),
         invalid_response_logged_us: AtomicU64::new(0),
         target_checks: Notify::new(),
+        learns_until_us: AtomicU64::new(clock.boot_us().saturating_add(first_checks::LEARNING_MAX_US)),
         discovery,
         draining: Draining::default(),
         stop: CancellationToken::new(),

@@ -7,7 +7,10 @@ mod clients;
 pub(crate) use clients::ClientRequests;
 
 use super::worker::{Shared, Worker};
-use crate::io::process_memory::{MemoryMeter, memory_default};
+use crate::{
+    forward::UpstreamPool,
+    io::process_memory::{MemoryMeter, memory_default},
+};
 use access::problem::{ProblemType, Rejection};
 use metrics::{gauge, histogram};
 use reasons::Reason;
@@ -44,16 +47,25 @@ impl Overload {
 /// An upstream's requests in flight may be at most this multiple of the node's free request capacity. An unresponsive
 /// upstream thus leaves capacity for the others.
 const UPSTREAM_PER_FREE: usize = 4;
+/// The same for its open streams, which are healthy however long they last. They leave a twentieth of the node to requests.
+const STREAMS_PER_FREE: usize = 19;
 
-/// Rejects a request to an upstream that has most of the node's requests in flight. `busy` counts this worker's
-/// requests to that upstream.
-pub(crate) fn shed_for_upstream(worker: &Worker, busy: impl FnOnce() -> usize) -> Result<(), Rejection> {
+/// Rejects a request to an upstream that has most of the node's requests in flight. The upstream's open streams count
+/// only against a request that `may_stream` too.
+pub(crate) fn shed_for_upstream(worker: &Worker, pool: &UpstreamPool, may_stream: bool) -> Result<(), Rejection> {
     let shared = &worker.shared;
     let in_flight = shared.in_flight.load(Ordering::Relaxed);
     // The count already includes this request.
     let free = (shared.settings.caps.requests_max + 1).saturating_sub(in_flight);
     let most = free.saturating_mul(UPSTREAM_PER_FREE);
-    if in_flight < most || busy().saturating_mul(shared.settings.workers.max(1)) < most {
+    if in_flight < most {
+        return Ok(());
+    }
+    // Assumes that the other workers have as many as this one.
+    let of_node = |count: usize| count.saturating_mul(shared.settings.workers.max(1));
+    let (streams, streams_max) = (pool.streams(), free.saturating_mul(STREAMS_PER_FREE));
+    let has_too_many_streams = may_stream && in_flight >= streams_max && of_node(streams) >= streams_max;
+    if of_node(pool.busy().saturating_sub(streams)) < most && !has_too_many_streams {
         return Ok(());
     }
     Err(Rejection::new(ProblemType::Overloaded, Reason::RequestsOfUpstream))

@@ -97,6 +97,8 @@ pub(crate) struct Shared {
     pub(crate) invalid_response_logged_us: AtomicU64,
     /// Notified when the health of a target needs checking.
     pub(crate) target_checks: Notify,
+    /// Until when on the boot clock the node's readiness waits for the first lookups and checks of its targets.
+    pub(crate) learns_until_us: AtomicU64,
     /// Finds the servers that upstream names resolve to.
     pub(crate) discovery: Discovery,
     pub(crate) draining: Draining,

@@ -26,7 +26,7 @@ use tokio::{
 };
 
 /// An HTTP/2-only server that counts its accepted connections.
-struct Http2Upstream {
+pub struct Http2Upstream {
     address: SocketAddr,
     accepted: Arc<AtomicUsize>,
     /// Aborting this task stops the server and closes its connections.
@@ -34,7 +34,7 @@ struct Http2Upstream {
 }
 
 impl Http2Upstream {
-    async fn start<F, R>(answer: F) -> Self
+    pub async fn start<F, R>(answer: F) -> Self
     where
         F: Fn(Request<Incoming>) -> R + Send + Sync + 'static,
         R: Future<Output = Response<AnyBody>> + Send + 'static,
@@ -69,7 +69,7 @@ impl Http2Upstream {
         Self { address, accepted, task }
     }
 
-    fn resources(&self) -> String {
+    pub fn resources(&self) -> String {
         resources(&format!("http://{}", self.address)).replace("targets: [", "protocol: http2, targets: [")
     }
 }
@@ -210,6 +210,19 @@ async fn a_rejected_grpc_call_gets_a_grpc_status() {
     };
     assert_eq!(call("/orders", "1H").await, "16 A valid credential is required");
     assert_eq!(call("/open/x", "50m").await, "4 The upstream did not respond in time");
+}
+
+#[tokio::test]
+async fn a_rejected_grpc_call_keeps_its_codec() {
+    let upstream = Http2Upstream::start(|_| std::future::pending()).await;
+    let cluster = Cluster::start(&upstream.resources()).await;
+    let mut client = grpc_client(&cluster).await;
+    for (path, status) in [("/keyed", "16"), ("/open/slow", "4")] {
+        let call = Request::post(path).header("content-type", "application/grpc+json; a=b");
+        let reply = client.ask(call.header("grpc-timeout", "20m").body(full("\0\0\0\0\0")).unwrap()).await;
+        assert_eq!(reply.headers["content-type"], "application/grpc+json");
+        assert_eq!(reply.headers["grpc-status"], status);
+    }
 }
 
 #[tokio::test]

@@ -97,3 +97,20 @@ async fn rejected_uploads_keep_an_http2_connection_open() {
         assert_eq!(client.get("/open/x", "").await.status, 200);
     }
 }
+
+#[tokio::test]
+async fn an_error_that_overtakes_its_upload_announces_the_end_of_the_connection() {
+    let forbid = async |_| http::Response::builder().status(403).body(full("")).unwrap();
+    let (http1, http2) = (Upstream::start(forbid).await, crate::http2_upstreams::Http2Upstream::start(forbid).await);
+    for text in [http2.resources(), resources(&http1.url())] {
+        let cluster = Cluster::start(&text).await;
+        for (sent, closes) in [(70_000, true), (10, false)] {
+            let length = if closes { 100_000 } else { sent };
+            let request = format!("POST /open/x HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n\r\n");
+            let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
+            stream.write_all((request + &"x".repeat(sent)).as_bytes()).await.unwrap();
+            let head = head(&mut stream).await;
+            assert!(head.starts_with("http/1.1 403") && head.contains("connection: close") == closes, "{head}");
+        }
+    }
+}

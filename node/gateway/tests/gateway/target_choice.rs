@@ -90,13 +90,16 @@ async fn retries_after_a_status_keep_to_the_budget() {
 
 /// A gateway whose upstream has these fields.
 async fn gateway_for(upstream: &str) -> Cluster {
-    let text = format!(
+    Cluster::start_with(GatewayOptions { workers: 1, ..settings() }, &file_for(upstream)).await
+}
+
+fn file_for(upstream: &str) -> String {
+    format!(
         "upstreams: {{ u: {{ connect_timeout: 30s, {upstream} }} }}
 routes:
   all: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [none] }}
   slow: {{ paths: [/slow], upstream: u, authenticate: [none], response_timeout: 4s }}"
-    );
-    Cluster::start_with(GatewayOptions { workers: 1, ..settings() }, &text).await
+    )
 }
 
 /// A target whose body is its name, and whose status the test can change.
@@ -213,6 +216,37 @@ async fn a_slow_route_costs_its_neighbours_neither_their_target_nor_their_connec
     assert!(replies.iter().all(|reply| reply.status == 504));
     assert!(is_served_by(&cluster, "main").await);
     assert_eq!(main.accepted.load(Ordering::SeqCst), 7);
+}
+
+#[tokio::test]
+async fn a_response_on_any_worker_keeps_a_slow_route_from_ejecting_its_target() {
+    let (backup, _) = named_target("backup").await;
+    let runs = [format!("backup_targets: ['{}']", backup.url()), String::new()].map(async |fields| {
+        let (main, count) = hanging_target().await;
+        let cluster = Cluster::start(&file_for(&format!("targets: ['{}'], retries: 0, {fields}", main.url()))).await;
+        // The kernel gives each of the two workers at least five of these.
+        let slow = futures::future::join_all((0..50).map(|_| ask(cluster.address(), get("/slow", ""))));
+        let neighbour = async {
+            until("the slow requests have arrived", || count.load(Ordering::SeqCst) == 50).await;
+            assert!(is_served_by(&cluster, "main").await);
+        };
+        assert!(tokio::join!(slow, neighbour).0.iter().all(|reply| reply.status == 504));
+        assert!(cluster.gateway.targets().iter().all(|target| target.away.is_none()), "{fields}");
+    });
+    futures::future::join_all(runs).await;
+}
+
+#[tokio::test]
+async fn a_timeout_moves_no_request_that_a_cookie_has_placed() {
+    let (other, _) = named_target("other").await;
+    let runs = [("quorate-sid=7", 504), ("sid=a", 504), ("a=1", 200)].map(async |(cookie, status)| {
+        let main = hanging_target().await.0.url();
+        let fields = format!("targets: ['{main}'], backup_targets: ['{}'], balance: 'hash:cookie:sid'", other.url());
+        let request = Request::get("/slow").header("cookie", cookie).body(full("")).unwrap();
+        let cluster = gateway_for(&fields).await;
+        assert_eq!(ask(cluster.address(), request).await.status, status, "{cookie}");
+    });
+    futures::future::join_all(runs).await;
 }
 
 #[tokio::test]

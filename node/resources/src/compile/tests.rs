@@ -229,3 +229,25 @@ fn a_grpc_call_may_be_silent_for_an_hour_unless_idle_timeout_is_set() {
         assert_eq!((upstream.idle_timeout.as_secs(), upstream.call_idle_timeout.as_secs()), seconds);
     }
 }
+
+#[test]
+fn a_model_may_take_ten_minutes_unless_a_timeout_is_written() {
+    let preset = "cost: {preset: openai}";
+    for (of_route, of_upstream, defaults, seconds) in [
+        ("", "", "", (30, 60)),
+        (preset, "", "", (600, 600)),
+        (preset, "response_timeout: 30s, idle_timeout: 60s", "", (30, 60)),
+        (preset, "", "defaults: {response_timeout: 7s}", (7, 600)),
+        ("cost: {preset: gemini}, response_timeout: 5s", "response_timeout: 1h", "", (5, 600)),
+    ] {
+        let registry = registry(&format!(
+            "upstreams: {{u: {{targets: [http://a], {of_upstream}}}}}\nlimits: {{l: {{quota: 9999/day, per: route}}}}
+routes: {{r: {{paths: [/], upstream: u, limits: [l], {of_route}}}}}\n{defaults}"
+        ));
+        let compiled = Compiled::new(&registry, &Compiled::default());
+        let (route, upstream) = (&compiled.routes[0], &compiled.upstreams[0]);
+        let timeouts = (route.response_timeout_of(upstream).as_secs(), route.idle_timeout_of(upstream).as_secs());
+        assert_eq!(timeouts, seconds, "{of_route} {of_upstream} {defaults}");
+        assert_eq!(upstream.connections_max, usize::MAX);
+    }
+}

@@ -1,6 +1,6 @@
 //! Compiled upstreams, ready for connecting. The connections themselves belong to the workers.
 
-use super::{ClientIdentity, TargetBoundary, listed_certificates::ListedCertificates};
+use super::{ClientIdentity, CompiledRoute, TargetBoundary, listed_certificates::ListedCertificates};
 use crate::document::{
     Balance, Credentials, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target, TargetLookup, Upstream,
     UpstreamProtocol, UpstreamTarget,
@@ -24,8 +24,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same for a gRPC call. A watch or a subscription is healthy while it has nothing to report.
 const CALL_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Default maximum of open connections from one worker to one target.
-const CONNECTIONS_MAX: usize = 1024;
+/// Both defaults on a route with a model's preset. The SDKs of OpenAI and Anthropic wait this long.
+const MODEL_TIMEOUT: Duration = Duration::from_secs(600);
 /// Default number of retries for a request that got no response.
 const RETRIES: u32 = 2;
 /// Default interval between health checks of a server.
@@ -70,7 +70,11 @@ pub struct CompiledUpstream {
     pub idle_timeout: Duration,
     /// How long the upstream may be silent between two messages of a gRPC call.
     pub call_idle_timeout: Duration,
-    /// Maximum open connections from one worker to one target.
+    /// What replaces `response_timeout` on a route with a model's preset.
+    model_response_timeout: Duration,
+    /// What replaces `idle_timeout` there.
+    model_idle_timeout: Duration,
+    /// Maximum open connections from one worker to one target. By default, only the node's own limits bound them.
     pub connections_max: usize,
     /// The age after which a connection takes no new requests.
     pub connection_age_max: Duration,
@@ -250,10 +254,12 @@ impl CompiledUpstream {
             response_timeout: or(upstream.response_timeout, RESPONSE_TIMEOUT),
             idle_timeout: or(upstream.idle_timeout, IDLE_TIMEOUT),
             call_idle_timeout: or(upstream.idle_timeout, CALL_IDLE_TIMEOUT),
+            model_response_timeout: or(upstream.response_timeout, MODEL_TIMEOUT),
+            model_idle_timeout: or(upstream.idle_timeout, MODEL_TIMEOUT),
             connections_max: upstream
                 .connections_max
                 .and_then(|number| usize::try_from(number).ok())
-                .unwrap_or(CONNECTIONS_MAX),
+                .unwrap_or(usize::MAX),
             connection_age_max: or(upstream.connection_age_max, CONNECTION_AGE_MAX),
             requests_max: upstream.requests_max,
             keeps_host: upstream.host == HostHeader::Preserve,
@@ -286,6 +292,35 @@ impl CompiledUpstream {
     pub fn connection_age_us(&self, random: u64) -> u64 {
         let most = u64::try_from(self.connection_age_max.as_micros()).unwrap_or(u64::MAX);
         most - random % (most / 4 + 1)
+    }
+}
+
+impl CompiledRoute {
+    /// How long `upstream` may take to begin a response on this route.
+    #[inline]
+    #[must_use]
+    pub fn response_timeout_of(&self, upstream: &CompiledUpstream) -> Duration {
+        let is_model = self.metered_costs().has_preset();
+        self.response_timeout.unwrap_or(if is_model {
+            upstream.model_response_timeout
+        } else {
+            upstream.response_timeout
+        })
+    }
+
+    /// How long `upstream` may be silent within a response on this route, other than a gRPC call's.
+    #[inline]
+    #[must_use]
+    pub fn idle_timeout_of(&self, upstream: &CompiledUpstream) -> Duration {
+        if self.metered_costs().has_preset() { upstream.model_idle_timeout } else { upstream.idle_timeout }
+    }
+}
+
+impl CompiledTarget {
+    /// Whether the document lists it under `backup_targets`.
+    #[must_use]
+    pub const fn is_backup(&self) -> bool {
+        self.tier == BACKUP_TIER
     }
 }
 

@@ -15,7 +15,7 @@ use reasons::Reason;
 use resources::compile::CompiledTarget;
 use std::{
     num::NonZeroU64,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll},
     time::Duration,
 };
@@ -48,6 +48,8 @@ pub(crate) struct Permit {
     target: usize,
     /// Index into the target's `holders`. `None` once the slot has passed to an idle connection.
     place: Option<usize>,
+    /// Whether it counts among [`UpstreamPool::streams`].
+    is_stream: bool,
 }
 
 /// Why a request got no response.
@@ -105,6 +107,13 @@ impl PooledConnection {
             self.close_after_answer();
         } else {
             self.owner = Some(Arc::clone(client));
+        }
+    }
+
+    /// Counts the response, which has begun, as a stream until its connection is released.
+    pub(crate) fn count_as_stream(&mut self) {
+        if !std::mem::replace(&mut self.permit.is_stream, true) {
+            self.permit.pool.streams.fetch_add(1, Relaxed);
         }
     }
 
@@ -278,7 +287,8 @@ impl PooledConnection {
     }
 
     /// Takes the connection after a response that switched protocols. `None` over HTTP/2, which has no such responses.
-    pub(in crate::forward) fn into_upgraded(self) -> Option<UpgradedConnection> {
+    pub(in crate::forward) fn into_upgraded(mut self) -> Option<UpgradedConnection> {
+        self.count_as_stream();
         match self.version {
             ConnectionVersion::Http1(connection) => Some(connection.into_upgraded(self.permit)),
             ConnectionVersion::Http2(_) => None,
@@ -288,7 +298,7 @@ impl PooledConnection {
 
 impl Permit {
     pub(super) const fn new(pool: Arc<UpstreamPool>, target: usize, place: usize) -> Self {
-        Self { pool, target, place: Some(place) }
+        Self { pool, target, place: Some(place), is_stream: false }
     }
 
     pub(crate) const fn target(&self) -> usize {
@@ -311,6 +321,9 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
+        if self.is_stream {
+            self.pool.streams.fetch_sub(1, Relaxed);
+        }
         if let Some(place) = self.place
             && let Some(target) = self.pool.state.lock().targets.get_mut(self.target)
         {

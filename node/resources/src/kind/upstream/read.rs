@@ -123,15 +123,15 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
         ),
         FieldSpec::new("connect_timeout", Is::Duration, "How long connecting may take, TLS included.").or("2s"),
         FieldSpec::new("response_timeout", Is::Duration, "How long the upstream may take to start its response.")
-            .or("30s"),
+            .or("30s; 10min with a `preset`"),
         FieldSpec::new(
             "idle_timeout",
             Is::Duration,
             "How long the upstream may be silent within a response. The default for a gRPC call is 1h.",
         )
-        .or("60s"),
+        .or("60s; 10min with a `preset`"),
         FieldSpec::new("connections_max", Is::Integer(1, 65_536), "Maximum connections from one worker to one target.")
-            .or("1024"),
+            .or("the node's limits"),
         FieldSpec::new("connection_age_max", Is::Duration, "Maximum age of a connection.").or("60s"),
         FieldSpec::new(
             "requests_max",
