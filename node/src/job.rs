@@ -44,7 +44,8 @@ pub(crate) fn start(
     jobs.add_task(key_uses::days::keep(local.clone()));
     jobs.add_task(local.clone().forget_erased());
     jobs.add_task(peer_names::keep(raft.clone(), identity.node));
-    jobs.add(backup::ScheduledBackups::new(registrar.clone(), identity, settings, findings.clone()));
+    let keys = local.health.key_watch.get().cloned().flatten();
+    jobs.add(backup::ScheduledBackups::new(registrar.clone(), identity, settings, keys, findings.clone()));
     if let Some(webhook) = webhook::Webhook::new(registrar.clone(), &settings.key_notices, client.clone()) {
         jobs.add_task(webhook.clone().check_secret());
         jobs.add(Some(usage_notices::UsageNotices::new(registrar.clone(), webhook.clone(), findings.clone())));

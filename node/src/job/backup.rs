@@ -11,6 +11,7 @@ mod names;
 use super::runner::{LeaderJob, uncancelled};
 use crate::{
     config::{BackupTarget, NodeConfig},
+    key_file::KeyWatch,
     outside_file::SILENT_AFTER,
     service::health::SharedFindings,
 };
@@ -20,7 +21,14 @@ use metrics::{counter, gauge};
 use names::BackupFile;
 use pki::{enrol::Registrar, identity::NodeIdentity};
 use raft::{InspectError, RaftRole, ReadError};
-use std::{io, path::PathBuf, pin::pin, sync::Arc, time::Duration};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
+use storage::encryption::{EncryptedBackup, EncryptionKeyId};
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep, timeout},
@@ -92,6 +100,8 @@ pub(crate) struct ScheduledBackups {
     registrar: Registrar,
     store: BackupStore,
     interval_ms: u64,
+    /// `None` on a plain node.
+    keys: Option<KeyWatch>,
     /// Consecutive failed attempts. Locked while the store is in use, because a backup outlives its leader's term, and
     /// all attempts of a node share one temporary name.
     failures: Arc<Mutex<u32>>,
@@ -105,17 +115,15 @@ impl LeaderJob for ScheduledBackups {
     async fn lead(self) {
         self.findings.lock().backup_due = Some(Instant::now());
         sleep(TICK).await;
-        // If the location cannot be listed, a backup is due now, and its failure is reported.
-        let files = {
-            let _in_use = self.failures.lock().await;
-            self.check().await.unwrap_or_default()
-        };
-        let mut due_ms = next_due(&files, self.raft.time().wall.0, self.interval_ms);
+        let (mut due_ms, mut saved_for) = uncancelled(self.clone().first_due()).await;
         if due_ms > self.raft.time().wall.0 {
             self.findings.lock().backup_due = None;
         }
         loop {
-            if self.raft.time().wall.0 >= due_ms {
+            // After a rotation, no listed key may open the newest backup.
+            let key_ids = self.key_ids();
+            if self.raft.time().wall.0 >= due_ms || key_ids != saved_for {
+                saved_for = key_ids;
                 self.findings.lock().backup_due.get_or_insert_with(Instant::now);
                 // A cancelled backup would leave its temporary file or object behind.
                 due_ms = uncancelled(self.clone().attempt()).await;
@@ -154,6 +162,7 @@ impl ScheduledBackups {
         registrar: Registrar,
         identity: &NodeIdentity,
         config: &NodeConfig,
+        keys: Option<KeyWatch>,
         findings: SharedFindings,
     ) -> Option<Self> {
         let (settings, data_dir) = (config.backup.as_ref()?, &config.data_dir);
@@ -171,7 +180,36 @@ impl ScheduledBackups {
             ))),
         };
         let interval_ms = u64::try_from(settings.interval.as_millis()).unwrap_or(u64::MAX);
-        Some(Self { raft: registrar.raft().clone(), registrar, store, interval_ms, failures: Arc::default(), findings })
+        Some(Self {
+            raft: registrar.raft().clone(),
+            registrar,
+            store,
+            interval_ms,
+            keys,
+            failures: Arc::default(),
+            findings,
+        })
+    }
+
+    /// When a new leader's first backup is due, and the keys of the newest one. They may have changed under another
+    /// leader, or during a restart. If the location cannot be read, a backup is due now, and its failure is reported.
+    async fn first_due(self) -> (u64, Vec<EncryptionKeyId>) {
+        let _in_use = self.failures.lock().await;
+        let (files, now_ms) = (self.check().await.unwrap_or_default(), self.raft.time().wall.0);
+        let newest = newest(&files, now_ms, self.interval_ms).filter(|_| self.keys.is_some()).cloned();
+        let key_ids = match (newest, self.store.clone()) {
+            (None, _) => Ok(Vec::new()),
+            (Some(file), BackupStore::Folder(folder)) => {
+                self.in_folder(folder, SILENT_AFTER, move |folder| folder.key_ids(&file)).await
+            }
+            (Some(file), BackupStore::Bucket(bucket)) => bucket.key_ids(&file).await,
+        };
+        (next_due(&files, now_ms, self.interval_ms), key_ids.unwrap_or_default())
+    }
+
+    /// The keys that open a backup that is made now.
+    fn key_ids(&self) -> Vec<EncryptionKeyId> {
+        self.keys.as_ref().map(|keys| keys.status().ids).unwrap_or_default()
     }
 
     /// Makes one backup. Returns when the next is due, in cluster time.
@@ -296,11 +334,20 @@ fn transfer_timeout(bytes: u64) -> Duration {
     ANSWER_TIMEOUT.saturating_add(Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)).min(TRANSFER_TIMEOUT_MAX)
 }
 
-/// When the next backup is due. Ignores files dated more than one interval in the future, which were written with a
-/// wrong clock.
+/// The keys that open a backup. None if it is plain or unreadable.
+fn key_ids_of(file: &Path) -> Vec<EncryptionKeyId> {
+    EncryptedBackup::open(file).ok().flatten().map(|backup| backup.key_ids()).unwrap_or_default()
+}
+
+/// When the next backup is due.
 fn next_due(files: &[BackupFile], now_ms: u64, interval_ms: u64) -> u64 {
-    let recent = files.iter().map(|file| file.made_ms()).filter(|made_ms| made_ms.abs_diff(now_ms) < interval_ms);
-    recent.max().map_or(now_ms, |made_ms| made_ms.saturating_add(interval_ms))
+    newest(files, now_ms, interval_ms).map_or(now_ms, |file| file.made_ms().saturating_add(interval_ms))
+}
+
+/// The newest backup of the last interval. Ignores files dated more than one interval in the future, which were written
+/// with a wrong clock.
+fn newest(files: &[BackupFile], now_ms: u64, interval_ms: u64) -> Option<&BackupFile> {
+    files.iter().filter(|file| file.made_ms().abs_diff(now_ms) < interval_ms).max()
 }
 
 /// The backoff after this many consecutive failures.

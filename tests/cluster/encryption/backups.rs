@@ -1,14 +1,14 @@
 //! Encrypted backups, and restores between the two forms.
 
 use super::{CONSUMER, assert_refused, assert_serves, files, hex, plant, save, snapshot, utf8};
-use std::{fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path};
 use tests::{
     Cluster, Upstream,
     cluster::{Node, quorate},
     ctl::Ran,
     eventually,
     json::{list, number},
-    key_file::new_key,
+    key_file::{new_key, write_keys},
     object_store::ObjectStore,
 };
 
@@ -55,6 +55,58 @@ fn one_key_and_one_backup_restore_everything() {
     assert!(list(&restore(&new, &backup, revision, &[]).done(), "secrets_to_set").is_empty());
     new.run();
     assert_serves(new.wait_ready(), &api_key);
+}
+
+/// Changes the keys of a running and of a stopped node. `all` reads the scheduled backups, oldest first.
+fn each_change_of_keys_causes_one_backup(settings: &[(&'static str, &str)], all: impl Fn() -> Vec<Vec<u8>>) {
+    let [first, second, third] = [(); 3].map(|()| new_key());
+    let mut cluster = Cluster::start_changed(1, |node| {
+        node.encrypt_with(&[&first]);
+        node.environment.extend(settings.iter().map(|(name, value)| (*name, (*value).to_owned())));
+    });
+    let node = cluster.node_mut(1);
+    let newest_opens_with = |node: &Node, key: &str| {
+        let (backup, keys) = (node.directory.join("newest"), node.directory.join("offline"));
+        write_keys(&keys, &[key]);
+        eventually("the key opens the newest backup", || {
+            fs::write(&backup, all().pop().unwrap_or_default()).unwrap();
+            let ran = quorate(&["snapshot", "inspect", utf8(&backup), "--encryption-key-file", utf8(&keys)]);
+            if ran.code == 0 { Ok(()) } else { Err(ran) }
+        });
+    };
+    newest_opens_with(node, &first);
+    node.encrypt_with(&[&first, &second]);
+    newest_opens_with(node, &second);
+    node.kill();
+    node.encrypt_with(&[&second, &third]);
+    node.run();
+    newest_opens_with(node.wait_ready(), &third);
+
+    // A restart alone causes none. The new leader has decided long before the file is read again.
+    node.kill();
+    node.run();
+    node.wait_ready().encrypt_with(&[&third, &first]);
+    newest_opens_with(node, &first);
+    assert!(all().len() <= 4, "{} backups", all().len());
+}
+
+#[test]
+fn a_backup_in_a_folder_is_due_when_the_keys_change() {
+    let folder = tempfile::tempdir().unwrap();
+    each_change_of_keys_causes_one_backup(&[("QUORATE_BACKUP_FOLDER", utf8(folder.path()))], || {
+        let paths = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
+        let backups = BTreeSet::from_iter(paths.filter(|path| utf8(path).ends_with(".quorate")));
+        backups.iter().map(|path| fs::read(path).unwrap()).collect()
+    });
+}
+
+#[test]
+fn a_backup_in_a_bucket_is_due_when_the_keys_change() {
+    let Some(store) = ObjectStore::start() else { return };
+    let (credentials, bucket) = (tempfile::NamedTempFile::new().unwrap(), format!("{}/quorate", store.bucket));
+    fs::write(&credentials, "aws_access_key_id = test\naws_secret_access_key = test\n").unwrap();
+    let settings = [("QUORATE_BACKUP_BUCKET", &*bucket), ("QUORATE_BACKUP_CREDENTIALS_FILE", utf8(credentials.path()))];
+    each_change_of_keys_causes_one_backup(&settings, || store.names().iter().map(|name| store.read(name)).collect());
 }
 
 #[test]

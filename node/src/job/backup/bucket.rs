@@ -3,7 +3,7 @@
 //! it.
 
 use super::{
-    ANSWER_TIMEOUT, BackupError, Saved, TRANSFER_TIMEOUT_MAX, blocking,
+    ANSWER_TIMEOUT, BackupError, Saved, TRANSFER_TIMEOUT_MAX, blocking, key_ids_of,
     names::{BackupFile, BackupNames, too_many},
     transfer_timeout,
 };
@@ -31,7 +31,7 @@ use std::{
     sync::Arc,
 };
 use storage::{
-    encryption::KeyRing,
+    encryption::{EncryptionKeyId, KeyRing},
     fs::{File, Fs, Real},
 };
 use tokio::time::timeout;
@@ -44,6 +44,8 @@ const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 const PAGES_MAX: usize = 10;
 /// The size of one read from the local file.
 const PIECE_BYTES: usize = 256 * 1024;
+/// How much of a backup is read for the ids of its keys. Its header has the sealing keys too, at 32 bytes each.
+const HEADER_BYTES_MAX: u64 = 256 * 1024;
 /// Maximum size of the credentials file and of the CA file. A system's bundle of CAs has about 200 kB.
 const FILE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
@@ -93,6 +95,22 @@ impl BackupBucket {
     /// The backups of this cluster, oldest first.
     pub(super) async fn list(&self) -> Result<Vec<BackupFile>, BackupError> {
         self.open().await?.list().await
+    }
+
+    /// The keys that open a backup.
+    pub(super) async fn key_ids(&self, file: &BackupFile) -> Result<Vec<EncryptionKeyId>, BackupError> {
+        let (bucket, name, copy) = (self.open().await?, self.names.write(file)?, self.copy.clone());
+        let bytes = file.bytes.min(HEADER_BYTES_MAX);
+        let range = HeaderValue::from_str(&format!("bytes=0-{}", bytes.saturating_sub(1)));
+        let range = [(header::RANGE, range.map_err(|error| broken(&self.place(), error))?)];
+        let read = timeout(transfer_timeout(bytes), bucket.download(&name, &range, bytes)).await;
+        let key_ids = blocking(move || {
+            let key_ids = key_ids_of(&copy);
+            // If this fails, the next backup replaces the leftover file.
+            let _: io::Result<()> = Real.remove(&copy);
+            Ok(key_ids)
+        });
+        read.map_err(|_| late(&self.place())).flatten().and(key_ids.await)
     }
 
     /// Uploads a backup, verifies it, and only then removes the surplus old ones.
@@ -220,7 +238,7 @@ impl OpenBucket<'_> {
     /// Downloads the uploaded backup into a local file, and opens it as a restore would.
     async fn check(&self, bytes: u64, keys: Option<KeyRing>) -> Result<(), BackupError> {
         let copy = self.of.copy.clone();
-        let copied = timeout(transfer_timeout(bytes), self.read_back(bytes)).await;
+        let copied = timeout(transfer_timeout(bytes), self.download(&self.of.unfinished, &[], bytes)).await;
         let result = match copied.map_err(|_| late(&self.place_of(&self.of.unfinished))).flatten() {
             Ok(()) => {
                 blocking(move || raft::inspect(&copy, keys.as_ref()).map(drop).map_err(BackupError::Damaged)).await
@@ -232,10 +250,10 @@ impl OpenBucket<'_> {
         result
     }
 
-    async fn read_back(&self, bytes: u64) -> Result<(), BackupError> {
-        let (place, key) = (self.place_of(&self.of.unfinished), self.key(&self.of.unfinished));
+    async fn download(&self, name: &str, headers: &[(HeaderName, HeaderValue)], bytes: u64) -> Result<(), BackupError> {
+        let (place, key) = (self.place_of(name), self.key(name));
         let action = self.bucket.get_object(Some(&self.credentials), &key);
-        let body = self.ask(&action, Empty::new(), &[], &place).await?.into_body();
+        let body = self.ask(&action, Empty::new(), headers, &place).await?.into_body();
         self.store(body.into_data_stream().map_err(|error| broken(&place, error)), bytes).await.map(drop)
     }
 

@@ -1,7 +1,7 @@
 //! Scheduled backups in a folder: writing, verification and removal. All I/O here is blocking.
 
 use super::{
-    BackupError, Saved,
+    BackupError, Saved, key_ids_of,
     names::{BackupFile, BackupNames, too_many},
 };
 use machine::member::NodeId;
@@ -10,7 +10,10 @@ use std::{
     io,
     path::{Path, PathBuf},
 };
-use storage::fs::{File, Fs, Real};
+use storage::{
+    encryption::EncryptionKeyId,
+    fs::{File, Fs, Real},
+};
 
 /// The folder in which a node stores its cluster's backups.
 #[derive(Debug)]
@@ -52,6 +55,11 @@ impl BackupFolder {
         }
         files.sort();
         Ok(files)
+    }
+
+    /// The keys that open a backup.
+    pub(super) fn key_ids(&self, file: &BackupFile) -> Result<Vec<EncryptionKeyId>, BackupError> {
+        Ok(key_ids_of(&self.path.join(self.names.write(file)?)))
     }
 
     /// Writes a backup, verifies it, and only then removes the surplus old ones.
