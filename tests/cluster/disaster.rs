@@ -2,6 +2,7 @@
 //! commands `packages.rs` runs.
 
 mod histories;
+mod read_only;
 mod twice;
 
 use std::fs;

@@ -3,6 +3,7 @@
 //! revoked stays revoked. [`RestoreTarget`] has what differs between the two commands.
 //!
 //! - `source`: backups and data directories, and how their histories are related.
+//! - `read_only`: a temporary copy of a directory that cannot be written.
 //! - `choice`: which of them is continued.
 //! - `survivor`: what the others know beyond it.
 //! - `revocations`, `operators`, `erasures`, `quotas` and `ledger`: what is taken over from them.
@@ -16,6 +17,7 @@ mod ledger;
 mod losses;
 mod operators;
 mod quotas;
+mod read_only;
 mod report;
 mod revocations;
 mod same_cluster;

@@ -4,6 +4,7 @@
 //! Revisions and log indexes alone cannot be compared, because both branches of a fork use the same numbers. The
 //! [`Lineage`] shows where two copies part. Older releases wrote none, so their audit logs are compared too.
 
+use super::read_only;
 use crate::{
     command::init::InitError,
     directory::{lock, recovered},
@@ -24,7 +25,7 @@ use std::{
 };
 use storage::{
     encryption::{KeyProblem, KeyRing},
-    layout::{identity, key_ids},
+    layout::{identity, key_ids, pki},
 };
 
 /// The contents of a backup or of a data directory.
@@ -70,14 +71,22 @@ impl ClusterCopy {
     /// A plain directory is read with a key file too, because that is how a cluster becomes encrypted.
     fn read_directory(folder: &Path, ring: Option<&KeyRing>) -> Result<Self, InitError> {
         const LEAVE_OUT: &str = "to continue without this directory, move it away or leave it out";
-        let opened = key_ids(folder).and_then(|ids| lock(folder, ring.filter(|_| !ids.is_empty()).cloned()));
+        let open = |at: &Path| key_ids(at).and_then(|ids| lock(at, ring.filter(|_| !ids.is_empty()).cloned()));
+        let temporary;
+        let mut opened = open(folder);
+        if opened.as_ref().is_err_and(read_only::is_cause_of) {
+            temporary = read_only::copy(folder).map_err(|error| unusable(folder, error))?;
+            opened = open(temporary.path());
+        }
         let (directory, cipher) = opened.map_err(|error| match error {
             storage::Error::Key { .. } => InitError::Request(format!("{}; {LEAVE_OUT}", with_key_remedy(&error))),
-            storage::Error::Corrupt { .. } => unusable(folder, format!("{error}: {LEAVE_OUT}")),
-            _ => unusable(folder, format!("{error}: stop the node that uses this directory first")),
+            storage::Error::Locked { .. } => {
+                unusable(folder, format!("{error}: stop the node that uses this directory first"))
+            }
+            _ => unusable(folder, format!("{error}: {LEAVE_OUT}")),
         })?;
         let data = recovered(&directory, &cipher).map_err(|error| unusable(folder, format!("{error}: {LEAVE_OUT}")))?;
-        let keys = CopyKeys::Directory(Store::open(directory.pki(), cipher)?);
+        let keys = CopyKeys::Directory(Store::open(pki(folder), cipher)?);
         Ok(Self { path: folder.to_owned(), data, keys, is_named: true })
     }
 
