@@ -7,6 +7,7 @@ mod failover;
 mod fences;
 mod full_disk;
 mod health;
+mod log_files;
 mod log_reader;
 mod lost_files;
 mod membership;

@@ -1,10 +1,11 @@
 //! The admin log: a line for each call of an operator, including reads and denials. Each node writes its own. It stays
 //! out of Raft, so that denied calls cannot displace the entries of the audit log.
 //!
-//! A line has no part of a request's body. No call waits for the log, except those that disclose secrets in bulk: see
-//! [`CallRecord::confirm`]. `cluster_port/gate/recording.rs` decides what each call records.
+//! Of a request's body, a line has only its object's name. No call waits for the log, except those that disclose secrets
+//! in bulk: see [`CallRecord::confirm`]. `cluster_port/gate/recording.rs` decides what each call records.
 
 mod line;
+mod object;
 mod record;
 mod summaries;
 
@@ -14,7 +15,7 @@ pub(crate) use summaries::Summarizing;
 
 use crate::{
     config::{NodeConfig, value::AdminLogTarget},
-    logging::{LineKind, LineQueue},
+    logging::{LineKind, LineQueue, LogReserve},
 };
 use gateway::{LogFlush, LogProgress};
 use line::AdminEvent;
@@ -69,7 +70,7 @@ pub struct AdminLogError {
 impl AdminLog {
     /// Starts the admin log of this process, which must call [`finish`] before it exits.
     pub(crate) fn start(settings: &NodeConfig) -> Result<Self, AdminLogError> {
-        let log = Self::open(&settings.admin_log, settings.name.clone())?;
+        let log = Self::open(&settings.admin_log, Some(LogReserve::new(settings)), settings.name.clone())?;
         let _ = RUNNING.set(log.clone());
         let summarized = log.clone();
         // The task ends with the runtime.
@@ -83,11 +84,15 @@ impl AdminLog {
     }
 
     /// Opens a log whose caller writes the summaries.
-    pub(crate) fn open(target: &AdminLogTarget, node: Name) -> Result<Self, AdminLogError> {
+    pub(crate) fn open(
+        target: &AdminLogTarget,
+        reserve: Option<LogReserve>,
+        node: Name,
+    ) -> Result<Self, AdminLogError> {
         let file = match target {
             AdminLogTarget::NodeLog => None,
             AdminLogTarget::File(path) => Some(
-                LineQueue::start(Some(path.clone()), |progress| report_dropped(progress, false))
+                LineQueue::start(Some(path.clone()), reserve, |progress| report_dropped(progress, false))
                     .map_err(|source| AdminLogError { path: path.display().to_string(), source })?,
             ),
         };

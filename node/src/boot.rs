@@ -5,8 +5,10 @@
 mod catching_up;
 mod certificate_watch;
 mod departure;
+mod error;
 mod expiry;
 mod gateway_settings;
+mod late_keys;
 mod locked_out;
 mod lost_files;
 mod publishing;
@@ -14,8 +16,10 @@ mod signals;
 mod systemd;
 mod tasks;
 
+pub use error::BootError;
+
 use crate::{
-    admin_log::{AdminLog, AdminLogError},
+    admin_log::AdminLog,
     certificate_files::CertificateStore,
     cluster_port::{ClusterPort, Gate},
     config::{NodeConfig, value::TimingProfile},
@@ -50,7 +54,7 @@ use pki::{
     dial::dialer,
     enrol::{
         Registrar, endorse,
-        newcomer::{self, Join, JoinError},
+        newcomer::{self, Join},
         sealing,
         service::EnrolService,
     },
@@ -72,12 +76,7 @@ use proto::{
 };
 use publishing::Publishing;
 use signals::{ShutdownReason, Signals};
-use std::{
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 use tasks::Tasks;
 use tokio::{net::TcpListener, sync::Notify};
 use tokio_util::task::AbortOnDropHandle;
@@ -92,78 +91,6 @@ pub struct RunOptions {
     pub stop_with_stdin: bool,
 }
 
-/// Why a node failed to start or to keep running.
-#[derive(Debug, thiserror::Error)]
-pub enum BootError {
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
-    /// The data directory is new, and the operator did not say which cluster to join.
-    #[error(
-        "{}: is not the data directory of a node yet: prepare it with `quorate init` (a new cluster) or `quorate join`, or \
-         give a join token and a peer",
-        .0.display()
-    )]
-    NotPrepared(PathBuf),
-    /// Joining the cluster failed.
-    #[error(transparent)]
-    Join(#[from] JoinError),
-    /// A key or certificate cannot be used.
-    #[error(transparent)]
-    Pki(#[from] PkiError),
-    /// The HTTPS listener has no usable certificate configuration.
-    #[error("HTTPS cannot be served:\n{}", .0.iter().map(|error| format!("  {error}")).collect::<Vec<_>>().join("\n"))]
-    Certificates(Vec<PkiError>),
-    /// The firewall's rules cannot be used.
-    #[error("gateway.firewall_rules: {0}")]
-    FirewallRules(#[from] firewall::RulesError),
-    /// The files of the data directory do not belong together.
-    #[error("{}: {message}", .folder.display())]
-    Mixed {
-        /// The data directory.
-        folder: PathBuf,
-        /// A description of the mismatch.
-        message: String,
-    },
-    /// An address cannot be bound.
-    #[error("cannot listen on {address} (the setting {setting}): {source}")]
-    Listen {
-        /// The address to bind.
-        address: SocketAddr,
-        /// The setting that names the address.
-        setting: &'static str,
-        /// The operating system's error.
-        source: std::io::Error,
-    },
-    /// The admin log cannot be opened.
-    #[error(transparent)]
-    AdminLog(#[from] AdminLogError),
-    /// The telemetry settings cannot be used.
-    #[error("telemetry: {0}")]
-    Telemetry(String),
-    /// Consensus could not start.
-    #[error(transparent)]
-    Raft(#[from] raft::StartError),
-    /// The data plane could not start.
-    #[error(transparent)]
-    Gateway(#[from] gateway::GatewayStartError),
-    /// The first log entry of a new cluster was rejected.
-    #[error("the new cluster could not be initialized: {0}")]
-    FirstEntry(String),
-    /// Signals cannot be received.
-    #[error("cannot receive signals: {0}")]
-    Signals(std::io::Error),
-    /// The node belongs to a pool, and was removed while it was down.
-    #[error(
-        "the cluster removed this node while it was down, and its data directory is now empty: start it again to join \
-         as a new node"
-    )]
-    RemovedWhileAway,
-    /// Consensus has failed while the node ran.
-    #[error("consensus has failed, and the node must stop: {0}")]
-    Failed(String),
-}
-
 /// Runs a node until it is told to stop.
 ///
 /// # Errors
@@ -172,6 +99,10 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     let recorder = ops::start_metrics();
     raise_file_limit();
     let mut signals = Signals::receive(running.stop_with_stdin).map_err(BootError::Signals)?;
+    tokio::select! {
+        () = late_keys::wait(settings.encryption.as_ref()) => {}
+        _ = signals.told(), if settings.encryption.is_some() => return Ok(()),
+    }
     let prepared = prepare(&settings, running.join.as_ref()).await?;
     let bound = listen(&settings).await?;
     let mut tasks = Tasks::default();
@@ -326,7 +257,12 @@ async fn prepare(settings: &NodeConfig, join: Option<&Join>) -> Result<BootInput
             let identity_file = directory.data.identity();
             newcomer::join(&settings.member_spec(), &directory.store, &identity_file, join, SystemClock).await?
         }
-        (None, None) => return Err(BootError::NotPrepared(directory.path().to_owned())),
+        (None, None) => {
+            return Err(BootError::NotPrepared {
+                folder: directory.path().to_owned(),
+                name: settings.name.to_string(),
+            });
+        }
     };
     let first_entry = directory.first_entry()?;
     let trust = load_trust(&directory, &identity, SystemClock)?;

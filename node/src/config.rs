@@ -223,6 +223,12 @@ pub fn load(file: Option<&Path>, over: WrittenSettings) -> Result<NodeConfig, Co
         None => WrittenSettings::default(),
     };
     let mut written = over.or(under);
+    // systemd sets this for a unit with `LogsDirectory=`. Its journal discards lines without telling their writer.
+    let folders = std::env::var_os("LOGS_DIRECTORY").unwrap_or_default();
+    if let Some(folder) = std::env::split_paths(&folders).find(|folder| folder.is_absolute()) {
+        written.access_log.get_or_insert(AccessLog::File(folder.join("access.log")));
+        written.admin_log.get_or_insert(value::AdminLogTarget::File(folder.join("admin.log")));
+    }
     written.telemetry = written.telemetry.or(WrittenTelemetry::from_otel_env(|name| std::env::var(name).ok())?);
     settle(written).map_err(|error| match &source {
         Some((file, text)) => position::in_file(error, file, text),

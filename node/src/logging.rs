@@ -7,9 +7,11 @@ mod destination;
 mod process;
 mod queue;
 mod repeats;
+mod reserve;
 
 pub use process::process_id;
 pub(crate) use queue::{LineKind, LineQueue, LineReceipt};
+pub(crate) use reserve::LogReserve;
 
 use crate::{
     config::{LogOutputSettings, value::LogFormat},
@@ -56,7 +58,7 @@ static QUEUE: OnceLock<Arc<LineQueue>> = OnceLock::new();
 /// # Errors
 /// If the thread cannot be started.
 pub fn detach() -> io::Result<()> {
-    let _ = QUEUE.set(LineQueue::start(None, |_| report(false))?);
+    let _ = QUEUE.set(LineQueue::start(None, None, |_| report(false))?);
     Ok(())
 }
 

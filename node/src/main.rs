@@ -25,6 +25,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The exit code of a Rust program that has panicked.
 const PANICKED: u8 = 101;
+/// The exit code of a node without usable data (`EX_CONFIG`). The systemd unit does not restart it.
+const NO_DATA: u8 = 78;
 
 fn main() -> ExitCode {
     let line = match NodeCommandLine::try_parse() {
@@ -37,7 +39,9 @@ fn main() -> ExitCode {
     let (code, last) = match panic::catch_unwind(AssertUnwindSafe(performing)) {
         Ok(Ok(())) => (ExitCode::SUCCESS, None),
         Ok(Err(error)) => {
-            (ExitCode::FAILURE, Some(format!("quorate: {}\n", units::text::escaped(&redacted(&error.to_string())))))
+            let lacks_data = error.downcast_ref().is_some_and(boot::BootError::lacks_data);
+            let code = if lacks_data { ExitCode::from(NO_DATA) } else { ExitCode::FAILURE };
+            (code, Some(format!("quorate: {}\n", units::text::escaped(&redacted(&error.to_string())))))
         }
         Err(_) => (ExitCode::from(PANICKED), None),
     };

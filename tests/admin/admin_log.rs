@@ -39,8 +39,8 @@ fn reads_writes_denials_and_disclosures_are_logged_without_their_content() {
     let mut cluster = Cluster::first("admin_log = './admin.log'\nlog_format = 'json'");
     let (ctl, folder) = (cluster.ctl(), cluster.node(1).directory.clone());
     let (log, path) = (folder.join("admin.log"), |name: &str| folder.join(name).display().to_string());
-    ctl.apply("consumers: { planted: {} }");
-    let key = ctl.json(["keys", "create", "--consumer", "planted"]);
+    ctl.apply("consumers: { acme: { note: planted } }");
+    let key = ctl.json(["keys", "create", "--consumer", "acme"]);
     let line = wait_for_line(&log, &json!({ "method": "Keys.Create", "via": "grpc", "role": "admin", "node": "n1" }));
     assert_eq!(number(&line, "revision"), number(&cluster.status(), "revision"));
     assert!(text(&line, "address").starts_with("127.0.0.1:") && text(&line, "time").ends_with('Z'), "{line}");
@@ -59,13 +59,19 @@ fn reads_writes_denials_and_disclosures_are_logged_without_their_content() {
     assert_eq!(ann.run(["keys", "export"]).code, 4);
     wait_for_line(&log, &json!({ "operator": "ann", "method": "Keys.Export", "outcome": "permission_denied" }));
 
+    assert_eq!(ann.run(["keys", "revoke", text(&key, "id")]).code, 4);
+    let object = format!("id={}", text(&key, "id"));
+    wait_for_line(&log, &json!({ "method": "Keys.Revoke", "object": object, "outcome": "permission_denied" }));
+
     let read = |name: &str| fs::read_to_string(folder.join("pem").join(name)).unwrap();
     fs::write(path("both.pem"), read("operator.pem") + &read("operator.key")).unwrap();
     let script = Client::new(&cluster.node(1).cluster)
         .tls_with_certificate(&folder.join("pem/ca.pem"), &folder.join("both.pem"))
         .asking_for("node.quorate.internal");
-    script.send(get("/v1/consumers/get?name=planted")).ok();
-    wait_for_line(&log, &json!({ "operator": "ann", "via": "json", "method": "Consumers.Get", "outcome": "ok" }));
+    script.send(get("/v1/consumers/get?name=acme")).ok();
+    wait_for_line(&log, &json!({ "operator": "ann", "via": "json", "method": "Consumers.Get", "object": "name=acme" }));
+    script.send(get("/v1/keys/show?id=planted-imported-key"));
+    wait_for_line(&log, &json!({ "method": "Keys.Show", "object": null }));
     // No service sees these two.
     assert_eq!(script.send(call("DELETE", "/v1/keys/list?consumer=planted")).status, 405);
     assert_eq!(script.send(get(&format!("/{}", text(&key, "key")))).status, 404);

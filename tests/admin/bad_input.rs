@@ -106,8 +106,10 @@ fn init_join_and_run_refuse_a_data_directory_in_the_wrong_state() {
     // A node that has run neither `init` nor `join`.
     let bare = first.prepare("bare");
     let run = bare.quorate("run", &[]);
-    assert_ne!(run.code, 0, "{run}");
-    assert!(run.stderr.contains("join") && run.stderr.contains("init"), "the error must suggest init and join: {run}");
+    assert_eq!(run.code, 78, "the systemd unit must not restart it: {run}");
+    // It may have lost its data, and `init` would then begin a second cluster.
+    let places = ["members replace bare", "quorate join", "quorate init"].map(|hint| run.stderr.find(hint));
+    assert!(places[0].is_some() && places.is_sorted(), "{run}");
 
     // A member of this cluster tries to join another cluster.
     let second = Cluster::first_beside("");

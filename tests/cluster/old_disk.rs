@@ -37,7 +37,8 @@ fn stops(node: &mut Node, cause: &str) {
     let status = eventually("the node stops", || process.ended().ok_or_else(|| process.tail()));
     let (log, remove) = (process.stderr(), format!("`quoratectl members remove {}`", node.name));
     let last = log.lines().last().unwrap();
-    assert_eq!(status.code(), Some(1), "{log}");
+    // 78 if its own files show the fault, and 1 if the cluster does.
+    assert!(matches!(status.code(), Some(1 | 78)), "{log}");
     for part in [cause, &remove, node.data_dir().to_str().unwrap(), "`quorate join --config"] {
         assert!(last.contains(part), "no {part:?} in {last}");
     }

@@ -189,7 +189,7 @@ fn a_damaged_log_stops_the_node_and_the_error_names_file_and_offset() {
     bytes[used / 4] ^= 0xff;
     std::fs::write(largest, bytes).unwrap();
     let run = cluster.node(3).quorate("run", &[]);
-    assert_ne!(run.code, 0, "{run}");
+    assert_eq!(run.code, 78, "{run}");
     let name = largest.file_name().unwrap().to_str().unwrap();
     assert!(run.stderr.contains(name), "the damaged file {name} is not named: {run}");
     // The other two nodes still accept writes.

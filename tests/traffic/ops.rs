@@ -77,6 +77,7 @@ fn metrics_have_a_known_prefix_and_no_unbounded_labels() {
         let text = dev().ops(1).send(get("/metrics")).ok().text();
         if text.contains("metrics-guarded") { Ok(text) } else { Err(text) }
     });
+    assert!(metrics.contains("\nquorate_cluster_certificates_unusable 0\n"), "a node without TLS has it too");
     for line in metrics.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         assert!(line.starts_with("quorate_") || line.starts_with("process_"), "{line}");
         assert!(

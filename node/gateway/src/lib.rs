@@ -33,7 +33,7 @@ pub use options::{
     AccessLogTarget, ClientCaps, DecisionOptions, GatewayClock, GatewayOptions, GatewayStartError, ListenerOptions,
     TokenIntrospector,
     log_fields::AccessLogFields,
-    log_writer::LogWriterOptions,
+    log_writer::{LogRoom, LogSpace, LogWriterOptions},
     node_ports::{NodeAddresses, NodePorts},
     traces::{RequestSpan, RequestTrace, SpanSide, SpanValue, TraceOptions},
     trusted_headers::TrustedHeaders,

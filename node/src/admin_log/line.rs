@@ -42,6 +42,8 @@ pub(crate) struct AdminLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) path: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) object: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) outcome: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) problem: Option<String>,
@@ -100,6 +102,7 @@ impl AdminLine {
             operator,
             method,
             path,
+            object,
             outcome,
             problem,
             reason,
@@ -115,8 +118,8 @@ impl AdminLine {
         let (event, via) = (event.as_str(), via.map(CallChannel::as_str));
         tracing::info!(
             target: super::TARGET,
-            event, via, operator, method, path, outcome, problem, reason, revision, count, call, role, team, address,
-            certificate_sha256, duration_ms, "admin log"
+            event, via, operator, method, path, object, outcome, problem, reason, revision, count, call, role, team,
+            address, certificate_sha256, duration_ms, "admin log"
         );
     }
 }

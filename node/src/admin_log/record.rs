@@ -1,6 +1,6 @@
 //! The record of one call. It writes its line when it is dropped, so no path through the code can end a call without one.
 
-use super::{AdminEvent, AdminLine, AdminLog, CallChannel, Summarizing};
+use super::{AdminEvent, AdminLine, AdminLog, CallChannel, Summarizing, object::CallObject};
 use crate::logging::{LineKind, LineReceipt};
 use futures::future::BoxFuture;
 use http::StatusCode;
@@ -30,6 +30,7 @@ pub(crate) struct CallRecord {
     address: SocketAddr,
     began: Instant,
     login: Option<LoginNote>,
+    object: Option<CallObject>,
 }
 
 /// What a login has learned about its caller, who has no certificate yet. Clones share state.
@@ -50,13 +51,23 @@ impl CallRecord {
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let line = AdminLine { via: Some(via), address: Some(address.to_string()), ..AdminLine::default() };
         let (summarizing, written) = (Summarizing::Unauthenticated, admin::WrittenRevision::default());
-        Self { log: log.clone(), line, summarizing, written, address, began: Instant::now(), login: None }
+        Self { log: log.clone(), line, summarizing, written, address, began: Instant::now(), login: None, object: None }
     }
 
     /// Records a path without its query.
     pub(crate) fn set_path(&mut self, path: &str) {
         // Redact first: a credential that is cut is no longer recognized.
         self.line.path = Some(units::credentials::redacted(path).chars().take(PATH_CHARS_MAX).collect());
+    }
+
+    /// Takes the field `object` from the request, as far as its body is read before the call ends.
+    pub(crate) fn watch_request(&mut self, method: proto::Method, body: &mut tonic::body::Body) {
+        self.object = CallObject::watch(method, body);
+    }
+
+    /// Whether the line needs the request's body.
+    pub(crate) const fn watches_request(&self) -> bool {
+        self.object.is_some()
     }
 
     /// The note for the login service. Once it names a person, the call is no longer summarized.
@@ -97,6 +108,10 @@ impl CallRecord {
 
     /// Ends the call with its gRPC status. The message is left out, because it may quote the request.
     pub(crate) fn end(mut self, status: &Status) {
+        self.note_status(status);
+    }
+
+    fn note_status(&mut self, status: &Status) {
         let problem = proto::admin::Problem::decode(status.details()).ok().map(|problem| problem.r#type);
         self.line.problem = problem.filter(|problem| !problem.is_empty());
         self.line.outcome = Some(outcome(status.code()));
@@ -107,8 +122,13 @@ impl CallRecord {
 
     /// Ends a call that the gate has rejected. Its message depends only on the caller.
     pub(crate) fn reject(mut self, status: &Status) {
+        self.note_rejection(status);
+    }
+
+    /// Like [`Self::reject`], but the line is written only when the record is dropped.
+    pub(crate) fn note_rejection(&mut self, status: &Status) {
         self.line.reason = Some(status.message().to_owned());
-        self.end(status);
+        self.note_status(status);
     }
 
     /// Ends a request that has only an HTTP status.
@@ -134,6 +154,7 @@ impl Drop for CallRecord {
             line = AdminLine { operator, role, team, certificate_sha256, revision, ..line };
             self.summarizing = Summarizing::Never;
         }
+        line.object = self.object.as_ref().and_then(CallObject::text);
         line.outcome.get_or_insert("abandoned");
         let has_own_line = self.log.0.repeated.lock().admits(&line, self.summarizing, self.address.ip());
         if has_own_line {

@@ -49,6 +49,7 @@ pub(super) fn gateway_settings(
 ) -> gateway::GatewayOptions {
     let of = &settings.gateway;
     let mut access_log_writer = gateway::LogWriterOptions::new(crate::logging::process_id());
+    access_log_writer.space = Some(Arc::new(crate::logging::LogReserve::new(settings)));
     if faults::at_start().is_some() {
         access_log_writer.disk = Arc::new(faults::DelayedLogDisk);
     }

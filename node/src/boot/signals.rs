@@ -11,6 +11,7 @@ use tokio::{
     io::AsyncReadExt,
     signal::unix::{Signal, SignalKind, signal},
 };
+use tokio_util::task::AbortOnDropHandle;
 
 /// Why a node stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,8 +32,15 @@ pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     /// Moves into [`Reloaded`] when the gateway starts. A SIGHUP that arrives earlier is handled then.
-    pub(super) hangup: Option<Signal>,
+    pub(super) hangup: Option<Hangups>,
     stop_with_stdin: bool,
+}
+
+/// Two receivers of each SIGHUP. A reload can be slow or hang, and the logs must not wait for it: a rotation deletes or
+/// compresses the renamed file.
+pub(super) struct Hangups {
+    logs: Signal,
+    files: Signal,
 }
 
 impl Signals {
@@ -40,21 +48,27 @@ impl Signals {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
-            hangup: Some(signal(SignalKind::hangup())?),
+            hangup: Some(Hangups { logs: signal(SignalKind::hangup())?, files: signal(SignalKind::hangup())? }),
             stop_with_stdin,
         })
     }
 
     /// Resolves when the node must stop. `fatal` yields a reason why it cannot continue with its data.
     pub(super) async fn ending(&mut self, raft: &raft::Handle, fatal: impl Future<Output = String>) -> ShutdownReason {
-        let stop_with_stdin = self.stop_with_stdin;
         tokio::select! {
-            _ = self.terminate.recv() => ShutdownReason::Told { in_a_hurry: false },
-            _ = self.interrupt.recv() => ShutdownReason::Told { in_a_hurry: false },
-            () = end_of_stdin(), if stop_with_stdin => ShutdownReason::Told { in_a_hurry: true },
+            told = self.told() => told,
             reason = raft.failed() => ShutdownReason::Failed(reason),
             reason = fatal => ShutdownReason::Failed(reason),
             () = removal(raft) => ShutdownReason::Removed,
+        }
+    }
+
+    /// Resolves when the node is told to stop.
+    pub(super) async fn told(&mut self) -> ShutdownReason {
+        tokio::select! {
+            _ = self.terminate.recv() => ShutdownReason::Told { in_a_hurry: false },
+            _ = self.interrupt.recv() => ShutdownReason::Told { in_a_hurry: false },
+            () = end_of_stdin(), if self.stop_with_stdin => ShutdownReason::Told { in_a_hurry: true },
         }
     }
 
@@ -88,7 +102,7 @@ async fn removal(raft: &raft::Handle) {
 
 /// SIGHUP, and the files that it reloads.
 pub(super) struct Reloaded {
-    pub(super) hangup: Option<Signal>,
+    pub(super) hangup: Option<Hangups>,
     pub(super) certificates: Option<CertificateWatch>,
     pub(super) keys: Option<KeyWatch>,
     /// The folder of the firewall rules.
@@ -102,12 +116,10 @@ pub(super) async fn reload_on_hangup(
     trust: Trust,
     gateway: gateway::GatewayHandle,
 ) {
-    let Some(mut hangup) = files.hangup.take() else { return };
+    let Some(Hangups { logs, files: mut hangup }) = files.hangup.take() else { return };
+    let _reopening = AbortOnDropHandle::new(tokio::spawn(reopen_logs(logs, gateway.clone())));
     while hangup.recv().await.is_some() {
         systemd::reloading();
-        // First, because the other files may be on a mount that hangs.
-        gateway.reopen_access_log();
-        crate::admin_log::reopen();
         certificate_watch::reload_own(&identity, &trust);
         if let Some(certificates) = &files.certificates {
             certificates.reload().await;
@@ -119,6 +131,13 @@ pub(super) async fn reload_on_hangup(
             reload_firewall(folder, &gateway).await;
         }
         systemd::reloaded();
+    }
+}
+
+async fn reopen_logs(mut hangup: Signal, gateway: gateway::GatewayHandle) {
+    while hangup.recv().await.is_some() {
+        gateway.reopen_access_log();
+        crate::admin_log::reopen();
     }
 }
 

@@ -64,6 +64,11 @@ fn counts_as_started(condition: Result<(), NotReady>, waits_since: &mut Option<I
     }
 }
 
+/// Sets the text of `systemctl status` before [`report`] does.
+pub(super) fn status(text: &str) {
+    notify(&[NotifyState::Status(text)]);
+}
+
 /// Reports that a reload has begun. Must be followed by [`reloaded`].
 pub(super) fn reloading() {
     match NotifyState::monotonic_usec_now() {

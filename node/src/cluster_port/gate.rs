@@ -33,7 +33,6 @@ use recording::discloses_secrets;
 use revocable::{AccessCheck, Revocable};
 use std::{
     convert::Infallible,
-    future::{Ready, ready},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -383,12 +382,7 @@ where
                 let future = Box::pin(self.inner.call(request));
                 GateFuture::Served { logged, future, again, record: record.map(Box::new), _progress: progress }
             }
-            Err(status) => {
-                if let Some(record) = record {
-                    record.reject(&status);
-                }
-                GateFuture::Refused(ready(Ok(status.into_http())))
-            }
+            Err(status) => GateFuture::Refused(recording::reject(record, request.into_body(), status)),
         }
     }
 }
@@ -404,7 +398,7 @@ pub(super) enum GateFuture<F> {
         record: Option<Box<CallRecord>>,
         _progress: Option<AnonymousRequest>,
     },
-    Refused(Ready<Result<http::Response<Body>, Infallible>>),
+    Refused(BoxFuture<'static, http::Response<Body>>),
 }
 
 impl<F: Future<Output = Result<http::Response<Body>, Infallible>>> Future for GateFuture<F> {
@@ -427,7 +421,7 @@ impl<F: Future<Output = Result<http::Response<Body>, Infallible>>> Future for Ga
                     None => response,
                 }))
             }
-            Self::Refused(answer) => Pin::new(answer).poll(cx),
+            Self::Refused(answer) => answer.as_mut().poll(cx).map(Ok),
         }
     }
 }

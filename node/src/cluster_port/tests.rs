@@ -201,7 +201,7 @@ impl Port {
         .await
         .unwrap();
         let registrar = Registrar::new(&identity, raft.clone(), trust.clone(), dial, SystemClock).unwrap();
-        let log = AdminLog::open(target, name("n1")).unwrap();
+        let log = AdminLog::open(target, None, name("n1")).unwrap();
         let gate = Gate::new(raft.clone(), &identity, keys, log.clone());
         let issuers = IssuerKeys::new(registrar.clone(), false);
         let (targets, logins) =

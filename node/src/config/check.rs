@@ -2,7 +2,7 @@
 //! Checks that need a running cluster, such as whether a referenced name exists there, are skipped.
 
 use super::{ConfigError, parse, position, read, settle, unserved_addresses};
-use crate::{attached, certificate_files::CertificateStore};
+use crate::{attached, certificate_files::CertificateStore, key_file};
 use clock::SystemClock;
 use std::{
     fmt,
@@ -104,7 +104,11 @@ fn check_settings(file: &Path, text: &str, clock: SystemClock) -> Result<Checked
     let settings = parse(file, text).and_then(settle).map_err(|error| one(position::in_file(error, file, text)))?;
     let located = |(setting, warning)| format!("{}: {setting}: {warning}", position::of_setting(setting, file, text));
     let warnings = unserved_addresses(&settings).into_iter().map(located).collect();
-    crate::key_file::read(settings.encryption.as_ref()).map_err(|error| FileErrors(vec![error.to_string()]))?;
+    let keys = key_file::read(settings.encryption.as_ref()).map_err(|error| FileErrors(vec![error.to_string()]))?;
+    // Other errors say nothing about the settings: the caller may not be allowed to read the directory.
+    if let Err(error @ storage::Error::Key { .. }) = storage::layout::data_key(&settings.data_dir, keys.as_ref()) {
+        return Err(FileErrors(vec![key_file::explained(&error)]));
+    }
     let errors = settings.gateway.tls.map(|tls| CertificateStore::new(&tls).read(clock.utc_ms())).unwrap_or_default();
     if errors.is_empty() {
         let Some(folder) = settings.gateway.firewall_rules else {

@@ -54,9 +54,10 @@ settings! {
         /// Log format: `text` or `json`.
         log_format: LogFormat as "text|json" = "text";
         /// Destination of the admin log, one line per call of an operator: `stderr` (the node's log), or a file (JSON,
-        /// reopened on SIGHUP).
+        /// reopened on SIGHUP). The package's service uses `/var/log/quorate/admin.log` by default.
         admin_log: AdminLogTarget as "TARGET" = "stderr";
         /// Destination of the access log, one JSON line per request: `stdout`, `off`, or a file (reopened on SIGHUP).
+        /// The package's service uses `/var/log/quorate/access.log` by default.
         access_log: AccessLog as "TARGET" = "stdout";
         /// Whether the access log has the host of each request.
         access_log_host: bool as "true|false" = false;

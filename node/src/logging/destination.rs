@@ -1,6 +1,7 @@
 //! Where the lines of a queue go: standard error or a file. Everything here may block, so only the queue's thread uses it.
 
-use gateway::{LogOutput, LogProgress};
+use super::LogReserve;
+use gateway::{LogOutput, LogProgress, LogRoom};
 use std::{
     fs::{File, OpenOptions},
     io,
@@ -15,6 +16,7 @@ pub(super) struct LogDestination {
     /// `None` for standard error.
     path: Option<PathBuf>,
     opened: io::Result<OpenDestination>,
+    reserve: Option<LogReserve>,
 }
 
 struct OpenDestination {
@@ -25,8 +27,8 @@ struct OpenDestination {
 
 impl LogDestination {
     /// If the file cannot be opened, each write tries again.
-    pub(super) fn open(path: Option<PathBuf>, progress: &LogProgress) -> Self {
-        Self { opened: progress.busy(|| open(path.as_deref())), path }
+    pub(super) fn open(path: Option<PathBuf>, reserve: Option<LogReserve>, progress: &LogProgress) -> Self {
+        Self { opened: progress.busy(|| open(path.as_deref())), path, reserve }
     }
 
     /// Why the destination is not open.
@@ -43,10 +45,16 @@ impl LogDestination {
         }
     }
 
-    /// Returns whether all lines were written.
-    pub(super) fn write(&mut self, lines: &str, progress: &LogProgress) -> bool {
+    /// Returns whether all lines were written. Lines that a call waits for may use the reserve, so that an admin can still
+    /// save a backup of a node whose disk is low.
+    pub(super) fn write(&mut self, lines: &str, is_awaited: bool, progress: &LogProgress) -> bool {
         if self.opened.is_err() || self.is_deleted(progress) {
             self.opened = progress.busy(|| open(self.path.as_deref()));
+        }
+        if !is_awaited && !self.has_room(progress) {
+            progress.note_write(Some(&LogRoom::shortage()));
+            progress.count_dropped(lines.lines().count());
+            return false;
         }
         match &mut self.opened {
             Ok(opened) => opened.output.write(lines.as_bytes(), progress),
@@ -56,6 +64,13 @@ impl LogDestination {
             }
         }
         !progress.last_write_failed()
+    }
+
+    fn has_room(&self, progress: &LogProgress) -> bool {
+        let (Some(reserve), Ok(OpenDestination { regular: Some(file), .. })) = (&self.reserve, &self.opened) else {
+            return true;
+        };
+        progress.busy(|| reserve.admits_admin_lines(file))
     }
 
     /// Writes to a deleted file succeed, but no collector can read them.

@@ -3,7 +3,7 @@
 //!
 //! A line gets its `sequence` as it arrives, so the numbers ascend, and a line that is dropped later leaves a gap.
 
-use super::{destination::LogDestination, process_id};
+use super::{LogReserve, destination::LogDestination, process_id};
 use gateway::{LogFlush, LogProgress};
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -76,12 +76,16 @@ impl LineQueue {
     ///
     /// # Errors
     /// The thread cannot be started, or the file cannot be opened. A full disk is no error: the node must still run.
-    pub(crate) fn start(path: Option<PathBuf>, report: fn(&LogProgress)) -> io::Result<Arc<Self>> {
+    pub(crate) fn start(
+        path: Option<PathBuf>,
+        reserve: Option<LogReserve>,
+        report: fn(&LogProgress),
+    ) -> io::Result<Arc<Self>> {
         let queue = Arc::new(Self::new());
         let (own, (tell, told)) = (Arc::clone(&queue), mpsc::sync_channel(1));
         let name = if path.is_some() { "admin-log" } else { "log" };
         thread::Builder::new().name(name.to_owned()).spawn(move || {
-            let mut destination = LogDestination::open(path, &own.progress);
+            let mut destination = LogDestination::open(path, reserve, &own.progress);
             let _ = tell.send(destination.error());
             loop {
                 own.write_next(&mut destination);
@@ -158,7 +162,7 @@ impl LineQueue {
         if must_reopen {
             destination.reopen(&self.progress);
         }
-        let is_written = !text.is_empty() && destination.write(&text, &self.progress);
+        let is_written = !text.is_empty() && destination.write(&text, !receipts.is_empty(), &self.progress);
         if is_written && !receipts.is_empty() && destination.sync(receipts.len(), &self.progress) {
             for receipt in receipts {
                 // The caller may have stopped waiting.

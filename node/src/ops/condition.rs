@@ -176,6 +176,8 @@ impl Condition {
             ::metrics::gauge!(metric_names::CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS)
                 .set(metrics::number(shown.not_after_ms / 1000));
         }
+        // The gateway sets it only while it uses TLS.
+        ::metrics::gauge!(metric_names::CLUSTER_CERTIFICATES_UNUSABLE).increment(0.0);
         if let Some(end) = self.raft.get().and_then(|raft| admins_end(&raft.view().registry)) {
             ::metrics::gauge!(metric_names::ADMIN_ACCESS_EXPIRY_TIMESTAMP_SECONDS).set(metrics::number(end.0 / 1000));
         }

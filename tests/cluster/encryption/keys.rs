@@ -88,24 +88,25 @@ fn a_wrong_or_missing_key_changes_no_file() {
     let (before, config) = (files(&node.data_dir()), node.config());
     let context = node.directory.join("rescue");
     let assert_all_refused = |words: &[&str]| {
-        for command in [
-            &["run"][..],
-            &["init"],
+        // `run` waits for a missing file.
+        let run = node.key_file().exists().then_some(&["run"][..]);
+        for command in run.into_iter().chain([
+            &["init"][..],
             &["join", "--peer", &node.cluster, "--token", &token],
             &["recover", "--force-new-cluster"],
             &["migrate"],
             &["operators", "create", "rescue", "--context-dir", utf8(&context)],
-        ] {
+        ]) {
             let ran = quorate(&[command, &["--config", utf8(&config)]].concat());
             assert_refused(&ran, words);
             assert!(!ran.stderr.contains(&key[..40]) && !ran.stderr.contains(&wrong[..40]), "{ran}");
             assert!(files(&node.data_dir()) == before, "{ran}");
         }
+        assert_refused(&quorate(&["check", utf8(&config)]), words);
     };
     assert_all_refused(&[&id, "the key file has only", "encryption.key_file"]);
     fs::write(node.key_file(), format!("{key}\n{}\n", &wrong[..41])).unwrap();
     assert_all_refused(&["encryption.key_file", "line 2"]);
-    assert_refused(&quorate(&["check", utf8(&config)]), &["encryption.key_file", "line 2"]);
     fs::remove_file(node.key_file()).unwrap();
     assert_all_refused(&["encryption.key_file", "No such file"]);
     let settings = fs::read_to_string(&config).unwrap();
@@ -118,6 +119,28 @@ fn a_wrong_or_missing_key_changes_no_file() {
     let created =
         quorate(&["operators", "create", "rescue", "--context-dir", utf8(&context), "--config", utf8(&config)]);
     assert_eq!(created.code, 0, "{created}");
+}
+
+#[test]
+fn a_node_waits_for_its_key_file_and_can_be_stopped_meanwhile() {
+    let key = new_key();
+    let mut cluster = Cluster::start_changed(1, |node| node.encrypt_with(&[&key]));
+    let node = cluster.node_mut(1);
+    let waits = |node: &mut Node, why: &str| {
+        node.run();
+        eventually("the node says that it waits", || {
+            let log = node.process.as_ref().unwrap().stderr();
+            if log.contains("waiting for the key file") && log.contains(why) { Ok(()) } else { Err(log) }
+        });
+    };
+    node.kill();
+    fs::write(node.key_file(), "").unwrap();
+    waits(node, "it is empty");
+    assert_eq!(node.stop(), Some(0));
+    fs::remove_file(node.key_file()).unwrap();
+    waits(node, "it does not exist");
+    node.encrypt_with(&[&key]);
+    node.wait_ready();
 }
 
 #[test]

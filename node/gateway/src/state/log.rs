@@ -1,6 +1,7 @@
 //! The access log. Each worker formats lines into its own buffer and a dedicated thread writes them, so no worker ever
 //! waits for a disk. The buffer is bounded. Lines that do not fit are dropped, counted
-//! (`quorate_access_log_dropped_total`), and leave a gap in the worker's `sequence`.
+//! (`quorate_access_log_dropped_total`), and leave a gap in the worker's `sequence`. So are those that the disk has no
+//! room for ([`LogRoom`]).
 //!
 //! The lines that requests wait for ([`required`]) share the buffer, so that each worker's lines stay in order.
 
@@ -9,13 +10,16 @@ mod sink;
 
 use crate::{
     io::output::{LogFlush, LogProgress},
-    options::{AccessLogTarget, GatewayStartError, log_writer::LogWriterOptions},
+    options::{
+        AccessLogTarget, GatewayStartError,
+        log_writer::{LogRoom, LogWriterOptions},
+    },
 };
 use parking_lot::{Mutex, MutexGuard};
 use required::{SyncStatus, SyncWaiter};
 use sink::Sink;
 use std::{
-    io,
+    io::{self, ErrorKind},
     path::PathBuf,
     sync::{
         Arc,
@@ -28,6 +32,8 @@ use std::{
 
 /// Maximum bytes of unwritten lines per worker: one second of a busy worker's log.
 const BUFFER_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The free space is measured for each round, and again after a write of this size.
+const MEASURED_BYTES: usize = 256 * 1024;
 /// How often the buffers are written out while they have lines.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the buffers are checked while they are empty.
@@ -47,6 +53,8 @@ pub(crate) struct LogBuffer {
 
 pub(crate) struct Lines {
     pub(crate) text: Vec<u8>,
+    /// Ordinary lines are dropped once `text` has this length. 0 while the disk has no room for them.
+    bytes_max: usize,
     pub(crate) date: Date,
     /// The fields `process` and `worker`, and the name of `sequence`.
     origin: Box<[u8]>,
@@ -91,7 +99,7 @@ impl LogBuffer {
     /// required line while their part of the buffer is full.
     pub(crate) fn lines(&self, follows_required: bool) -> Option<MutexGuard<'_, Lines>> {
         let mut lines = self.lines.as_ref()?.lock();
-        if lines.text.len() >= BUFFER_BYTES_MAX && !follows_required {
+        if lines.text.len() >= lines.bytes_max && !follows_required {
             lines.sequence += 1;
             self.progress.count_dropped(1);
             return None;
@@ -103,7 +111,15 @@ impl LogBuffer {
 impl Lines {
     fn new(process: &str, worker: usize) -> Self {
         let origin = format!(r#","process":"{process}","worker":{worker},"sequence":"#).into_bytes().into();
-        Self { text: Vec::new(), date: Date::default(), origin, sequence: 0, waiters: Vec::new(), required_bytes: 0 }
+        Self {
+            text: Vec::new(),
+            bytes_max: BUFFER_BYTES_MAX,
+            date: Date::default(),
+            origin,
+            sequence: 0,
+            waiters: Vec::new(),
+            required_bytes: 0,
+        }
     }
 
     /// Gives the current line the next number, and appends `process`, `worker` and `sequence`.
@@ -115,7 +131,8 @@ impl Lines {
     }
 
     /// Exchanges the lines for the empty `text`, and hands over the requests that wait for them.
-    fn take(&mut self, text: &mut Vec<u8>, waiters: &mut Vec<SyncWaiter>) {
+    fn take(&mut self, text: &mut Vec<u8>, waiters: &mut Vec<SyncWaiter>, room: LogRoom) {
+        self.bytes_max = if room == LogRoom::All { BUFFER_BYTES_MAX } else { 0 };
         std::mem::swap(&mut self.text, text);
         waiters.append(&mut self.waiters);
         self.required_bytes = 0;
@@ -168,11 +185,11 @@ impl LogWriter {
         options: &LogWriterOptions,
     ) -> Result<mpsc::SyncSender<Vec<Arc<LogBuffer>>>, GatewayStartError> {
         let (order, progress, status) = (Arc::clone(&self.order), Arc::clone(&self.progress), Arc::clone(&self.status));
-        let (shown, disk) = (path.clone().unwrap_or_else(|| "stdout".into()), Arc::clone(&options.disk));
+        let (shown, options) = (path.clone().unwrap_or_else(|| "stdout".into()), options.clone());
         let ((tell, told), (hand_over, handed)) = (mpsc::sync_channel(1), mpsc::sync_channel::<Vec<_>>(1));
         status.set_obstacle(Some("is not open yet"));
         let run = move || {
-            let sink = Sink::open(path, disk, progress, status);
+            let sink = Sink::open(path, options, progress, status);
             let _ = tell.send(sink.error().map(|error| io::Error::new(error.kind(), error.to_string())));
             if let Ok(buffers) = handed.recv() {
                 write_out(sink, &order, &buffers);
@@ -181,8 +198,11 @@ impl LogWriter {
         let thread = thread::Builder::new().name("access-log".to_owned()).spawn(run);
         *self.thread.lock() = Some(thread.map_err(GatewayStartError::Worker)?);
         match told.recv_timeout(OPEN_TIMEOUT) {
-            Ok(Some(source)) => Err(GatewayStartError::AccessLog { path: shown, source }),
-            Ok(None) | Err(_) => Ok(hand_over),
+            Ok(Some(source)) if !matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+                Err(GatewayStartError::AccessLog { path: shown, source })
+            }
+            // The node must start on a full disk too. Each write tries to open the file again.
+            _ => Ok(hand_over),
         }
     }
 
@@ -228,10 +248,11 @@ fn write_out(mut sink: Sink, order: &Order, buffers: &[Arc<LogBuffer>]) {
             sink.reopen();
         }
         let (mut interval, mut required) = (REST_INTERVAL, Ok(()));
+        let mut room = sink.room();
         for buffer in buffers {
             let Some(lines) = &buffer.lines else { continue };
             let earlier = waiters.len();
-            lines.lock().take(&mut spare, &mut waiters);
+            lines.lock().take(&mut spare, &mut waiters, room);
             if spare.is_empty() {
                 continue;
             }
@@ -241,7 +262,11 @@ fn write_out(mut sink: Sink, order: &Order, buffers: &[Arc<LogBuffer>]) {
             if has_required && earlier == 0 {
                 required = sink.replace_if_deleted();
             }
-            let written = sink.write(&spare);
+            let written = if room == LogRoom::None { sink.discard(&spare) } else { sink.write(&spare) };
+            // The buffers of many workers together could exceed the reserve.
+            if spare.len() >= MEASURED_BYTES {
+                room = sink.room();
+            }
             if has_required {
                 required = required.and(written);
             }
@@ -249,6 +274,9 @@ fn write_out(mut sink: Sink, order: &Order, buffers: &[Arc<LogBuffer>]) {
         }
         if !waiters.is_empty() {
             sink.sync(required, &mut waiters);
+        }
+        if room != LogRoom::All {
+            sink.progress.note_write(Some(&LogRoom::shortage()));
         }
         if stop {
             return;
@@ -312,7 +340,7 @@ mod tests {
         buffer.lines(false).unwrap().text.resize(BUFFER_BYTES_MAX, b'x');
         let add = || buffer.require(|lines| lines.text.extend(vec![b'x'; required::BYTES_MAX / 2])).err();
         assert_eq!([add(), add(), add()], [None, None, Some(reasons::Reason::LogBufferFull)]);
-        buffer.lines(true).unwrap().take(&mut Vec::new(), &mut Vec::new());
+        buffer.lines(true).unwrap().take(&mut Vec::new(), &mut Vec::new(), LogRoom::All);
         assert_eq!(add(), None);
     }
 

@@ -11,7 +11,9 @@ use crate::{
 };
 use bytes::Bytes;
 use console::Browser;
+use futures::future::BoxFuture;
 use http_body::{Frame, SizeHint};
+use http_body_util::{BodyExt, Limited};
 use machine::operator::Role;
 use pki::{
     certificate::{CertificateSubject, speaker},
@@ -24,8 +26,13 @@ use std::{
     net::SocketAddr,
     pin::Pin,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 use tonic::{Status, body::Body};
+
+/// How long a rejection waits for its request, and how much of it is read. A rejected caller must not hold more.
+const REJECTED_TIMEOUT: Duration = Duration::from_secs(1);
+const REJECTED_BYTES_MAX: usize = 16 * 1024;
 
 /// Whether a method hands out secrets in bulk. These are the reads that are reserved for admins.
 pub(in crate::cluster_port) fn discloses_secrets(method: Method) -> bool {
@@ -75,6 +82,10 @@ impl Gate {
             Some(method) => record.line.method = Some(logged_name(method)),
             None => record.set_path(request.uri().path()),
         }
+        // Other calls are summarized, whatever they are about.
+        if let (Some(method), Some(_), Summarizing::Never) = (method, &record.line.operator, record.summarizing) {
+            record.watch_request(method, request.body_mut());
+        }
         if is_login {
             request.extensions_mut().insert(record.login_note());
         }
@@ -121,6 +132,23 @@ impl Gate {
         record.line.certificate_sha256 = Some(hex::encode(sha256));
         record.reject(&Status::unauthenticated(error.to_string()));
     }
+}
+
+/// Ends the record of a call that the gate has rejected. No service reads its body, which names its object.
+pub(super) fn reject(
+    mut record: Option<CallRecord>,
+    body: Body,
+    status: Status,
+) -> BoxFuture<'static, http::Response<Body>> {
+    // Now, so that a caller that leaves meanwhile is still logged as rejected.
+    record.iter_mut().for_each(|record| record.note_rejection(&status));
+    Box::pin(async move {
+        if record.as_ref().is_some_and(CallRecord::watches_request) {
+            let _ = tokio::time::timeout(REJECTED_TIMEOUT, Limited::new(body, REJECTED_BYTES_MAX).collect()).await;
+        }
+        drop(record);
+        status.into_http()
+    })
 }
 
 /// Ends the record with the response's status, which is in its trailers unless the call failed at once.

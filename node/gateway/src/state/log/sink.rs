@@ -2,7 +2,10 @@
 //! every function may block.
 
 use super::required::{SyncStatus, SyncWaiter};
-use crate::io::output::{LogDisk, LogOutput, LogProgress};
+use crate::{
+    io::output::{LogDisk, LogOutput, LogProgress},
+    options::log_writer::{LogRoom, LogSpace, LogWriterOptions},
+};
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, ErrorKind},
@@ -21,6 +24,7 @@ pub(super) struct Sink {
     /// Whether the directory was synced since the file was opened. Until then, a power loss can remove a new file.
     is_name_synced: bool,
     disk: Arc<dyn LogDisk>,
+    space: Option<Arc<dyn LogSpace>>,
     pub(super) progress: Arc<LogProgress>,
     status: Arc<SyncStatus>,
 }
@@ -28,12 +32,13 @@ pub(super) struct Sink {
 impl Sink {
     pub(super) fn open(
         path: Option<PathBuf>,
-        disk: Arc<dyn LogDisk>,
+        options: LogWriterOptions,
         progress: Arc<LogProgress>,
         status: Arc<SyncStatus>,
     ) -> Self {
         let output = Err(ErrorKind::NotFound.into());
-        let mut sink = Self { path, output, is_name_synced: false, disk, progress, status };
+        let space = options.space.filter(|_| path.is_some());
+        let mut sink = Self { path, output, is_name_synced: false, disk: options.disk, space, progress, status };
         sink.output = sink.new_output();
         sink
     }
@@ -63,6 +68,20 @@ impl Sink {
         }
         self.output = Ok(self.new_output()?);
         Ok(())
+    }
+
+    /// Which lines the disk has room for now.
+    pub(super) fn room(&self) -> LogRoom {
+        match (&self.space, &self.output) {
+            (Some(space), Ok(output)) => self.progress.busy(|| space.room(output.file())),
+            _ => LogRoom::All,
+        }
+    }
+
+    /// Counts lines that the disk has no room for.
+    pub(super) fn discard(&self, lines: &[u8]) -> io::Result<()> {
+        self.progress.drop_lines(lines);
+        Err(LogRoom::shortage())
     }
 
     pub(super) fn write(&mut self, lines: &[u8]) -> io::Result<()> {
