@@ -23,6 +23,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
+      # The check needs 20 GiB, and a runner promises 14 GB. These toolchains of its image are not used.
+      - name: Free disk space
+        run: |
+          sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup /usr/share/swift /opt/hostedtoolcache/CodeQL
+          df --human-readable /
       - uses: actions/checkout@v7
         with:
           # .ci/lint-scripts compares with an old commit.
