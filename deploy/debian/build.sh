@@ -43,6 +43,7 @@ cp -r deploy/ansible/{README.md,galaxy.yml,meta,plugins,roles} "$collection"
 sed -i "s/^version: .*/version: $version/" "$collection/galaxy.yml"
 
 install -D -m 644 deploy/debian/node.toml "$root/etc/quorate/node.toml"
+install -D -m 644 deploy/debian/logrotate "$root/etc/logrotate.d/quorate"
 install -D -m 644 deploy/systemd/quorate.service "$root/usr/lib/systemd/system/quorate.service"
 cp -r --no-preserve=mode docs/. "$doc"
 install -m 644 LICENSE "$doc/copyright"
@@ -52,7 +53,7 @@ install -D -m 644 deploy/systemd/encryption.conf "$doc/examples/systemd/encrypti
 deploy/sbom.sh >"$doc/quorate.cdx.json"
 
 install -m 755 deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN"
-echo /etc/quorate/node.toml >"$root/DEBIAN/conffiles"
+printf '%s\n' /etc/logrotate.d/quorate /etc/quorate/node.toml >"$root/DEBIAN/conffiles"
 libc=$(objdump -T "$root"/usr/bin/* | grep -o 'GLIBC_[0-9.]*' | sort -uV | tail -n 1)
 cat >"$root/DEBIAN/control" <<CONTROL
 Package: quorate
@@ -60,7 +61,7 @@ Version: $version
 Architecture: $architecture
 Maintainer: The Quorate authors <quorate@localhost>
 Installed-Size: $(find "$root" -printf '%y %s\n' | awk '{ kib += $1 == "f" ? int(($2 + 1023) / 1024) : 1 } END { print kib }')
-Depends: libc6 (>= ${libc#GLIBC_}), libgcc-s1, passwd
+Depends: libc6 (>= ${libc#GLIBC_}), libgcc-s1, logrotate, passwd
 Recommends: ca-certificates
 Section: net
 Priority: optional

@@ -55,6 +55,8 @@ impl Balancer {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let address = format!("127.0.0.1:{}", free_port());
         let mut text = deployed("haproxy/haproxy.cfg");
+        // These need root. `tests/packages/install.py` runs the file with them.
+        replace(&mut text, "    user haproxy\n    group haproxy\n    chroot /var/lib/haproxy\n", "");
         replace(&mut text, "bind :80\n", &format!("bind {address}\n"));
         let tls_address = format!("127.0.0.1:{}", free_port());
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");

@@ -26,7 +26,7 @@ def encrypted_node(machine: Machine, shell: Shell, package: pathlib.Path) -> Non
     old, new = (base64.b64encode(os.urandom(32)).decode() for _ in range(2))
 
     def play(keys: list[str], fails_with: str = "") -> str:
-        settings = 'voters = 1\nadmin_log = "/var/log/quorate/admin.log"\n'
+        settings = "voters = 1\n"
         variables = {"quorate_package": package.name, "quorate_settings": settings, "quorate_encryption_keys": keys}
         playbook = [{"hosts": "all", "serial": 1, "gather_facts": False, "roles": ["quorate.gateway.node"], "vars": variables}]
         (package.parent / "encrypted.yml").write_text(json.dumps(playbook))

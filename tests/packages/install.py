@@ -4,18 +4,18 @@ installed, started, upgraded and purged. As root:
     tests/packages/install.py target/debug
 With QUORATE_OLD_PROGRAMS (versions.py) it instead upgrades a cluster of that release with Ansible, and rolls it back.
 """
-import json, os, pathlib, subprocess, sys
+import json, os, pathlib, sys
 
+from debian import NODES, build, four_machines, script, shells_of
 from encryption import encrypted_node
 from isolation import isolate, run, step, until
-from machines import ENVIRONMENT, machines
+from machines import ENVIRONMENT
 from recovery import recover_page
 from sessions import PATIENT, Shell, follow, typed
 from versions import CURRENT, LATER, OLD_PROGRAMS, old_deploy, version_of
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 PROGRAMS = pathlib.Path(sys.argv[1]).resolve()
-NODES = ["node1", "node2", "node3"]
 COLLECTIONS = "usr/share/ansible/collections"
 
 INSTALLED = r"""set -eux
@@ -29,11 +29,29 @@ quorate check /etc/quorate/node.toml
 systemd-analyze verify quorate.service
 # 10 is a service without any protection.
 systemd-analyze security --threshold=20 quorate.service >/dev/null
-# Started too early, the node says what is missing.
+[ "$(stat --format %U:%a /var/backups/quorate)" = quorate:700 ]
+# Without data, the node says what to do, and stays stopped.
 ! systemctl start quorate
-journalctl --unit quorate --no-pager | grep 'prepare it with `quorate init`'
+[ "$(systemctl is-active quorate)" = failed ]
+journalctl --sync
+journalctl --unit quorate --no-pager | grep 'members replace node1.*`quorate init`'
 systemctl stop quorate
 systemctl reset-failed
+"""
+
+ROTATED = r"""set -eux
+curl --silent http://127.0.0.1:8080/before
+timeout 30 sh -c 'until grep /before /var/log/quorate/access.log; do sleep 0.1; done'
+logrotate --force /etc/logrotate.d/quorate
+timeout 30 sh -c 'until [ -e /var/log/quorate/access.log ] && [ -e /var/log/quorate/admin.log ]; do sleep 0.1; done'
+grep /before /var/log/quorate/access.log.1
+grep '"event":"start"' /var/log/quorate/admin.log.1
+"""
+
+# The master process only starts the worker.
+NOT_ROOT = r"""set -eux
+master=$(systemctl show --property MainPID --value haproxy)
+[ "$(stat --format %U "/proc/$(tr -d ' ' <"/proc/$master/task/$master/children")")" = haproxy ]
 """
 
 RUN_BY_ROOT = r"""set -eux
@@ -53,19 +71,9 @@ dpkg --purge quorate
 """
 
 
-def build(folder: pathlib.Path, deploy: pathlib.Path = REPOSITORY / "deploy", programs: pathlib.Path = PROGRAMS, version: str = "") -> pathlib.Path:
-    """Builds a package, and unpacks its collection and manual into a folder beside it that is named after its version."""
-    run(deploy / "debian/build.sh", programs, folder, env=os.environ | {"COMPRESSION": "none", "VERSION": version})
-    version = version or version_of(programs)
-    [package] = folder.glob(f"quorate_{version}_*.deb")
-    (folder / version).mkdir()
-    run("bash", "-o", "pipefail", "-c", 'dpkg-deb --fsys-tarfile "$0" | tar --extract --directory "$1" ./usr/share', package, folder / version)
-    return package
-
-
 def packages(folder: pathlib.Path) -> pathlib.Path:
     """Builds the package, and that of a later commit, which has other default settings."""
-    package = build(folder)
+    package = build(folder, PROGRAMS)
     manual = [file.relative_to(REPOSITORY / "docs") for file in (REPOSITORY / "docs").rglob("*")]
     missing = [name for name in manual if not (folder / CURRENT / "usr/share/doc/quorate" / name).exists()]
     assert not missing, f"the package lacks {missing}"
@@ -73,23 +81,15 @@ def packages(folder: pathlib.Path) -> pathlib.Path:
     (folder / "node.toml").write_text(defaults.read_text() + "# Later\n")
     # Only this script's mount namespace sees the other file.
     run("mount", "--bind", folder / "node.toml", defaults)
-    build(folder, version=LATER)
+    build(folder, PROGRAMS, version=LATER)
     run("umount", defaults)
     assert f"\nversion: {LATER}\n" in (folder / LATER / COLLECTIONS / "ansible_collections/quorate/gateway/galaxy.yml").read_text()
     return package
 
 
-def script(machine, text):
-    """Runs a script there to its end."""
-    ran = subprocess.run([*machine.inside(), "bash", "-c", text], env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    assert ran.returncode == 0, f"on {machine.name}\n{ran.stdout}"
-
-
 def install_page(world, package):
     page = REPOSITORY / "docs/install.md"
-    shells = {name: [machine.shell()] for name, machine in world.items()}
-    shells["nodes"] = [shells[name][0] for name in NODES]
-    shells["others"] = shells["nodes"][1:]
+    shells = shells_of(world)
     for machine in world.values():
         run("cp", package, machine.root / "root")
     commands = typed(page)
@@ -102,6 +102,8 @@ def install_page(world, package):
     follow(page, commands[settings:first], shells)
     assert shells["node1"][0](PATIENT)[0] == 0
     follow(page, commands[first:], shells)
+    script(world["lb"], NOT_ROOT)
+    script(world["node2"], ROTATED)
     script(world["node3"], RUN_BY_ROOT)
     step("docs/install-options.md: dashboards")
     page = REPOSITORY / "docs/install-options.md"
@@ -151,7 +153,7 @@ def ansible_page(work, world):
 def upgrade_from_an_earlier_release(work: pathlib.Path, world: dict) -> None:
     """The playbook of docs/ansible.md, from one real release to another: interrupted, repeated and undone."""
     old, new = version_of(OLD_PROGRAMS), version_of(PROGRAMS)
-    files = {old: build(work / "packages", old_deploy(work), OLD_PROGRAMS), new: build(work / "packages")}
+    files = {old: build(work / "packages", OLD_PROGRAMS, old_deploy(work)), new: build(work / "packages", PROGRAMS)}
     shells = {version: ansible_shell(work, world, version) for version in files}
     page = REPOSITORY / "docs/ansible.md"
     follow(page, [one for one in typed(page) if one.command.startswith(("cat ", "printf "))], {"": [shells[old]]})
@@ -208,7 +210,7 @@ def follow_the_manual(work: pathlib.Path, world: dict) -> None:
 
 
 work = isolate()
-world = machines(work, {"lb": "10.0.0.10"} | {name: f"10.0.0.{11 + number}" for number, name in enumerate(NODES)})
+world = four_machines(work)
 step("four machines are up")
 for machine in world.values():
     # No load balancer has to notice that a node stops.

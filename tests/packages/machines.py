@@ -40,10 +40,21 @@ class Machine:
             (self.root / file).unlink(missing_ok=True)
         plug(name, address)
         self.log = folders / "console.log"
-        with self.log.open("w") as log:
+        self.boot()
+
+    def boot(self):
+        name = self.name
+        with self.log.open("a") as log:
             self.container = subprocess.Popen(
                 [*among(control_groups(name)), "systemd-nspawn", "--register=no", "--keep-unit", f"--network-namespace-path=/run/netns/{name}", "--boot", "--console=pipe",
                  "--directory", self.root, "systemd.unit=basic.target"], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def reboot(self):
+        """Shuts it down in order, and starts the services that are enabled."""
+        self.ask("systemctl", "reboot")
+        self.container.wait(timeout=180)
+        self.boot()
+        self.started().ask("systemctl", "start", "multi-user.target")
 
     def inside(self):
         """The beginning of a command that runs in this machine."""

@@ -18,7 +18,6 @@ policies:
 END
 quoratectl apply -f more.yaml
 for key in kept revoked; do quoratectl keys create --consumer acme -o json >$key.json; done
-install -d -o quorate /var/backups/quorate
 quoratectl snapshot save /var/backups/quorate/backup-2026-12-21.quorate
 # An unusable file that sorts last by name.
 touch /var/backups/quorate/quorate-ffffffffffff-20261220T060013Z-r1200.quorate

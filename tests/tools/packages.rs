@@ -34,6 +34,7 @@ fn machines_with_the_package_form_a_cluster_and_recover_from_disasters() {
         "haproxy",
         "ip",
         "jq",
+        "logrotate",
         "man",
         "prometheus",
         "systemd-nspawn",

@@ -41,6 +41,8 @@ podAnnotations: {}
 # One that the node needs while it stops belongs in extraInitContainers, with `restartPolicy: Always`.
 extraContainers: []
 extraInitContainers: []
+# Lets those containers send signals to the node, as one that rotates log files must. They can then read its files too.
+shareProcessNamespace: false
 # For the nodes' pods. The other pods get only its nodeAffinity.
 affinity: {}
 # For the nodes' pods, instead of `spread`.

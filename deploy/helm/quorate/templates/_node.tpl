@@ -137,7 +137,7 @@ securityContext: {{- include "pod-security" . | nindent 2 }}
 imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- include "pod-fields" . }}
-{{- include "fields" (list .Values "affinity" "topologySpreadConstraints") }}
+{{- include "fields" (list .Values "affinity" "topologySpreadConstraints" "shareProcessNamespace") }}
 {{- end }}
 
 {{- /* For pods without a node. Anti-affinity that keeps the nodes apart could leave no host for them. */}}
