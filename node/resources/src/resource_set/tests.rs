@@ -221,7 +221,7 @@ fn an_option_without_its_apparent_effect_is_reported() {
     }
 }
 
-const IDLE: &str = "it has no effect, because";
+const IDLE: &str = "` has no effect, because";
 
 #[test]
 fn a_setting_that_the_servers_cannot_use_is_reported() {

@@ -57,7 +57,7 @@ impl ResourceSet {
             // An upstream is often applied before its routes.
             for (field, need) in route_needs(upstream).filter(|_| routes().next().is_some()) {
                 if !routes().any(|route| need.is_met(name, route)) {
-                    let message = idle(&format!("no route of this upstream {}", need.lack()));
+                    let message = idle(field, &format!("no route of this upstream {}", need.lack()));
                     let other = first_named(Kind::Route, here.iter().map(|(route, _)| *route), callers);
                     findings.warnings.push(Finding { other, ..finding(Kind::Upstream, name, field, message) });
                 }
@@ -69,7 +69,7 @@ impl ResourceSet {
         let upstreams = || route.upstreams().map(|(upstream, _)| upstream);
         let never_queues = |upstream| self.upstream(upstream).is_some_and(|it| it.requests_max.is_none());
         if has_priority(route) && upstreams().all(never_queues) {
-            let message = idle("no upstream of this route has `requests_max`");
+            let message = idle("priority", "no upstream of this route has `requests_max`");
             let other = first_named(Kind::Upstream, upstreams(), callers);
             findings.warnings.push(Finding { other, ..finding(Kind::Route, name, "priority", message) });
         }
@@ -98,7 +98,7 @@ pub(super) fn check_servers(name: &Name, upstream: &Upstream, findings: &mut Fin
         (is_plain && upstream.protocol == UpstreamProtocol::Auto, "protocol", NO_TLS),
     ] {
         if is_idle {
-            findings.warning(Kind::Upstream, name, field, idle(cause));
+            findings.warning(Kind::Upstream, name, field, idle(field, cause));
         }
     }
 }
@@ -159,8 +159,8 @@ fn route_needs(upstream: &Upstream) -> impl Iterator<Item = (&'static str, Route
     needs.into_iter().filter_map(|(is_set, field, need)| is_set.then_some((field, need)))
 }
 
-fn idle(cause: &str) -> String {
-    format!("it has no effect, because {cause}: correct or remove it")
+fn idle(field: &str, cause: &str) -> String {
+    format!("`{field}` has no effect, because {cause}: correct or remove it")
 }
 
 /// A change gets only the warnings that involve one of its own documents.
