@@ -174,6 +174,8 @@ def check(work, world):
         journal = world[name].ask("journalctl", "--no-pager", "--merge", "--output=cat")
         assert "Suppressed" not in journal, f"the journal of {name} has discarded lines"
         own, missing = check_access_log(world[name], journal)
+        ends = collections.Counter(line["reason"] for line in lines_of(world[name], "access") if line["status"] == 101)
+        step(f"the streams of {name} have ended with {dict(ends)}")
         numbered, dropped = numbered + own, dropped + missing
         logged |= check_admin_log(world[name])
     step(f"{numbered} access lines, of which {dropped} are dropped and counted; {len(created)} keys are created")

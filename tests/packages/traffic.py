@@ -11,6 +11,8 @@ BALANCER = ("10.0.0.10", 80)
 # Longer than the default `response_timeout`.
 MODEL_SECONDS = 35
 WEBSOCKET_GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
+# A client's frame that needs no reply.
+PONG = b"\x8a\x80\0\0\0\0"
 BROKEN = (OSError, asyncio.IncompleteReadError, asyncio.TimeoutError)
 
 
@@ -34,7 +36,8 @@ async def upstream(reader, writer):
             if "sec-websocket-key" in headers:
                 accept = base64.b64encode(hashlib.sha1(headers["sec-websocket-key"].encode() + WEBSOCKET_GUID).digest())
                 writer.write(b"HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: upgrade\r\nsec-websocket-accept: " + accept + b"\r\n\r\n")
-                await reader.read(1)
+                while await reader.readexactly(len(PONG)) == PONG:
+                    pass
                 return
             if "/chat/" in first:
                 await asyncio.sleep(MODEL_SECONDS)
@@ -44,6 +47,14 @@ async def upstream(reader, writer):
         pass
     finally:
         writer.close()
+
+
+async def keep_open(reader, writer):
+    """Returns when the WebSocket ends. A frame every 20 s keeps it from counting as idle."""
+    ended = asyncio.ensure_future(reader.read(1))
+    while not (await asyncio.wait([ended], timeout=20))[0]:
+        writer.write(PONG)
+    await ended
 
 
 class Clients:
@@ -90,7 +101,7 @@ class Clients:
             try:
                 if is_open:
                     self.open_streams += 1
-                    await reader.read(1)
+                    await keep_open(reader, writer)
             except BROKEN:
                 pass
             finally:
