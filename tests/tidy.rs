@@ -86,7 +86,7 @@ const BANNED: [(&str, &[&str], &str, &[&str]); 9] = [
         "node/src",
         &["Permissions", "fs::write", "File::create"],
         "a file in a data directory is written through `PrivateFiles`, which encrypts it",
-        &["dev", "init.rs", "migrate.rs", "order.rs"],
+        &["dev", "init.rs", "migrate.rs", "order.rs", "read_only.rs"],
     ),
     ("node", &["PemObject", "iter_from_buffer"], "PEM is read by `pem_blocks`", &["pem-blocks", "tests"]),
     ("admin-cli", &["PemObject", "iter_from_buffer"], "PEM is read by `pem_blocks`", &["tests"]),
