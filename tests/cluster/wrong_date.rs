@@ -270,9 +270,9 @@ fn one_slow_clock_does_not_steer_the_date_while_a_voter_is_down() {
 }
 
 #[test]
-fn a_step_is_followed_when_an_admin_accepts_it_or_all_nodes_were_off() {
+fn a_step_is_followed_when_an_admin_accepts_it() {
     let upstream = Upstream::echo();
-    let (mut cluster, key) = with_spent_quota(&upstream, "day");
+    let (cluster, key) = with_spent_quota(&upstream, "day");
     let accept = ["cluster", "accept-date", "--yes"];
     let revision = number(&cluster.status(), "revision");
     let unchanged = cluster.ctl().json(accept);
@@ -303,9 +303,37 @@ fn a_step_is_followed_when_an_admin_accepts_it_or_all_nodes_were_off() {
     assert_eq!(status(&cluster, 1, &get("/quota").key(&key)), 200);
     let audit = cluster.ctl().run(["audit"]).stdout;
     assert!(audit.contains("date-accepted"), "{audit}");
+}
 
-    restart_all(&mut cluster, 11 * DAY_MS);
-    assert_eq!(days_ahead(&cluster), 11);
+#[test]
+fn wrong_clocks_at_a_boot_end_no_window_and_revocations_work_meanwhile() {
+    const STEP_MS: u64 = 15 * DAY_MS;
+    let upstream = Upstream::echo();
+    let (mut cluster, key) = with_spent_quota(&upstream, "day");
+    let (ctl, spent) = (cluster.ctl(), get("/quota").key(&key));
+    let health_says = |words: &str| {
+        eventually(words, || {
+            Some(ctl.run_json(["cluster", "health"])).filter(|it| it.stdout.contains(words)).ok_or("not yet")
+        });
+    };
+    // The second boot finds the note of the first.
+    for _ in 0..2 {
+        restart_all(&mut cluster, STEP_MS);
+        health_says("follows within 15 minutes");
+        assert_eq!((days_ahead(&cluster), status(&cluster, 1, &spent)), (0, 429));
+    }
+    let (stolen, leaked) = (with_token(STEP_MS), ctl.json_soon(&["keys", "create", "--consumer", "acme"]));
+    let calls = [stolen, get("/free").key(text(&leaked, "key"))];
+    calls.iter().for_each(|call| wait_for_status(&cluster, call, 200));
+    ctl.json_soon(&["tokens", "revoke", "--issuer", "app", "--subject", "alice"]);
+    ctl.json_soon(&["keys", "revoke", text(&leaked, "id")]);
+    assert_eq!(calls.map(|call| status(&cluster, 2, &call)), [401; 2]);
+
+    tell_all(&cluster, 0);
+    super::health::becomes(&ctl, "ok", &[]);
+    assert_eq!((days_ahead(&cluster), status(&cluster, 1, &spent)), (0, 429));
+    tell_all(&cluster, STEP_MS);
+    health_says("waits for an admin");
 }
 
 #[test]

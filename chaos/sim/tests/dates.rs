@@ -4,7 +4,7 @@
 use machine::{At, Tick, Wall};
 use session::{
     clock::ClusterClock,
-    date::{ClusterDate, STEP_WAIT_MS},
+    date::{ClusterDate, STEP_UNCONFIRMED_MAX_MS, STEP_WAIT_MS},
 };
 use sim::random::Random;
 
@@ -62,7 +62,7 @@ impl DatedVoters {
     fn change_leader(&mut self) {
         let date = self.date();
         self.clock = ClusterClock::anchor(date.at, self.local_us);
-        self.clock.resume(self.local_us, date.at.wall, date.presumed());
+        self.clock.resume(self.local_us, date.at.wall, date.presumed(), date.step.is_some_and(|step| step.is_downtime));
     }
 }
 
@@ -102,7 +102,7 @@ fn excursions_of_all_clocks_leave_no_trace() {
 }
 
 #[test]
-fn a_correction_of_slow_clocks_is_followed_after_its_wait() {
+fn a_correction_of_slow_clocks_is_followed_after_its_wait_or_by_an_admin() {
     for seed in 0..SEEDS {
         let mut voters = DatedVoters::new(seed);
         // As far as the guarantees allow, so the step's size drifts by up to 9 s.
@@ -113,6 +113,12 @@ fn a_correction_of_slow_clocks_is_followed_after_its_wait() {
         let [wall_ms, presumed_ms] = voters.ahead_ms();
         assert!(wall_ms.abs() < 9_000 && (presumed_ms - step_ms).abs() < ERROR_MS, "seed {seed}");
         voters.run(40_000);
+        if let Some(step) = voters.date().step {
+            assert!(step.ahead_ms > STEP_UNCONFIRMED_MAX_MS && voters.ahead_ms()[0].abs() < 10_000, "seed {seed}");
+            voters.clock.accept();
+        } else {
+            assert!(step_ms.unsigned_abs() < STEP_UNCONFIRMED_MAX_MS + 10_000, "seed {seed}");
+        }
         assert!((voters.ahead_ms()[0] - step_ms).abs() < ERROR_MS && voters.date().step.is_none(), "seed {seed}");
     }
 }

@@ -15,7 +15,7 @@ impl Dates for Admin {
         Ok(Response::new(GetDateReply {
             wall_ms: date.at.wall.0,
             step_ms: date.step.map_or(0, |step| step.ahead_ms),
-            wait_ms: date.step.map_or(0, |step| step.accepted_at().0.saturating_sub(date.at.wall.0)),
+            wait_ms: date.step.and_then(DateStep::accepted_at).map_or(0, |at| at.0.saturating_sub(date.at.wall.0)),
         }))
     }
 
@@ -58,6 +58,13 @@ impl Admin {
         self.raft().date().presumed().plus_ms(ttl_ms)
     }
 
+    /// A duration that outlasts a step which the date follows by itself. Otherwise a suspension of an hour that begins
+    /// after a night's downtime would end within 15 minutes.
+    pub(super) fn outlasting_step(&self, lasts_ms: u64) -> u64 {
+        let step = self.raft().pending_date().filter(|step| lasts_ms > 0 && step.accepted_at().is_some());
+        lasts_ms.saturating_add(step.map_or(0, |step| step.ahead_ms))
+    }
+
     /// An overlap as the replicated state must count it, whose date lacks the pending step.
     pub(super) fn overlap_with_step(&self, overlap_ms: u64) -> u64 {
         let step = self.raft().pending_date().filter(|_| overlap_ms > 0);
@@ -68,7 +75,7 @@ impl Admin {
 /// The notice on every write that is made during a step.
 pub(super) fn notice(step: DateStep) -> String {
     format!(
-        "the voters' clocks have jumped {} ahead, and expiry times count from the new date: correct the clocks, or \
+        "the voters' clocks are {} ahead, and expiry times count from the new date: correct the clocks, or \
          confirm the date with `quoratectl cluster accept-date`",
         size(step.ahead_ms)
     )

@@ -53,7 +53,13 @@ impl Limits for Admin {
         let (name, subject) = (request.name.clone(), request.subject.clone());
         let asked = LimitUsageRequest { name, subject, overflow: request.overflow, rule_only: false };
         self.check_limit_subject(&caller, &asked.name, &asked.subject, asked.overflow).await?;
-        let command = self.adjust_command(&asked, |limit| override_action(&request, limit)).await?;
+        let action = |limit: &LimitDocument| match override_action(&request, limit)? {
+            AdjustmentAction::Override { rule, text, lasts_ms } => {
+                Ok(AdjustmentAction::Override { rule, text, lasts_ms: lasts_ms.map(|ms| self.outlasting_step(ms)) })
+            }
+            removal => Ok(removal),
+        };
+        let command = self.adjust_command(&asked, action).await?;
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
 

@@ -13,10 +13,6 @@ use resources::{
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// The largest pending step of the date up to which "now" revokes. If the step is wrong, new tokens are rejected for as
-/// long, and that cannot be undone.
-const STEP_COVERED_MAX_MS: u64 = 60 * 60 * 1_000;
-
 #[tonic::async_trait]
 impl Revocations for Admin {
     async fn revoke_tokens(
@@ -41,7 +37,8 @@ impl Revocations for Admin {
         let is_until_now = is_by_time && request.issued_before_ms == 0;
         let skew = skew.filter(|skew| is_until_now && !skew.is_zero());
         let date = self.raft().date();
-        let covered = date.step.filter(|step| is_until_now && step.ahead_ms <= STEP_COVERED_MAX_MS);
+        // If a covered step is wrong, new tokens are rejected for as long. So one that waits for an admin is not covered.
+        let covered = date.step.filter(|step| is_until_now && step.accepted_at().is_some());
         let skew_ms = skew.map_or(0, |skew| u64::try_from(skew.as_millis()).unwrap_or(u64::MAX));
         let ahead_ms = skew_ms.saturating_add(covered.map_or(0, |step| step.ahead_ms));
         let ahead = (ahead_ms > 0).then(|| date.at.wall.plus_ms(ahead_ms));

@@ -74,6 +74,7 @@ impl Suspensions for Admin {
             }
             (None, None) => {}
         }
+        let lasts_ms = self.outlasting_step(lasts_ms).min(cap::SUSPENSION_MS_MAX);
         let command = Command::Suspend(NewSuspension { who: who.clone(), lasts_ms, reason });
         let done = self.write(&caller, &write, command).await?;
         let mut result = done.result();

@@ -8,11 +8,11 @@
 //! `wall` never goes back and never stops. It follows the UTC that the voters report, but only as far as a majority of
 //! all voters confirms: see [`MajorityUtc`]. When a majority is behind it, it runs slower, and when a majority is ahead,
 //! it jumps forward. One machine with a wrong date can therefore neither expire every key nor reset every quota. A jump
-//! of more than 5 s must also last 15 minutes or be accepted: see [`crate::date`].
+//! of more than 5 s is held back as a step: see [`crate::date`].
 
 use crate::{
     DRIFT_PERCENT,
-    date::{ClusterDate, DateStep, STEP_FOLLOWED_MAX_MS, STEP_WAIT_MS},
+    date::{ClusterDate, DateStep, STEP_FOLLOWED_MAX_MS, STEP_UNCONFIRMED_MAX_MS, STEP_WAIT_MS},
 };
 use machine::{At, Tick, Wall};
 
@@ -69,9 +69,10 @@ pub struct ClusterClock {
     /// How far the wall clock was then ahead of a majority. It slews by no more, even if the leader is paused.
     excess_us: u64,
     /// How far the wall clock may be behind although no clock steps forward: it has slewed towards clocks that were set
-    /// back, or the first majority disagreed. It regains this much at once. `None` until the clock is
-    /// [continuous](ClusterDate::is_continuous).
+    /// back. It regains this much at once. `None` until the clock is [continuous](ClusterDate::is_continuous).
     lag_us: Option<u64>,
+    /// Whether the wall clock continues the last write before all voters were down, and has not agreed with them since.
+    is_starting: bool,
     held: Option<HeldStep>,
 }
 
@@ -84,6 +85,12 @@ struct HeldStep {
     since_us: u64,
     /// The step's size at the last report.
     ahead_ms: u64,
+}
+
+impl HeldStep {
+    const fn step(self) -> DateStep {
+        DateStep { ahead_ms: self.ahead_ms, ..self.first }
+    }
 }
 
 impl ClusterClock {
@@ -104,29 +111,30 @@ impl ClusterClock {
             steered_us: now_us,
             excess_us: 0,
             lag_us: None,
+            is_starting: true,
             held: None,
         }
     }
 
-    /// Continues an earlier leader's wall clock, which shows `wall` now. Without this, the first majority sets the
-    /// date freely, as it must after all nodes were down. A step to `presumed` begins its wait again.
-    pub fn resume(&mut self, now_us: u64, wall: Wall, presumed: Wall) {
+    /// Continues an earlier leader's wall clock, which shows `wall` now. Without this, the distance to the first
+    /// majority counts as downtime. A step to `presumed` begins its wait again.
+    pub fn resume(&mut self, now_us: u64, wall: Wall, presumed: Wall, is_downtime: bool) {
         self.jump(wall.0.saturating_sub(self.now(now_us).wall.0));
-        self.lag_us = Some(0);
+        (self.lag_us, self.is_starting) = (Some(0), is_downtime);
         self.hold(now_us, presumed.0.saturating_sub(self.now(now_us).wall.0));
     }
 
     /// The current cluster time, with the pending step.
     #[must_use]
     pub fn date(&self, now_us: u64) -> ClusterDate {
-        let step = self.held.map(|held| DateStep { ahead_ms: held.ahead_ms, ..held.first });
-        ClusterDate { at: self.now(now_us), step, is_continuous: self.lag_us.is_some() }
+        ClusterDate { at: self.now(now_us), step: self.held.map(HeldStep::step), is_continuous: self.lag_us.is_some() }
     }
 
     /// Follows the pending step without further waiting, and returns its size; 0 if there is none.
     pub fn accept(&mut self) -> u64 {
         let ahead_ms = self.held.take().map_or(0, |held| held.ahead_ms);
         self.jump(ahead_ms);
+        self.is_starting &= ahead_ms == 0;
         ahead_ms
     }
 
@@ -144,14 +152,16 @@ impl ClusterClock {
         let slewed_us = self.slewed_us(now_us);
         (self.wall_us, self.steered_us, self.excess_us) = (self.wall_us_at(now_us), now_us.max(self.steered_us), 0);
         let Some(utc) = MajorityUtc::of(voters, reported) else { return };
-        let lag_us = self.lag_us.map_or(u64::MAX, |lag_us| lag_us.saturating_add(slewed_us));
+        let lag_us = self.lag_us.unwrap_or(0).saturating_add(slewed_us);
         let ahead_ms = utc.earliest_ms.saturating_sub(self.wall_us / 1_000);
-        let is_regained = ahead_ms.saturating_sub(lag_us / 1_000) <= STEP_FOLLOWED_MAX_MS;
+        let followed_max_ms = if self.is_starting { STEP_UNCONFIRMED_MAX_MS } else { STEP_FOLLOWED_MAX_MS };
+        let is_regained = ahead_ms.saturating_sub(lag_us / 1_000) <= followed_max_ms;
         self.hold(now_us, if is_regained { 0 } else { ahead_ms });
         // INVARIANT: the wall clock follows a step only after it has lasted (`only_a_step_that_has_lasted_is_followed`,
         // `excursions_of_all_clocks_leave_no_trace`).
+        let has_lasted = |held: &HeldStep| now_us.saturating_sub(held.since_us) / 1_000 >= STEP_WAIT_MS;
         match self.held {
-            Some(held) if now_us.saturating_sub(held.since_us) / 1_000 >= STEP_WAIT_MS => {
+            Some(held) if has_lasted(&held) && held.step().accepted_at().is_some() => {
                 self.accept();
             }
             None if ahead_ms > JUMP_MS => self.jump(ahead_ms),
@@ -161,10 +171,10 @@ impl ClusterClock {
         let wall_ms = self.wall_us / 1_000;
         self.excess_us = wall_ms.saturating_sub(utc.latest_ms).saturating_mul(1_000);
         let is_set_back = self.excess_us > STEP_FOLLOWED_MAX_MS * 1_000;
-        self.lag_us = Some(match self.lag_us {
-            Some(_) if is_set_back => lag_us.min(REGAINED_MAX_US),
-            _ => lag_us.min(utc.latest_ms.saturating_sub(wall_ms).saturating_mul(1_000)),
-        });
+        let behind_us = utc.latest_ms.saturating_sub(wall_ms).saturating_mul(1_000);
+        self.lag_us = Some(lag_us.min(if is_set_back { REGAINED_MAX_US } else { behind_us }));
+        self.is_starting &=
+            [utc.earliest_ms, utc.latest_ms].iter().any(|ms| ms.abs_diff(wall_ms) > STEP_FOLLOWED_MAX_MS);
     }
 
     /// Begins, continues or ends the wait, given how far the voters are ahead.
@@ -178,7 +188,7 @@ impl ClusterClock {
             _ if ahead_ms <= STEP_FOLLOWED_MAX_MS => None,
             Some(held) if is_same(&held) => Some(HeldStep { ahead_ms, ..held }),
             _ => Some(HeldStep {
-                first: DateStep { ahead_ms, since: self.now(now_us).wall },
+                first: DateStep { ahead_ms, since: self.now(now_us).wall, is_downtime: self.is_starting },
                 since_us: now_us,
                 ahead_ms,
             }),
@@ -243,7 +253,8 @@ mod tests {
 
     const START_MS: u64 = 1_800_000_000_000;
     const MINUTE_MS: u64 = 60_000;
-    const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+    const HOUR_MS: u64 = 60 * MINUTE_MS;
+    const DAY_MS: u64 = 24 * HOUR_MS;
 
     /// A clock that its only voter has set.
     fn running() -> ClusterClock {
@@ -262,14 +273,22 @@ mod tests {
     }
 
     #[test]
-    fn a_step_is_followed_after_fifteen_minutes() {
+    fn a_larger_step_of_a_running_cluster_waits_for_an_admin() {
+        let (mut clock, step_ms) = (running(), HOUR_MS + 1);
+        assert_eq!([1, 16, 9_999].map(|minute| report(&mut clock, minute, step_ms)), [(0, step_ms); 3]);
+        assert_eq!(clock.date(0).step.map(DateStep::accepted_at), Some(None));
+        assert_eq!(clock.accept(), step_ms);
+    }
+
+    #[test]
+    fn a_step_of_an_hour_is_followed_after_fifteen_minutes() {
         let mut clock = running();
-        assert_eq!(report(&mut clock, 1, DAY_MS), (0, DAY_MS));
-        assert_eq!(clock.date(0).step.map(DateStep::accepted_at), Some(Wall(START_MS + 16 * MINUTE_MS)));
-        assert_eq!(report(&mut clock, 15, DAY_MS), (0, DAY_MS));
-        clock.steer(16 * MINUTE_MS * 1_000, 3, &[START_MS + DAY_MS]);
+        assert_eq!(report(&mut clock, 1, HOUR_MS), (0, HOUR_MS));
+        assert_eq!(clock.date(0).step.and_then(DateStep::accepted_at), Some(Wall(START_MS + 16 * MINUTE_MS)));
+        assert_eq!(report(&mut clock, 15, HOUR_MS), (0, HOUR_MS));
+        clock.steer(16 * MINUTE_MS * 1_000, 3, &[START_MS + HOUR_MS]);
         assert!(clock.date(0).step.is_some(), "only a majority can show that the step has lasted");
-        assert_eq!(report(&mut clock, 16, DAY_MS), (DAY_MS, DAY_MS));
+        assert_eq!(report(&mut clock, 16, HOUR_MS), (HOUR_MS, HOUR_MS));
         assert_eq!([5_000, 5_001].map(|error_ms| report(&mut running(), 1, error_ms)), [(5_000, 5_000), (0, 5_001)]);
     }
 
@@ -282,7 +301,7 @@ mod tests {
 
     #[test]
     fn a_slow_clock_in_the_first_majority_leaves_no_step_pending() {
-        let mut clock = ClusterClock::anchor(at(0, START_MS - DAY_MS), 0);
+        let mut clock = ClusterClock::anchor(at(0, START_MS - 61 * MINUTE_MS), 0);
         clock.steer(0, 3, &[START_MS - 60 * MINUTE_MS, START_MS]);
         clock.steer(0, 3, &[START_MS - 60 * MINUTE_MS, START_MS, START_MS]);
         assert_eq!((clock.now(0).wall, clock.date(0).step), (Wall(START_MS), None));
@@ -292,28 +311,44 @@ mod tests {
     #[test]
     fn the_wait_begins_again_after_a_return_and_after_a_second_step() {
         let mut clock = running();
-        report(&mut clock, 1, DAY_MS);
+        report(&mut clock, 1, MINUTE_MS);
         assert_eq!(report(&mut clock, 10, 0), (0, 0));
-        assert_eq!(report(&mut clock, 20, DAY_MS), (0, DAY_MS));
-        assert_eq!(report(&mut clock, 34, 2 * DAY_MS), (0, 2 * DAY_MS));
-        assert_eq!(report(&mut clock, 48, 2 * DAY_MS), (0, 2 * DAY_MS));
-        assert_eq!((clock.accept(), clock.accept()), (2 * DAY_MS, 0));
-        assert_eq!(report(&mut clock, 48, 2 * DAY_MS), (2 * DAY_MS, 2 * DAY_MS));
+        assert_eq!(report(&mut clock, 20, MINUTE_MS), (0, MINUTE_MS));
+        assert_eq!(report(&mut clock, 34, HOUR_MS), (0, HOUR_MS));
+        assert_eq!(report(&mut clock, 48, HOUR_MS), (0, HOUR_MS));
+        assert_eq!((clock.accept(), clock.accept()), (HOUR_MS, 0));
+        assert_eq!(report(&mut clock, 48, HOUR_MS), (HOUR_MS, HOUR_MS));
     }
 
     #[test]
-    fn only_a_resumed_clock_contradicts_the_first_majority() {
-        let mut clock = ClusterClock::anchor(at(0, START_MS), 0);
-        assert_eq!(report(&mut clock.clone(), 0, 7 * DAY_MS), (7 * DAY_MS, 7 * DAY_MS), "switched off for a week");
-        clock.resume(0, Wall(START_MS), Wall(START_MS + 7 * DAY_MS));
-        assert_eq!(clock.date(0).presumed(), Wall(START_MS + 7 * DAY_MS));
-        assert_eq!(report(&mut clock, 14, 7 * DAY_MS), (0, 7 * DAY_MS));
+    fn downtime_of_more_than_an_hour_is_followed_after_fifteen_steady_minutes() {
+        let started = || ClusterClock::anchor(at(0, START_MS), 0);
+        assert_eq!(report(&mut started(), 0, HOUR_MS), (HOUR_MS, HOUR_MS));
+        let (mut clock, week_ms) = (started(), 7 * DAY_MS);
+        assert_eq!([0, 14].map(|minute| report(&mut clock, minute, week_ms)), [(0, week_ms); 2]);
+        assert_eq!(report(&mut clock.clone(), 14, MINUTE_MS), (MINUTE_MS, MINUTE_MS), "the clock was corrected");
+        assert_eq!(report(&mut clock, 15, week_ms), (week_ms, week_ms));
+        assert_eq!([16, 99].map(|minute| report(&mut clock, minute, 2 * week_ms)), [(week_ms, 2 * week_ms); 2]);
+    }
+
+    #[test]
+    fn downtime_needs_no_admin_if_the_clocks_started_behind_or_the_leader_changed() {
+        let mut behind = ClusterClock::anchor(at(0, START_MS), 0);
+        behind.steer(0, 1, &[0]);
+        let mut resumed = [true, false].map(|is_downtime| {
+            let mut clock = ClusterClock::anchor(at(0, START_MS), 0);
+            clock.resume(0, Wall(START_MS), Wall(START_MS + DAY_MS), is_downtime);
+            clock
+        });
+        let [downtime, running] = &mut resumed;
+        let followed = [&mut behind, downtime, running].map(|clock| [0, 15].map(|it| report(clock, it, DAY_MS).0));
+        assert_eq!(followed, [[0, DAY_MS], [0, DAY_MS], [0, 0]]);
     }
 
     /// Every sequence of five events, eight minutes apart: one of five clock errors, with or without a new leader.
     #[test]
     fn only_a_step_that_has_lasted_is_followed() {
-        let errors = [0, 50 * MINUTE_MS, DAY_MS, DAY_MS + 50 * MINUTE_MS, DAY_MS + 100 * MINUTE_MS];
+        let errors = [0, 25 * MINUTE_MS, 50 * MINUTE_MS, 100 * MINUTE_MS, DAY_MS];
         let mut followed = 0;
         for sequence in 0..10_usize.pow(5) {
             let (mut clock, mut reported) = (running(), vec![0, 0]);
@@ -323,7 +358,7 @@ mod tests {
                 let before = clock.date(now_us);
                 if choice >= errors.len() {
                     clock = ClusterClock::anchor(at(0, START_MS), now_us);
-                    clock.resume(now_us, before.at.wall, before.presumed());
+                    clock.resume(now_us, before.at.wall, before.presumed(), false);
                 }
                 let error_ms = errors[choice % errors.len()];
                 reported.push(error_ms);
@@ -333,6 +368,7 @@ mod tests {
                 if after.at.wall > before.at.wall.plus_ms(STEP_FOLLOWED_MAX_MS + REGAINED_MAX_US / 1_000) {
                     let lasted = &reported[reported.len() - 3..];
                     assert!(lasted.iter().all(|ms| *ms == error_ms), "{sequence}");
+                    assert!(after.at.wall <= before.at.wall.plus_ms(HOUR_MS), "{sequence}");
                     followed += 1;
                 }
             }

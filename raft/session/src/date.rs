@@ -8,8 +8,9 @@
 //!   right, as after a paused virtual machine. It goes back if the clocks do, but never behind the wall clock.
 //!
 //! For example, at noon on Monday all clocks jump to Wednesday. Monday's quotas stay spent. A key that expires on
-//! Tuesday is rejected, but not deleted. If the clocks return within 15 minutes, the key works again. Otherwise the
-//! wall clock jumps to Wednesday. [`crate::clock`] makes these decisions.
+//! Tuesday is rejected, but not deleted. If the clocks return, the key works again. If an admin accepts the step, the
+//! wall clock jumps to Wednesday. It does so by itself after 15 minutes if all voters were down in between, or if the step
+//! is of at most an hour. [`crate::clock`] makes these decisions.
 
 use machine::{At, Wall};
 
@@ -19,6 +20,9 @@ pub const STEP_FOLLOWED_MAX_MS: u64 = 5_000;
 
 /// The most by which an accepted step differs from the one that the admin has confirmed.
 const CONFIRMED_ERROR_MAX_MS: u64 = 60 * 60 * 1_000;
+
+/// The largest step that a running cluster follows without an admin, and that a starting one follows at once.
+pub const STEP_UNCONFIRMED_MAX_MS: u64 = 60 * 60 * 1_000;
 
 /// How long a larger step must last before the wall clock follows it.
 pub const STEP_WAIT_MS: u64 = 15 * 60 * 1_000;
@@ -30,13 +34,15 @@ pub struct DateStep {
     pub ahead_ms: u64,
     /// When the wait began, by the wall clock. It begins again with another step, and under a new leader.
     pub since: Wall,
+    /// Whether it may be the time for which all voters were down.
+    pub is_downtime: bool,
 }
 
 impl DateStep {
-    /// When the step is accepted if it lasts, by the wall clock before the step.
+    /// When the step is accepted if it lasts, by the wall clock before the step. `None` if it waits for an admin.
     #[must_use]
-    pub const fn accepted_at(self) -> Wall {
-        self.since.plus_ms(STEP_WAIT_MS)
+    pub fn accepted_at(self) -> Option<Wall> {
+        (self.is_downtime || self.ahead_ms <= STEP_UNCONFIRMED_MAX_MS).then(|| self.since.plus_ms(STEP_WAIT_MS))
     }
 
     /// Whether an admin who confirms a step of `ahead_ms` means this one. The admin may have rounded it by a tenth.

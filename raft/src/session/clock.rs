@@ -74,7 +74,13 @@ mod tests {
     fn a_step_lasts_until_a_leader_withdraws_it_or_an_entry_has_its_date() {
         const DAY_MS: u64 = 86_400_000;
         let mut time = FollowerClock::default();
-        time.hear(ClusterDate { step: Some(DateStep { ahead_ms: DAY_MS, since: Wall(9) }), ..date(1, 50) }, 0);
+        time.hear(
+            ClusterDate {
+                step: Some(DateStep { ahead_ms: DAY_MS, since: Wall(9), is_downtime: false }),
+                ..date(1, 50)
+            },
+            0,
+        );
         time.hear(ClusterDate { is_continuous: false, ..date(1, 10) }, 0);
         time.applied(at(1, 60), 0);
         assert_eq!((time.date(0).at.wall, time.date(0).presumed()), (Wall(60), Wall(50 + DAY_MS)));

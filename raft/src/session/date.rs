@@ -2,7 +2,7 @@
 //! admin asks.
 //!
 //! Monotonic time does not survive a restart of all nodes, so a step would then look like time spent switched off. A
-//! note in the replicated state therefore tells the next leader that a step is pending.
+//! note in the replicated state therefore tells the next leader that a step is pending, and whether it is downtime.
 
 use crate::{codec, lead::LeaderError, node::Node, session::leader_state::LeaderState};
 use ::session::date::{ClusterDate, DateStep, STEP_FOLLOWED_MAX_MS};
@@ -12,8 +12,8 @@ use std::{sync::Arc, time::Duration};
 /// The note that is not empty while a step is pending.
 pub(crate) const PENDING_NOTE: &str = "date-step";
 
-/// The note that names the last admin who accepted a step. Writing it leaves the audit entry.
-pub(crate) const ACCEPTED_NOTE: &str = "date-accepted";
+/// Ends that note if the step is [downtime](DateStep::is_downtime).
+const DOWNTIME: &str = " downtime";
 
 /// Delay before a note is written again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -29,20 +29,20 @@ pub struct DateAcceptance {
     pub unexpected_ms: u64,
 }
 
-/// Whether the last leader left a step pending.
-pub(crate) fn is_noted(registry: &Registry) -> bool {
-    let note = Name::new(PENDING_NOTE).ok().and_then(|name| registry.notes.get(&name));
-    note.is_some_and(|note| !note.bytes.is_empty())
+/// Whether the step that the last leader left pending is downtime. `None` if it left none.
+pub(crate) fn noted(registry: &Registry) -> Option<bool> {
+    let note = registry.notes.get(PENDING_NOTE).filter(|note| !note.bytes.is_empty())?;
+    Some(note.bytes.ends_with(DOWNTIME.as_bytes()))
 }
 
 /// The date on a node that no leader has told the time yet: the time in the log, or this machine's UTC if that is
 /// later, so that even a node that starts alone rejects an expired key.
 pub(crate) fn without_leader(view: &View, utc_ms: u64) -> ClusterDate {
     let ahead_ms = utc_ms.saturating_sub(view.at.wall.0);
-    if ahead_ms > STEP_FOLLOWED_MAX_MS && is_noted(&view.registry) {
+    if let Some(is_downtime) = noted(&view.registry).filter(|_| ahead_ms > STEP_FOLLOWED_MAX_MS) {
         return ClusterDate {
             at: view.at,
-            step: Some(DateStep { ahead_ms, since: view.at.wall }),
+            step: Some(DateStep { ahead_ms, since: view.at.wall, is_downtime }),
             is_continuous: false,
         };
     }
@@ -86,8 +86,9 @@ fn log_change(before: &ClusterDate, now: &ClusterDate) {
     match (before.step, now.step) {
         (earlier, Some(step)) if earlier.is_none_or(|earlier| earlier.since != step.since) => tracing::error!(
             ahead_s = step.ahead_ms / 1000,
-            "the voters' clocks have jumped forward, and the cluster's date follows in 15 minutes, which cannot be \
-             undone: correct the clocks if the new date is wrong, or run `quoratectl cluster accept-date` if it is right"
+            "the voters' clocks are ahead of the cluster's date, which {}: correct the clocks if the new date is wrong, \
+             or run `quoratectl cluster accept-date` if it is right",
+            if step.accepted_at().is_some() { "follows in 15 minutes and cannot return" } else { "waits for an admin" }
         ),
         (Some(_), None) if has_jumped(before.at, now.at) => {
             tracing::warn!("the cluster has accepted the new date");
@@ -122,7 +123,7 @@ impl Node {
         if acceptance.accepted_ms > 0 {
             tracing::info!(%operator, ahead_s = acceptance.accepted_ms / 1000, "an admin has confirmed the new date");
             let text = format!("operator={operator} ahead_ms={} wall_ms={}", acceptance.accepted_ms, acceptance.wall.0);
-            let noted = self.put_note(&leader_state, ACCEPTED_NOTE, &text).await;
+            let noted = self.put_note(&leader_state, machine::usage_ledger::DATE_ACCEPTED_NOTE, &text).await;
             if let Err(error) = noted.and(self.note_step(&leader_state).await) {
                 tracing::warn!(?error, "the acceptance of the date may be missing from the audit log");
             }
@@ -133,10 +134,12 @@ impl Node {
     /// Makes the note say whether a step is pending.
     async fn note_step(&self, leader_state: &LeaderState) -> Result<(), LeaderError> {
         let step = leader_state.date(&self.raft_status().voters).step;
-        if step.is_some() == is_noted(&self.view().registry) {
+        if step.map(|step| step.is_downtime) == noted(&self.view().registry) {
             return Ok(());
         }
-        let text = step.map(|step| format!("ahead_ms={} since_ms={}", step.ahead_ms, step.since.0));
+        let text = step.map(|DateStep { ahead_ms, since, is_downtime }| {
+            format!("ahead_ms={ahead_ms} since_ms={}{}", since.0, if is_downtime { DOWNTIME } else { "" })
+        });
         self.put_note(leader_state, PENDING_NOTE, &text.unwrap_or_default()).await
     }
 

@@ -117,9 +117,9 @@ impl LeaderState {
         let wall = heard.map_or(last.wall, |heard| heard.at.wall.max(last.wall));
         let mut cluster_clock = ClusterClock::anchor(At { tick: last.tick, wall }, now_us);
         if let Some(heard) = heard.filter(|heard| heard.is_continuous) {
-            cluster_clock.resume(now_us, wall, heard.presumed());
-        } else if date::is_noted(&applied.state.registry) {
-            cluster_clock.resume(now_us, wall, Wall(clock.utc_ms()));
+            cluster_clock.resume(now_us, wall, heard.presumed(), heard.step.is_some_and(|step| step.is_downtime));
+        } else if let Some(is_downtime) = date::noted(&applied.state.registry) {
+            cluster_clock.resume(now_us, wall, Wall(clock.utc_ms()), is_downtime);
         }
         let mut leases = LeaseTable::succeeding(timing.lease_us(), earlier_us, now_us, members);
         if applied.state.registry.members.len() == 1 {
@@ -212,7 +212,7 @@ impl LeaderState {
             let kept =
                 voters.iter().filter_map(|voter| inner.table.heard(*voter)).map(|heard| heard.said.wall_ms).max();
             if let Some(wall) = kept.filter(|wall_ms| *wall_ms > 0).map(Wall) {
-                inner.clock.resume(now_us, wall, wall);
+                inner.clock.resume(now_us, wall, wall, false);
             }
         }
         let reported = inner.table.utc_ms(voters.iter().copied(), now_us);

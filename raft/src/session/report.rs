@@ -336,7 +336,11 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
 fn date_of(said: &Advice) -> ClusterDate {
     ClusterDate {
         at: At { tick: Tick(said.tick_us), wall: Wall(said.wall_ms) },
-        step: (said.step_ms > 0).then_some(DateStep { ahead_ms: said.step_ms, since: Wall(said.step_since_ms) }),
+        step: (said.step_ms > 0).then_some(DateStep {
+            ahead_ms: said.step_ms,
+            since: Wall(said.step_since_ms),
+            is_downtime: said.step_is_downtime,
+        }),
         is_continuous: !said.wall_is_from_log,
     }
 }

@@ -369,6 +369,7 @@ impl MemberSession {
                 wall_ms: at.wall.0,
                 step_ms: step.map_or(0, |step| step.ahead_ms),
                 step_since_ms: step.map_or(0, |step| step.since.0),
+                step_is_downtime: step.is_some_and(|step| step.is_downtime),
                 wall_is_from_log: !is_continuous,
                 lease_ttl_us: grant.map_or(0, |grant| grant.ttl_us),
                 read_index: grant.map_or(0, |grant| grant.read_index),
