@@ -143,7 +143,7 @@ problems! {
         "repair or remove the former voter, and keep a spare";
     DatePending: "date_pending", Warning, "A step of the date is pending",
         "The clocks have stepped forward, and the cluster has not accepted the new date yet.",
-        "run `quoratectl cluster accept-date` or wait 15 minutes if the new date is right; otherwise correct the clocks";
+        "run `quoratectl cluster accept-date` if the new date is right; otherwise correct the clocks";
     ClockOff: "clock_off", Warning, "A clock is wrong",
         "A node's clock differs from the cluster's by more than a second.",
         "restore time synchronization on the node; if all clocks are right and the cluster's date is ahead, wait: it loses 6 s a minute";
@@ -198,6 +198,9 @@ problems! {
     NoticesUndelivered: "notices_undelivered", Warning, "Notices are not delivered",
         "The webhook did not accept the last notice, or a notice of a quota or a suspension has waited for a minute.",
         "repair the webhook, or configure it under `[key_notices]` on every node that may vote";
+    RecordsCrowded: "records_crowded", Warning, "Usage records are near a maximum",
+        "Usage records take 90 % of [a maximum](rules/limits.md#retention-of-records). At it, the oldest are dropped before they expire.",
+        "read the records more often, and lower `keep_windows` on the quotas that you do not bill";
     SuspensionsCapped: "suspensions_capped", Warning, "A rule suspends no more callers",
         "A suspension rule has reached its [`suspended_max`](suspensions.md#broken-upstreams). An upstream may be failing for every caller.",
         "if an upstream is broken, set `mode: shadow` on the rule until it is repaired, which lifts the rule's suspensions; if it is an attack, raise `suspended_max`";

@@ -120,7 +120,7 @@ fn tell() -> Story {
     let file = resources::parse("base.yaml", RESOURCES).expect("the resources are sound");
     let plan = resources::plan(&story.state.registry, &file, false).expect("they make a whole");
     story.propose(root(), Command::ApplyResources { validated_against: plan.validated_against, changes: plan.changes });
-    let scopes = BTreeSet::from([name("read"), name("write")]);
+    let scopes = BTreeSet::from_iter(["read", "write"].into_iter().flat_map(machine::key::KeyScope::new));
     story.propose(
         root(),
         Command::CreateKey {

@@ -6,6 +6,7 @@
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod book;
+mod faults;
 mod judge;
 mod recovery;
 mod seller;
@@ -71,12 +72,15 @@ fn the_level_before_the_book_breaks_its_laws() {
 }
 
 #[test]
-fn the_levels_before_held_credit_and_closed_balances_break_their_laws() {
+fn the_levels_before_each_rule_of_credit_break_its_law() {
     let overnight: fn(&Event) -> bool = |it| matches!(it, Event::Overnight(..));
     let deletion: fn(&Event) -> bool = |it| matches!(it, Event::Repeat { deletion: Some(_), .. });
-    for (feature, is_its, broken) in
-        [(Feature::HeldCredit, overnight, "Admission"), (Feature::ClosedBalances, deletion, "Balance")]
-    {
+    let silence: fn(&Event) -> bool = |it| matches!(it, Event::Silent(..));
+    for (feature, is_its, broken) in [
+        (Feature::HeldCredit, overnight, "Admission"),
+        (Feature::ClosedBalances, deletion, "Balance"),
+        (Feature::AwaitedCredit, silence, "Admission"),
+    ] {
         let is_broken = (0..100).any(|seed| {
             let script = Script::new(seed, Opening::Newest, feature.level() - 1);
             let events = Vec::from_iter(script.events.iter().filter(|it| is_its(it)).cloned());
@@ -156,6 +160,10 @@ enum Event {
     Recover,
     /// A call reserves all the room, with this much new credit, and runs for so many seconds beyond its window.
     Overnight(u64, u64),
+    /// A node spends all the room, with this much new credit, and is silent until so many seconds after the window's end.
+    Silent(u64, u64),
+    /// All nodes start with clocks that are this far ahead, and are corrected after so many minutes.
+    WrongBoot(i64, u64),
     /// A backup, orders of this size with these calls and a take-back between them, and a restore. The orders are of
     /// credit if something is deleted before the restore, and grants otherwise. All are repeated after it.
     Repeat {
@@ -224,6 +232,13 @@ impl Script {
                 };
                 events.insert(usize::try_from((teller.below)(MOVES)).unwrap(), event);
             }
+            let credit = stops.between(1, 8 * teller.scale);
+            let error_ms = (3_600_001 + (1 << stops.between(0, 37))) * if stops.chance(800) { 1 } else { -1 };
+            for event in
+                [Event::Silent(credit, stops.between(11, 25)), Event::WrongBoot(error_ms, stops.between(0, 14))]
+            {
+                events.insert(usize::try_from(stops.between(0, MOVES)).unwrap(), event);
+            }
         }
         Self { seed, level, story, events, span_ms }
     }
@@ -254,6 +269,8 @@ impl AccountRun {
                 | Event::Leap
                 | Event::Recover
                 | Event::Overnight(..)
+                | Event::Silent(..)
+                | Event::WrongBoot(..)
                 | Event::Repeat { .. }
                 | Event::Trial(_)
         );
@@ -311,6 +328,10 @@ impl AccountRun {
             Event::Overnight(credit, seconds) if shop.end_ms <= *last_ms && !shop.offer.is_shadow => {
                 return self.overnight(credit, seconds);
             }
+            Event::Silent(credit, seconds) if shop.end_ms <= *last_ms && !shop.offer.is_shadow => {
+                return self.silent(credit, seconds);
+            }
+            Event::WrongBoot(error_ms, minutes) => return self.wrong_boot(error_ms, minutes),
             Event::Repeat { size, ref calls, refunded, deletion } if !shop.offer.is_shadow && !shop.is_moving() => {
                 return self.repeat(size, calls, refunded, deletion);
             }
@@ -482,6 +503,7 @@ impl AccountRun {
         self.judge.finish()?;
         self.judge.seller.wait(11 * SECOND_US);
         self.take(&Event::Told(Move::Audit))?;
-        self.invoices.run(&self.judge.seller.trio.state)
+        self.invoices.run(&self.judge.seller.trio.state)?;
+        self.lasting_wrong_boot()
     }
 }

@@ -1,5 +1,6 @@
 //! Measures the replicated state of customers that each have a role, an attribute, a key and a used monthly quota:
-//! `cargo run --release -p machine --example customer_memory -- [CUSTOMERS]`.
+//! `cargo run --release -p machine --example customer_memory -- [CUSTOMERS [day|hour]]`. With a window, each customer
+//! also uses a second quota in every such window of 62 days, which leaves its records.
 //!
 //! Consumers and keys are created one by one, as by a sign-up service, and all on one day. The state therefore also
 //! holds two request ids for each customer, a full audit log and a full history. Each quota has one standing share.
@@ -40,6 +41,8 @@ const AT_ONCE: usize = 1_000;
 struct Cluster {
     state: State,
     index: u64,
+    /// The time that has passed beside that of the entries.
+    waited_ms: u64,
 }
 
 impl Cluster {
@@ -56,8 +59,30 @@ impl Cluster {
 
     fn enter(&mut self, proposals: Vec<Proposal>, acquires: Vec<Acquire>) -> Effects {
         self.index += 1;
-        let at = At { tick: Tick(self.index), wall: Wall(START + self.index / 1_000) };
+        let elapsed_us = self.index + self.waited_ms * 1_000;
+        let at = At { tick: Tick(elapsed_us), wall: Wall(START + elapsed_us / 1_000) };
         self.state.apply_entry(self.index, &Entry { at, terms: TERMS, proposals, acquires })
+    }
+
+    /// Lets every customer spend 500 tokens of the quota `short`, and ends the window.
+    fn use_window(&mut self, customers: u64, window: Window) {
+        for first in (0..customers).step_by(AT_ONCE) {
+            let bucket =
+                |number| BucketId { limit: name("short"), subject: customer(number).as_str().as_bytes().into() };
+            let want = |number| Want { parts: vec![Part { bucket: bucket(number), cost: 1 }], waiting: 500, ahead: 0 };
+            let wants = (first..customers).take(AT_ONCE).map(want).collect();
+            let acquire = Acquire { node: 1, incarnation: 2, request: self.index, reports: Vec::new(), wants };
+            let grants = self.enter(Vec::new(), vec![acquire]).answers.remove(0).grants.into_iter();
+            let reports =
+                grants.map(|it| (it.bucket, Spent { allowance: it.allowance, spent: it.amount, close: true }));
+            let (request, reports) = (self.index, reports.collect());
+            self.enter(Vec::new(), vec![Acquire { node: 1, incarnation: 2, request, reports, wants: Vec::new() }]);
+        }
+        self.waited_ms += window.longest_ms();
+        self.enter(Vec::new(), Vec::new());
+        while self.state.buckets.ledger.is_due(self.state.at.wall) {
+            self.enter(Vec::new(), Vec::new());
+        }
     }
 }
 
@@ -106,6 +131,18 @@ fn main() {
     let counts = [registry.consumers.len(), registry.keys.len(), buckets.buckets.len()];
     assert_eq!(counts.map(|count| count as u64), [customers; 3]);
     println!("with {shares} shares and {} request ids", requests.len());
+
+    let Some(window) = std::env::args().nth(2) else { return };
+    let window = [("day", Window::Day), ("hour", Window::Hour)].into_iter().find(|it| it.0 == window).unwrap().1;
+    let (bytes, rule) = (br#"{"per":"consumer"}"#.as_slice().into(), Rule::Quota(Quota { amount: 1_000, window }));
+    cluster.change(Change::PutLimit { name: name("short"), bytes, rule });
+    // Held, so that the records cannot take the memory of expired request ids.
+    let _held = cluster.state.clone();
+    for _ in 0..machine::plan::BILLED_DAYS * Window::Day.longest_ms() / window.longest_ms() {
+        cluster.use_window(customers, window);
+    }
+    row("the second quota, with its records");
+    println!("with {} records", cluster.state.buckets.ledger.records_kept());
 }
 
 fn scattered(number: u64) -> u64 {

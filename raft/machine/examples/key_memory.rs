@@ -89,7 +89,7 @@ impl Cluster {
             id: id(number),
             consumer: consumer(number % self.consumers),
             label: None,
-            scopes: ["orders.read", "orders.write"].into_iter().map(name).collect(),
+            scopes: ["orders.read", "orders.write"].into_iter().flat_map(machine::key::KeyScope::new).collect(),
             hash: SecretHash(
                 [number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes(); 4].concat().try_into().unwrap(),
             ),

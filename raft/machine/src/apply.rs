@@ -38,7 +38,7 @@ const NOTICES_PER_ENTRY_MAX: usize = 4_096;
 
 /// Applies one proposal; see [`State::apply`].
 pub(crate) fn apply(state: &mut State, index: u64, at: At, proposal: &Proposal) -> Applied {
-    state.at = state.at.max(at);
+    state.advance(at);
     if let Some(remembered) = state.requests.get(&proposal.request) {
         return Applied { outcome: remembered.outcome, index: remembered.index };
     }
@@ -181,7 +181,14 @@ fn dispatch(transaction: &mut Transaction<'_>) -> Result<Effect, ProposalRejecti
             let new = OperatorCertificate { sha256: *certificate_sha256, not_after: *not_after };
             operator::log_in(registry, now, name, *role, new)
         }
-        Command::PutNote { name, bytes, precondition } => note::put(registry, name, bytes, *precondition),
+        Command::PutNote { name, bytes, precondition } => {
+            let effect = note::put(registry, name, bytes, *precondition)?;
+            Ok(if name.as_str() == usage_ledger::DATE_ACCEPTED_NOTE {
+                effect.then(ExtraStep::ConfirmDate)
+            } else {
+                effect
+            })
+        }
         Command::ReturnSplit { route, revision, evidence } => {
             split_return::return_split(registry, route, *revision, evidence)
         }

@@ -14,7 +14,7 @@ use crate::{
     state::State,
     time::Wall,
     usage::{HISTORIES_MAX, NOTICES_MAX, UsageCounters, UsageHistory, UsageNotice},
-    usage_ledger::{AccountLayout, AccountNotes, AccountSpans, LedgerCounters, LimitMarks, SubjectRecords},
+    usage_ledger::{AccountLayout, AccountNotes, AccountSpans, DateJumps, LedgerCounters, LimitMarks, SubjectRecords},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -42,6 +42,8 @@ pub enum BillingKey {
     LedgerCounters,
     /// The [`BillingRecord::Restored`], if there is one.
     Restored,
+    /// The [`BillingRecord::Jumps`], if there are any.
+    Jumps,
 }
 
 /// The content of [`Record::Billing`]. Add new variants at the end.
@@ -80,6 +82,8 @@ pub enum BillingRecord {
     Restored(Wall),
     /// An account with its book and its notes, under [`BillingKey::Account`]. Written only if it has any.
     NotedAccount(Box<AccountLayout>, Box<AccountSpans>, Box<AccountNotes>),
+    /// The jumps of the date that no admin has confirmed. Written with [`Feature::LastingRecords`].
+    Jumps(DateJumps),
 }
 
 impl BillingRecord {

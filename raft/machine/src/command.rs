@@ -7,7 +7,7 @@ use crate::{
     allowance::Acquire,
     authority::Phase,
     bucket::Terms,
-    key::{ImportedKey, KeyId, SecretHash},
+    key::{ImportedKey, KeyId, KeyScope, SecretHash},
     member::{MemberSpec, MemberStanding, NodeId},
     name::Name,
     operator::Role,
@@ -109,7 +109,7 @@ pub enum Command {
         /// A label for display.
         label: Option<String>,
         /// Scopes for policies to check.
-        scopes: BTreeSet<Name>,
+        scopes: BTreeSet<KeyScope>,
         /// SHA-256 of the secret.
         hash: SecretHash,
         /// When the key expires; `None` for never.
@@ -320,7 +320,7 @@ pub enum Command {
         /// The user name. It must be unique among keys that are not revoked.
         user: String,
         /// Scopes for policies to check.
-        scopes: BTreeSet<Name>,
+        scopes: BTreeSet<KeyScope>,
         /// Argon2id of the password.
         hash: SecretHash,
         /// When the key expires; `None` for never.

@@ -237,6 +237,14 @@ features! {
         "A caller has one suspension at a time, the cap is 20, and the audit log has the digests of suspended keys and tokens.";
     IgnoredHeaders: 27, "[`cache.ignore_headers`](cache.md#cache-keys-and-sharing)";
     UnnamedCallers: 27, "[Withholding the caller's name](headers.md#the-callers-name)", "Every upstream gets it.";
+    LastingRecords: 27, "[Usage records](rules/limits.md#retention-of-records) last 62 days, and new ones are never dropped",
+        "They last `keep_windows` windows, also across a wrong date. At a maximum, new ones are dropped.";
+    AwaitedCredit: 27, "Credit that a silent node may have spent [stays withheld](rules/limits.md#late-use) after its window has ended",
+        "It returns 10 s after the window's end, and can be spent again.";
+    ExtendedSecrets: 27, "[`keys renew`](keys.md) extends a key that has two secrets", "It skips that key, and fails.";
+    OAuthScopes: 27, "[Scopes of keys](policies.md#scopes) with characters such as `:` and `/`";
+    DetailedAudit: 27, "The [audit log](audit.md) has a new operator's role, and the settings that changed",
+        "It has the operator's name, or `settings`.";
 }
 
 impl Feature {

@@ -74,6 +74,10 @@ impl ReplacedResources {
         }
     }
 
+    fn is_too_large(&self) -> bool {
+        self.bytes() > HISTORY_CHANGE_BYTES_MAX
+    }
+
     /// The approximate memory use, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let documents = self.documents.iter().map(|(_, _, document)| document.as_ref().map_or(0, |it| it.bytes.len()));
@@ -118,6 +122,14 @@ impl ResourceHistory {
     }
 }
 
+impl Registry {
+    /// Whether the change to `after` is too large for the history, which then starts again.
+    #[must_use]
+    pub fn restarts_history(&self, after: &Self) -> bool {
+        self.has(Feature::History) && ReplacedResources::between(self, after, Wall(0)).is_too_large()
+    }
+}
+
 impl State {
     /// Records the values replaced by the change that created the current revision.
     pub(crate) fn keep_replaced(&mut self, before: &Registry) {
@@ -133,7 +145,7 @@ impl State {
         if !begins {
             change = ReplacedResources::between(before, registry, at);
         }
-        if change.bytes() > HISTORY_CHANGE_BYTES_MAX {
+        if change.is_too_large() {
             self.history = ResourceHistory::default();
             change = ReplacedResources { at, ..ReplacedResources::default() };
         }

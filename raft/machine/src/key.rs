@@ -2,8 +2,10 @@
 
 pub mod last_use;
 pub(crate) mod lifecycle;
+mod scope;
 mod stored;
 
+pub use scope::{InvalidScope, KeyScope};
 pub use stored::Key;
 pub(crate) use stored::KeyOwner;
 
@@ -71,7 +73,7 @@ pub struct KeyFields {
     /// A label for display.
     pub label: Option<Arc<str>>,
     /// The scopes, which policies see as `context.scopes`.
-    pub scopes: Option<Arc<BTreeSet<Name>>>,
+    pub scopes: Option<Arc<BTreeSet<KeyScope>>>,
     /// How a credential is matched to the key.
     pub origin: KeyOrigin,
     /// The current secret.
@@ -117,7 +119,7 @@ pub struct ImportedKey {
     /// A label for display.
     pub label: Option<String>,
     /// See [`KeyFields::scopes`].
-    pub scopes: BTreeSet<Name>,
+    pub scopes: BTreeSet<KeyScope>,
     /// SHA-256 of the whole credential.
     pub hash: SecretHash,
     /// When the key expires; `None` for never.

@@ -30,6 +30,8 @@ pub struct LimitTerms {
     pub is_shadow: bool,
     /// Whether each node counts by itself.
     pub is_per_node: bool,
+    /// Whether its subjects have an address or a header, which clients choose, and lead to no consumer.
+    pub is_anonymous: bool,
     /// What is admitted beyond the quota, unless the plan says otherwise.
     pub overage: u64,
     /// The plans that say otherwise.
@@ -44,6 +46,7 @@ static NO_TERMS: LimitTerms = LimitTerms {
     consumer_part: None,
     is_shadow: false,
     is_per_node: false,
+    is_anonymous: false,
     overage: 0,
     plan_overages: BTreeMap::new(),
 };
@@ -67,11 +70,14 @@ impl LimitTerms {
             Some(ConsumerPart::Attribute(place, Name::new(part.strip_prefix("attribute:")?).ok()?))
         };
         let plans = document.get("plans").and_then(Value::as_object).into_iter().flatten();
+        let consumer_part = (place("consumer").map(ConsumerPart::Name))
+            .or_else(|| place("key").map(ConsumerPart::Key))
+            .or_else(|| (0..u8::MAX).zip(&per).find_map(attribute));
         Self {
             unit: text("unit").and_then(|unit| Name::new(unit).ok()),
-            consumer_part: (place("consumer").map(ConsumerPart::Name))
-                .or_else(|| place("key").map(ConsumerPart::Key))
-                .or_else(|| (0..u8::MAX).zip(&per).find_map(attribute)),
+            is_anonymous: consumer_part.is_none()
+                && per.iter().any(|part| *part == "ip" || part.starts_with("header:")),
+            consumer_part,
             is_shadow: text("mode") == Some("shadow"),
             is_per_node: text("scope") == Some("node"),
             overage: overage(&document).unwrap_or(0),

@@ -211,7 +211,12 @@ pub(crate) fn create(
         logs_in: false,
     };
     registry.operators.insert(name.clone(), Arc::new(operator));
-    Ok(Effect::changed(name, None))
+    Ok(Effect::changed(created(registry, name, role), None))
+}
+
+/// The audit subject of a new operator.
+pub(crate) fn created(registry: &Registry, name: &Name, role: Role) -> String {
+    if registry.has(Feature::DetailedAudit) { format!("{name} as {}", role.as_str()) } else { name.to_string() }
 }
 
 /// Gives an operator a new certificate, and drops its expired ones.

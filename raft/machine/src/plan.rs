@@ -35,6 +35,8 @@ use std::{
 pub const PLANS_MAX: usize = 256;
 /// Closed windows that a quota keeps of each subject by default: a year, and the month to compare with.
 pub const WINDOWS_KEPT: u8 = 13;
+/// How long the records of a customer last by default: a month is billed after its end, and that job can fail for a month.
+pub const BILLED_DAYS: u64 = 62;
 /// The most closed windows that a quota can keep of each subject. Each takes about 100 bytes.
 pub const WINDOWS_KEPT_MAX: u8 = 120;
 /// Separates the parts of a bucket's subject.

@@ -64,7 +64,7 @@ pub(crate) fn create(
 ) -> Result<Effect, ProposalRejection> {
     operator::create(registry, now, name, Role::Provisioner, certificate.sha256, certificate.not_after)?;
     store(registry, name, roles)?;
-    Ok(Effect::changed(subject(name, roles), None))
+    Ok(Effect::changed(subject(&operator::created(registry, name, Role::Provisioner), roles), None))
 }
 
 /// Replaces the roles that a provisioner may give. Consumers keep the roles that they have.

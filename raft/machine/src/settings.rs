@@ -3,6 +3,7 @@
 use crate::{
     Feature,
     apply::Effect,
+    audit::SEPARATOR,
     cap::{AUDIT_ENTRIES_MAX, LEADER_ZONES_MAX, MEMBER_TEXT_BYTES_MAX},
     command::Precondition,
     outcome::{Field, ObjectKind, ProposalRejection},
@@ -10,8 +11,10 @@ use crate::{
     record::{ChangeSink, Record, RecordKey},
     registry::Registry,
     spare,
+    text::Hex,
 };
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
 /// Settings that apply to every node and can change at run time.
@@ -69,7 +72,7 @@ pub(crate) fn put(
     precondition: Precondition,
 ) -> Result<Effect, ProposalRejection> {
     settings.check()?;
-    let from = registry.settings_revision;
+    let (from, before) = (registry.settings_revision, described(registry));
     precondition.check(ObjectKind::Settings, from)?;
     let has_new_timeout = voter_timeout_ms.map_or(Ok(false), |timeout_ms| spare::set_timeout(registry, timeout_ms))?;
     let has_new_profile = profile.map_or(Ok(false), |wanted| profile::set(registry, wanted))?;
@@ -79,7 +82,29 @@ pub(crate) fn put(
     }
     registry.settings = settings.clone();
     registry.settings_revision = registry.revision;
-    Ok(Effect::changed("settings", Some(from)))
+    if !registry.has(Feature::DetailedAudit) {
+        return Ok(Effect::changed("settings", Some(from)));
+    }
+    let changed = before.into_iter().zip(described(registry)).filter(|(old, new)| old != new);
+    let changed: Vec<String> = changed.map(|((name, old), (_, new))| format!("{name} {old} -> {new}")).collect();
+    Ok(Effect::changed(format_args!("settings: {}", changed.join(SEPARATOR)), Some(from)))
+}
+
+/// Each setting's name and value, for the audit log. The rules are too long for it, and appear as their SHA-256.
+fn described(registry: &Registry) -> [(&'static str, String); 7] {
+    // Destructured, so that a new setting does not compile until it has a row.
+    let Settings { voters, learner_expiry_ms, audit_entries_max } = &registry.settings;
+    let ClusterProfile { name, rules } = &registry.profile;
+    let none = || "none".to_owned();
+    [
+        ("voters", voters.to_string()),
+        ("learner_expiry_ms", learner_expiry_ms.to_string()),
+        ("audit_entries_max", audit_entries_max.to_string()),
+        ("voter_timeout_ms", registry.takeover.voter_timeout_ms.to_string()),
+        ("leader_zones", format!("{:?}", Vec::from_iter(&registry.leader_zones))),
+        ("name", name.as_ref().map_or_else(none, |name| format!("{name:?}"))),
+        ("rules", rules.as_ref().map_or_else(none, |rules| Hex(&Sha256::digest(rules.as_bytes())).to_string())),
+    ]
 }
 
 /// Replaces the leader zones. Returns whether they changed.

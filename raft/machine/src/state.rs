@@ -60,7 +60,7 @@ impl State {
     pub fn apply_entry(&mut self, index: u64, entry: &Entry) -> Effects {
         let (before, buckets_before) = (self.at, self.buckets.buckets.len());
         let applied = entry.proposals.iter().map(|proposal| self.apply(index, entry.at, proposal)).collect();
-        self.at = self.at.max(entry.at);
+        self.advance(entry.at);
         let Served { answers, recalls } = self.acquire(entry.terms, &entry.acquires);
         self.suspend(&entry.acquires, &answers);
         self.sweep(before, buckets_before);

@@ -41,6 +41,7 @@ mod booked;
 mod booking;
 mod correction;
 mod cursor;
+mod jumps;
 mod keeper;
 mod legacy;
 mod notes;
@@ -67,6 +68,7 @@ pub use book::BookStep;
 pub(crate) use correction::correct;
 pub use correction::{REASON_BYTES_MAX, UsageCorrection};
 pub use cursor::{CursorError, InvalidCursor, RecordsPage, UsageCursor};
+pub use jumps::{DATE_ACCEPTED_NOTE, DateJumps};
 pub(crate) use keeper::Bookkeeper;
 pub use notes::AccountNotes;
 pub use packed::SubjectRecords;
@@ -74,6 +76,7 @@ pub use record::{CorrectionNote, PeriodLabels, UsageFigures, UsageRecord};
 pub use spans::AccountSpans;
 pub use standing::QuotaOutlook;
 pub(crate) use standing::QuotaStanding;
+pub use store::RecordCrowding;
 
 use crate::{allowance::BucketId, name::Name, time::Wall};
 use account::UsageAccount;
@@ -94,6 +97,7 @@ pub struct UsageLedger {
     counters: LedgerCounters,
     /// The last restore since [`crate::Feature::Accounts`]. A period that begins before it may lack use.
     restored_at: Option<Wall>,
+    jumps: DateJumps,
     /// Every account, by when it next needs attention.
     by_due: OrdSet<(Wall, Arc<BucketId>)>,
     /// The accounts of each consumer, apart from those whose subject is its name.

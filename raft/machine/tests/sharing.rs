@@ -25,7 +25,8 @@ fn signed_up(plan: fn(u8) -> String) -> State {
         let customer = || name(&format!("customer-{number:03}"));
         let (roles, attributes) = ([name("customer")].into(), [(name("plan"), plan(number))].into());
         let create = Command::EditConsumer { name: customer(), edit: ConsumerEdit::Create { roles, attributes } };
-        let (id, hash, scopes) = (KeyId([number; 10]), SecretHash([number; 32]), [name("read")].into());
+        let (id, hash, scopes) =
+            (KeyId([number; 10]), SecretHash([number; 32]), [machine::key::KeyScope::new("read").unwrap()].into());
         let key = Command::CreateKey { id, consumer: customer(), label: None, scopes, hash, not_after: None };
         for command in [create, key] {
             let outcome = apply(&mut state, Actor::Operator(name("root")), command);
@@ -59,7 +60,9 @@ fn equal_roles_attributes_owners_and_scopes_are_stored_once() {
         let roles = copies(consumers().flat_map(|consumer| &consumer.roles).map(Name::as_str));
         let values = copies(consumers().flat_map(|consumer| consumer.attributes.values()).map(String::as_str));
         let owners = copies(registry.owners.values().map(Name::as_str));
-        let scopes = copies(registry.keys.iter().flat_map(|key| key.scopes().unwrap().iter()).map(Name::as_str));
+        let scopes = copies(
+            registry.keys.iter().flat_map(|key| key.scopes().unwrap().iter()).map(machine::key::KeyScope::as_str),
+        );
         assert_eq!([roles, values, owners, scopes], [1; 4]);
     }
 }

@@ -9,6 +9,7 @@ mod old_logs;
 mod packed;
 mod recoveries;
 mod repeats;
+mod retention;
 mod unconfirmed;
 
 use crate::{
@@ -76,7 +77,7 @@ impl Shop {
             day_attribute: (window == Window::Month).then(|| name("day")),
             consumer_part: Some(ConsumerPart::Name(0)),
             thresholds: u128::from(more.contains("notify_at")) << 100,
-            windows_kept: 2,
+            windows_kept: if more.contains("keep_windows") { machine::plan::WINDOWS_KEPT } else { 2 },
         };
         let bytes = format!(r#"{{"per":"consumer",{more}}}"#).replace(",}", "}").as_bytes().into();
         self.change(Change::PutPlannedLimit { name: name("bill"), bytes, rule: rule(amount), plans: plans.into() });
@@ -525,6 +526,7 @@ fn the_terms_of_a_limit_are_read_from_its_document() {
     let document = r#"{"quota":"5/day","per":["route","attribute:org"],"mode":"shadow","unit":"cents","overage":7,
         "plans":{"a":{"quota":"9/day","overage":"unlimited"},"b":{"quota":"9/day"},"c":"unlimited"}}"#;
     let expected = LimitTerms {
+        is_anonymous: false,
         unit: Some(name("cents")),
         consumer_part: Some(ConsumerPart::Attribute(1, name("org"))),
         is_shadow: true,

@@ -89,7 +89,7 @@ fn commands() -> Vec<(Actor, Command)> {
                 id: KeyId([4; 10]),
                 consumer: name("acme"),
                 label: Some("build".into()),
-                scopes: BTreeSet::from([name("read")]),
+                scopes: BTreeSet::from([machine::key::KeyScope::new("read").unwrap()]),
                 hash: SecretHash([5; 32]),
                 not_after: Some(Wall(1_700_000_000_000)),
             },

@@ -1,7 +1,7 @@
 //! What a leader still writes while disks are low. Any small command may use the reserve, and its priority decides only
 //! how much of the reserve it must leave. The rest of the disk is for allowances, on which traffic depends.
 
-use crate::session::date::{ACCEPTED_NOTE, PENDING_NOTE};
+use crate::session::date::PENDING_NOTE;
 use machine::{Actor, Command, Proposal, consumer::ConsumerEdit, member::MemberStanding, operator::Role};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -63,7 +63,9 @@ fn withdraws_access(command: &Command) -> bool {
         // An empty import asks for the outcome of an earlier attempt.
         Command::ImportKeys(keys) => keys.is_empty(),
         // Tokens cannot be revoked up to a large step of the date until it is accepted.
-        Command::PutNote { name, .. } => [PENDING_NOTE, ACCEPTED_NOTE].contains(&name.as_str()),
+        Command::PutNote { name, .. } => {
+            [PENDING_NOTE, machine::usage_ledger::DATE_ACCEPTED_NOTE].contains(&name.as_str())
+        }
         Command::SetConsumerEnabled { enabled, .. } => !enabled,
         Command::RotateKey { overlap_ms, .. } => *overlap_ms == 0,
         Command::ReissueOperator { revoke_earlier, .. } => *revoke_earlier,

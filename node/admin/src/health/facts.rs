@@ -56,6 +56,10 @@ pub(super) struct HealthFacts {
     pub unprotected: Vec<String>,
     /// The size of a forward step of the date that the cluster has not accepted yet.
     pub date_step_ms: Option<u64>,
+    /// Whether that step waits for an admin.
+    pub date_needs_admin: bool,
+    /// A maximum that the usage records are near.
+    pub record_crowding: Option<machine::usage_ledger::RecordCrowding>,
     /// The names of the members whose vote has moved to a spare, and which are still down.
     pub former_voters: Vec<String>,
 }
@@ -185,6 +189,8 @@ impl HealthFacts {
                 .collect(),
             unprotected: Vec::new(),
             date_step_ms: raft.pending_date().map(|step| step.ahead_ms),
+            date_needs_admin: raft.pending_date().is_some_and(|step| step.accepted_at().is_none()),
+            record_crowding: raft.state().buckets.ledger.crowding(registry),
             former_voters: former_voters.map(|member| member.name.to_string()).collect(),
         }
     }

@@ -7,6 +7,7 @@
 mod tests;
 
 use super::facts::{HealthFacts, NodeFacts, NodeRole};
+use machine::usage_ledger::RecordCrowding;
 use machine::{cap::MEMBERS_MAX, settings::Settings};
 use pki::{certificate::Validity, outside::time};
 use proto::{
@@ -87,7 +88,20 @@ fn consensus(facts: &HealthFacts, found: &mut FoundProblems) {
         found.add(Code::NoFailureTolerance, only(&missing), message);
     }
     if let Some(step_ms) = facts.date_step_ms {
-        found.add(Code::DatePending, "", format!("the clocks have stepped forward by {}", span(step_ms)));
+        let next = if facts.date_needs_admin { "waits for an admin" } else { "follows within 15 minutes" };
+        found.add(
+            Code::DatePending,
+            "",
+            format!("the clocks have stepped forward by {}, and the date {next}", span(step_ms)),
+        );
+    }
+    if let Some(crowding) = &facts.record_crowding {
+        let message = match crowding {
+            RecordCrowding::Records(count, most) => format!("the cluster has {count} of at most {most} usage records"),
+            RecordCrowding::Subjects(count, most) => format!("{count} of at most {most} subjects have usage records"),
+            RecordCrowding::OneSubject(limit, most) => format!("a subject of {limit} has nearly {most} usage records"),
+        };
+        found.add(Code::RecordsCrowded, "", message);
     }
 }
 

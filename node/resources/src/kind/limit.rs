@@ -132,7 +132,7 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
         FieldSpec::new(
             "keep_windows",
             Is::Integer(0, WINDOWS_KEPT_MAX as u64),
-            "For a quota: how many closed windows of each subject are kept for reports and as billing records. 0 writes none.",
+            "For a quota: how many closed windows of each subject are kept for reports and as billing records. From 13 on, those of customers last at least 62 days. 0 writes none.",
         )
         .or("13")
         .since(Feature::Plans),

@@ -51,6 +51,8 @@ pub(crate) enum ExtraStep {
     Erase(Name, Option<Name>),
     /// Forgets what the nodes of the cluster before a restore held.
     Restart { quotas_are_spent: bool },
+    /// Lets the last jump of the date count for the expiry of usage records.
+    ConfirmDate,
 }
 
 impl Effect {
@@ -136,6 +138,7 @@ impl State {
         match extra {
             None => self.keep_ledger(|keeper| keeper.follow(before)),
             Some(ExtraStep::Forget(node)) => self.buckets.forget(node, self.at.tick),
+            Some(ExtraStep::ConfirmDate) => self.confirm_date(),
             Some(ExtraStep::Erase(name, team)) => {
                 self.keep_ledger(|keeper| keeper.follow(before));
                 consumer::erase::scrub(&mut self.history, &name, team.as_ref());

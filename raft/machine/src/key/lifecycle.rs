@@ -1,7 +1,7 @@
 //! The key lifecycle: keys are created or imported, rotated, revoked, and deleted with their consumer. Expiry changes
 //! no state: readers compare the expiry with the current time.
 
-use super::{ImportedKey, Key, KeyFields, KeyId, KeyOrigin, KeyOwner, KeyState, Secret, SecretHash};
+use super::{ImportedKey, Key, KeyFields, KeyId, KeyOrigin, KeyOwner, KeyScope, KeyState, Secret, SecretHash};
 use crate::{
     Feature,
     apply::Effect,
@@ -22,7 +22,7 @@ pub(crate) struct NewKey<'a> {
     pub(crate) id: KeyId,
     pub(crate) consumer: &'a Name,
     pub(crate) label: Option<&'a str>,
-    pub(crate) scopes: &'a BTreeSet<Name>,
+    pub(crate) scopes: &'a BTreeSet<KeyScope>,
     pub(crate) hash: SecretHash,
     pub(crate) not_after: Option<Wall>,
     pub(crate) origin: KeyOrigin,
@@ -51,6 +51,7 @@ pub(crate) fn import(registry: &mut Registry, now: Wall, keys: &[ImportedKey]) -
 fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), ProposalRejection> {
     ProposalRejection::check_at_most(Field::LabelBytes, new.label.map_or(0, str::len), LABEL_BYTES_MAX)?;
     ProposalRejection::check_at_most(Field::Labels, new.scopes.len(), LABELS_MAX)?;
+    registry.check_scopes(new.scopes)?;
     ProposalRejection::if_full(ObjectKind::Key, registry.keys.len(), KEYS_MAX)?;
     if registry.keys.contains_key(&new.id) {
         return Err(ProposalRejection::already_exists(ObjectKind::Key, &new.id));
@@ -86,7 +87,7 @@ fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), Propo
 /// A consumer's keys usually have the same scopes, so they share one copy. Separate copies would be more than half of
 /// the keys' memory. Only the consumer's first key is compared, which covers the common case at a fixed cost.
 /// Failing that, the scopes are shared with one of the keys that follow `id`, which belong to arbitrary consumers.
-fn shared_owner(registry: &Registry, id: KeyId, consumer: &Name, scopes: &BTreeSet<Name>) -> Arc<KeyOwner> {
+fn shared_owner(registry: &Registry, id: KeyId, consumer: &Name, scopes: &BTreeSet<KeyScope>) -> Arc<KeyOwner> {
     match registry.keys_of(consumer).next().map(Key::owner) {
         Some(shared) if shared.scopes.as_deref().map_or_else(|| scopes.is_empty(), |these| these == scopes) => {
             Arc::clone(shared)
@@ -104,6 +105,8 @@ fn shared_owner(registry: &Registry, id: KeyId, consumer: &Name, scopes: &BTreeS
 
 /// Gives a key a new secret. The previous secret stays valid for `overlap_ms`, but never beyond its own expiry. Any
 /// older secret becomes invalid now.
+///
+/// With the hash of the current secret, only the expiry changes, and an overlap of 0 ends the previous secret.
 pub(crate) fn rotate(
     registry: &mut Registry,
     now: Wall,
@@ -120,10 +123,14 @@ pub(crate) fn rotate(
     let current = key.current();
     let overlap_end = now.plus_ms(overlap_ms);
     let end = current.not_after.map_or(overlap_end, |end| end.min(overlap_end));
+    let previous = match hash == current.hash && registry.has(Feature::ExtendedSecrets) {
+        true => key.previous().copied().filter(|_| overlap_ms > 0),
+        false => (end > now).then_some(Secret { hash: current.hash, not_after: Some(end) }),
+    };
     let rotated = KeyFields {
         revision: registry.revision,
         current: Secret { hash, not_after: not_after.or(current.not_after) },
-        previous: (end > now).then(|| Box::new(Secret { hash: current.hash, not_after: Some(end) })),
+        previous: previous.map(Box::new),
         ..key.fields()
     };
     let rotated = Key::of(Arc::clone(key.owner()), rotated);

@@ -1,7 +1,7 @@
 //! The compact in-memory form of a key: 88 bytes, with one pointer to data shared among keys and another to rarely used
 //! fields. It is serialized as [`KeyFields`], which documents each field.
 
-use super::{KeyFields, KeyId, KeyOrigin, KeyState, Secret, SecretHash};
+use super::{KeyFields, KeyId, KeyOrigin, KeyScope, KeyState, Secret, SecretHash};
 use crate::{name::Name, time::Wall, tree::Keyed};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
@@ -33,7 +33,7 @@ const NEVER: Wall = Wall(u64::MAX);
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyOwner {
     pub(crate) consumer: Name,
-    pub(crate) scopes: Option<Arc<BTreeSet<Name>>>,
+    pub(crate) scopes: Option<Arc<BTreeSet<KeyScope>>>,
 }
 
 /// The fields that few keys use.
@@ -66,7 +66,7 @@ impl Key {
 
     /// The scopes, which policies see as `context.scopes`.
     #[must_use]
-    pub fn scopes(&self) -> Option<&Arc<BTreeSet<Name>>> {
+    pub fn scopes(&self) -> Option<&Arc<BTreeSet<KeyScope>>> {
         self.owner.scopes.as_ref()
     }
 
@@ -204,7 +204,7 @@ mod tests {
                     id: KeyId([7; 10]),
                     consumer: name.clone(),
                     label: rare.then(|| Arc::from("a label")),
-                    scopes: rare.then(|| Arc::new(BTreeSet::from([name.clone()]))),
+                    scopes: rare.then(|| Arc::new(BTreeSet::from([KeyScope::new(name.as_str()).unwrap()]))),
                     origin: KeyOrigin::Imported,
                     current: secret(1, end),
                     previous: rare.then(|| Box::new(secret(2, end))),

@@ -3,8 +3,7 @@
 use super::InvalidRecords;
 use crate::{
     consumer::names::{self, ConsumerNames},
-    key::{Key, KeyId, KeyOrigin, KeyOwner},
-    name::Name,
+    key::{Key, KeyId, KeyOrigin, KeyOwner, KeyScope},
     registry::{KeyIndexEntry, Registry},
     tree::{Tree, TreeBuilder},
 };
@@ -19,7 +18,7 @@ pub(super) struct Keys {
     /// The distinct owners by the hash of their consumer, for sharing among keys. On disk each key has its own copy.
     owners: BTreeSet<(u64, Arc<KeyOwner>)>,
     /// The distinct sets of scopes, for sharing among owners.
-    scopes: BTreeSet<Arc<BTreeSet<Name>>>,
+    scopes: BTreeSet<Arc<BTreeSet<KeyScope>>>,
 }
 
 impl Keys {

@@ -72,7 +72,7 @@ pub(crate) fn correct(
     let correction = if registry.has(Feature::Accounts) { correction.lasting(at.wall) } else { correction };
     // On a copy, because a rejected command must change nothing.
     let mut ledger = buckets.ledger.clone();
-    ledger.append(&id, correction).ok_or(AdjustmentRejection::NoRoom)?;
+    ledger.append(registry, &id, correction).ok_or(AdjustmentRejection::NoRoom)?;
     buckets.ledger = ledger;
     let refund = credit_used.unsigned_abs();
     if refund > 0 && registry.adjustments.get(&id.limit, &id.subject).is_some_and(|it| it.had_balance_by(taken_at)) {

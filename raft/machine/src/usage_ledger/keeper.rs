@@ -10,7 +10,7 @@ use crate::{
     bucket::AllowanceId,
     limit::Window,
     name::Name,
-    plan::{SubjectLimit, WINDOWS_KEPT},
+    plan::{BILLED_DAYS, SubjectLimit, WINDOWS_KEPT},
     registry::Registry,
     time::{At, Wall},
     usage::LATE_REPORTS_MS,
@@ -93,7 +93,7 @@ impl<'a> Bookkeeper<'a> {
 
     /// The end of a subject's last period or record.
     pub(super) fn last_end(&self, id: &BucketId, periods: &AccountPeriods) -> Wall {
-        let recorded = self.buckets.ledger.records.of(id).map(|record| record.until);
+        let recorded = self.buckets.ledger.records.subjects.get(id).into_iter().flat_map(|records| records.ends());
         recorded.chain(periods.list.iter().map(Period::until)).fold(Wall(0), Wall::max)
     }
 
@@ -155,7 +155,7 @@ impl<'a> Bookkeeper<'a> {
             if record.labels.kept_ms > 0 {
                 let (window, end) = (record.labels.window, record.window_end);
                 let record = if self.keeps_books() { record.lasting(now) } else { record };
-                match self.buckets.ledger.append(id, record) {
+                match self.buckets.ledger.append(self.registry, id, record) {
                     Some(appended) => number = appended,
                     None => self.buckets.usage.note_dropped(window, end),
                 }
@@ -168,11 +168,28 @@ impl<'a> Bookkeeper<'a> {
 
 /// How long a limit keeps its records after their window's end; 0 unless it is a quota.
 pub(super) fn kept_ms_of(registry: &Registry, limit: &Name) -> u64 {
-    let windows = registry.limit_plans.get(limit).map_or(WINDOWS_KEPT, |plans| plans.windows_kept);
-    registry.limits.get(limit).and_then(|limit| limit.rule.window()).map_or(0, |window| kept_ms(window, windows))
+    registry
+        .limits
+        .get(limit)
+        .and_then(|limit| limit.rule.window())
+        .map_or(0, |window| kept_ms(registry, limit, window))
 }
 
-/// How long the records of such windows are kept after their end.
-pub(super) fn kept_ms(window: Window, windows: u8) -> u64 {
-    if windows == 0 { 0 } else { window.longest_ms().saturating_mul(windows.into()).max(KEPT_MIN_MS) }
+/// How long a limit's records of such windows are kept after their end. Minutes get no [`BILLED_DAYS`], because a subject
+/// has room for the records of less than two days.
+pub(super) fn kept_ms(registry: &Registry, limit: &Name, window: Window) -> u64 {
+    let windows = registry.limit_plans.get(limit).map_or(WINDOWS_KEPT, |plans| plans.windows_kept);
+    let least_ms = match windows {
+        0 => 0,
+        WINDOWS_KEPT.. if window != Window::Minute && is_billed(registry, limit) => {
+            BILLED_DAYS * Window::Day.longest_ms()
+        }
+        _ => KEPT_MIN_MS,
+    };
+    window.longest_ms().saturating_mul(windows.into()).max(least_ms)
+}
+
+/// Whether a limit's records are those of customers. They last longer, and displace older ones at a maximum.
+pub(super) fn is_billed(registry: &Registry, limit: &Name) -> bool {
+    registry.has(Feature::LastingRecords) && !registry.terms_of(limit).is_anonymous
 }

@@ -91,7 +91,8 @@ impl Bookkeeper<'_> {
     pub(super) fn fold(&mut self, BookedAccount { periods, spans, notes }: &mut BookedAccount) {
         let (now, ended) = (self.at.wall, spans.past.ended.len());
         let amounts = Vec::from_iter(notes.take_backs.iter().map(|(place, _)| spans.taken_back(*place)));
-        spans.fold(periods.allowances().map(|it| it.id), now);
+        let awaited = self.buckets.awaited(self.registry, periods, spans);
+        spans.fold(periods.allowances().map(|it| it.id), &awaited, now);
         if **notes != AccountNotes::default() {
             let folded = ended - spans.past.ended.len();
             for ((place, take_back), tokens) in std::mem::take(&mut notes.take_backs).into_iter().zip(amounts) {

@@ -6,8 +6,8 @@ use crate::time::Wall;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use std::sync::Arc;
 
-/// Records of one subject: a day of minutes, and room for the months beside them.
-const SUBJECT_RECORDS_MAX: usize = 2_048;
+/// Records of one subject: 62 days of hours, and room for corrections and months beside them.
+pub(super) const SUBJECT_RECORDS_MAX: usize = 2_048;
 /// Windows in one run. Finding or adding a record reads a whole run. This number is part of the packed layout.
 const RUN_WINDOWS_MAX: usize = 16;
 const MINUTE_MS: u64 = 60_000;
@@ -81,19 +81,35 @@ impl SubjectRecords {
         }
     }
 
-    /// Whether any record has expired. The first of a run expires before the others.
-    pub(super) fn has_expired(&self, now: Wall) -> bool {
+    /// The ends of their periods.
+    pub(super) fn ends(&self) -> impl Iterator<Item = Wall> + '_ {
+        self.0.iter().map(RecordRun::parts).flat_map(|(windows, other)| {
+            read(windows).map(|window| wall(window.end)).chain(other.map(|record| record.until))
+        })
+    }
+
+    /// The number of runs, on which the time of [`Self::has_expired`] depends.
+    pub(super) fn runs(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether any record has expired, by its window's end and its `kept_ms`. The first of a run expires before the others.
+    pub(super) fn has_expired(&self, is_expired: impl Fn(Wall, u64) -> bool) -> bool {
         self.0.iter().any(|run| match run {
             RecordRun::Usual { labels, windows, .. } => {
-                read(windows).next().is_some_and(|first| wall(first.end).plus_ms(labels.kept_ms) <= now)
+                read(windows).next().is_some_and(|first| is_expired(wall(first.end), labels.kept_ms))
             }
-            RecordRun::Other(record) => record.expires() <= now,
+            RecordRun::Other(record) => is_expired(record.window_end, record.labels.kept_ms),
         })
     }
 
     /// Whether there are more records than a subject may have.
     pub(super) fn is_too_long(&self) -> bool {
-        self.0.len() * RUN_WINDOWS_MAX > SUBJECT_RECORDS_MAX && self.numbers().count() > SUBJECT_RECORDS_MAX
+        self.exceeds(SUBJECT_RECORDS_MAX)
+    }
+
+    pub(super) fn exceeds(&self, count: usize) -> bool {
+        self.0.len() * RUN_WINDOWS_MAX > count && self.numbers().count() > count
     }
 
     /// These records and a further one.
@@ -349,10 +365,12 @@ mod tests {
                 for number in record.number - 1..=record.number + 1 {
                     prop_assert_eq!(packed.get(number), records.iter().find(|it| it.number == number).cloned());
                 }
-                for now in [Wall(record.expires().0 - 1), record.expires()] {
-                    prop_assert_eq!(packed.has_expired(now), records.iter().any(|it| it.expires() <= now));
+                for now in [record.window_end, record.window_end.plus_ms(1)] {
+                    let is_expired = |end: Wall, kept_ms| end.plus_ms(kept_ms) <= now;
+                    prop_assert_eq!(packed.has_expired(is_expired), records.iter().any(|it| it.window_end < now));
                 }
             }
+            prop_assert!(packed.ends().eq(records.iter().map(|it| it.until)));
         }
     }
 

@@ -92,11 +92,6 @@ impl UsageRecord {
         }
         self
     }
-
-    /// When it is no longer kept.
-    pub(super) fn expires(&self) -> Wall {
-        self.window_end.plus_ms(self.labels.kept_ms)
-    }
 }
 
 impl UsageFigures {

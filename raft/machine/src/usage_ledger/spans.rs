@@ -162,8 +162,10 @@ impl AccountSpans {
     }
 
     /// The allowances of earlier counts that may have spent credit of `book`, and the most that they can have spent.
-    pub(super) fn claims(&self, book: &AccountBook, now: Wall) -> (Range<AllowanceId>, u64) {
-        let Some((oldest, ..)) = self.past.ended.iter().find(|(.., until)| now < *until) else { return (0..0, 0) };
+    pub(super) fn claims(&self, book: &AccountBook, awaited: &[AllowanceId], now: Wall) -> (Range<AllowanceId>, u64) {
+        let mut ended = self.past.ended.iter().zip(self.spans().skip(1));
+        let waiting = ended.find(|((span, _, until), next)| waits(span.first..next.first, *until, awaited, now));
+        let Some(((oldest, ..), _)) = waiting else { return (0..0, 0) };
         let mut balance = 0;
         self.replay(|span, after, _| {
             balance = after.filter(|_| span.first < book.count.first).map_or(balance, |after| after.balance);
@@ -259,11 +261,11 @@ impl AccountSpans {
     }
 
     /// Folds the oldest spans that have none of the `unclosed` allowances, or can wait for them no longer.
-    pub(super) fn fold(&mut self, unclosed: impl Iterator<Item = AllowanceId>, now: Wall) {
+    pub(super) fn fold(&mut self, unclosed: impl Iterator<Item = AllowanceId>, awaited: &[AllowanceId], now: Wall) {
         if *self.past != AccountPast::default() {
             let unclosed: std::collections::BTreeSet<AllowanceId> = unclosed.collect();
             let has_any = |ids: &Range<AllowanceId>| unclosed.range(ids.start..).next().is_some_and(|id| *id < ids.end);
-            while self.fold_oldest(has_any, now) {}
+            while self.fold_oldest(has_any, awaited, now) {}
             let past = &mut *self.past;
             past.forgiven.retain(|id| unclosed.contains(id));
             past.folded.retain(|span| has_any(&span.allowances));
@@ -278,12 +280,18 @@ impl AccountSpans {
         self.past.shrink();
     }
 
-    fn fold_oldest(&mut self, has_any: impl Fn(&Range<AllowanceId>) -> bool, now: Wall) -> bool {
+    fn fold_oldest(
+        &mut self,
+        has_any: impl Fn(&Range<AllowanceId>) -> bool,
+        awaited: &[AllowanceId],
+        now: Wall,
+    ) -> bool {
         let (Some((span, step, until)), Some(next)) = (self.past.ended.first(), self.spans().nth(1)) else {
             return false;
         };
         let allowances = span.first..next.first;
-        if has_any(&allowances) && now < *until && self.past.ended.len() <= ENDED_MAX {
+        if has_any(&allowances) && waits(allowances.clone(), *until, awaited, now) && self.past.ended.len() <= ENDED_MAX
+        {
             return false;
         }
         let mut base = AccountBook::clone(&self.base);
@@ -322,6 +330,11 @@ impl AccountSpans {
             && self.past.folded.len() <= FOLDED_MAX
             && self.base.parked.len() <= PARKED_MAX
     }
+}
+
+/// Whether an ended span with these allowances still waits for reports: `until` that time, and for the `awaited` ones.
+fn waits(allowances: Range<AllowanceId>, until: Wall, awaited: &[AllowanceId], now: Wall) -> bool {
+    now < until || awaited.iter().any(|id| allowances.contains(id))
 }
 
 impl BookSpan {

@@ -86,6 +86,24 @@ impl Buckets {
         Some(QuotaOutlook { pending: standing.map_or(0, |it| it.claimed(bucket)), windows: [next()?, next()?] })
     }
 
+    /// The allowances whose report is awaited without a time limit, because they may have spent credit. Their node is a
+    /// member, and no later process of it has asked for tokens. Otherwise the credit could be spent twice.
+    pub(super) fn awaited(
+        &self,
+        registry: &Registry,
+        periods: &AccountPeriods,
+        spans: &AccountSpans,
+    ) -> Vec<AllowanceId> {
+        if spans.past.ended.is_empty() || !registry.has(Feature::AwaitedCredit) || spans.book().balance == 0 {
+            return Vec::new();
+        }
+        let may_report = |(node, process)| {
+            registry.members.contains_key(&node) && self.sessions.get(&node).is_some_and(|it| it.incarnation == process)
+        };
+        let open = periods.allowances().filter(|it| it.left() > 0 && may_report(it.process));
+        open.map(|it| it.id).filter(|id| !spans.is_forgiven(*id)).collect()
+    }
+
     /// Gives a subject the amount and the figures of its book. `bucket` is its stored bucket.
     pub(super) fn consult_book(
         &self,
@@ -116,7 +134,7 @@ impl Buckets {
             lost: book.count.lost,
             balance: book.balance,
             debt: book.debt(terms),
-            claims: spans.claims(&book, now),
+            claims: spans.claims(&book, &self.awaited(registry, &account.periods, &spans), now),
             account: Arc::clone(account),
         }));
     }

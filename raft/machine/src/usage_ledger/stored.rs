@@ -28,6 +28,7 @@ impl UsageLedger {
             .chain(self.marks.iter().map(marks))
             .chain(self.counters().map(|record| (RecordKey::Billing(BillingKey::LedgerCounters), record)))
             .chain(self.restore_record().map(|record| (RecordKey::Billing(BillingKey::Restored), record)))
+            .chain(self.jumps_record().map(|record| (RecordKey::Billing(BillingKey::Jumps), record)))
     }
 
     /// Adds the changes of those records since `earlier`, in the order of their keys. When the layout of usage
@@ -50,6 +51,9 @@ impl UsageLedger {
         if self.restored_at != earlier.restored_at {
             each(RecordKey::Billing(BillingKey::Restored), self.restore_record());
         }
+        if self.jumps != earlier.jumps {
+            each(RecordKey::Billing(BillingKey::Jumps), self.jumps_record());
+        }
     }
 
     /// Adds a record that was read. Returns whether its key was new, or `None` if the key does not fit it.
@@ -71,6 +75,7 @@ impl UsageLedger {
                 self.records.subjects.insert(known.unwrap_or_else(|| Arc::new(registry.shared_id(&id))), it).is_none()
             }
             (BillingKey::Restored, BillingRecord::Restored(at)) => self.restored_at.replace(at).is_none(),
+            (BillingKey::Jumps, BillingRecord::Jumps(it)) => std::mem::replace(&mut self.jumps, it).0.is_empty(),
             (BillingKey::Marks(limit), BillingRecord::Marks(it)) => self.marks.insert(limit, it).is_none(),
             (BillingKey::LedgerCounters, BillingRecord::LedgerCounters(it)) => {
                 std::mem::replace(&mut self.counters, *it) == LedgerCounters::default()
@@ -108,6 +113,7 @@ impl UsageLedger {
         let is_sound = |id: &BucketId| id.subject.len() <= SUBJECT_BYTES_MAX;
         let next = self.counters.next_record;
         next < u64::MAX / 2
+            && self.jumps.is_bounded()
             && self.accounts.len() == self.by_due.len()
             && self.accounts.iter().all(|(id, account)| is_sound(id) && account.check())
             && self.records.subjects.iter().all(|(id, records)| is_sound(id) && records.check(next))
@@ -115,6 +121,10 @@ impl UsageLedger {
 
     fn restore_record(&self) -> Option<Record> {
         self.restored_at.map(|at| Record::Billing(BillingRecord::Restored(at)))
+    }
+
+    fn jumps_record(&self) -> Option<Record> {
+        (!self.jumps.0.is_empty()).then(|| Record::Billing(BillingRecord::Jumps(self.jumps.clone())))
     }
 
     fn counters(&self) -> Option<Record> {

@@ -188,6 +188,6 @@ impl Bookkeeper<'_> {
         }
         ids.iter().for_each(|id| self.touch(id));
         self.continue_import(most);
-        self.buckets.ledger.expire_records(now, most);
+        self.buckets.ledger.expire_records(self.registry, now, most);
     }
 }

@@ -19,7 +19,11 @@ pub(super) fn commands() -> Vec<Command> {
 }
 
 pub(super) fn keys() -> Vec<BillingKey> {
-    vec![BillingKey::Restored]
+    vec![BillingKey::Restored, BillingKey::Jumps]
+}
+
+pub(super) fn jumps() -> BillingRecord {
+    BillingRecord::Jumps(machine::usage_ledger::DateJumps(vec![(machine::Wall(601), 602), (machine::Wall(603), 604)]))
 }
 
 pub(super) fn steps() -> Vec<BookStep> {

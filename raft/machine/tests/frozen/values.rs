@@ -39,6 +39,10 @@ fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
+fn scopes(texts: &[&str]) -> BTreeSet<machine::key::KeyScope> {
+    texts.iter().map(|text| machine::key::KeyScope::new(text).unwrap()).collect()
+}
+
 fn names(texts: &[&str]) -> BTreeSet<Name> {
     texts.iter().map(|text| name(text)).collect()
 }
@@ -222,7 +226,7 @@ pub(crate) fn commands() -> Vec<Command> {
             id: KeyId([1, 2, 3, 4, 5, 6, 7, 8, 9, 10]),
             consumer: name("acme"),
             label: Some("nightly job".to_owned()),
-            scopes: names(&["read", "write"]),
+            scopes: scopes(&["read", "write"]),
             hash: hash(0x11),
             not_after: Some(Wall(1_707_776_000_000)),
         },
@@ -238,7 +242,7 @@ pub(crate) fn commands() -> Vec<Command> {
             id: KeyId([4; 10]),
             consumer: name("umbrella"),
             label: None,
-            scopes: names(&["read"]),
+            scopes: scopes(&["read"]),
             hash: hash(0x14),
             not_after: Some(Wall(1_800_000_000_001)),
         }]),
@@ -298,7 +302,7 @@ pub(crate) fn commands() -> Vec<Command> {
             id: KeyId([5; 10]),
             consumer: name("acme"),
             user: "till-7".to_owned(),
-            scopes: names(&["read"]),
+            scopes: scopes(&["read"]),
             hash: hash(0x15),
             not_after: Some(Wall(1_800_000_000_004)),
         },
@@ -532,7 +536,7 @@ pub(crate) fn records() -> Vec<Record> {
             id: KeyId([1, 2, 3, 4, 5, 6, 7, 8, 9, 10]),
             consumer: name("acme"),
             label: Some("nightly".into()),
-            scopes: Some(Arc::new(names(&["read"]))),
+            scopes: Some(Arc::new(scopes(&["read"]))),
             origin: KeyOrigin::Imported,
             current: Secret { hash: hash(0x21), not_after: None },
             previous: Some(Box::new(Secret { hash: hash(0x22), not_after: Some(Wall(1_700_000_000_002)) })),

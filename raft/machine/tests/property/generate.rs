@@ -214,7 +214,7 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
             .prop_map(|(validated_against, stage, parts)| Command::ApplyStaged { validated_against, stage, parts }),
         3 => (names(), any::<bool>(), preconditions())
             .prop_map(|(name, enabled, precondition)| Command::SetConsumerEnabled { name, enabled, precondition }),
-        8 => (key_ids(), names(), option::of(labels()), collection::btree_set(names(), 0..3), hashes(), option::of(walls()))
+        8 => (key_ids(), names(), option::of(labels()), collection::btree_set(scopes(), 0..3), hashes(), option::of(walls()))
             .prop_map(|(id, consumer, label, scopes, hash, not_after)| Command::CreateKey {
                 id, consumer, label, scopes, hash: SecretHash(hash), not_after,
             }),
@@ -425,7 +425,7 @@ fn rules() -> impl Strategy<Value = Rule> {
 }
 
 fn imported_keys() -> impl Strategy<Value = ImportedKey> {
-    (key_ids(), names(), collection::btree_set(names(), 0..2), hashes(), option::of(walls())).prop_map(
+    (key_ids(), names(), collection::btree_set(scopes(), 0..2), hashes(), option::of(walls())).prop_map(
         |(id, consumer, scopes, hash, not_after)| ImportedKey {
             id,
             consumer,
@@ -441,6 +441,10 @@ fn specs() -> impl Strategy<Value = MemberSpec> {
     (names(), prop_oneof![9 => labels(), 1 => Just("x".repeat(300))], 0..4_u32).prop_map(
         |(name, text, feature_level_max)| MemberSpec { name, zone: Some(text), feature_level_max, ..first().member },
     )
+}
+
+fn scopes() -> impl Strategy<Value = machine::key::KeyScope> {
+    select(vec!["a", "b", "c", "d:e"]).prop_map(|text| machine::key::KeyScope::new(text).unwrap())
 }
 
 fn names() -> impl Strategy<Value = Name> {

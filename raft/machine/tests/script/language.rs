@@ -263,7 +263,7 @@ impl World {
                 id: key_id(line.word(0)?)?,
                 consumer: name(line.option("consumer")?)?,
                 label: line.options.get("label").map(|&label| label.to_owned()),
-                scopes: names(line.options.get("scopes").unwrap_or(&""))?,
+                scopes: scopes(line.options.get("scopes").unwrap_or(&"")),
                 hash: SecretHash(bytes(line.options.get("secret").unwrap_or(&"first"))?),
                 not_after: self.instant(line, "expires")?,
             },
@@ -424,8 +424,8 @@ pub(super) fn name(text: &str) -> Result<Name> {
     Name::new(text).map_err(|_| format!("{text} is not a name"))
 }
 
-fn names(text: &str) -> Result<BTreeSet<Name>> {
-    text.split(',').filter(|name| !name.is_empty()).map(name).collect()
+fn scopes(text: &str) -> BTreeSet<machine::key::KeyScope> {
+    text.split_terminator(',').map(|scope| machine::key::KeyScope::new(scope).unwrap()).collect()
 }
 
 /// Pads a text with zeros to stand in for a hash.

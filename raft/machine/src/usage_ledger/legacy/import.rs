@@ -5,7 +5,6 @@ use super::{CountedAccount, WindowCounts};
 use crate::{
     allowance::BucketId,
     limit::Window,
-    plan::WINDOWS_KEPT,
     time::Wall,
     usage::WindowUsage,
     usage_ledger::{
@@ -43,15 +42,14 @@ impl Bookkeeper<'_> {
         let (rows, window) = self.buckets.metered_windows(&*self.registry, id, self.at);
         let promised = self.buckets.usage.histories.remove(id).map_or(Wall(0), |history| history.kept_until);
         let terms = account.terms(self, id);
-        let windows = self.registry.limit_plans.get(&id.limit).map_or(WINDOWS_KEPT, |plans| plans.windows_kept);
-        let own_ms = kept_ms(window.unwrap_or(Window::Month), windows);
+        let own_ms = kept_ms(self.registry, &id.limit, window.unwrap_or(Window::Month));
         for row in rows.into_iter().filter(WindowUsage::has_use) {
             match terms.clone().filter(|terms| row.closed.is_none() && terms.window_end == row.end) {
                 Some(terms) => account.push(self.open_period(id, terms, &row)),
                 // No row expires before the history that held it would have.
                 None if own_ms > 0 || promised > Wall(0) => {
                     let kept_ms = own_ms.max(promised.0.saturating_sub(row.end.0).next_multiple_of(own_ms.max(1)));
-                    self.buckets.ledger.append(id, record_of(&row, kept_ms, self.at.wall));
+                    self.buckets.ledger.append(self.registry, id, record_of(&row, kept_ms, self.at.wall));
                 }
                 None => {}
             }

@@ -69,7 +69,7 @@ impl SpanTrial {
                 SpanMove::Report(_) | SpanMove::Force => {}
             }
             let now = if forces && matches!(one, SpanMove::Force) { u64::MAX } else { 0 };
-            trial.spans.fold(trial.unreported.iter().map(|(id, ..)| *id), Wall(now));
+            trial.spans.fold(trial.unreported.iter().map(|(id, ..)| *id), &[], Wall(now));
         }
         (0..trial.unreported.len()).for_each(|_| trial.report(0));
         trial.step(BookStep::PeriodEnd, 0, 0);
@@ -80,7 +80,7 @@ impl SpanTrial {
         let book = self.spans.book();
         let doubt =
             |ids: Range<u64>| self.unreported.iter().filter(|it| ids.contains(&it.0)).map(|it| it.1).sum::<u64>();
-        let (older, balance) = self.spans.claims(&book, Wall(0));
+        let (older, balance) = self.spans.claims(&book, &[], Wall(0));
         let withheld = book.count.lost + doubt(book.count.first..u64::MAX) + doubt(older).min(balance);
         book.room(&self.spans.open.terms).saturating_sub(withheld)
     }
@@ -118,7 +118,7 @@ proptest! {
     #[test]
     fn spans_admit_and_bill_as_the_book_does(moves in moves(), overruns: bool) {
         let mut trial = SpanTrial::run(&moves, overruns, false);
-        trial.spans.fold(std::iter::empty(), Wall(0));
+        trial.spans.fold(std::iter::empty(), &[], Wall(0));
         prop_assert_eq!((trial.spans.book(), trial.billed), (trial.book, trial.due));
         prop_assert_eq!(&*trial.spans.past, &AccountPast::default());
     }
