@@ -76,6 +76,7 @@ pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Fai
                 overlap_ms: duration::millis(overlap.unwrap_or_default()),
                 password: chosen_password(password_stdin)?,
                 ttl_ms: duration::millis(expires.unwrap_or_default()),
+                extend: false,
             };
             secret(rotate(session, &request).await?, "New secret of key", quiet)
         }
@@ -171,7 +172,7 @@ async fn create(session: &Session, request: CreateKeyRequest) -> Result<CreateKe
 
 async fn rotate(session: &Session, request: &RotateKeyRequest) -> Result<CreateKeyReply, Failure> {
     let id = &request.id;
-    let check = format!("quoratectl keys show {id}; if its secret is new and was not shown, rotate it again");
+    let check = format!("quoratectl keys show {id}; if its secret is new and was not shown, replace the key");
     session
         .client
         .write(&check, async |channel, write| {

@@ -43,6 +43,9 @@ pub const TEAMS_LEVEL: u32 = 20;
 /// The feature level of the leader zones, which older nodes would ignore.
 pub const LEADER_ZONES_LEVEL: u32 = 26;
 
+/// The feature level from which a key in its overlap can be extended.
+pub const EXTENDED_SECRETS_LEVEL: u32 = 27;
+
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
 impl Method {

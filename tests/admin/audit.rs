@@ -79,3 +79,25 @@ fn every_resource_of_a_large_change_can_be_found() {
     }
     ctl.json(["audit", "verify"]);
 }
+
+#[test]
+fn the_log_names_a_new_operators_role_and_each_changed_setting() {
+    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let ctl = cluster.ctl();
+    let subject = |line: &str, input: &str| {
+        let ran = ctl.run_with_input(line.split(' '), input);
+        assert_eq!(ran.code, 0, "{ran}");
+        let entries = ctl.json(["audit", "--actor", "admin"]);
+        text(list(&entries, "").last().unwrap(), "subject").to_owned()
+    };
+    for role in ["viewer", "admin", "provisioner"] {
+        let line = format!("operators create new-{role} --role {role} --out {}/{role}", folder.path().display());
+        assert_eq!(subject(&line, ""), format!("new-{role} as {role}"));
+    }
+    let changed = subject("cluster settings set --voters 5 --name production", "");
+    assert_eq!(changed, r#"settings: voters 3 -> 5, name none -> "production""#);
+    let rules = r#"@id("closed") forbid(principal, action, resource == Route::"other");"#;
+    let enforced = subject("cluster settings set --enforce-rules -", rules);
+    let digest = enforced.strip_prefix("settings: rules none -> ").unwrap();
+    assert_eq!(subject("cluster settings set --no-enforce-rules", ""), format!("settings: rules {digest} -> none"));
+}

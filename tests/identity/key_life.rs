@@ -117,3 +117,68 @@ fn an_imported_key_can_be_given_in_place_of_its_id() {
     ctl.json(["keys", "revoke", KEY]);
     assert_eq!(text(&ctl.json(["keys", "show", &id]), "state"), "revoked");
 }
+
+#[test]
+fn a_renewal_keeps_both_secrets_and_the_log_tells_them_apart() {
+    let (cluster, upstream) = (Cluster::start(1), Upstream::echo());
+    let ctl = cluster.ctl();
+    cluster.apply_example(&upstream.url());
+    let old = ctl.json("keys create --consumer acme --expires 10d".split(' '));
+    let id = text(&old, "id");
+    let call = |path: &str, key: &Value| cluster.node(1).client().send(get(path).key(text(key, "key"))).status;
+    assert_eq!(call("/guarded/0", &old), 200);
+    let new = ctl.json(["keys", "rotate", id, "--overlap", "7d"]);
+    let before = ctl.json(["keys", "show", id]);
+    assert_eq!(
+        ctl.json("keys renew --ending-within 14d --expires 90d".split(' ')),
+        Value::Null,
+        "no secret is printed"
+    );
+    let after = ctl.json(["keys", "show", id]);
+    assert!(text(&after, "expires_at") > text(&before, "expires_at"), "{after}");
+    assert_eq!(after["previous_expires_at"], before["previous_expires_at"]);
+    assert_eq!([call("/guarded/1", &old), call("/guarded/2", &new)], [200; 2]);
+
+    ctl.json(["keys", "revoke", id]);
+    assert_eq!([call("/guarded/3", &old), call("/guarded/4", &new)], [401; 2]);
+    let shown = ctl.json(["keys", "show", id]);
+    assert_eq!(
+        [&shown["uses"]["last_used_at"], &shown["uses"]["previous_last_used_at"]].map(Value::is_string),
+        [true; 2]
+    );
+    assert!(text(&shown["uses"], "last_used_at")[..19] <= text(&shown, "revoked_at")[..19], "{shown}");
+    let lines = eventually("the requests are logged", || match cluster.node(1).access_log() {
+        lines if lines.len() == 5 => Ok(lines),
+        lines => Err(lines.len()),
+    });
+    for (place, secret) in
+        [None, Some("previous"), Some("current"), Some("previous"), Some("current")].into_iter().enumerate()
+    {
+        let line = tests::json::find(&lines, "path", format!("/guarded/{place}")).unwrap();
+        assert_eq!((text(line, "key_id"), line["key_secret"].as_str()), (id, secret), "{line}");
+    }
+}
+
+#[test]
+fn keys_have_the_scopes_of_oauth_also_on_import() {
+    let (cluster, upstream) = (Cluster::start(1), Upstream::echo());
+    let ctl = cluster.ctl();
+    ctl.apply(&format!(
+        "upstreams: {{ up: {{ targets: ['{}'] }} }}
+consumers: {{ acme: {{}} }}
+routes: {{ orders: {{ paths: [/orders], upstream: up }} }}
+policies: {{ readers: 'permit(principal, action, resource) when {{ context.scopes.contains(\"orders:read\") }};' }}",
+        upstream.url()
+    ));
+    let status = |key: &str| cluster.node(1).client().send(get("/orders").key(key)).status;
+    let created = |scopes| ctl.json(["keys", "create", "--consumer", "acme", "--scopes", scopes]);
+    let statuses =
+        ["orders:read,https://example.com/a", "orders:write"].map(|scopes| status(text(&created(scopes), "key")));
+    assert_eq!(statuses, [200, 403]);
+    // The SHA-256 of `password`.
+    let file = "sha256,consumer,scopes\n5e884898da28047151d0e56f8dc6292773603d0d6aabbdd62a11ef721d1542d8,acme,a/b orders:read\n";
+    assert_eq!(ctl.run_with_input(["keys", "import", "-"], file).code, 0);
+    assert_eq!(status("password"), 200);
+    let error = ctl.run_json(["keys", "create", "--consumer", "acme", "--scopes", "a,b c"]).refused(1);
+    assert!(text(&error, "message").starts_with("scope 2: a scope is"), "{error}");
+}

@@ -21,21 +21,29 @@ struct RenewedData {
     previous_expires_at: Option<String>,
 }
 
-/// Prints each new secret immediately, so that none is lost if the command is interrupted.
+/// Prints each new secret immediately, so that none is lost if the command is interrupted. A key in its overlap has no
+/// room for a third secret, so its current one is extended.
 pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOutput, Failure> {
     let RenewKeys { ending_within, expires, consumer } = which;
     let until = moment::now_ms().saturating_add(duration::millis(ending_within));
     let found = all(session, ListKeysRequest { consumer, ..ListKeysRequest::default() }, usize::MAX).await?.keys;
     let is_good = |state: &str| matches!(state, "active" | "rotating");
     let ending = found.into_iter().filter(|key| is_good(&key.state) && (1..=until).contains(&key.expires_at_ms));
-    let mut renewed = 0;
-    let mut imported = Vec::new();
+    let (mut renewed, mut extended) = (0, 0);
+    let (mut imported, mut skipped) = (Vec::new(), None);
     for key in ending {
         if key.imported {
             imported.push(key.id);
             continue;
         }
         session.client.restart();
+        let extend = key.state == "rotating";
+        // A node of an older release would rotate the key instead.
+        if extend && let Err(failure) = crate::cluster::check_level(session, proto::EXTENDED_SECRETS_LEVEL).await {
+            session.printer.notice(&format!("warning: key {} has two secrets, and was not extended", key.id));
+            skipped = Some(failure);
+            continue;
+        }
         let request = RotateKeyRequest {
             write: None,
             id: key.id.clone(),
@@ -43,8 +51,16 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
             overlap_ms: duration::millis(ending_within),
             password: String::new(),
             ttl_ms: duration::millis(expires),
+            extend,
         };
         let CreateKeyReply { key: secret, expires_at_ms, .. } = rotate(session, &request).await?;
+        if extend {
+            // Not on standard output, whose reader hands each line's secret to a client.
+            let until = moment::text_or(expires_at_ms, "-");
+            session.printer.notice(&format!("key {} has two secrets: its current one now lasts until {until}", key.id));
+            extended += 1;
+            continue;
+        }
         let line = format!(
             "{}  {}  {}  {secret}  until {}",
             key.id,
@@ -75,7 +91,9 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
             "create a new key for each, then revoke the imported one",
         ));
     }
+    skipped.map_or(Ok(()), Err)?;
     let told = match renewed {
+        0 if extended > 0 => "no key has a new secret".to_owned(),
         0 => "no key expires within that time".to_owned(),
         1 => "1 key has a new secret".to_owned(),
         more => format!("{more} keys have new secrets"),

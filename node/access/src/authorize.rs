@@ -7,7 +7,7 @@ use crate::{
     identify::{Caller, CredentialRef, Identity},
 };
 use http::Method;
-use machine::{Name, View, consumer::Consumer};
+use machine::{Name, View, consumer::Consumer, key::KeyScope};
 use parking_lot::Mutex;
 use policy::{ContextUse, PolicyDecision, Principal, PrincipalId, RequestAttributes, RoutePolicies};
 use resources::compile::{Compiled, CompiledRoute};
@@ -53,7 +53,7 @@ struct CachedDecision {
     revision: Option<u64>,
     method: Method,
     /// The API key's scopes, if the decision depends on them.
-    scopes: Option<Arc<BTreeSet<Name>>>,
+    scopes: Option<Arc<BTreeSet<KeyScope>>>,
     is_permitted: bool,
 }
 
@@ -278,7 +278,7 @@ impl DecisionCache {
         of_token: Option<Fingerprint>,
         (policies, revision): (&Arc<RoutePolicies>, Option<u64>),
         method: &Method,
-        scopes: Option<&Arc<BTreeSet<Name>>>,
+        scopes: Option<&Arc<BTreeSet<KeyScope>>>,
     ) -> Option<bool> {
         let known = match of_token {
             Some(read) => self.by_token.get(&read),
@@ -374,7 +374,8 @@ policies:
                     id: KeyId([0; 10]),
                     consumer: name,
                     label: None,
-                    scopes: (!scopes.is_empty()).then(|| Arc::new(names(scopes))),
+                    scopes: (!scopes.is_empty())
+                        .then(|| Arc::new(scopes.iter().map(|scope| KeyScope::new(scope).unwrap()).collect())),
                     origin: KeyOrigin::Issued,
                     current: Secret { hash: SecretHash([0; 32]), not_after: None },
                     previous: None,

@@ -124,7 +124,7 @@ pub struct Denied {
     /// The token error, if a token was presented and rejected.
     pub token: Option<TokenError>,
     /// The key, if its secret was right but it is no longer valid.
-    pub invalid_key: Option<machine::key::KeyId>,
+    pub invalid_key: Option<crate::UsedKey>,
     /// A credential that must be resolved before the caller can be identified. If set, the rejection is not final.
     pub pending: Option<Box<PendingCredential>>,
     /// The policy decision, if policies were evaluated.

@@ -14,7 +14,7 @@ mod teams;
 mod token;
 
 pub use anonymous::presents_nothing;
-pub use api_key::{KeyCache, accepts_canary};
+pub use api_key::{KeyCache, UsedKey, accepts_canary};
 pub use client_certificate::ClientCertificate;
 pub use spare::take_credentials;
 pub use subprotocol::remove_subprotocol_token;
@@ -125,7 +125,7 @@ pub(crate) struct Unidentified {
     /// The token error, if a token was presented.
     pub(crate) token: Option<TokenError>,
     /// The key, if its secret was right but it is no longer valid.
-    pub(crate) key: Option<KeyId>,
+    pub(crate) key: Option<UsedKey>,
     /// A credential that must be resolved first.
     pub(crate) pending: Option<Box<PendingCredential>>,
 }
@@ -410,7 +410,9 @@ impl Identity {
         for credential in self.credential.each() {
             match credential {
                 CredentialRef::Key { key, .. } => {
-                    scopes.extend(key.scopes().into_iter().flat_map(|scopes| scopes.iter()).map(Name::as_str));
+                    scopes.extend(
+                        key.scopes().into_iter().flat_map(|scopes| scopes.iter()).map(machine::key::KeyScope::as_str),
+                    );
                 }
                 CredentialRef::Token { known, .. } => scopes.extend(known.token.scopes.iter().map(|scope| &**scope)),
                 CredentialRef::Other(_) | CredentialRef::All(_) => {}

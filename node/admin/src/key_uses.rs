@@ -123,7 +123,16 @@ impl Admin {
                 ..NodeKeyUses::default()
             };
             let Some((known, used)) = node.known else { return answer };
-            let at = |secret: usize| used.get(secret).copied().flatten().map_or(0, ago);
+            // Nodes know the minute of a use, and report its end. That can be after the secret's own end.
+            let end = |secret: usize| {
+                key.secrets().nth(secret).and_then(|it| it.not_after).into_iter().chain(key.revoked_at())
+            };
+            let at = |secret: usize| {
+                used.get(secret)
+                    .copied()
+                    .flatten()
+                    .map_or(0, |used| end(secret).map(|end| end.0).fold(ago(used), u64::min))
+            };
             NodeKeyUses { known_since_ms: ago(known), current_ms: at(0), previous_ms: at(1), ..answer }
         });
         Ok(KeyUsesReply { nodes: nodes.collect() })

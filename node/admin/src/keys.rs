@@ -18,7 +18,7 @@ use allowances::inject_bug;
 use machine::{
     Command, Name, View, Wall,
     command::Precondition,
-    key::{Key, KeyId, KeyOrigin, KeyState, SecretHash},
+    key::{Key, KeyId, KeyOrigin, KeyScope, KeyState, SecretHash},
     outcome::ObjectKind,
 };
 use pki::problem::Problem;
@@ -49,6 +49,7 @@ impl Keys for Admin {
         let (id, owner) = (KeyId(write.derive("key id")), consumer.clone());
         let not_after = (request.ttl_ms != 0).then(|| self.expiry_after(request.ttl_ms));
         let scopes = scopes(&request.scopes)?;
+        self.raft().view().registry.check_scopes(&scopes).map_err(Problem::from)?;
         let is_password = !request.basic_user.is_empty() || !request.password.is_empty();
         let (credential, command) = if is_password {
             self.check_user(&caller, id, &request.basic_user)?;
@@ -147,24 +148,38 @@ impl Keys for Admin {
         if request.overlap_ms > OVERLAP_MAX_MS {
             return Err(Problem::invalid("the maximum overlap of a key's two secrets is 366 days").into());
         }
-        let origin = self.read().await?.registry.keys.get(&id).map(|key| key.origin);
+        let view = self.read().await?;
+        let key = view.registry.keys.get(&id);
+        let origin = key.map(|key| key.origin);
         if origin == Some(KeyOrigin::Imported) {
             return Err(Problem::refused("imported_key", "an imported key cannot be rotated")
                 .hint("create a new key, and revoke this one once it is no longer used")
                 .into());
+        }
+        // A rotation in between would otherwise lose the secret that it has kept.
+        let precondition = write.if_revision.or(key.map(|key| key.revision));
+        let precondition = precondition.map_or(Precondition::Any, Precondition::Revision);
+        let not_after = (request.ttl_ms != 0).then(|| self.expiry_after(request.ttl_ms));
+        if let Some(key) = key.filter(|_| request.extend) {
+            view.registry.require(machine::Feature::ExtendedSecrets).map_err(Problem::from)?;
+            let command = Command::RotateKey { id, hash: key.current().hash, overlap_ms: 1, not_after, precondition };
+            let done = self.write(&caller, &write, command).await?;
+            return Ok(Response::new(written(&done, id, &*self.applied(done.index).await?)));
+        }
+        let is_rotating = key.is_some_and(|key| key.state(now(&view, self.raft())) == KeyState::Rotating);
+        if is_rotating && request.overlap_ms > 0 && !self.is_retry(&write) {
+            let message = "nothing was changed: the key's previous secret is still valid, and this would end it";
+            let hint =
+                format!("run `quoratectl keys rotate {id} --finish` first; `--overlap 0s` ends both secrets now");
+            return Err(Problem::refused("rotation_in_progress", message).hint(hint).into());
         }
         let credential = match origin {
             Some(KeyOrigin::Password) => self.password(&caller, id, Zeroizing::new(request.password)).await?,
             _ if !request.password.is_empty() => return Err(Problem::invalid("this key is not a password").into()),
             _ => NewSecret::Key(generate(id)?),
         };
-        let command = Command::RotateKey {
-            id,
-            hash: credential.hash(),
-            overlap_ms: self.overlap_with_step(request.overlap_ms),
-            not_after: (request.ttl_ms != 0).then(|| self.expiry_after(request.ttl_ms)),
-            precondition: write.precondition(),
-        };
+        let (hash, overlap_ms) = (credential.hash(), self.overlap_with_step(request.overlap_ms));
+        let command = Command::RotateKey { id, hash, overlap_ms, not_after, precondition };
         let done = self.write(&caller, &write, command).await?;
         let view = self.applied(done.index).await?;
         if !holds(&view, &credential) {
@@ -172,7 +187,7 @@ impl Keys for Admin {
                 "unknown_secret",
                 "an earlier attempt of this request rotated the key, but the response with the new secret was lost",
             )
-            .hint("the previous secret stays valid during the overlap: rotate again, which invalidates it")
+            .hint("the previous secret stays valid during the overlap: create a new key to replace this one")
             .into());
         }
         Ok(Response::new(created(&done, &credential, &view)))
@@ -227,11 +242,16 @@ fn holds(view: &View, credential: &NewSecret) -> bool {
 }
 
 fn created(done: &CompletedWrite, credential: &NewSecret, view: &View) -> CreateKeyReply {
-    let key = view.registry.keys.get(&credential.id());
+    CreateKeyReply { key: credential.text().to_string(), ..written(done, credential.id(), view) }
+}
+
+/// The response for a key, without its secret.
+fn written(done: &CompletedWrite, id: KeyId, view: &View) -> CreateKeyReply {
+    let key = view.registry.keys.get(&id);
     CreateKeyReply {
         result: Some(done.result()),
-        id: credential.id().to_string(),
-        key: credential.text().to_string(),
+        id: id.to_string(),
+        key: String::new(),
         consumer: key.map(|key| key.consumer().to_string()).unwrap_or_default(),
         expires_at_ms: key.and_then(|key| key.current().not_after).map_or(0, |end| end.0),
         basic_user: key.and_then(Key::user).unwrap_or_default().to_owned(),
@@ -242,8 +262,11 @@ pub(super) fn label(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-pub(super) fn scopes(texts: &[String]) -> Result<BTreeSet<Name>, Problem> {
-    texts.iter().map(|text| name(text)).collect()
+pub(super) fn scopes(texts: &[String]) -> Result<BTreeSet<KeyScope>, Problem> {
+    let scope = |(place, text): (usize, &String)| {
+        KeyScope::new(text).map_err(|error| Problem::invalid(format!("scope {}: {error}", place + 1)))
+    };
+    texts.iter().enumerate().map(scope).collect()
 }
 
 /// The id of the imported key with this SHA-256, in hexadecimal digits. A key that the caller may not see is unknown.

@@ -162,7 +162,10 @@ fn read_case(case: &PolicyCase) -> Result<AssumedRequest, String> {
     };
     let caller = AssumedCaller {
         consumer: (!consumer.is_empty()).then(|| named(consumer)).transpose()?,
-        scopes: scopes.iter().map(|scope| named(scope)).collect::<Result<_, _>>()?,
+        scopes: scopes
+            .iter()
+            .map(|scope| machine::key::KeyScope::new(scope).map_err(|error| format!("scopes: {error}")))
+            .collect::<Result<_, _>>()?,
         token,
     };
     let tool = Some(tool.clone()).filter(|tool| !tool.is_empty());

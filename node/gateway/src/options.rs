@@ -36,12 +36,16 @@ pub trait GatewayClock: Send + Sync + 'static {
     /// Microseconds since boot, including time spent suspended. Used for durations and leases. Must never be a cached
     /// value, or after a pause a worker would run on an expired lease.
     fn boot_us(&self) -> u64;
-    /// The cluster's time. Its UTC dates limits, suspensions and logs, and its tick orders events on different nodes.
+    /// The cluster's time. Its UTC dates limits and suspensions, and its tick orders events on different nodes.
     fn time(&self) -> At;
     /// The date for credentials and certificates: the cluster's UTC plus a step that it has not followed yet. It goes
     /// back if the step was wrong, so nothing that is kept may rely on it.
     fn presumed(&self) -> machine::Wall {
         self.time().wall
+    }
+    /// The tick with that date, for logs. The cluster's own date is hours behind after a night's downtime.
+    fn presumed_time(&self) -> At {
+        At { wall: self.presumed(), ..self.time() }
     }
 }
 

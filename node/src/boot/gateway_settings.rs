@@ -37,6 +37,10 @@ impl gateway::GatewayClock for NodeClock {
     fn presumed(&self) -> machine::Wall {
         self.raft.date().presumed()
     }
+    fn presumed_time(&self) -> At {
+        let date = self.raft.date();
+        At { wall: date.presumed(), ..date.at }
+    }
 }
 
 pub(super) fn gateway_settings(

@@ -6,7 +6,7 @@ use crate::decide::Stage;
 use crate::identify::{ClientCertificate, Presented, TokenCache};
 use machine::{
     Name, Registry, View, Wall,
-    key::{Key, KeyFields, KeyId, KeyOrigin, Secret, SecretHash},
+    key::{Key, KeyFields, KeyId, KeyOrigin, KeyScope, Secret, SecretHash},
     resource::Kind,
 };
 use parking_lot::Mutex;
@@ -23,7 +23,7 @@ pub struct AssumedCaller {
     /// A consumer, with an API key and the certificates that it lists.
     pub consumer: Option<Name>,
     /// The scopes of the consumer's key.
-    pub scopes: BTreeSet<Name>,
+    pub scopes: BTreeSet<KeyScope>,
     /// An issuer and the claims of its token. If a consumer is set too, the token is presented together with the
     /// consumer's other credentials.
     pub token: Option<(Name, Claims)>,
@@ -145,7 +145,7 @@ impl Explainer {
 const PASSWORD: KeyId = KeyId([1; 10]);
 
 /// A key that the consumer could have.
-fn key(consumer: &Name, scopes: &BTreeSet<Name>, origin: KeyOrigin) -> Key {
+fn key(consumer: &Name, scopes: &BTreeSet<KeyScope>, origin: KeyOrigin) -> Key {
     Key::from(KeyFields {
         id: if origin == KeyOrigin::Password { PASSWORD } else { KeyId([0; 10]) },
         consumer: consumer.clone(),
@@ -197,7 +197,7 @@ policies:
         let explainer = Explainer::new(&registry.preview(&plan.changes, Tick(0)).unwrap(), Wall(1_700_000_000_000));
         let consumer = |consumer: &str, scopes: &[&str]| AssumedCaller {
             consumer: Some(name(consumer)),
-            scopes: scopes.iter().map(|scope| name(scope)).collect(),
+            scopes: scopes.iter().map(|scope| KeyScope::new(scope).unwrap()).collect(),
             token: None,
         };
         let token = |claims: serde_json::Value| AssumedCaller {

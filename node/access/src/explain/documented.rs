@@ -27,7 +27,12 @@ fn request(case: &Value) -> AssumedRequest {
     let token = case
         .get("token")
         .map(|token| (name(token["issuer"].as_str().unwrap()), token["claims"].as_object().unwrap().clone()));
-    let scopes = case["scopes"].as_array().into_iter().flatten().map(|scope| name(scope.as_str().unwrap())).collect();
+    let scopes = case["scopes"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|scope| machine::key::KeyScope::new(scope.as_str().unwrap()).unwrap())
+        .collect();
     AssumedRequest {
         caller: AssumedCaller { consumer: text("consumer").map(|consumer| name(&consumer)), scopes, token },
         method: text("method").unwrap_or_else(|| "GET".to_owned()),

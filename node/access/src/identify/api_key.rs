@@ -37,6 +37,24 @@ impl Default for KeyCache {
     }
 }
 
+/// A key whose secret was presented, for the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UsedKey {
+    /// The key's id.
+    pub id: KeyId,
+    /// Whether the secret is the one from before the last rotation. `None` if the key has only one.
+    pub is_previous: Option<bool>,
+}
+
+impl UsedKey {
+    /// For the secret with this hash.
+    #[must_use]
+    #[inline]
+    pub fn of(key: &Key, shown: Option<&SecretHash>) -> Self {
+        Self { id: key.id, is_previous: key.previous().zip(shown).map(|(previous, shown)| previous.hash == *shown) }
+    }
+}
+
 /// Looks up the presented key and its consumer.
 pub(super) fn identify<'p>(
     view: &View,
@@ -112,7 +130,7 @@ pub(super) fn check(
 ) -> Result<Identity, Unidentified> {
     // Anyone can name an id, so a rejection is attributed to the key only if the secret was right.
     let rejected = |reason: Reason| Unidentified {
-        key: (reason != Reason::WrongSecret).then_some(key.id),
+        key: (reason != Reason::WrongSecret).then(|| UsedKey::of(key, shown)),
         ..Unidentified::from(reason)
     };
     let secret = valid_secret(key, shown, now).map_err(rejected)?;

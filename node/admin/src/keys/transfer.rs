@@ -53,7 +53,11 @@ impl Admin {
         let (mut keys, mut ids, mut places, mut revoked) = (Vec::new(), Vec::new(), Vec::new(), 0);
         let (mut other_expiry, mut other_secret) = (Vec::new(), Vec::new());
         for (place, key) in request.keys.into_iter().enumerate() {
-            match imported(&write, place, key).and_then(|key| Ok((existing_import(caller, &view, &key)?, key))) {
+            let checked = imported(&write, place, key).and_then(|key| {
+                view.registry.check_scopes(&key.scopes).map_err(|rejection| ("scopes", rejection.into()))?;
+                Ok((existing_import(caller, &view, &key)?, key))
+            });
+            match checked {
                 Ok((Some(there), key)) => {
                     match there.revoked_at() {
                         Some(_) => revoked += 1,

@@ -49,8 +49,10 @@ pub(crate) struct AccessRecord {
     /// The issuer and subject of the caller's token: `corp/alice`.
     pub(crate) subject: Option<Arc<str>>,
     pub(crate) key: Option<KeyId>,
-    /// A key that was rejected although its secret was right. Only for the record of failures.
+    /// A key that was rejected although its secret was right. Only for the log and the record of failures.
     pub(crate) invalid_key: Option<KeyId>,
+    /// Whether the secret of either key was its previous one. `None` if it has only one.
+    pub(crate) is_previous_secret: Option<bool>,
     /// When the key's secret expires, if that is within the notice period.
     pub(crate) key_end: Option<Wall>,
     pub(crate) upstream: Option<Arc<str>>,
@@ -134,6 +136,7 @@ impl AccessRecord {
             subject: None,
             key: None,
             invalid_key: None,
+            is_previous_secret: None,
             key_end: None,
             upstream: None,
             was_sent: false,
@@ -178,7 +181,8 @@ impl AccessRecord {
         }
         self.stage = denied.stage;
         self.route = denied.route;
-        self.invalid_key = denied.invalid_key;
+        self.invalid_key = denied.invalid_key.map(|key| key.id);
+        self.is_previous_secret = denied.invalid_key.and_then(|key| key.is_previous).or(self.is_previous_secret);
         if let Some(identity) = &denied.identity {
             self.identified(worker, identity);
         }
@@ -202,6 +206,7 @@ impl AccessRecord {
             let Worker { shared, key_uses, .. } = worker;
             identity.credential.keys().for_each(|(_, one)| key_uses.note(&shared.key_uses, &one.hash, self.began_us));
             self.key = Some(key.id);
+            self.is_previous_secret = access::UsedKey::of(key, Some(&shown.hash)).is_previous;
             self.key_end = shown.not_after.filter(|end| {
                 let notice_ms = u64::try_from(shared.settings.key_notice.as_millis()).unwrap_or(u64::MAX);
                 key.is_ending(*end, notice_ms, shared.clock.presumed())
@@ -243,7 +248,7 @@ impl AccessRecord {
             // The limit stage has just read the clock.
             admitted_us => admitted_us,
         };
-        self.decided = worker.log.is_kept().then(|| worker.shared.clock.time());
+        self.decided = worker.log.is_kept().then(|| worker.shared.clock.presumed_time());
     }
 
     /// Enters a stage that inspects the content. A request that ends before [`Self::confirm_admission`] is recorded as

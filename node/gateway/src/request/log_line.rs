@@ -30,7 +30,7 @@ fn write_request(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     let shared = &context.connection.worker.shared;
     let (at, at_us) = match context.record.decided {
         Some(decided) => (decided, context.record.decided_us),
-        None => (shared.clock.time(), now_us),
+        None => (shared.clock.presumed_time(), now_us),
     };
     // The line is dated at the start of the request.
     let wall_ms = at.wall.0.saturating_sub(at_us.saturating_sub(context.record.began_us) / 1000);
@@ -64,9 +64,12 @@ fn write_request(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     if let Some(subject) = &context.record.subject {
         text(line, r#","subject":"#, subject);
     }
-    match context.record.key {
+    match context.record.key.or(context.record.invalid_key) {
         Some(key) => drop(write!(line, r#","key_id":"{key}""#)),
         None => word(line, r#","key_id":"#, None),
+    }
+    if let Some(is_previous) = context.record.is_previous_secret {
+        word(line, r#","key_secret":"#, Some(if is_previous { "previous" } else { "current" }));
     }
     word(line, r#","route":"#, route.map(|route| route.name.as_str()));
     // A method is an HTTP token, so it needs no escaping.

@@ -88,7 +88,7 @@ pub(crate) fn finish(context: &mut RequestContext, now_us: u64) {
 
 #[cold]
 fn told(context: &RequestContext, notes: TraceNotes, now_us: u64) -> RequestTrace {
-    let wall_us = context.connection.worker.shared.clock.time().wall.0.saturating_mul(1000);
+    let wall_us = context.connection.worker.shared.clock.presumed().0.saturating_mul(1000);
     let date = |boot_us: u64| wall_us.saturating_sub(now_us.saturating_sub(boot_us));
     let own = notes.place.span.to_be_bytes();
     let method = method(&context.facts.method);

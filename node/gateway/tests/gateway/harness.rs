@@ -242,7 +242,7 @@ impl Cluster {
             id: credential.id(),
             consumer: Name::new(consumer).unwrap(),
             label: None,
-            scopes: scopes.iter().map(|scope| Name::new(scope).unwrap()).collect(),
+            scopes: scopes.iter().map(|scope| machine::key::KeyScope::new(scope).unwrap()).collect(),
             hash: credential.hash(),
             not_after,
         })

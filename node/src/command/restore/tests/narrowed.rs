@@ -98,7 +98,7 @@ fn a_revoked_login_stays_revoked_after_a_second_restore() {
 fn a_revoked_imported_key_cannot_be_imported_again_or_is_named() {
     let hash = SecretHash([5; 32]);
     let imported = |state: &State, id: KeyId, consumer: &str| {
-        let (consumer, scopes) = (name(consumer), names(&["read"]));
+        let (consumer, scopes) = (name(consumer), [machine::key::KeyScope::new("read").unwrap()].into());
         after(
             state,
             Command::ImportKeys(vec![ImportedKey { id, consumer, label: None, scopes, hash, not_after: None }]),
