@@ -329,6 +329,7 @@ async fn put_settings(session: &Session, set: SettingsSet) -> Result<CommandOutp
         .write("quoratectl cluster settings", async |channel, write| {
             let request = PutSettingsRequest {
                 write: Some(write),
+                delete_audit_entries: session.yes,
                 voters: set.voters,
                 learner_expiry_ms: set.learner_expiry.map(duration::millis),
                 audit_entries_max: set.audit_entries,

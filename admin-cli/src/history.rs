@@ -112,7 +112,7 @@ pub async fn rollback(session: &Session, rollback: Rollback) -> Result<CommandOu
             return resource_file::previewed(session, planned);
         }
         shown_revision = planned.result.as_ref().map(|result| result.revision);
-        deletions_agreed = count(planned.changes.iter().filter(|change| change.action == "delete").count());
+        deletions_agreed = u64::MAX;
         if !planned.changes.is_empty() {
             // On standard error, so that the output has only the result.
             let warnings = resource_file::warnings(&planned.warnings);

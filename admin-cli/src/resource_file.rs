@@ -66,15 +66,13 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
     let mut deletions_agreed = if session.yes { u64::MAX } else { 0 };
     // The user agrees to the deletions at this revision. At a later one, the same files can delete other resources.
     let mut shown_revision = None;
-    if apply.prune && session.asks() {
-        let planned =
-            ask(session, ApplyRequest { dry_run: true, deletions_agreed: u64::MAX, ..request.clone() }).await?;
-        shown_revision = planned.result.map(|result| result.revision);
-        let gone: Vec<ResourceChange> =
-            planned.changes.into_iter().filter(|change| change.action == "delete").collect();
-        if !gone.is_empty() {
+    if session.asks() {
+        let preview = ApplyRequest { dry_run: true, compare_access: true, check_credit: true, ..request.clone() };
+        let planned = ask(session, ApplyRequest { write: session.client.precondition(), ..preview }).await?;
+        let gone = Vec::from_iter(planned.changes.iter().filter(|change| change.action == "delete").cloned());
+        if !gone.is_empty() || planned.needs_confirmation {
             session.confirm_after(planned.warnings.iter().map(place_text), &question(&gone))?;
-            deletions_agreed = u64::try_from(gone.len()).unwrap_or(u64::MAX);
+            (deletions_agreed, shown_revision) = (u64::MAX, planned.result.map(|result| result.revision));
         }
     }
     let owner = apply.owner.owner.map(|owner| format!(" --owner {owner}")).unwrap_or_default();
@@ -140,8 +138,11 @@ fn applied_and_watched(reply: ApplyReply, watch: Option<WatchData>) -> Result<Co
     Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
-/// Builds the confirmation prompt for deleting resources.
+/// Builds the confirmation prompt for a change that deletes these resources.
 fn question(gone: &[ResourceChange]) -> String {
+    if gone.is_empty() {
+        return "Apply this change?".to_owned();
+    }
     let mut named: Vec<String> =
         gone.iter().take(NAMED_MAX).map(|change| format!("{} {}", change.kind, change.name)).collect();
     if gone.len() > NAMED_MAX {
@@ -256,11 +257,7 @@ pub async fn export(session: &Session, past: Option<u64>) -> Result<(), Failure>
                 .printer
                 .raw(&format!("# The resources as they were at revision {revision}.\n{}", reply.text));
         }
-        return session.printer.raw(&format!(
-            "# The resources at revision {revision}. Applied with --if-revision {revision}, this file is rejected if they have changed \
-             since.\n{}",
-            reply.text
-        ));
+        return session.printer.raw(&(units::export::heading(revision) + &reply.text));
     }
     if let Some(first) = left_out.first() {
         return Err(Failure::new(
@@ -329,7 +326,18 @@ fn arguments(files: &ResourceFiles) -> String {
 /// Plans a request without applying it, and reports which consumers gain or lose access.
 async fn compare(session: &Session, request: ApplyRequest) -> Result<ApplyReply, Failure> {
     let (write, deletions_agreed) = (session.client.precondition(), if session.yes { u64::MAX } else { 0 });
-    ask(session, ApplyRequest { write, deletions_agreed, dry_run: true, compare_access: true, ..request }).await
+    ask(
+        session,
+        ApplyRequest {
+            write,
+            deletions_agreed,
+            delete_credit: session.yes,
+            dry_run: true,
+            compare_access: true,
+            ..request
+        },
+    )
+    .await
 }
 
 async fn ask(session: &Session, request: ApplyRequest) -> Result<ApplyReply, Failure> {

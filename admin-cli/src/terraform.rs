@@ -248,6 +248,9 @@ impl Provider {
 
     async fn apply(&self, kind: &str, prior: &Value, planned: Value) -> Result<ProviderResponse, Failure> {
         let session = self.session()?;
+        if prior.is_nil() {
+            self.check_absent(kind, &planned).await?;
+        }
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => document::apply(session, kind, planned).await,
             ResourceType::Set => set::apply(session, prior, planned).await,
@@ -263,6 +266,23 @@ impl Provider {
             ResourceType::Secret => secret::set(session, planned).await,
             ResourceType::Settings => settings::put(session, planned).await,
         }
+    }
+
+    /// Rejects the creation of what exists, which `destroy` would then delete. A plan cannot check this, because the same
+    /// run may delete the object first.
+    async fn check_absent(&self, kind: &str, planned: &Value) -> Result<(), Failure> {
+        let id = match ResourceType::of(kind)? {
+            ResourceType::Document(kind) => kind.resource(planned).name,
+            ResourceType::Secret => text(planned, "name").to_owned(),
+            ResourceType::LimitOverride => format!("{}/{}", text(planned, "limit"), text(planned, "subject")),
+            // A set checks each of its resources, the cluster rejects an operator's name, and `destroy` keeps settings.
+            ResourceType::Set | ResourceType::Key | ResourceType::Operator | ResourceType::Settings => return Ok(()),
+        };
+        if self.read(kind, planned, b"").await?.state.is_nil() {
+            return Ok(());
+        }
+        let hint = format!("choose another name, or adopt it with `terraform import {kind}.NAME {id}`");
+        Err(Failure::new(crate::exit::Exit::Refused, "already_exists", format!("the {kind} {id} already exists"), hint))
     }
 
     async fn delete(&self, kind: &str, prior: &Value) -> Result<(), Failure> {

@@ -256,7 +256,7 @@ fn the_cluster_rejects_only_writes_that_add_a_violation() {
         assert_says(&typed(&ctl, verb, &pasted), 1, "would be stored as plain text");
         assert_eq!(typed(&ctl, &format!("{verb} --if-revision 1"), &old).code, 5);
     }
-    assert_says(&typed(&ctl, "diff --prune", "{}"), 0, "these deletions need --yes");
+    assert_says(&typed(&ctl, "diff --prune", "{}"), 0, "this needs --yes, because it deletes");
 
     assert_says(&run("consumers create eve --role root"), 1, "the consumer eve violates the rule root");
     assert_says(&run("keys create --consumer acme"), 1, "the key of acme violates the rule life");
@@ -315,4 +315,36 @@ fn messages_names_and_contexts_say_what_was_done_where() {
     assert!(asked.contains("Cluster production: Delete route orders?"), "{asked}");
     fs::remove_file(contexts.join("live.toml")).unwrap();
     assert!(run("routes list").contains("no context `live`"), "a missing context must not fall back to another");
+}
+
+#[test]
+fn on_a_terminal_apply_asks_before_it_closes_a_busy_route() {
+    let Some(script) = programs::installed("script") else { return };
+    let (cluster, upstream, folder) = (Cluster::start(1), tests::Upstream::echo(), tempfile::tempdir().unwrap());
+    let file = |policies: &str| {
+        let route = format!("routes: {{ api: {{ paths: [/api], upstream: up, {policies} }} }}");
+        format!("upstreams: {{ up: {{ targets: ['{}'] }} }}\nconsumers: {{ acme: {{}} }}\n{route}", upstream.url())
+    };
+    let ctl = cluster.ctl();
+    ctl.apply(&file("policies: off"));
+    let call = tests::client::get("/api").key(&ctl.key("acme"));
+    (0..9).for_each(|_| drop(cluster.node(1).client().send(call.clone()).ok()));
+    // `script` gives the command a terminal, on which the question gets no answer.
+    let typed = |policies: &str| {
+        let path = folder.path().join("api.yaml");
+        fs::write(&path, file(policies)).unwrap();
+        let line = format!("{} apply -f {}", programs::quoratectl().display(), path.display());
+        let output =
+            Command::new(&script).args(["-qc", &line, "/dev/null"]).env("QUORATE_CONTEXT", ctl.context()).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    tests::eventually("the route counts as busy", || match ctl.run_file("diff", &file(""), &[]) {
+        diff if diff.stdout.contains("last five minutes") => Ok(()),
+        diff => Err(diff),
+    });
+    let asked = typed("");
+    assert!(asked.contains("rejected (403)") && asked.contains("Apply this change?"), "{asked}");
+    cluster.node(1).client().send(call).ok();
+    let harmless = typed("policies: off, attributes: { tier: one }");
+    assert!(harmless.contains("update") && !harmless.contains('?'), "{harmless}");
 }

@@ -207,9 +207,7 @@ fn an_owners_prune_needs_consent_to_delete_a_valid_key() {
     assert_eq!(changes(&prune(&["a", "b"], &["--owner", "shop"]).done()), ["delete consumer c"]);
     assert_eq!(changes(&prune(&["a"], &["--owner", "shop", "--yes"]).done()), ["delete consumer b"]);
 
-    // Without an owner, a prune keeps the exit code of earlier releases.
     prune(&["x", "y"], &[]).done();
     let _keys = ["x", "y"].map(key);
-    let pruned = prune(&["x"], &[]).done();
-    assert!(text(&pruned["warnings"][0], "message").contains("deleted valid keys without asking"), "{pruned}");
+    assert_eq!(text(&prune(&["x"], &[]).refused(1), "type"), "deletes_keys");
 }

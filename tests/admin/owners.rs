@@ -102,7 +102,7 @@ fn owners_and_allowed_roles_survive_a_restart_and_a_restore() {
 }
 
 #[test]
-fn an_outdated_export_warns_about_the_sign_ups_that_it_undoes() {
+fn an_export_is_rejected_if_it_undoes_later_changes_of_sign_ups() {
     let cluster = Cluster::start(1);
     let ctl = cluster.ctl();
     let [.., last] = ["s1", "s2", "s3"].map(|name| ctl.json(["consumers", "create", name]));
@@ -111,14 +111,21 @@ fn an_outdated_export_warns_about_the_sign_ups_that_it_undoes() {
     ctl.json(["consumers", "delete", "s3"]);
     ctl.run_file("apply", &export, &["--if-revision", &exported_at]).refused(5);
     ctl.json(["consumers", "update", "s2", "--set", "plan=pro"]);
-    let (diff, applied) = (ctl.run_file("diff", &export, &[]).done(), ctl.apply(&export));
-    for reply in [&diff, &applied] {
-        let [warning] = list(reply, "warnings") else { panic!("{reply}") };
-        let expected = "changes 1 consumer (s2) and creates 1 consumer (s3) of the owner api";
-        assert!(text(warning, "message").starts_with(expected), "{warning}");
+    for verb in ["diff", "apply"] {
+        let error = ctl.run_file(verb, &export, &["--yes"]).refused(1);
+        let places = Vec::from_iter(list(&error, "places").iter().map(|place| text(place, "field")));
+        assert_eq!((text(&error, "type"), places), ("outdated_export", vec!["consumer s2", "consumer s3"]));
     }
-    let undone = ctl.json(["rollback", &number(&applied, "revision").to_string()]);
-    assert!(list(&undone, "warnings").is_empty(), "{undone}");
+    let (_, unstated) = export.split_once('\n').unwrap();
+    assert_eq!(text(&ctl.run_file("apply", unstated, &[]).refused(1), "type"), "changes_sign_ups");
+    Cluster::start(1).ctl().apply(&export);
+
+    // A new export can edit a sign-up, also after the enforced rules have changed.
+    let rules = r#"@id("closed") forbid(principal, action, resource == Route::"other");"#;
+    assert_eq!(ctl.run_with_input("cluster settings set --enforce-rules -".split(' '), rules).code, 0);
+    let export = ctl.run(["export"]).stdout.replace("pro", "top");
+    let revision = export.split([' ', '.']).nth(5).unwrap();
+    assert_eq!(list(&ctl.run_file("apply", &export, &["--if-revision", revision]).done(), "changes").len(), 1);
 }
 
 #[test]

@@ -492,3 +492,46 @@ fn terraform_manages_plans_and_overrides() {
         assert!(!is_done && told.contains(error), "{to}: {told}");
     }
 }
+
+#[test]
+fn terraform_creates_over_nothing_and_deletes_no_key_of_others() {
+    let Some(program) = programs::installed("tofu") else { return };
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply("consumers: { acme: { plan: pro } }\nlimits: { monthly: { quota: 5/month, per: consumer } }");
+    ctl.json("limits override monthly --subject acme --quota 9/month".split(' '));
+    assert_eq!(ctl.run_with_input(["secrets", "set", "erp"], "a value").code, 0);
+    let terraform = Terraform::new(program, &cluster, &[]);
+    let apply = |kind: &str, body: &str| {
+        let resource =
+            if kind.is_empty() { String::new() } else { format!("resource \"quorate_{kind}\" \"one\" {{\n{body}\n}}") };
+        let head = CONFIGURATION.split_once("variable").unwrap().0;
+        fs::write(terraform.folder.path().join("main.tf"), format!("{head}{resource}")).unwrap();
+        terraform.try_run(&["apply", "-no-color", "-auto-approve"])
+    };
+    let consumer = |name: &str| {
+        [
+            ("consumer", format!("name = \"{name}\"\nspec = {{}}")),
+            ("resources", format!("files = [\"consumers: {{ {name}: {{}} }}\"]")),
+        ]
+    };
+    let others = [
+        ("secret", "name = \"erp\"\nvalue = \"other\"".to_owned()),
+        ("limit_override", "limit = \"monthly\"\nsubject = \"acme\"\nquota = \"1/month\"".to_owned()),
+    ];
+    let revision = cluster.status()["revision"].clone();
+    for (kind, body) in consumer("acme").into_iter().chain(others) {
+        let (is_done, told) = apply(kind, &body);
+        assert!(!is_done && told.contains("already exists") && told.contains("import"), "{kind}: {told}");
+    }
+    assert_eq!(cluster.status()["revision"], revision);
+
+    for (kind, body) in consumer("fresh") {
+        assert!(apply(kind, &body).0, "{kind}");
+        let key = ctl.json(["keys", "create", "--consumer", "fresh"]);
+        let (is_done, told) = apply("", "");
+        assert!(!is_done && told.contains("valid keys"), "{kind}: {told}");
+        ctl.json(["keys", "revoke", text(&key, "id")]);
+        assert!(apply("", "").0, "{kind}");
+    }
+}

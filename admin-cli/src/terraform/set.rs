@@ -3,10 +3,12 @@
 
 use super::document::{KINDS, OWNER, ask};
 use super::remark;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::resources::resources;
 use crate::session::Session;
-use proto::admin::{ApplyReply, ApplyRequest, ExportRequest, ListResourcesRequest, ResourceFile, ResourceName};
+use proto::admin::{
+    ApplyReply, ApplyRequest, ExportRequest, ListResourcesRequest, ResourceFile, ResourceInfo, ResourceName,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use terraform::value::{get, is_known, object, texts, unknown, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
@@ -61,31 +63,57 @@ fn described(reply: &ApplyReply) -> ResourcesByName {
 fn request(state: &Value, before: &ResourcesByName, dry_run: bool) -> ApplyRequest {
     let files = texts(state, "files").into_iter().enumerate();
     let files = files.map(|(place, text)| ResourceFile { name: format!("files[{place}]"), text, attached: Vec::new() });
-    let delete = names(before);
-    // Terraform's plan has already shown the deletions.
-    let deletions_agreed = u64::try_from(delete.len()).unwrap_or(u64::MAX);
-    ApplyRequest {
-        files: files.collect(),
-        delete,
-        dry_run,
-        describe: true,
-        deletions_agreed,
-        ..ApplyRequest::default()
+    ApplyRequest { files: files.collect(), delete: names(before), dry_run, describe: true, ..ApplyRequest::default() }
+}
+
+/// Agrees to the deletions, which Terraform's plan has shown, and to no other loss.
+fn agreeing(request: ApplyRequest, kept: &ResourcesByName) -> ApplyRequest {
+    let gone = request.delete.iter().filter(|one| !kept.contains_key(&format!("{}.{}", one.kind, one.name)));
+    ApplyRequest { deletions_agreed: gone.count() as u64, ..request }
+}
+
+/// Previews the files. Fails if they define a resource that exists without Terraform, which `destroy` would then delete.
+async fn preview(session: &Session, state: &Value, before: &ResourcesByName) -> Result<ApplyReply, Failure> {
+    let reply = ask(session, &ApplyRequest { deletions_agreed: u64::MAX, ..request(state, before, true) }).await?;
+    let created = reply.changes.iter().filter(|change| change.action == "create");
+    let created: BTreeSet<String> = created.map(|change| format!("{}.{}", change.kind, change.name)).collect();
+    let mut found = described(&reply);
+    found.retain(|name, _| !before.contains_key(name) && !created.contains(name));
+    let listed = listed(session, &found).await?;
+    let Some(name) = found.keys().find(|name| listed.get(*name).is_some_and(|one| one.owner != OWNER)) else {
+        return Ok(reply);
+    };
+    let hint = "adopt it with `terraform import`, or with `quoratectl apply -f FILE --owner terraform --take-over`";
+    Err(Failure::new(Exit::Refused, "already_exists", format!("{name} already exists"), hint))
+}
+
+/// Applies the files, after which `kept` remain. The plan does not show a consumer's keys, so their loss is an error.
+async fn write(session: &Session, request: ApplyRequest, kept: &ResourcesByName) -> Result<ApplyReply, Failure> {
+    match ask(session, &request).await {
+        Err(failure) if matches!(&*failure.kind, "deletes_most" | "restarts_quota") => {
+            ask(session, &agreeing(request, kept)).await
+        }
+        done => done,
     }
+}
+
+/// The cluster's resources of the kinds in `held`, by kind and name.
+async fn listed(session: &Session, held: &ResourcesByName) -> Result<BTreeMap<String, ResourceInfo>, Failure> {
+    let mut there = BTreeMap::new();
+    for kind in BTreeSet::from_iter(names(held).into_iter().map(|one| one.kind)) {
+        let call = async |channel| resources(channel).list(ListResourcesRequest { kind: kind.clone() }).await;
+        let listed = session.client.read(call).await?.resources;
+        there.extend(listed.into_iter().map(|one| (format!("{}.{}", one.kind, one.name), one)));
+    }
+    Ok(there)
 }
 
 /// Refreshes the managed resources from the cluster and drops those that no longer exist.
 pub async fn read(session: &Session, state: &Value) -> Result<ProviderResponse, Failure> {
     let mut now = held(state);
-    let kinds: BTreeSet<String> = now.keys().filter_map(|held| Some(held.split_once('.')?.0.to_owned())).collect();
-    let mut there = ResourcesByName::new();
-    for kind in kinds {
-        let call = async |channel| resources(channel).list(ListResourcesRequest { kind: kind.clone() }).await;
-        let listed = session.client.read(call).await?.resources;
-        there.extend(listed.into_iter().map(|one| (format!("{}.{}", one.kind, one.name), one.json)));
-    }
+    let mut there = listed(session, &now).await?;
     now.retain(|name, _| there.contains_key(name));
-    now.iter_mut().for_each(|(name, json)| *json = there.remove(name).unwrap_or_default());
+    now.iter_mut().for_each(|(name, json)| *json = there.remove(name).unwrap_or_default().json);
     Ok(ProviderResponse::state(with(state.clone(), "resources", resources_value(now))))
 }
 
@@ -95,7 +123,7 @@ pub async fn plan(session: &Session, prior: &Value, proposed: Value) -> Result<P
         return Ok(ProviderResponse::state(with(proposed, "resources", unknown())));
     }
     let before = held(prior);
-    let reply = ask(session, &request(&proposed, &before, true)).await?;
+    let reply = preview(session, &proposed, &before).await?;
     let after = described(&reply);
     // Reformatting resources or moving them between files is not a change.
     let state = if !prior.is_nil() && after == before && reply.changes.is_empty() {
@@ -108,14 +136,16 @@ pub async fn plan(session: &Session, prior: &Value, proposed: Value) -> Result<P
 
 /// Applies all changes atomically.
 pub async fn apply(session: &Session, prior: &Value, planned: Value) -> Result<ProviderResponse, Failure> {
-    let reply = ask(session, &request(&planned, &held(prior), false)).await?;
+    let before = held(prior);
+    let kept = described(&preview(session, &planned, &before).await?);
+    let reply = write(session, request(&planned, &before, false), &kept).await?;
     Ok(ProviderResponse::state(with(planned, "resources", resources_value(described(&reply)))))
 }
 
 /// Deletes all managed resources atomically.
 pub async fn delete(session: &Session, prior: &Value) -> Result<(), Failure> {
     let nothing = object([("files", vec![Value::from("{}")].into())]);
-    ask(session, &request(&nothing, &held(prior), false)).await.map(drop)
+    write(session, request(&nothing, &held(prior), false), &ResourcesByName::new()).await.map(drop)
 }
 
 /// Imports all resources in the cluster, except those of other owners.

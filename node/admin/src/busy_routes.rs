@@ -65,6 +65,18 @@ impl Admin {
         Ok(self.jobs.run(caller, compare).await?.unwrap_or_default())
     }
 
+    /// Whether a plan has a warning about a busy route that it changes or deletes.
+    pub(super) async fn warns_of_busy_route(&self, plan: &resources::ChangePlan) -> bool {
+        let is_warned_of = |route: &String| {
+            let rests = plan.warnings.iter().filter_map(|one| one.field.strip_prefix("routes.")?.strip_prefix(route));
+            rests.into_iter().any(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        let routes =
+            plan.listing.iter().filter(|one| one.resource_kind == resources::ResourceKind::Document(Kind::Route));
+        let warned = routes.map(|one| one.name.to_string()).filter(is_warned_of).collect();
+        self.current_requests(warned).await.into_iter().any(|requests| requests >= REQUESTS_MIN)
+    }
+
     /// The routes that are not idle, each with its requests on all nodes that respond.
     async fn busiest_first(&self, routes: Vec<(Name, Route)>) -> Vec<(u64, (Name, Route))> {
         let sums = self.current_requests(routes.iter().map(|(name, _)| name.to_string()).collect()).await;

@@ -37,6 +37,7 @@ const _: () =
     assert!(proto::UPKEEP_LEVEL == Feature::Spares.level() && proto::UPKEEP_LEVEL == Feature::Reissue.level());
 
 const _: () = assert!(proto::LEADER_ZONES_LEVEL == Feature::LeaderZones.level());
+const _: () = assert!(proto::EXTENDED_SECRETS_LEVEL == Feature::ExtendedSecrets.level());
 
 /// A member that is further behind is not listed as a spare. Reports are a fraction of a second old.
 const SPARE_LAG_MAX: u64 = 1_000;
@@ -235,6 +236,9 @@ impl Cluster for Admin {
                 learner_expiry_ms: request.learner_expiry_ms.unwrap_or(present.learner_expiry_ms),
                 audit_entries_max: request.audit_entries_max.unwrap_or(present.audit_entries_max),
             };
+            let (entries_max, is_agreed) = (settings.audit_entries_max, request.delete_audit_entries);
+            self.check_consent(&caller, &view, crate::consent::RiskyWrite::TrimAudit { entries_max, is_agreed })
+                .await?;
             // Settings that the client left out keep their current values. The precondition ensures that this does not
             // undo a concurrent change by another operator.
             let expected = write.if_revision.unwrap_or(view.registry.settings_revision);

@@ -1,184 +1,180 @@
-//! The deletions that need an operator's consent: most of the configuration, keys that are still valid, the counts of a
-//! quota, and credit. A request gives its consent as the number of deletions that the operator has seen. Credit has a
-//! field of its own, because programs that fill in that number know nothing of it.
+//! The one place that decides which writes need consent, for every client. A change of resources can be rolled back, or
+//! else it is rejected unless the request agrees to its loss. What a command names, it may destroy.
+//!
+//! INVARIANT: without consent, no other write loses a key, an amount or a record (`chaos/tests/run/undo.rs`).
+
+mod losses;
 
 use super::{Admin, CallingOperator, cluster::now};
-use machine::{Name, View, allowance::BucketId, key::KeyState, resource::Change};
+use losses::ChangeAtStake;
+use machine::{Name, View, resource::Change};
 use pki::problem::{PLACES_MAX, Problem};
-use proto::admin::{ApplyRequest, Place};
-use resources::{Action, ChangePlan, Diagnostic, Listing, MassDeletion, document::Scope, subject};
+use proto::admin::{ApplyRequest, Place, RollbackRequest};
+use resources::{Action, ChangePlan, ResourceFile, RevertedSignUp};
+use std::sync::Arc;
 
-/// Maximum balances that a message names; the rest are only counted.
-const BALANCES_NAMED_MAX: usize = 5;
+/// Fewer changes cannot outgrow the history, because no document has more than a quarter of its room.
+const LARGE_CHANGES_MIN: usize = 4;
+
+/// A write that can lose something, with the consent in its request.
+#[derive(Clone, Copy)]
+pub(super) enum RiskyWrite<'a> {
+    /// Files that are applied for an owner.
+    Apply {
+        request: &'a ApplyRequest,
+        plan: &'a ChangePlan,
+        file: &'a ResourceFile,
+        owner: Option<&'a Name>,
+    },
+    Rollback {
+        request: &'a RollbackRequest,
+        plan: &'a ChangePlan,
+    },
+    /// The deletion of the resource that the request names. A tool that acts for an owner does not know a consumer's keys.
+    Delete {
+        changes: &'a [Change],
+        is_agreed: bool,
+        is_by_tool: bool,
+    },
+    /// A new maximum of the audit log.
+    TrimAudit {
+        entries_max: u64,
+        is_agreed: bool,
+    },
+}
+
+/// The losses to which a request agrees.
+#[derive(Clone, Copy)]
+struct AgreedLosses {
+    /// It has a field of its own, because programs that count deletions know nothing of it.
+    credit: bool,
+    /// The operator has seen as many deletions as there are.
+    deletions: bool,
+    /// The request agrees to more deletions than there are, as `--yes` does.
+    others: bool,
+}
+
+impl AgreedLosses {
+    fn of(plan: &ChangePlan, deletions_agreed: u64, credit: bool) -> Self {
+        Self { credit, deletions: deletions_agreed >= plan.deletions(), others: deletions_agreed > plan.deletions() }
+    }
+}
 
 impl Admin {
-    /// Rejects the plan of an `apply` for `owner` if it needs more consent than the request gives.
-    pub(super) fn check_consent(
+    /// Rejects a write for the first loss to which it does not agree.
+    pub(super) async fn check_consent(
         &self,
         caller: &CallingOperator,
-        view: &View,
-        plan: &mut ChangePlan,
-        request: &ApplyRequest,
-        owner: Option<&Name>,
+        view: &Arc<View>,
+        write: RiskyWrite<'_>,
     ) -> Result<(), Problem> {
-        self.check_credit(caller, view, &plan.changes, request.delete_credit)?;
-        if plan.deletions() >= request.deletions_agreed {
-            self.check_keeps_counts(view, &plan.changes)?;
-        }
-        if plan.deletions() <= request.deletions_agreed {
-            return Ok(());
-        }
-        if let Some(most) = plan.deletes_most(&view.registry, owner) {
-            let whose = match owner {
-                Some(owner) => format!(" of the owner {owner}"),
-                None if view.registry.owners.is_empty() => String::new(),
-                None => " without an owner".to_owned(),
-            };
-            return Err(deletes_most(plan, most, &whose));
-        }
-        if !request.prune {
-            return Ok(());
-        }
-        let Err(deletes_keys) = self.check_keeps_keys(view, plan) else { return Ok(()) };
-        if owner.is_some() {
-            return Err(deletes_keys);
-        }
-        // Scripts of earlier releases prune without an owner and without consent, and must keep working.
-        let message =
-            "this prune deleted valid keys without asking: apply with --owner, whose prunes need --yes for that";
-        let file = plan.warnings.first().map(|warning| warning.file.clone()).unwrap_or_default();
-        plan.warnings.insert(0, Diagnostic { file, line: 0, column: 0, field: String::new(), message: message.into() });
-        Ok(())
+        self.missing_consent(caller, view, write).await?.map_or(Ok(()), Err)
     }
 
-    /// Rejects changes that can restart a quota which is in use. Only the nodes know the use of one with `scope: node`.
-    fn check_keeps_counts(&self, view: &View, changes: &[Change]) -> Result<(), Problem> {
-        let state = self.raft().state();
-        let is_used = |(limit, scope): &(&Name, Scope)| {
-            let first = BucketId { limit: (*limit).clone(), subject: std::sync::Arc::default() };
-            *scope == Scope::Node
-                || state.buckets.buckets.range(first..).next().is_some_and(|(id, _)| id.limit == **limit)
+    /// The first loss to which a write does not agree. Fails if no consent would do.
+    pub(super) async fn missing_consent(
+        &self,
+        caller: &CallingOperator,
+        view: &Arc<View>,
+        write: RiskyWrite<'_>,
+    ) -> Result<Option<Problem>, Problem> {
+        let (changes, agreed) = match write {
+            RiskyWrite::Apply { request, plan, .. } => {
+                (&*plan.changes, AgreedLosses::of(plan, request.deletions_agreed, request.delete_credit))
+            }
+            RiskyWrite::Rollback { request, plan } => {
+                (&*plan.changes, AgreedLosses::of(plan, request.deletions_agreed, request.delete_credit))
+            }
+            RiskyWrite::Delete { changes, is_agreed, .. } => {
+                (changes, AgreedLosses { credit: is_agreed, deletions: is_agreed, others: is_agreed })
+            }
+            RiskyWrite::TrimAudit { entries_max, is_agreed } => {
+                let is_lowered = entries_max < view.registry.settings.audit_entries_max;
+                let surplus = (self.raft().state().audit.len() as u64).saturating_sub(entries_max);
+                return Ok((is_lowered && surplus > 0 && !is_agreed).then(|| losses::audit_entries(surplus)));
+            }
         };
-        let Some((limit, _)) = resources::restarted_quotas(&view.registry, changes).find(is_used) else {
-            return Ok(());
+        let (stake, now) = (self.at_stake(caller, view, changes), now(view, self.raft()));
+        let unless = |is_agreed: bool, loss: &dyn Fn() -> Option<Problem>| if is_agreed { None } else { loss() };
+        let overrides = || unless(agreed.credit || agreed.others, &|| stake.overrides());
+        let of_deletions = || stake.keys(now).or_else(|| stake.deleted_counts());
+        let loss = match write {
+            RiskyWrite::Apply { request, plan, file, owner } => {
+                let sign_ups = reverted_sign_ups(caller, &stake, (request, plan, file), owner)?;
+                let most = || losses::deletes_most(&view.registry, plan, owner);
+                // Terraform agrees to the deletions that it names, unless their first loss is a key.
+                let deletions = || match request.prune {
+                    true => most().or_else(of_deletions),
+                    false => of_deletions().or_else(most),
+                };
+                (unless(agreed.deletions, &deletions).or_else(overrides))
+                    .or_else(|| unless(agreed.others, &|| stake.edited_counts()))
+                    .or_else(|| sign_ups.filter(|_| !agreed.others))
+            }
+            // A watch undoes its own edit within the window, which continues the earlier counts.
+            RiskyWrite::Rollback { request, .. } if request.keep_revocations => {
+                unless(agreed.deletions, &|| stake.keys(now)).or_else(overrides)
+            }
+            RiskyWrite::Rollback { .. } => (unless(agreed.deletions, &of_deletions).or_else(overrides))
+                .or_else(|| unless(agreed.others, &|| stake.edited_counts())),
+            RiskyWrite::Delete { is_by_tool: true, .. } => {
+                unless(agreed.deletions, &|| stake.keys(now)).or_else(overrides)
+            }
+            RiskyWrite::Delete { changes: [Change::DeleteConsumer { .. }], .. } | RiskyWrite::TrimAudit { .. } => None,
+            RiskyWrite::Delete { .. } => overrides(),
         };
-        let message = format!(
-            "nothing was changed: this can restart the counts of the quota {limit}, so callers get their amount again"
-        );
-        Err(Problem::refused("restarts_quota", message).hint(
-            "if that is intended, use `quoratectl apply --yes` (in the admin API, a `deletions_agreed` above the number \
-             of deletions)",
-        ))
+        let loss = unless(agreed.credit, &|| stake.credit().problem()).or(loss);
+        if loss.is_some() || agreed.others || changes.len() < LARGE_CHANGES_MIN {
+            return Ok(loss);
+        }
+        let (view, changes) = (Arc::clone(view), changes.to_vec());
+        self.jobs.run(caller, move |_: &_| losses::history(&view.registry, &changes, view.at.tick)).await
     }
 
-    /// Rejects changes that delete unspent credit, unless the request has `delete_credit`.
+    /// Rejects changes that delete unspent credit, for a preview that asks for that.
     pub(super) fn check_credit(
         &self,
         caller: &CallingOperator,
         view: &View,
         changes: &[Change],
-        delete_credit: bool,
     ) -> Result<(), Problem> {
-        if delete_credit { Ok(()) } else { self.deleted_balances(caller.team.as_ref(), view, changes).check() }
+        self.at_stake(caller, view, changes).credit().problem().map_or(Ok(()), Err)
     }
 
     /// The warning for changes that delete unspent credit.
     pub(super) fn credit_warning(&self, caller: &CallingOperator, view: &View, changes: &[Change]) -> Option<String> {
-        self.deleted_balances(caller.team.as_ref(), view, changes).sentence()
+        self.at_stake(caller, view, changes).credit().sentence()
     }
 
-    fn deleted_balances(&self, team: Option<&Name>, view: &View, changes: &[Change]) -> DeletedBalances {
-        let (state, deleted) = (self.raft().state(), resources::deleted_credit(&view.registry, changes));
-        let all = deleted.into_iter().map(|id| (id.clone(), state.credit_left(&id))).filter(|(_, left)| *left > 0);
-        let (seen, hidden): (Vec<_>, Vec<_>) =
-            all.partition(|(id, _)| team.is_none() || view.registry.team_of_limit(&id.limit) == team);
-        DeletedBalances { seen, has_hidden: !hidden.is_empty() }
-    }
-
-    /// Rejects a plan that deletes a consumer with a key that is neither revoked nor expired.
-    pub(super) fn check_keeps_keys(&self, view: &View, plan: &ChangePlan) -> Result<(), Problem> {
-        let now = now(view, self.raft());
-        let has_valid_key = |listing: &&Listing| {
-            let mut states = view.registry.keys_of(&listing.name).map(|key| key.state(now));
-            listing.keys > 0 && states.any(|state| matches!(state, KeyState::Active | KeyState::Rotating))
-        };
-        let consumers: Vec<&Listing> = plan.listing.iter().filter(has_valid_key).collect();
-        let whose = match consumers.as_slice() {
-            [] => return Ok(()),
-            [only] => format!("the consumer {}", only.name),
-            several => format!("{} consumers", several.len()),
-        };
-        let message = format!("nothing was changed: this deletes {whose} with valid keys, which cannot be restored");
-        Err(Problem::refused("deletes_keys", message)
-            .places(consumers.into_iter().map(deletion).collect())
-            .hint("if that is intended, repeat it with --yes; --dry-run shows everything that changes"))
+    fn at_stake<'a>(&self, caller: &'a CallingOperator, view: &'a View, changes: &'a [Change]) -> ChangeAtStake<'a> {
+        ChangeAtStake { registry: &view.registry, state: self.raft().state(), changes, team: caller.team.as_ref() }
     }
 }
 
-/// The credit that a change deletes.
-struct DeletedBalances {
-    seen: Vec<(BucketId, u64)>,
-    /// Whether the caller's consumers also have credit in limits outside its team.
-    has_hidden: bool,
-}
-
-impl DeletedBalances {
-    fn check(&self) -> Result<(), Problem> {
-        let Some(deletion) = self.sentence() else { return Ok(()) };
-        let place = |(id, left): &(BucketId, u64)| Place {
-            field: format!("limit {}", id.limit),
-            message: format!("{} has {left} of credit left", subject::text(&id.subject)),
+/// Fails for an export that is outdated. Otherwise returns the loss of one that may be, because it states no revision.
+fn reverted_sign_ups(
+    caller: &CallingOperator,
+    stake: &ChangeAtStake<'_>,
+    (request, plan, file): (&ApplyRequest, &ChangePlan, &ResourceFile),
+    owner: Option<&Name>,
+) -> Result<Option<Problem>, Problem> {
+    let assumed = request.write.as_ref().and_then(|write| write.if_revision);
+    let reverted = plan.reverted_sign_ups((stake.registry, &stake.state.history), file, assumed);
+    let (outdated, unknown): (Vec<_>, Vec<_>) = reverted.into_iter().partition(|one| one.exported.is_some());
+    let places = |all: Vec<RevertedSignUp<'_>>| {
+        let place = |RevertedSignUp { listing, .. }| Place {
+            field: format!("consumer {}", listing.name),
+            message: if listing.action == Action::Create { "was deleted" } else { "has other values" }.to_owned(),
             ..Place::default()
         };
-        Err(Problem::refused("deletes_credit", format!("nothing was changed: {deletion}"))
-            .places(self.seen.iter().take(PLACES_MAX).map(place).collect())
-            .hint("note the balances, then repeat it with `quoratectl --yes` (in the admin API, `delete_credit`)"))
-    }
-
-    /// Names the first balances. `None` if there is none.
-    fn sentence(&self) -> Option<String> {
-        let named = |(id, left): &(BucketId, u64)| format!("{left} of {} for {}", id.limit, subject::text(&id.subject));
-        let mut named: Vec<String> = self.seen.iter().take(BALANCES_NAMED_MAX).map(named).collect();
-        let more = self.seen.len() - named.len();
-        named.extend((more > 0).then(|| format!("and {more} more")));
-        named.extend(self.has_hidden.then(|| "credit in a limit outside the team".to_owned()));
-        (!named.is_empty()).then(|| format!("this deletes credit, which no rollback restores: {}", named.join("; ")))
-    }
-}
-
-/// The error for a prune that deletes most of the resources, routes or keys, and more resources than the client agreed
-/// to. `whose` says among which they were counted.
-fn deletes_most(plan: &ChangePlan, MassDeletion { noun, deleted, total }: MassDeletion, whose: &str) -> Problem {
-    let gone = plan.listing.iter().filter(|listing| listing.action == Action::Delete);
-    let what = match (deleted, total) {
-        (1, 1) => format!("the only {noun}{whose}"),
-        _ if deleted == total => format!("all {total} {noun}s{whose}"),
-        _ if deleted < total => format!("{deleted} of the {total} {noun}s{whose}"),
-        // A request that names its deletions can reach beyond the owner.
-        (1, _) => format!("1 {noun}"),
-        _ => format!("{deleted} {noun}s"),
+        all.into_iter().take(PLACES_MAX).map(place).collect()
     };
-    let keys = match plan.listing.iter().map(|listing| listing.keys).sum::<u64>() {
-        0 => String::new(),
-        _ if noun == MassDeletion::KEY => ", and keys cannot be restored".to_owned(),
-        1 => ", and a key, which cannot be restored".to_owned(),
-        keys => format!(", and {keys} keys, which cannot be restored"),
-    };
-    let hint =
-        "if the files are complete, repeat it with --yes; `quoratectl diff --prune` shows everything that changes";
-    Problem::refused("deletes_most", format!("nothing was changed: this deletes {what}{keys}"))
-        .places(gone.map(deletion).collect())
-        .hint(hint)
-}
-
-fn deletion(listing: &Listing) -> Place {
-    Place {
-        field: format!("{} {}", listing.resource_kind, listing.name),
-        message: match listing.keys {
-            0 => "is deleted".to_owned(),
-            1 => "is deleted, together with its key".to_owned(),
-            keys => format!("is deleted, together with its {keys} keys"),
-        },
-        ..Place::default()
+    if !outdated.is_empty() {
+        let message = "nothing was changed: sign-ups have changed since this export, which would undo that";
+        let hint = "export again and repeat your edit, or remove these consumers from the file and from its `owners`";
+        return Err(Problem::refused("outdated_export", message).places(places(outdated)).hint(hint));
     }
+    // A request that acts for the owner, or takes resources over, means the consumers that it lists.
+    let is_meant = owner.is_some() || caller.team.is_some() || request.take_over || request.keep_owners;
+    Ok((!is_meant && !unknown.is_empty()).then(|| losses::sign_ups(places(unknown))))
 }

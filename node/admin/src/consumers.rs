@@ -139,6 +139,18 @@ impl Admin {
         Ok(self.edit_consumer(caller, write, name, edit, delete_credit).await?.result.unwrap_or_default())
     }
 
+    async fn check_consumer_deletion(
+        &self,
+        caller: &CallingOperator,
+        view: &std::sync::Arc<machine::View>,
+        name: &Name,
+        is_agreed: bool,
+    ) -> Result<(), Problem> {
+        let changes = &[Change::DeleteConsumer { name: name.clone() }];
+        self.check_consent(caller, view, crate::consent::RiskyWrite::Delete { changes, is_agreed, is_by_tool: false })
+            .await
+    }
+
     async fn edit_consumer(
         &self,
         caller: &CallingOperator,
@@ -156,7 +168,7 @@ impl Admin {
             check(caller, &view.registry, &name, &edit)?;
             check_attributes(caller, &view.registry, &name, &edit)?;
             if matches!(edit, ConsumerEdit::Delete { .. }) {
-                self.check_credit(caller, &view, &[Change::DeleteConsumer { name: name.clone() }], delete_credit)?;
+                self.check_consumer_deletion(caller, &view, &name, delete_credit).await?;
             }
         }
         let mut notices = warnings(caller, &view.registry, &edit);

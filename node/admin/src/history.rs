@@ -4,8 +4,10 @@
 use super::{
     Admin, CallingOperator,
     audit::time_text,
-    caller, name, owners,
-    resource_files::{check_revision, description, needs_consent, object, place, reply, resource_change},
+    caller,
+    consent::RiskyWrite,
+    name, owners,
+    resource_files::{check_revision, description, object, place, reply, resource_change},
     write::Write,
 };
 use machine::{Feature, Name, View, audit::AuditEntry, resource::Change};
@@ -93,20 +95,16 @@ impl History for Admin {
             check_revision(&view.registry, request.write.as_ref().and_then(|write| write.if_revision))?;
             let mut plan = self.plan_rollback(&caller, &view, &request).await?;
             description(&view.registry, &request.message, &plan.changes)?;
-            if plan.deletions() > request.deletions_agreed && self.check_keeps_keys(&view, &plan).is_err() {
-                plan.warnings.push(needs_consent());
-            }
+            let loss =
+                self.missing_consent(&caller, &view, RiskyWrite::Rollback { request: &request, plan: &plan }).await?;
             plan.changes.splice(..0, rollback_mark(&view.registry, &plan.changes, request.revision));
-            return Ok(Response::new(self.preview(&caller, view, plan, true).await?));
+            return Ok(Response::new(self.preview(&caller, view, (plan, loss), true).await?));
         }
         let write = Write::new(request.write.take())?;
         let (caller, request) = (&caller, &request);
         let plan = |view: Arc<View>| async move {
             let plan = self.plan_rollback(caller, &view, request).await?;
-            self.check_credit(caller, &view, &plan.changes, request.delete_credit)?;
-            if plan.deletions() > request.deletions_agreed {
-                self.check_keeps_keys(&view, &plan)?;
-            }
+            self.check_consent(caller, &view, RiskyWrite::Rollback { request, plan: &plan }).await?;
             let mark = rollback_mark(&view.registry, &plan.changes, request.revision);
             let message = description(&view.registry, &request.message, &plan.changes)?;
             Ok((mark.into_iter().chain(plan.changes.iter().cloned()).chain(message).collect(), plan))

@@ -8,11 +8,12 @@ mod preview;
 mod watch;
 
 pub(super) use deletion::gains_of_deleted_consumer;
-pub(super) use preview::{check_revision, needs_consent};
+pub(super) use preview::check_revision;
 
 use super::{
     Admin, CallingOperator, NodeCapabilities, caller,
     cluster::crossed,
+    consent::RiskyWrite,
     name, owners, teams,
     write::{CompletedWrite, Write},
 };
@@ -69,14 +70,15 @@ impl Resources for Admin {
             let preview = self.preview_apply(&caller, request, &file, &removal).await?;
             return Ok(Response::new(ApplyReply { resources, ..preview }));
         }
-        let write = Write::new(request.write.take())?;
+        let write = Write::new(request.write.clone())?;
         let (done, plan) = self
             .apply_planned(&caller, write, |view| {
                 let (file, caller, removal, request) = (Arc::clone(&file), &caller, &removal, &request);
                 async move {
                     let claim = owners::claim(caller, request, &view.registry)?;
-                    let mut plan = self.plan_apply(caller, &view, &file, removal, &claim).await?;
-                    self.check_consent(caller, &view, &mut plan, request, claim.owner())?;
+                    let plan = self.plan(caller, &view, &file, removal, &claim).await?;
+                    let risky = RiskyWrite::Apply { request, plan: &plan, file: &file, owner: claim.owner() };
+                    self.check_consent(caller, &view, risky).await?;
                     let message = description(&view.registry, &request.message, &plan.changes)?;
                     Ok((plan.changes.iter().cloned().chain(message).collect(), plan))
                 }
@@ -107,7 +109,7 @@ impl Resources for Admin {
         let export = move |_: &_| {
             // Use the revision of the last change, so that two exports are identical if no resource changed between them.
             let consumers = view.registry.consumers.values().map(|consumer| consumer.revision);
-            let revision = consumers.fold(view.registry.resources_revision, u64::max);
+            let revision = consumers.fold(view.registry.resources_revision.max(view.registry.rules_revision), u64::max);
             ExportReply { text: resources::export(&view.registry), revision }
         };
         Ok(Response::new(self.jobs.run(&caller, export).await?))
@@ -186,7 +188,9 @@ impl Resources for Admin {
                     let (whole, own) = (Arc::clone(&view), self.seen_by(caller, Arc::clone(&view)).await?);
                     let gone = name.clone();
                     let changes = self.jobs.run(caller, move |_| deleted_within(&whole, &own, object, &gone)).await??;
-                    self.check_credit(caller, &view, &changes, request.delete_credit)?;
+                    let (is_agreed, is_by_tool) = (request.delete_credit, owner.is_some());
+                    let risky = RiskyWrite::Delete { changes: &changes, is_agreed, is_by_tool };
+                    self.check_consent(caller, &view, risky).await?;
                     let busy = self.busy_route_warnings(caller, &view, &changes).await?;
                     let gains = self.gains_of_deletion(caller, &view, (object, &name), &changes).await?;
                     Ok((changes, Vec::from_iter(busy.into_iter().map(|(_, message)| message).chain(gains))))
@@ -377,23 +381,6 @@ impl Admin {
         let file = self.parse(caller, files, variables(values, fills)?).await?;
         let plan = self.plan(caller, view, &file, &Removal::Nothing, &OwnerClaim::Keep).await?;
         Ok((plan.changes, warnings(plan.warnings)))
-    }
-
-    /// Plans the files of an `apply` or a `diff`. Unlike a rollback or an edit of one resource, they can be outdated.
-    async fn plan_apply(
-        &self,
-        caller: &CallingOperator,
-        view: &Arc<View>,
-        file: &Arc<resources::ResourceFile>,
-        removal: &Removal,
-        claim: &OwnerClaim,
-    ) -> Result<ChangePlan, Problem> {
-        let mut plan = self.plan(caller, view, file, removal, claim).await?;
-        if !matches!(claim, OwnerClaim::Keep) {
-            let warning = plan.sign_up_warning(&view.registry, file);
-            plan.warnings.splice(..0, warning);
-        }
-        Ok(plan)
     }
 
     pub(super) async fn plan(

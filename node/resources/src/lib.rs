@@ -43,9 +43,15 @@ pub use kind::consumer::is_consumer_field;
 pub use owner::{OwnerClaim, owner_of};
 pub use parse::{AttachedFile, ResourceFile, parse, parse_all};
 pub use plan::{
-    MassDeletion, PlanError, Removal, adjustments::deleted_credit, attributes::attribute_error,
-    counts::restarted_quotas, delete, for_team::plan_for_team, plan, plan_indexed, plan_removing, secrets_in_use,
+    MassDeletion, PlanError, Removal,
+    adjustments::{deleted_credit, deleted_overrides},
+    attributes::attribute_error,
+    counts::restarted_quotas,
+    delete,
+    for_team::plan_for_team,
+    plan, plan_indexed, plan_removing, secrets_in_use,
     sharing::sharing_warning,
+    sign_ups::RevertedSignUp,
 };
 pub use tree::TEXT_BYTES_MAX;
 

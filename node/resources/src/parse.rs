@@ -48,6 +48,8 @@ struct SourceFile {
     text: Arc<str>,
     /// The position of each field, keyed by its path.
     positions: HashMap<String, Position>,
+    /// The revision in its heading, if it is an export.
+    exported: Option<u64>,
 }
 
 /// A file that a resource file refers to, such as a schema.
@@ -87,7 +89,7 @@ fn parse_filled<'a>(
     let mut filler = variables.map(VariableFiller::new);
     let (resources, owners, source_of) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     let mut resource_set = ResourceFile { resources, owners, sources: Vec::new(), source_of, unfilled: Vec::new() };
-    let mut wrong = Vec::new();
+    let (mut wrong, mut unreadable) = (Vec::new(), 0);
     let mut budget = WorkBudget::default();
     let attached_bytes = Cell::new(0);
     for (whole_name, text) in files {
@@ -95,7 +97,9 @@ fn parse_filled<'a>(
         let mut root = match tree::read_strictly(name, text) {
             Ok(root) => root,
             Err(place) => {
-                wrong.push(variables::explain_syntax(place, text));
+                // First, because the files that this one names were taken for resource files.
+                wrong.insert(unreadable, variables::explain_syntax(place, text));
+                unreadable += 1;
                 continue;
             }
         };
@@ -144,7 +148,8 @@ fn parse_filled<'a>(
         reader.places.sort_by_key(|place| (place.line, place.column));
         tree::note_lookalikes(&mut reader.places, text);
         wrong.append(&mut reader.places);
-        let source = SourceFile { name: name.to_owned(), text: Arc::from(text), positions: reader.positions };
+        let (positions, exported) = (reader.positions, units::export::revision(text));
+        let source = SourceFile { name: name.to_owned(), text: Arc::from(text), positions, exported };
         for (resource_kind, name, resource) in resources {
             let path = path_of(resource_kind, &name, "");
             if let Resource::Policy(text) = &resource
@@ -196,7 +201,7 @@ impl ResourceFile {
         resources: BTreeMap<(ResourceKind, Name), Resource>,
         owners: BTreeMap<(ResourceKind, Name), Name>,
     ) -> Self {
-        let sources = vec![SourceFile { name, text: Arc::from(""), positions: HashMap::new() }];
+        let sources = vec![SourceFile { name, text: Arc::from(""), positions: HashMap::new(), exported: None }];
         Self { resources, owners, sources, source_of: BTreeMap::new(), unfilled: Vec::new() }
     }
 
@@ -210,6 +215,11 @@ impl ResourceFile {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.resources.is_empty()
+    }
+
+    /// The revision that the file of a resource states, if it is an export.
+    pub(crate) fn exported_at(&self, resource_kind: ResourceKind, name: &Name) -> Option<u64> {
+        self.sources.get(*self.source_of.get(&(resource_kind, name.clone()))?)?.exported
     }
 
     /// The name and text of each policy.

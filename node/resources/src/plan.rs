@@ -10,6 +10,7 @@ pub(crate) mod for_team;
 mod offline;
 mod ownership;
 pub(crate) mod sharing;
+pub(crate) mod sign_ups;
 mod taken_requests;
 mod unprotected;
 
@@ -26,7 +27,6 @@ use boundary::PlannedTeams;
 use machine::{
     Name, Registry,
     consumer::{Consumer, ConsumerSpec},
-    owner::{API, Ownable},
     resource::{Change, Document, Kind},
 };
 use ownership::{PlannedOwners, resources_of};
@@ -35,9 +35,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-
-/// Maximum consumers that a warning names; the rest are only counted.
-const NAMED_MAX: usize = 3;
 
 /// Compares a file with the cluster's state and validates the result: no dangling references, no ambiguous routes, and
 /// policies that parse.
@@ -459,41 +456,6 @@ impl ChangePlan {
         most("resource", self.deletions(), &|| resources_of(registry, owner).count())
             .or_else(|| most("route", routes, &|| own(route).count()))
             .or_else(|| most(MassDeletion::KEY, keys, &own_keys))
-    }
-
-    /// Warns if the plan changes or creates consumers of the owner `api`. They change without any file, so a file that
-    /// has them is often an outdated export.
-    #[must_use]
-    pub fn sign_up_warning(&self, registry: &Registry, file: &ResourceFile) -> Option<Diagnostic> {
-        let given_to_api = self.changes.iter().filter_map(|change| match change {
-            Change::SetOwner { resource: Ownable::Consumer(name), owner: Some(owner) } if owner.as_str() == API => {
-                Some(name)
-            }
-            _ => None,
-        });
-        let given_to_api: BTreeSet<&Name> = given_to_api.collect();
-        let written = self.listing.iter().filter(|one| {
-            one.resource_kind == ResourceKind::Consumer
-                && one.action != Action::Delete
-                && (registry.is_api_consumer(&one.name) || given_to_api.contains(&one.name))
-        });
-        let (created, changed): (Vec<&Listing>, Vec<&Listing>) = written.partition(|one| one.action == Action::Create);
-        let part = |(verb, all): (&str, Vec<&Listing>)| {
-            let names: Vec<&str> = all.iter().take(NAMED_MAX).map(|one| one.name.as_str()).collect();
-            let more = if all.len() > NAMED_MAX { ", …" } else { "" };
-            let noun = if all.len() == 1 { "consumer" } else { "consumers" };
-            (!all.is_empty()).then(|| format!("{verb} {} {noun} ({}{more})", all.len(), names.join(", ")))
-        };
-        let parts: Vec<String> = [("changes", changed), ("creates", created)].into_iter().filter_map(part).collect();
-        if parts.is_empty() {
-            return None;
-        }
-        let message = format!(
-            "{} of the owner {API}: an outdated export undoes `consumers update` and `consumers delete`. Apply an \
-             export with --if-revision; `quoratectl rollback` undoes an apply",
-            parts.join(" and ")
-        );
-        Some(Diagnostic { file: file.name(), line: 0, column: 0, field: String::new(), message })
     }
 
     fn deleted(&self) -> impl Iterator<Item = &Listing> {

@@ -10,9 +10,6 @@ use std::{
 };
 use units::variables::FileVariables;
 
-/// How `quoratectl export` begins its output.
-const EXPORT_HEADING: &str = "# The resources at revision ";
-
 /// The kind of a file that passed the check.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Checked {
@@ -150,7 +147,7 @@ fn check_resources(files: &[(&Path, String)], variables: Option<&FileVariables>)
     let line = |place: &resources::Diagnostic| units::text::escaped(&place.to_string()).replace('\n', " ");
     let errors = |places: Vec<_>| FileErrors(places.iter().map(line).collect());
     let resources = resources::ResourceFile::parse_with(texts, attached, variables).map_err(errors)?;
-    let is_export = files.iter().any(|(_, text)| text.lines().any(|line| line.starts_with(EXPORT_HEADING)));
+    let is_export = files.iter().any(|(_, text)| units::export::revision(text).is_some());
     let stricter = if is_export { resources.stricter_resources() } else { Vec::new() };
     let places = resources.offline_errors();
     if !places.is_empty() {

@@ -5,6 +5,7 @@
 //! year of exactly 365 days as in Prometheus, and errors that say what to write.
 
 pub mod credentials;
+pub mod export;
 pub mod folder;
 pub mod markdown;
 pub mod text;

@@ -246,7 +246,7 @@ fn history_and_audit() -> Vec<String> {
         row(&[
             "Size of what one change replaces",
             &bytes(cap::HISTORY_CHANGE_BYTES_MAX),
-            "The change is applied, and the history starts again. Earlier revisions cannot be restored from it.",
+            "It needs [consent](resources.md#consent), and the history starts again.",
         ]),
         row(&["The setting `audit_entries_max`", &count(cap::AUDIT_ENTRIES_MAX), "It is rejected."]),
         row(&["An audit entry's subject", &bytes(cap::AUDIT_SUBJECT_BYTES_MAX), "It is truncated."]),

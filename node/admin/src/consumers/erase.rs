@@ -5,8 +5,8 @@ use super::may_read;
 use crate::{Admin, CallingOperator, name, resource_files::gains_of_deleted_consumer, write::Write};
 use machine::{
     Command, Feature, Name, Registry,
-    plan::{ConsumerPart, WINDOWS_KEPT},
-    resource::{Change, Kind},
+    plan::{BILLED_DAYS, ConsumerPart, WINDOWS_KEPT},
+    resource::Kind,
 };
 use pki::problem::Problem;
 use proto::admin::{EraseConsumerReply, EraseConsumerRequest, ErasureRemainder};
@@ -27,7 +27,7 @@ impl Admin {
         let mut gains = Vec::new();
         if !self.is_retry(write) && registry.consumers.contains_key(&name) {
             caller.check_consumer(registry, &name)?;
-            self.check_credit(caller, &view, &[Change::DeleteConsumer { name: name.clone() }], request.delete_credit)?;
+            self.check_consumer_deletion(caller, &view, &name, request.delete_credit).await?;
             gains = gains_of_deleted_consumer(&view, &name);
         }
         let is_of_file = registry.consumers.contains_key(&name) && !registry.is_sign_up(&name);
@@ -52,7 +52,8 @@ fn remains(caller: &CallingOperator, registry: &Registry) -> Vec<ErasureRemainde
     let named = if attributes.is_empty() { attributes } else { format!(" ({attributes})") };
     let audited = format!("{} newer entries exist", registry.settings.audit_entries_max);
     let counted = format!("name, key ids, attribute values that name buckets{named}");
-    let billed = format!("`keep_windows` windows have passed ({WINDOWS_KEPT} by default)");
+    let billed =
+        format!("`keep_windows` windows have passed (by default {WINDOWS_KEPT}, and at least {BILLED_DAYS} days)");
     let barred = ("barred-names", "a digest of the name, to reject its tokens", "you run `consumers release`");
     [
         ("audit", "name, key ids, reasons of suspensions", audited.as_str()),

@@ -1,7 +1,7 @@
 //! The response to a dry run: the plan, who gains or loses access, and what would make the cluster reject the change.
 
 use super::{description, divide, reply, warnings};
-use crate::{Admin, CallingOperator, owners, pasted};
+use crate::{Admin, CallingOperator, consent::RiskyWrite, owners, pasted};
 use access::{AccessDifference, AccessImpact};
 use machine::{
     Actor, Command, Name, Outcome, Proposal, ProposalRejection, Registry, RequestId, View, operator::Role,
@@ -23,28 +23,27 @@ impl Admin {
         let view = self.read().await?;
         check_revision(&view.registry, request.write.as_ref().and_then(|write| write.if_revision))?;
         let claim = owners::claim(caller, &request, &view.registry)?;
-        let allows_loss = request.delete_credit || !request.check_credit;
+        let checks_credit = request.check_credit && !request.delete_credit;
         // Before the plan: Terraform asks about each deletion alone, while other resources still refer to it.
-        if let Removal::These(named) = removal {
+        if let Removal::These(named) = removal
+            && checks_credit
+        {
             let gone = named.iter().filter(|id| !file.resources.contains_key(*id));
             let own = gone.filter(|(kind, name)| owners::check_team(caller, &view.registry, *kind, name).is_ok());
             let deletions = own.cloned().map(|(kind, name)| match kind {
                 ResourceKind::Consumer => Change::DeleteConsumer { name },
                 ResourceKind::Document(kind) => Change::DeleteDocument { kind, name },
             });
-            self.check_credit(caller, &view, &Vec::from_iter(deletions), allows_loss)?;
+            self.check_credit(caller, &view, &Vec::from_iter(deletions))?;
         }
-        let mut plan = self.plan_apply(caller, &view, file, removal, &claim).await?;
-        self.check_credit(caller, &view, &plan.changes, allows_loss)?;
+        let plan = self.plan(caller, &view, file, removal, &claim).await?;
+        if checks_credit {
+            self.check_credit(caller, &view, &plan.changes)?;
+        }
         description(&view.registry, &request.message, &plan.changes)?;
-        // The plan has a warning of its own for credit.
-        let request = ApplyRequest { delete_credit: true, ..request };
-        if plan.deletions() > 0
-            && self.check_consent(caller, &view, &mut plan.clone(), &request, claim.owner()).is_err()
-        {
-            plan.warnings.push(needs_consent());
-        }
-        self.preview(caller, view, plan, request.compare_access).await
+        let risky = RiskyWrite::Apply { request: &request, plan: &plan, file, owner: claim.owner() };
+        let loss = self.missing_consent(caller, &view, risky).await?;
+        self.preview(caller, view, (plan, loss), request.compare_access).await
     }
 
     /// Plans the files of `request` as an `apply` of them would.
@@ -58,15 +57,16 @@ impl Admin {
         let variables = super::variables(std::mem::take(&mut request.variables), request.fill_variables)?;
         let file = self.parse(caller, std::mem::take(&mut request.files), variables).await?;
         let claim = owners::claim(caller, &request, &view.registry)?;
-        let plan = self.plan_apply(caller, view, &file, &removal, &claim).await?;
+        let plan = self.plan(caller, view, &file, &removal, &claim).await?;
         Ok((plan.changes, warnings(plan.warnings)))
     }
 
+    /// `loss` is the error for which the change needs consent.
     pub(crate) async fn preview(
         &self,
         caller: &CallingOperator,
         view: Arc<View>,
-        plan: ChangePlan,
+        (plan, loss): (ChangePlan, Option<Problem>),
         compare_access: bool,
     ) -> Result<ApplyReply, Problem> {
         // Terraform compares no access. It gets only a warning, because its run can store the key before the chain.
@@ -92,11 +92,16 @@ impl Admin {
         };
         let lost = self.lost_access_warnings(&view, &impact.differences).await.into_iter();
         let place = |(route, message)| Place { field: format!("routes.{route}"), message, ..Place::default() };
-        first.extend(lost.filter(|(route, _)| !is_deleted(route)).map(place));
+        let lost = Vec::from_iter(lost.filter(|(route, _)| !is_deleted(route)).map(place));
+        let needs_confirmation =
+            loss.is_some() || !lost.is_empty() || (compare_access && self.warns_of_busy_route(&plan).await);
+        first.extend(lost);
         let access = impact.differences.into_iter().map(access_change).collect();
         let access_notes = [impact.notes, impact.rejections].concat();
-        let mut preview = ApplyReply { access, access_notes, violations, ..reply(Some(plan), result) };
+        let mut preview =
+            ApplyReply { access, access_notes, violations, needs_confirmation, ..reply(Some(plan), result) };
         preview.warnings.splice(..0, first);
+        preview.warnings.extend(loss.map(needs_consent));
         Ok(preview)
     }
 
@@ -151,9 +156,10 @@ pub(crate) fn check_revision(registry: &Registry, expected: Option<u64>) -> Resu
 }
 
 /// Only a warning, because an operator reads the preview in order to give that consent.
-pub(crate) fn needs_consent() -> Diagnostic {
-    let message = "these deletions need --yes, or a confirmation on a terminal".to_owned();
-    Diagnostic { file: String::new(), line: 0, column: 0, field: String::new(), message }
+fn needs_consent(loss: Problem) -> Place {
+    let Place { message, .. } = loss.into_place(0, "");
+    let loss = message.strip_prefix("nothing was changed: this ").unwrap_or(&message);
+    Place { message: format!("this needs --yes, because it {loss}"), ..Place::default() }
 }
 
 /// A violation at its resource, with its position if there is a file.

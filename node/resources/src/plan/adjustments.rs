@@ -26,6 +26,17 @@ pub fn deleted_credit(registry: &Registry, changes: &[Change]) -> BTreeSet<Bucke
     deleted.map(|(limit, subject, _)| BucketId { limit: limit.clone(), subject: Arc::clone(subject) }).collect()
 }
 
+/// The subjects whose override or grant `changes` delete: with its limit, with its consumer, or by a change of the kind or
+/// window.
+#[must_use]
+pub fn deleted_overrides(registry: &Registry, changes: &[Change]) -> BTreeSet<BucketId> {
+    let loses = |edit: &LimitEdit<'_>| edit.after.as_ref().is_none_or(|after| !edit.before.rule.is_like(&after.rule));
+    let of_limits = limit_edits(registry, changes).filter(loses).flat_map(|edit| adjustments_of(registry, edit.name));
+    let all = of_limits.chain(of_deleted_consumers(registry, changes));
+    let deleted = all.filter(|(.., it)| it.rule.is_some() || it.granted > 0);
+    deleted.map(|(limit, subject, _)| BucketId { limit: limit.clone(), subject: Arc::clone(subject) }).collect()
+}
+
 /// Warns about deleted overrides and grants, and about those that stay and no longer apply. The admin service warns
 /// about deleted credit, because a balance also depends on its bucket.
 pub(super) fn warnings(registry: &Registry, file: &ResourceFile, changes: &[Change]) -> Vec<Diagnostic> {
