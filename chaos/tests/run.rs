@@ -3,6 +3,8 @@
 
 #[path = "run/life.rs"]
 mod life;
+#[path = "run/undo.rs"]
+mod undo;
 
 use chaos::run::{Conclusion, Options, run};
 use std::time::Duration;

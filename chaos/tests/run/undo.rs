@@ -1,0 +1,191 @@
+//! The law of administration: a change can be undone, or it needed consent. Every admin write runs without `--yes`, and
+//! is undone as the manual says. Afterwards every secret works, and every amount, count and record is as before.
+
+#[path = "undo/shop.rs"]
+mod shop;
+
+use chaos::life::coverage;
+use proto::Method;
+use serde_json::json;
+use shop::{CONSUMERS, LIMITS, Shop};
+
+/// The errors that ask for consent, or for another step first.
+const GUARDS: &str = "deletes_keys deletes_credit deletes_overrides deletes_history deletes_audit restarts_quota \
+                      outdated_export changes_sign_ups rotation_in_progress secret_in_use";
+
+/// How the law treats an admin write.
+enum Treatment {
+    /// Command lines, each with the one that undoes it. See [`Shop::filled`] for their placeholders.
+    Lines(&'static [(&'static str, &'static str)]),
+    /// Generated changes of resources.
+    Generated(fn(&mut Shop)),
+    /// Its stated purpose is to destroy this.
+    Destroys(&'static str),
+    /// `quoratectl` has no command for it, or it needs more than this cluster.
+    NotRun(&'static str),
+}
+
+/// `None` unless it is an admin write.
+fn treatment(method: Method) -> Option<Treatment> {
+    use Treatment::{Destroys, Generated, Lines, NotRun};
+    Some(match method {
+        Method::ResourcesApply => Generated(applies),
+        Method::HistoryRollback => Generated(rollbacks),
+        Method::ResourcesDelete => Lines(&[
+            ("limits delete idle", "rollback {revision} --yes"),
+            ("limits delete dealt", "rollback {revision} --yes"),
+            ("limits delete granted", "rollback {revision} --yes"),
+            ("limits delete prepaid", "rollback {revision} --yes"),
+            ("routes delete used", "rollback {revision} --yes"),
+        ]),
+        Method::ConsumersCreate => Lines(&[("consumers create new", "consumers delete new")]),
+        Method::ConsumersUpdate => Lines(&[("consumers update paid --unset plan", "rollback {revision} --yes")]),
+        Method::ResourcesSetConsumerEnabled => Lines(&[("consumers disable keyed", "consumers enable keyed")]),
+        Method::KeysCreate => Lines(&[("keys create --consumer keyed", "keys revoke {id}")]),
+        Method::KeysImport => Lines(&[("keys import {keys}", "")]),
+        Method::KeysRotate => Lines(&[
+            ("keys rotate {keyed} --overlap 7d", ""),
+            ("keys rotate {rotating} --overlap 30d", ""),
+            ("keys renew --ending-within 14d --expires 90d", ""),
+        ]),
+        Method::KeysFinishRotation => Lines(&[("keys rotate {rotating} --finish", "")]),
+        Method::LimitsOverride => Lines(&[
+            (
+                "limits override granted --subject granted --quota 1/month",
+                "limits override granted --subject granted --remove",
+            ),
+            (
+                "limits override dealt --subject dealt --remove",
+                "limits override dealt --subject dealt --quota 500/month",
+            ),
+        ]),
+        Method::LimitsGrant => Lines(&[
+            (
+                "limits grant granted --subject granted --amount 7 --id a",
+                "limits take-back granted --subject granted --id a",
+            ),
+            (
+                "limits grant prepaid --subject prepaid --amount 7 --id b --credit",
+                "limits take-back prepaid --subject prepaid --id b",
+            ),
+        ]),
+        Method::LimitsTakeBack => Lines(&[(
+            "limits take-back prepaid --subject prepaid --id order",
+            "limits grant prepaid --subject prepaid --amount 30 --id again --credit",
+        )]),
+        Method::UsageCorrect => Lines(&[(
+            "usage correct {record} --by 1 --id a --reason r",
+            "usage correct {record} --by -1 --id b --reason r",
+        )]),
+        Method::SuspensionsAdd | Method::SuspensionsLift => {
+            Lines(&[("suspensions add --consumer keyed --for 1h --reason r", "suspensions lift {id}")])
+        }
+        Method::SecretsReseal => Lines(&[("secrets reseal", "")]),
+        Method::OperatorsCreate => {
+            Lines(&[("operators create new --role viewer --out {folder}/new", "operators revoke new")])
+        }
+        Method::OperatorsReissue => Lines(&[("operators reissue second --out {folder}/reissued", "")]),
+        Method::OperatorsUpdate => {
+            Lines(&[("operators update second --role viewer", "operators update second --role admin")])
+        }
+        Method::CaRotate => Lines(&[("ca rotate", "")]),
+        Method::ClusterCreateJoinToken => Lines(&[("cluster join-token", "")]),
+        Method::ClusterPutSettings => Lines(&[
+            ("cluster settings set --voters 5", "cluster settings set --voters 3"),
+            ("cluster settings set --audit-entries 10", "cluster settings set --audit-entries 100000"),
+        ]),
+        Method::SnapshotsSave => Lines(&[("snapshot save {folder}/backup", "")]),
+
+        Method::KeysRevoke => Destroys("the key that it names"),
+        Method::ConsumersDelete | Method::ConsumersErase => {
+            Destroys("the consumer that it names, except for its credit")
+        }
+        Method::ConsumersRelease | Method::OperatorsRelease => Destroys("the mark that keeps a name from being used"),
+        Method::RevocationsRevokeTokens | Method::RevocationsRevokeCertificate => {
+            Destroys("the credentials that it names")
+        }
+        Method::OperatorsRevoke | Method::ClusterRevokeJoinToken => Destroys("the access that it names"),
+        Method::CachePurge => Destroys("cached responses"),
+        Method::ResourcesResetLimit => Destroys("the count that it names; records keep the use"),
+        Method::SecretsSet | Method::SecretsDelete => Destroys("the value of the secret that it names"),
+        Method::CaFinish => Destroys("the trust in the previous CA, once nothing depends on it"),
+        Method::MembersRemove => Destroys("the membership that it names"),
+        Method::ClusterFinalizeUpgrade => Destroys("the way back to the previous release"),
+        Method::DatesAcceptDate => Destroys("the time up to the new date"),
+
+        Method::EnrolJoin | Method::MembersDemote | Method::MembersPromote | Method::ClusterTransferLeader => {
+            NotRun("it needs further nodes; the life test checks keys and bills after it")
+        }
+        Method::OperatorsRenew | Method::ClusterProveMembership => NotRun("quoratectl calls it by itself"),
+        Method::LoginsBegin | Method::LoginsFinish => NotRun("it needs an identity provider, and writes one operator"),
+        _ => return None,
+    })
+}
+
+#[test]
+fn the_law_knows_every_admin_write() {
+    for method in Method::all() {
+        assert_eq!(treatment(method).is_some(), coverage::method(method).is_some(), "{method:?}");
+        if let Some(Treatment::Destroys(reason) | Treatment::NotRun(reason)) = treatment(method) {
+            assert!(!reason.is_empty(), "{method:?}");
+        }
+    }
+}
+
+#[test]
+fn a_change_can_be_undone_or_needed_consent() {
+    let mut shop = Shop::start();
+    for treatment in Method::all().filter_map(treatment) {
+        match treatment {
+            Treatment::Lines(lines) => lines.iter().for_each(|(line, undo)| shop.judge(line, "", undo)),
+            Treatment::Generated(trials) => trials(&mut shop),
+            Treatment::Destroys(_) | Treatment::NotRun(_) => {}
+        }
+    }
+    assert!(shop.violations.is_empty(), "{}", shop.violations.join("\n"));
+    let unseen = Vec::from_iter(GUARDS.split(' ').filter(|guard| !shop.guards.contains(*guard)));
+    assert!(unseen.is_empty() && shop.undone > 30, "no write met {unseen:?}, and {} were undone", shop.undone);
+}
+
+/// Files that lack one resource, that edit one field of a limit, that are outdated, and that are very large.
+fn applies(shop: &mut Shop) {
+    const UNDO: &str = "rollback {revision} --yes";
+    for (section, name) in LIMITS.map(|it| ("limits", it)).into_iter().chain(CONSUMERS.map(|it| ("consumers", it))) {
+        let mut file = shop.file();
+        file[section].as_object_mut().expect("a section").remove(name);
+        if section == "limits" {
+            file["routes"].as_object_mut().expect("a section").remove(name);
+        }
+        shop.judge("apply -f - --prune", &file.to_string(), UNDO);
+    }
+    let edits = [
+        json!({ "quota": "1/month", "per": "consumer" }),
+        json!({ "quota": "100/day", "per": "consumer" }),
+        json!({ "rate": "100/s", "per": "consumer" }),
+        json!({ "quota": "100/month", "per": "route" }),
+        json!({ "quota": "100/month", "per": "consumer", "scope": "node" }),
+        json!({ "quota": "100/month", "per": "consumer", "unit": "cents" }),
+        json!({ "quota": "100/month", "per": "consumer", "keep_windows": 0 }),
+    ];
+    for (name, edit) in LIMITS.iter().flat_map(|name| edits.iter().map(move |edit| (name, edit))) {
+        shop.judge("apply -f -", &json!({ "limits": { *name: edit } }).to_string(), UNDO);
+    }
+    // An operator does not notice these, so nothing undoes them.
+    for format in ["yaml", "json"] {
+        shop.judge("apply -f -", &shop.outdated_export(format), "");
+    }
+    let large = |version: u8| {
+        let schema = json!({ "description": version.to_string().repeat(250_000) });
+        json!({ "schemas": serde_json::Map::from_iter((0..17).map(|place| (format!("s{place}"), schema.clone()))) })
+    };
+    shop.prepare("apply -f -", &large(1).to_string());
+    shop.judge("apply -f -", &large(2).to_string(), UNDO);
+    shop.rebuild();
+}
+
+/// The rollback of each resource's creation.
+fn rollbacks(shop: &mut Shop) {
+    for place in 0..shop.creations.len() {
+        shop.judge(&format!("rollback {}", shop.creations[place]), "", "rollback {revision} --yes");
+    }
+}
