@@ -73,6 +73,8 @@ pub struct ClusterClock {
     lag_us: Option<u64>,
     /// Whether the wall clock continues the last write before all voters were down, and has not agreed with them since.
     is_starting: bool,
+    /// Whether the log had no date yet.
+    is_new: bool,
     held: Option<HeldStep>,
 }
 
@@ -112,6 +114,7 @@ impl ClusterClock {
             excess_us: 0,
             lag_us: None,
             is_starting: true,
+            is_new: last.wall.0 == 0,
             held: None,
         }
     }
@@ -154,7 +157,11 @@ impl ClusterClock {
         let Some(utc) = MajorityUtc::of(voters, reported) else { return };
         let lag_us = self.lag_us.unwrap_or(0).saturating_add(slewed_us);
         let ahead_ms = utc.earliest_ms.saturating_sub(self.wall_us / 1_000);
-        let followed_max_ms = if self.is_starting { STEP_UNCONFIRMED_MAX_MS } else { STEP_FOLLOWED_MAX_MS };
+        let followed_max_ms = match self.is_starting {
+            true if self.is_new => u64::MAX,
+            true => STEP_UNCONFIRMED_MAX_MS,
+            false => STEP_FOLLOWED_MAX_MS,
+        };
         let is_regained = ahead_ms.saturating_sub(lag_us / 1_000) <= followed_max_ms;
         self.hold(now_us, if is_regained { 0 } else { ahead_ms });
         // INVARIANT: the wall clock follows a step only after it has lasted (`only_a_step_that_has_lasted_is_followed`,
@@ -323,6 +330,11 @@ mod tests {
     #[test]
     fn downtime_of_more_than_an_hour_is_followed_after_fifteen_steady_minutes() {
         let started = || ClusterClock::anchor(at(0, START_MS), 0);
+        assert_eq!(
+            report(&mut ClusterClock::anchor(At::default(), 0), 0, 0),
+            (0, 0),
+            "a new cluster has no date to keep"
+        );
         assert_eq!(report(&mut started(), 0, HOUR_MS), (HOUR_MS, HOUR_MS));
         let (mut clock, week_ms) = (started(), 7 * DAY_MS);
         assert_eq!([0, 14].map(|minute| report(&mut clock, minute, week_ms)), [(0, week_ms); 2]);
