@@ -41,7 +41,7 @@ fn treatment(method: Method) -> Option<Treatment> {
         Method::ConsumersCreate => Lines(&[("consumers create new", "consumers delete new")]),
         Method::ConsumersUpdate => Lines(&[("consumers update paid --unset plan", "rollback {revision} --yes")]),
         Method::ResourcesSetConsumerEnabled => Lines(&[("consumers disable keyed", "consumers enable keyed")]),
-        Method::KeysCreate => Lines(&[("keys create --consumer keyed", "keys revoke {id}")]),
+        Method::KeysCreate => Lines(&[("keys create --consumer paid", "keys revoke {id}")]),
         Method::KeysImport => Lines(&[("keys import {keys}", "")]),
         Method::KeysRotate => Lines(&[
             ("keys rotate {keyed} --overlap 7d", ""),

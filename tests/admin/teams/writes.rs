@@ -266,3 +266,33 @@ fn teams_are_refused_until_the_upgrade_is_finalized() {
     admin.json(["cluster", "finalize-upgrade", "--yes"]);
     assert_eq!(text(&admin.apply(SHOP)["changes"][0], "kind"), "team");
 }
+
+#[test]
+fn a_route_and_its_secret_move_to_another_team_as_the_manual_says() {
+    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let (admin, upstream) = (cluster.ctl(), Upstream::echo());
+    let (_, steps) = include_str!("../../../docs/teams.md").split_once("## Moving routes to another team").unwrap();
+    let lines = steps.lines().take_while(|line| !line.starts_with('#')).filter_map(|line| line.strip_prefix("       "));
+    let moved = Vec::from_iter(lines).join("\n").replace("http://127.0.0.1:18092", &upstream.url());
+    let (teams, rest) = moved.split_once("upstreams:").unwrap();
+    admin.apply(&teams.replace(", api.example.com/cart", "").replace("/web]", "/web, api.example.com/cart]"));
+    let [web, shop] = ["web", "shop"].map(|team| {
+        let ctl = operator(&admin, &folder, team, &["--role", "operator", "--team", team]);
+        assert_eq!(ctl.run_with_input(["secrets", "set", &format!("{team}-cart")], team).code, 0);
+        ctl
+    });
+    let own = format!("upstreams:{}", rest.split_once("owners:").unwrap().0);
+    web.apply(&format!(
+        "{}consumers: {{ acme: {{}} }}",
+        own.replace("shop-cart", "web-cart").replace(", accept_teams: [web]", "")
+    ));
+    let call = get("/cart").host("api.example.com").key(&web.key("acme"));
+    cluster.node(1).client().send(call.clone()).ok();
+
+    admin.run_file("apply", &moved, &["--take-over"]).done();
+    web.json(["secrets", "delete", "web-cart"]);
+    cluster.node(1).client().send(call).ok();
+    let sent = Vec::from_iter(upstream.seen().iter().map(|seen| seen.headers["authorization"].clone()));
+    assert_eq!(sent, ["Bearer web", "Bearer shop"]);
+    assert_eq!(list(&shop.apply(&own), "changes"), &[] as &[Value]);
+}

@@ -39,7 +39,7 @@ impl Shop {
     pub fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let keys = folder.path().join("keys.csv");
-        std::fs::write(&keys, format!("sha256,consumer\n{},keyed\n", "7".repeat(64))).expect("a file");
+        std::fs::write(&keys, format!("sha256,consumer\n{},paid\n", "7".repeat(64))).expect("a file");
         let mut shop = Self {
             cluster: Cluster::start(1),
             upstream: Upstream::echo(),
