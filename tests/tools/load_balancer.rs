@@ -11,6 +11,7 @@ use tests::{
     json::text,
     load::Load,
     own_network::is_in_own_network,
+    partition::Links,
     streams::{Backend, Talker},
     upstream::Reply,
 };
@@ -179,20 +180,53 @@ fn refused_uploads_through_nginx_do_not_affect_other_clients() {
     }
 }
 
-/// nginx counts a 503 as a failure of the node, even if it concerns one route alone.
+/// Each repetition would be billed.
 #[test]
-fn a_route_that_responds_with_503_through_nginx_does_not_affect_other_routes() {
-    let upstream = Upstream::echo();
+fn no_balancer_repeats_a_request_that_an_upstream_has_responded_to() {
+    let upstream = Upstream::with(|seen| {
+        let status = seen.target.rsplit('/').next().unwrap().parse().unwrap();
+        Reply { status, headers: vec![("x-long", "x".repeat(10_000))], ..Reply::default() }
+    });
     let cluster = Cluster::start(3);
+    cluster.apply_example(&upstream.url());
+    for balancer in [Balancer::haproxy(&cluster.nodes), Balancer::nginx(&cluster.nodes)].into_iter().flatten() {
+        let client = Client::new(&balancer.address);
+        eventually("the balancer has found the nodes", || {
+            let answer = client.try_send(get("/guarded/x"))?;
+            if answer.status == 401 { Ok(()) } else { Err(answer.to_string()) }
+        });
+        for status in [503, 200, 500, 200, 502, 200, 504, 200, 429, 200] {
+            let before = upstream.seen().len();
+            assert_eq!(client.send(get(&format!("/open/{status}"))).status, status);
+            assert_eq!(upstream.seen().len() - before, 1, "{status}");
+        }
+    }
+}
+
+#[test]
+fn an_isolated_node_costs_no_request_behind_nginx() {
+    let (upstream, links) = (Upstream::echo(), Links::default());
+    let mut cluster = Cluster::start_changed(3, |node| links.attach(node));
     let Some(balancer) = Balancer::nginx(&cluster.nodes) else { return };
     cluster.apply_example(&upstream.url());
-    cluster.ctl().apply("routes: { down: { paths: [/down], authenticate: [none], respond: { status: 503 } } }");
-    let client = Client::new(&balancer.address);
-    for _ in 0..4 {
-        let answer = client.send(get("/down"));
-        assert_eq!(answer.status, 503, "{answer}");
-    }
-    client.send(get("/open/x")).ok();
+    let (client, leader) = (Client::new(&balancer.address), cluster.leader());
+    let lonely = cluster.node(leader % 3 + 1);
+    links.cut(lonely);
+    let mut sent = 0;
+    eventually("the isolated node has rejected a request", || {
+        client.send(get("/open/x")).ok();
+        sent += 1;
+        let is_rejection = |line: &serde_json::Value| line["reason"] == "no-lease" && line["status"] == 503;
+        lonely.access_log().iter().any(is_rejection).then_some(()).ok_or(sent)
+    });
+    assert_eq!(upstream.seen().len(), sent);
+    assert!(upstream.seen().iter().all(|seen| !seen.headers.contains_key("x-quorate-failover")));
+
+    cluster.node_mut(leader).kill();
+    eventually("without a majority, the client learns why", || {
+        let answer = client.try_send(get("/open/x"))?;
+        if answer.status == 503 && answer.text().contains("isolated") { Ok(()) } else { Err(answer.to_string()) }
+    });
 }
 
 #[test]

@@ -253,8 +253,28 @@ pub(crate) fn of_rejection(
         grpc::reject(rejection, context.facts.request_id(), context.grpc_type.as_deref())
     } else {
         let custom = context.record.snapshot.plan.compiled.custom_error(context.record.route, rejection.selector());
-        rejection.response(context.facts.request_id(), custom).map(ResponseBody::text)
+        let is_for_another_node = is_cut_off(context, &rejection) && parts.headers.contains_key(FAILOVER);
+        let mut response = rejection.response(context.facts.request_id(), custom).map(ResponseBody::text);
+        if is_for_another_node {
+            response.extensions_mut().insert(WithheldResponse);
+        }
+        response
     }
+}
+
+/// A balancer that sends this header tries another node if the connection closes without a response. It cannot use the
+/// status for that: an upstream's 503 would be carried out and billed again.
+const FAILOVER: &str = "x-quorate-failover";
+
+/// Marks a response in whose place an HTTP/1 connection closes.
+#[derive(Clone, Copy)]
+pub(crate) struct WithheldResponse;
+
+/// Whether a request is rejected, before any charge, only because this node does not reach the cluster.
+fn is_cut_off(context: &RequestContext, rejection: &Rejection) -> bool {
+    matches!(rejection.problem, ProblemType::Isolated | ProblemType::LimitUnavailable)
+        && rejection.reason != Reason::LeaseEnded
+        && !context.record.was_sent
 }
 
 /// Builds the response to a WebSocket upgrade that the upstream accepted. The connection then becomes a tunnel.

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     client::client_body::ClientBody,
     io::{batch, client_socket::ClientTransport},
+    pipeline::response::WithheldResponse,
     request::{context::RequestContext, tunnel::Tunnel},
 };
 use bytes::Bytes;
@@ -39,6 +40,9 @@ pub(super) async fn exchange<S: ClientTransport>(
         let context = RequestContext::begin(Arc::clone(&connection), None, &mut parts);
         let mut answering = pin!(crate::pipeline::handle(context, &mut parts, body));
         let mut response = client.meanwhile(&mut rest, |_, cx| answering.as_mut().poll(cx)).await?;
+        if response.extensions().get::<WithheldResponse>().is_some() {
+            return Ok(ExchangeOutcome::Last);
+        }
 
         rest.answer_begins();
         rules.keeps_alive &= !rest.is_unread() && !connection.is_leaving();
