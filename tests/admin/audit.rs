@@ -82,7 +82,7 @@ fn every_resource_of_a_large_change_can_be_found() {
 
 #[test]
 fn the_log_names_a_new_operators_role_and_each_changed_setting() {
-    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let (cluster, folder) = (tests::Cluster::start(1), tempfile::tempdir().unwrap());
     let ctl = cluster.ctl();
     let subject = |line: &str, input: &str| {
         let ran = ctl.run_with_input(line.split(' '), input);

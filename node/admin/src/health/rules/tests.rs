@@ -137,6 +137,9 @@ fn every_code_has_facts_that_cause_it() {
             Code::CollectorFailing => ("n2", |it| outside(it, Code::CollectorFailing)),
             Code::OldNodesRunning => ("n2", |it| outside(it, Code::OldNodesRunning)),
             Code::StatesNotCompared => ("n1", |it| job(it, 1).comparison_late_ms = DAY_MS),
+            Code::RecordsCrowded => {
+                ("", |it| it.record_crowding = Some(machine::usage_ledger::RecordCrowding::Records(19, 20)))
+            }
         };
         let (found, expected) = (after(3, change), format!("{} {node}", code.description().code));
         assert!(found.iter().any(|one| one == expected.trim()), "{expected}: {found:?}");
