@@ -120,6 +120,13 @@ fn an_export_is_rejected_if_it_undoes_later_changes_of_sign_ups() {
     assert_eq!(text(&ctl.run_file("apply", unstated, &[]).refused(1), "type"), "changes_sign_ups");
     Cluster::start(1).ctl().apply(&export);
 
+    // Every loss is named before the consent to all of them.
+    ctl.apply("limits: { q: { quota: 5/day, scope: node } }");
+    let twice = format!("{unstated}\nlimits: {{ q: {{ quota: 5/month, scope: node }} }}");
+    let error = ctl.run_file("apply", &twice, &[]).refused(1);
+    let message = text(&error, "message");
+    assert!(message.contains("restart the counts") && message.contains("; it also overwrites"), "{message}");
+
     // A new export can edit a sign-up, also after the enforced rules have changed.
     let rules = r#"@id("closed") forbid(principal, action, resource == Route::"other");"#;
     assert_eq!(ctl.run_with_input("cluster settings set --enforce-rules -".split(' '), rules).code, 0);

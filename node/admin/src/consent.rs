@@ -61,23 +61,25 @@ impl AgreedLosses {
 }
 
 impl Admin {
-    /// Rejects a write for the first loss to which it does not agree.
+    /// Rejects a write with the error of the first loss to which it does not agree. Its message names the others too.
     pub(super) async fn check_consent(
         &self,
         caller: &CallingOperator,
         view: &Arc<View>,
         write: RiskyWrite<'_>,
     ) -> Result<(), Problem> {
-        self.missing_consent(caller, view, write).await?.map_or(Ok(()), Err)
+        let missing = self.missing_consent(caller, view, write).await?;
+        let all = Vec::from_iter(missing.iter().map(losses::predicate)).join("; it also ");
+        missing.into_iter().next().map_or(Ok(()), |first| Err(first.message(format!("{}{all}", losses::SUBJECT))))
     }
 
-    /// The first loss to which a write does not agree. Fails if no consent would do.
+    /// The losses to which a write does not agree. Fails if no consent would do.
     pub(super) async fn missing_consent(
         &self,
         caller: &CallingOperator,
         view: &Arc<View>,
         write: RiskyWrite<'_>,
-    ) -> Result<Option<Problem>, Problem> {
+    ) -> Result<Vec<Problem>, Problem> {
         let (changes, agreed) = match write {
             RiskyWrite::Apply { request, plan, .. } => {
                 (&*plan.changes, AgreedLosses::of(plan, request.deletions_agreed, request.delete_credit))
@@ -91,44 +93,42 @@ impl Admin {
             RiskyWrite::TrimAudit { entries_max, is_agreed } => {
                 let is_lowered = entries_max < view.registry.settings.audit_entries_max;
                 let surplus = (self.raft().state().audit.len() as u64).saturating_sub(entries_max);
-                return Ok((is_lowered && surplus > 0 && !is_agreed).then(|| losses::audit_entries(surplus)));
+                return Ok(Vec::from_iter(
+                    (is_lowered && surplus > 0 && !is_agreed).then(|| losses::audit_entries(surplus)),
+                ));
             }
         };
         let (stake, now) = (self.at_stake(caller, view, changes), now(view, self.raft()));
         let unless = |is_agreed: bool, loss: &dyn Fn() -> Option<Problem>| if is_agreed { None } else { loss() };
         let overrides = || unless(agreed.credit || agreed.others, &|| stake.overrides());
-        let of_deletions = || stake.keys(now).or_else(|| stake.deleted_counts());
-        let loss = match write {
+        let keys = || unless(agreed.deletions, &|| stake.keys(now));
+        let deleted_counts = || unless(agreed.deletions, &|| stake.deleted_counts());
+        let edited_counts = || unless(agreed.others, &|| stake.edited_counts());
+        let found = match write {
             RiskyWrite::Apply { request, plan, file, owner } => {
-                let sign_ups = reverted_sign_ups(caller, &stake, (request, plan, file), owner)?;
-                let most = || losses::deletes_most(&view.registry, plan, owner);
+                let sign_ups = reverted_sign_ups(&stake, (request, plan, file), owner)?.filter(|_| !agreed.others);
+                let most = || unless(agreed.deletions, &|| losses::deletes_most(&view.registry, plan, owner));
                 // Terraform agrees to the deletions that it names, unless their first loss is a key.
-                let deletions = || match request.prune {
-                    true => most().or_else(of_deletions),
-                    false => of_deletions().or_else(most),
-                };
-                (unless(agreed.deletions, &deletions).or_else(overrides))
-                    .or_else(|| unless(agreed.others, &|| stake.edited_counts()))
-                    .or_else(|| sign_ups.filter(|_| !agreed.others))
+                let first = if request.prune { most().or_else(keys) } else { keys().or_else(most) };
+                vec![first, deleted_counts(), overrides(), edited_counts(), sign_ups]
             }
             // A watch undoes its own edit within the window, which continues the earlier counts.
-            RiskyWrite::Rollback { request, .. } if request.keep_revocations => {
-                unless(agreed.deletions, &|| stake.keys(now)).or_else(overrides)
+            RiskyWrite::Rollback { request, .. } if request.keep_revocations => vec![keys(), overrides()],
+            RiskyWrite::Rollback { .. } => vec![keys(), deleted_counts(), overrides(), edited_counts()],
+            RiskyWrite::Delete { is_by_tool: true, .. } => vec![keys(), overrides()],
+            RiskyWrite::Delete { changes: [Change::DeleteConsumer { .. }], .. } | RiskyWrite::TrimAudit { .. } => {
+                Vec::new()
             }
-            RiskyWrite::Rollback { .. } => (unless(agreed.deletions, &of_deletions).or_else(overrides))
-                .or_else(|| unless(agreed.others, &|| stake.edited_counts())),
-            RiskyWrite::Delete { is_by_tool: true, .. } => {
-                unless(agreed.deletions, &|| stake.keys(now)).or_else(overrides)
-            }
-            RiskyWrite::Delete { changes: [Change::DeleteConsumer { .. }], .. } | RiskyWrite::TrimAudit { .. } => None,
-            RiskyWrite::Delete { .. } => overrides(),
+            RiskyWrite::Delete { .. } => vec![overrides()],
         };
-        let loss = unless(agreed.credit, &|| stake.credit().problem()).or(loss);
-        if loss.is_some() || agreed.others || changes.len() < LARGE_CHANGES_MIN {
-            return Ok(loss);
+        let mut missing = Vec::from_iter(unless(agreed.credit, &|| stake.credit().problem()));
+        missing.extend(found.into_iter().flatten());
+        if !agreed.others && changes.len() >= LARGE_CHANGES_MIN {
+            let (view, changes) = (Arc::clone(view), changes.to_vec());
+            let history = move |_: &_| losses::history(&view.registry, &changes, view.at.tick);
+            missing.extend(self.jobs.run(caller, history).await?);
         }
-        let (view, changes) = (Arc::clone(view), changes.to_vec());
-        self.jobs.run(caller, move |_: &_| losses::history(&view.registry, &changes, view.at.tick)).await
+        Ok(missing)
     }
 
     /// Rejects changes that delete unspent credit, for a preview that asks for that.
@@ -151,9 +151,13 @@ impl Admin {
     }
 }
 
+/// A preview's warning about a loss.
+pub(super) fn warning(loss: &Problem) -> Place {
+    Place { message: format!("this needs --yes, because it {}", losses::predicate(loss)), ..Place::default() }
+}
+
 /// Fails for an export that is outdated. Otherwise returns the loss of one that may be, because it states no revision.
 fn reverted_sign_ups(
-    caller: &CallingOperator,
     stake: &ChangeAtStake<'_>,
     (request, plan, file): (&ApplyRequest, &ChangePlan, &ResourceFile),
     owner: Option<&Name>,
@@ -171,10 +175,11 @@ fn reverted_sign_ups(
     };
     if !outdated.is_empty() {
         let message = "nothing was changed: sign-ups have changed since this export, which would undo that";
-        let hint = "export again and repeat your edit, or remove these consumers from the file and from its `owners`";
+        let hint = "export again and repeat your edit; to overwrite these consumers, as with another cluster's export, \
+                    remove the file's first line and add --yes";
         return Err(Problem::refused("outdated_export", message).places(places(outdated)).hint(hint));
     }
     // A request that acts for the owner, or takes resources over, means the consumers that it lists.
-    let is_meant = owner.is_some() || caller.team.is_some() || request.take_over || request.keep_owners;
+    let is_meant = owner.is_some() || request.take_over || request.keep_owners;
     Ok((!is_meant && !unknown.is_empty()).then(|| losses::sign_ups(places(unknown))))
 }

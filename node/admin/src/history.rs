@@ -95,10 +95,10 @@ impl History for Admin {
             check_revision(&view.registry, request.write.as_ref().and_then(|write| write.if_revision))?;
             let mut plan = self.plan_rollback(&caller, &view, &request).await?;
             description(&view.registry, &request.message, &plan.changes)?;
-            let loss =
+            let losses =
                 self.missing_consent(&caller, &view, RiskyWrite::Rollback { request: &request, plan: &plan }).await?;
             plan.changes.splice(..0, rollback_mark(&view.registry, &plan.changes, request.revision));
-            return Ok(Response::new(self.preview(&caller, view, (plan, loss), true).await?));
+            return Ok(Response::new(self.preview(&caller, view, (plan, losses), true).await?));
         }
         let write = Write::new(request.write.take())?;
         let (caller, request) = (&caller, &request);

@@ -17,6 +17,14 @@ const BALANCES_NAMED_MAX: usize = 5;
 const WHOLE_CONSENT: &str = "if that is intended, use `quoratectl --yes` (in the admin API, a `deletions_agreed` above the \
                              number of deletions)";
 
+/// How the message of every loss begins.
+pub(super) const SUBJECT: &str = "nothing was changed: this ";
+
+/// The rest of a loss's message, such as `deletes 3 keys`.
+pub(super) fn predicate(loss: &Problem) -> String {
+    loss.clone().into_place(0, "").message.replacen(SUBJECT, "", 1)
+}
+
 /// A change, and the state that it meets.
 pub(super) struct ChangeAtStake<'a> {
     pub(super) registry: &'a Registry,

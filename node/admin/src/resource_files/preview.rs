@@ -42,8 +42,8 @@ impl Admin {
         }
         description(&view.registry, &request.message, &plan.changes)?;
         let risky = RiskyWrite::Apply { request: &request, plan: &plan, file, owner: claim.owner() };
-        let loss = self.missing_consent(caller, &view, risky).await?;
-        self.preview(caller, view, (plan, loss), request.compare_access).await
+        let losses = self.missing_consent(caller, &view, risky).await?;
+        self.preview(caller, view, (plan, losses), request.compare_access).await
     }
 
     /// Plans the files of `request` as an `apply` of them would.
@@ -61,12 +61,12 @@ impl Admin {
         Ok((plan.changes, warnings(plan.warnings)))
     }
 
-    /// `loss` is the error for which the change needs consent.
+    /// `losses` are the errors for which the change needs consent.
     pub(crate) async fn preview(
         &self,
         caller: &CallingOperator,
         view: Arc<View>,
-        (plan, loss): (ChangePlan, Option<Problem>),
+        (plan, losses): (ChangePlan, Vec<Problem>),
         compare_access: bool,
     ) -> Result<ApplyReply, Problem> {
         // Terraform compares no access. It gets only a warning, because its run can store the key before the chain.
@@ -94,14 +94,14 @@ impl Admin {
         let place = |(route, message)| Place { field: format!("routes.{route}"), message, ..Place::default() };
         let lost = Vec::from_iter(lost.filter(|(route, _)| !is_deleted(route)).map(place));
         let needs_confirmation =
-            loss.is_some() || !lost.is_empty() || (compare_access && self.warns_of_busy_route(&plan).await);
+            !losses.is_empty() || !lost.is_empty() || (compare_access && self.warns_of_busy_route(&plan).await);
         first.extend(lost);
         let access = impact.differences.into_iter().map(access_change).collect();
         let access_notes = [impact.notes, impact.rejections].concat();
         let mut preview =
             ApplyReply { access, access_notes, violations, needs_confirmation, ..reply(Some(plan), result) };
         preview.warnings.splice(..0, first);
-        preview.warnings.extend(loss.map(needs_consent));
+        preview.warnings.extend(losses.iter().map(crate::consent::warning));
         Ok(preview)
     }
 
@@ -153,13 +153,6 @@ pub(crate) fn check_revision(registry: &Registry, expected: Option<u64>) -> Resu
         Some(expected) => Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected, actual }.into()),
         None => Ok(()),
     }
-}
-
-/// Only a warning, because an operator reads the preview in order to give that consent.
-fn needs_consent(loss: Problem) -> Place {
-    let Place { message, .. } = loss.into_place(0, "");
-    let loss = message.strip_prefix("nothing was changed: this ").unwrap_or(&message);
-    Place { message: format!("this needs --yes, because it {loss}"), ..Place::default() }
 }
 
 /// A violation at its resource, with its position if there is a file.
