@@ -66,32 +66,37 @@ fn request(state: &Value, before: &ResourcesByName, dry_run: bool) -> ApplyReque
     ApplyRequest { files: files.collect(), delete: names(before), dry_run, describe: true, ..ApplyRequest::default() }
 }
 
-/// Agrees to the deletions, which Terraform's plan has shown, and to no other loss.
-fn agreeing(request: ApplyRequest, kept: &ResourcesByName) -> ApplyRequest {
-    let gone = request.delete.iter().filter(|one| !kept.contains_key(&format!("{}.{}", one.kind, one.name)));
-    ApplyRequest { deletions_agreed: gone.count() as u64, ..request }
+/// The resources to which a reply does `action`.
+fn changed(reply: &ApplyReply, action: &str) -> BTreeSet<String> {
+    let changes = reply.changes.iter().filter(|change| change.action == action);
+    changes.map(|change| format!("{}.{}", change.kind, change.name)).collect()
 }
 
 /// Previews the files. Fails if they define a resource that exists without Terraform, which `destroy` would then delete.
 async fn preview(session: &Session, state: &Value, before: &ResourcesByName) -> Result<ApplyReply, Failure> {
     let reply = ask(session, &ApplyRequest { deletions_agreed: u64::MAX, ..request(state, before, true) }).await?;
-    let created = reply.changes.iter().filter(|change| change.action == "create");
-    let created: BTreeSet<String> = created.map(|change| format!("{}.{}", change.kind, change.name)).collect();
+    let (created, updated) = (changed(&reply, "create"), changed(&reply, "update"));
     let mut found = described(&reply);
     found.retain(|name, _| !before.contains_key(name) && !created.contains(name));
     let listed = listed(session, &found).await?;
-    let Some(name) = found.keys().find(|name| listed.get(*name).is_some_and(|one| one.owner != OWNER)) else {
+    // Another state's resource has the same owner, so only one that stays as it is counts as adopted.
+    let is_foreign =
+        |name: &&String| listed.get(*name).is_some_and(|one| one.owner != OWNER || updated.contains(*name));
+    let Some(name) = found.keys().find(is_foreign) else {
         return Ok(reply);
     };
     let hint = "adopt it with `terraform import`, or with `quoratectl apply -f FILE --owner terraform --take-over`";
     Err(Failure::new(Exit::Refused, "already_exists", format!("{name} already exists"), hint))
 }
 
-/// Applies the files, after which `kept` remain. The plan does not show a consumer's keys, so their loss is an error.
-async fn write(session: &Session, request: ApplyRequest, kept: &ResourcesByName) -> Result<ApplyReply, Failure> {
+/// Applies the files. It agrees to the deletions, which Terraform's plan has shown, and to no other loss. The plan does
+/// not show a consumer's keys, so their loss is an error.
+async fn write(session: &Session, request: ApplyRequest) -> Result<ApplyReply, Failure> {
     match ask(session, &request).await {
         Err(failure) if matches!(&*failure.kind, "deletes_most" | "restarts_quota") => {
-            ask(session, &agreeing(request, kept)).await
+            let plan =
+                ask(session, &ApplyRequest { dry_run: true, deletions_agreed: u64::MAX, ..request.clone() }).await?;
+            ask(session, &ApplyRequest { deletions_agreed: changed(&plan, "delete").len() as u64, ..request }).await
         }
         done => done,
     }
@@ -137,15 +142,15 @@ pub async fn plan(session: &Session, prior: &Value, proposed: Value) -> Result<P
 /// Applies all changes atomically.
 pub async fn apply(session: &Session, prior: &Value, planned: Value) -> Result<ProviderResponse, Failure> {
     let before = held(prior);
-    let kept = described(&preview(session, &planned, &before).await?);
-    let reply = write(session, request(&planned, &before, false), &kept).await?;
+    preview(session, &planned, &before).await?;
+    let reply = write(session, request(&planned, &before, false)).await?;
     Ok(ProviderResponse::state(with(planned, "resources", resources_value(described(&reply)))))
 }
 
 /// Deletes all managed resources atomically.
 pub async fn delete(session: &Session, prior: &Value) -> Result<(), Failure> {
     let nothing = object([("files", vec![Value::from("{}")].into())]);
-    write(session, request(&nothing, &held(prior), false), &ResourcesByName::new()).await.map(drop)
+    write(session, request(&nothing, &held(prior), false)).await.map(drop)
 }
 
 /// Imports all resources in the cluster, except those of other owners.
