@@ -363,7 +363,7 @@ fn refused(state: Value, private: Vec<u8>, failure: Failure) -> ProviderResponse
     let mut remarks: Vec<ProviderDiagnostic> =
         failure.places.iter().map(|place| ProviderDiagnostic { is_error: true, ..remark(place) }).collect();
     // The places of an invalid file say everything. Those of a rejected change lack its cause and remedy.
-    if remarks.is_empty() || failure.exit == crate::exit::Exit::Refused {
+    if remarks.is_empty() || failure.kind != "invalid" {
         remarks.push(ProviderDiagnostic {
             is_error: true,
             summary: failure.message,

@@ -106,7 +106,9 @@ impl Admin {
         let edited_counts = || unless(agreed.others, &|| stake.edited_counts());
         let found = match write {
             RiskyWrite::Apply { request, plan, file, owner } => {
-                let sign_ups = reverted_sign_ups(&stake, (request, plan, file), owner)?.filter(|_| !agreed.others);
+                // A team's files and its sign-ups have the same owner.
+                let named = owner.filter(|_| caller.team.is_none());
+                let sign_ups = reverted_sign_ups(&stake, (request, plan, file), named)?.filter(|_| !agreed.others);
                 let most = || unless(agreed.deletions, &|| losses::deletes_most(&view.registry, plan, owner));
                 // Terraform agrees to the deletions that it names, unless their first loss is a key.
                 let first = if request.prune { most().or_else(keys) } else { keys().or_else(most) };
