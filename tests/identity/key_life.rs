@@ -137,6 +137,8 @@ fn a_renewal_keeps_both_secrets_and_the_log_tells_them_apart() {
     let after = ctl.json(["keys", "show", id]);
     assert!(text(&after, "expires_at") > text(&before, "expires_at"), "{after}");
     assert_eq!(after["previous_expires_at"], before["previous_expires_at"]);
+    ctl.json("keys renew --ending-within 100d --expires 1d".split(' '));
+    assert_eq!(ctl.json(["keys", "show", id])["expires_at"], after["expires_at"], "a renewal shortens no secret");
     assert_eq!([call("/guarded/1", &old), call("/guarded/2", &new)], [200; 2]);
 
     ctl.json(["keys", "revoke", id]);
