@@ -356,6 +356,22 @@ fn a_voter_that_was_paused_beyond_its_certificate_reconnects() {
 }
 
 #[test]
+fn a_window_that_a_pending_step_ends_takes_no_grant_and_names_a_short_wait() {
+    let upstream = Upstream::echo();
+    let (cluster, key) = with_spent_quota(&upstream, "month");
+    tell_all(&cluster, 40 * DAY_MS);
+    eventually("the wait is short", || {
+        let reply = cluster.node(1).client().send(get("/quota").key(&key));
+        let wait = reply.header("retry-after").and_then(|seconds| seconds.parse::<u64>().ok());
+        if reply.status == 429 && wait.is_some_and(|seconds| seconds <= 900) { Ok(()) } else { Err(reply) }
+    });
+    let grant = || cluster.ctl().run_json("limits grant quota --subject acme --amount 5".split(' '));
+    assert_eq!(text(&grant().refused(1), "type"), "date_pending");
+    cluster.ctl().json(["cluster", "accept-date", "--yes"]);
+    grant().done();
+}
+
+#[test]
 fn a_step_can_be_accepted_on_a_low_disk() {
     let mut cluster = Cluster::first("");
     cluster.node_mut(1).environment.push(("QUORATE_DISK_FREE_MIN", "1000000GiB".to_owned()));

@@ -65,6 +65,22 @@ impl Admin {
         lasts_ms.saturating_add(step.map_or(0, |step| step.ahead_ms))
     }
 
+    /// Rejects a grant for a window that the pending step ends, because the grant would end with it.
+    pub(super) fn check_window_outlasts_step(&self, id: &machine::allowance::BucketId) -> Result<(), Problem> {
+        let Some(step) = self.raft().pending_date() else { return Ok(()) };
+        let (state, at) = (self.raft().state(), self.raft().time());
+        let bucket = state.buckets.peek_quota(&state.registry, at, id);
+        if bucket.is_none_or(|bucket| bucket.window_end() > at.wall.plus_ms(step.ahead_ms)) {
+            return Ok(());
+        }
+        let ahead = size(step.ahead_ms);
+        let message =
+            format!("nothing was granted: the voters' clocks are {ahead} ahead, and that date ends the window");
+        Err(Problem::refused("date_pending", message).hint(
+            "correct the clocks, or confirm the date with `quoratectl cluster accept-date`; then repeat the grant",
+        ))
+    }
+
     /// An overlap as the replicated state must count it, whose date lacks the pending step.
     pub(super) fn overlap_with_step(&self, overlap_ms: u64) -> u64 {
         let step = self.raft().pending_date().filter(|_| overlap_ms > 0);

@@ -72,6 +72,11 @@ impl Limits for Admin {
         self.check_limit_subject(&caller, &asked.name, &asked.subject, asked.overflow).await?;
         let command = self.adjust_command(&asked, |_| grant_action(amount, id, credit)).await?;
         let (before, is_retry) = (self.raft().view().registry.revision, self.is_retry(&write));
+        if let Command::AdjustLimit(adjustment) = &command
+            && !(credit || is_retry)
+        {
+            self.check_window_outlasts_step(&adjustment.bucket)?;
+        }
         let mut result = self.write(&caller, &write, command).await?.result();
         if result.revision <= before && !is_retry {
             result.notices.push("nothing was added, because this ID was granted before".to_owned());

@@ -11,6 +11,9 @@ use reasons::Reason;
 use resources::{document::Per, subject};
 use std::slice;
 
+/// How long a step of the date is usually pending.
+const STEP_RETRY_US: u64 = 15 * 60 * 1_000_000;
+
 /// The wait to name for the enforced limit at `place`; `None` if waiting brings nothing back.
 pub(super) fn useful_wait_us(attempt: &Attempt<'_>, place: usize, retry_us: u64) -> Option<u64> {
     let limit = attempt.limits.enforced.get(place)?;
@@ -21,7 +24,17 @@ pub(super) fn useful_wait_us(attempt: &Attempt<'_>, place: usize, retry_us: u64)
     let is_futile = amount.is_prepaid
         && matches!(amount.rule, Rule::Quota(_))
         && (amount.rule.burst() == 0 || (retry_us > ASK_LATE_US && !is_reviewed()));
-    (!is_futile && retry_us != NO_RETRY_US).then_some(retry_us)
+    (!is_futile && retry_us != NO_RETRY_US).then(|| before_step_us(attempt, retry_us))
+}
+
+/// Shortens a wait that a pending step of the date would end sooner.
+fn before_step_us(attempt: &Attempt<'_>, retry_us: u64) -> u64 {
+    if retry_us <= STEP_RETRY_US {
+        return retry_us;
+    }
+    let clock = &attempt.worker.shared.clock;
+    let step_ms = clock.presumed().0.saturating_sub(clock.time().wall.0);
+    retry_us.saturating_sub(step_ms.saturating_mul(1000)).max(STEP_RETRY_US)
 }
 
 /// The rejection by the enforced limit at `place`, which admits the request in `retry_us`. A quota says when that is.
