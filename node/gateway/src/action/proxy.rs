@@ -98,7 +98,8 @@ pub(crate) async fn forward(
         }
     }
     let may_stream = request.may_stream(context);
-    overload::shed_for_upstream(&worker, pool, may_stream || context.facts.seen.upgrade)?;
+    let wants_only_events = may_stream && request.head.headers.get(header::ACCEPT).is_some_and(|it| it == EVENTS);
+    overload::shed_for_upstream(&worker, pool, wants_only_events || context.facts.seen.upgrade)?;
     let mut forwarding = Forwarding::new(&worker, pool, request, may_stream, context.record.decided_us);
     if context.upload.is_some() || pool.targets().throttle().is_some() || request.mirrored.is_some() {
         forwarding.prepare(context, request).await?;
@@ -145,10 +146,13 @@ pub(crate) async fn forward(
             Ok(response) => {
                 record_answer(context, pool, &pooled, &mut forwarding.place, &response, forwarding.now_us);
                 let idle_timeout = request.idle_timeout(pool.upstream(), is_call);
-                if forwarding.may_stream {
-                    pooled.count_as_stream();
+                let mut body = UpstreamBody::new(pooled, forwarding.watch, idle_timeout, context.record.answered_us);
+                if let Some(open) = body.connection()
+                    && (context.facts.is_grpc || has_events(&response))
+                    && overload::has_room_for_stream(&worker, pool)
+                {
+                    open.count_as_stream();
                 }
-                let body = UpstreamBody::new(pooled, forwarding.watch, idle_timeout, context.record.answered_us);
                 return Ok(UpstreamResponse::new(response, body));
             }
             Err(failure) => match forwarding.classify(context, request, &pooled, failure, was_sent, is_pinned) {
@@ -529,6 +533,12 @@ fn begin_request(
 /// Whether this attempt calls a gRPC method over HTTP/2.
 fn is_grpc_call(context: &RequestContext, pooled: &PooledConnection, head: &UpstreamHead<'_>) -> bool {
     context.facts.is_grpc && pooled.is_shared() && crate::request::grpc::names_method(head.method, head.uri)
+}
+
+/// Whether a response is an event stream. SDKs of models ask for one without saying so in `Accept`.
+fn has_events(response: &Response<FieldLines>) -> bool {
+    let mapped = response.headers().get(header::CONTENT_TYPE).map(http::HeaderValue::as_bytes);
+    mapped.or_else(|| response.body().values(&header::CONTENT_TYPE).next()).is_some_and(|it| it.starts_with(EVENTS))
 }
 
 /// Records that a target responded to the attempt that began at `began_us`.

@@ -44,6 +44,11 @@ impl UpstreamBody {
         Self { whole: Bytes::new(), coming: Some(Box::new(coming)) }
     }
 
+    /// The connection, unless the body is complete.
+    pub(crate) fn connection(&mut self) -> Option<&mut PooledConnection> {
+        self.coming.as_mut().map(|coming| &mut coming.pooled)
+    }
+
     /// Takes the connection after a response that switched protocols, with its idle timeout.
     pub(crate) fn into_upgraded(self) -> Option<(UpgradedConnection, Duration)> {
         let StreamingBody { pooled, idle_timeout, .. } = *self.coming?;

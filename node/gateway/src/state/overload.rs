@@ -51,24 +51,29 @@ const UPSTREAM_PER_FREE: usize = 4;
 const STREAMS_PER_FREE: usize = 19;
 
 /// Rejects a request to an upstream that has most of the node's requests in flight. The upstream's open streams count
-/// only against a request that `may_stream` too.
-pub(crate) fn shed_for_upstream(worker: &Worker, pool: &UpstreamPool, may_stream: bool) -> Result<(), Rejection> {
-    let shared = &worker.shared;
-    let in_flight = shared.in_flight.load(Ordering::Relaxed);
-    // The count already includes this request.
-    let free = (shared.settings.caps.requests_max + 1).saturating_sub(in_flight);
-    let most = free.saturating_mul(UPSTREAM_PER_FREE);
-    if in_flight < most {
-        return Ok(());
-    }
-    // Assumes that the other workers have as many as this one.
-    let of_node = |count: usize| count.saturating_mul(shared.settings.workers.max(1));
-    let (streams, streams_max) = (pool.streams(), free.saturating_mul(STREAMS_PER_FREE));
-    let has_too_many_streams = may_stream && in_flight >= streams_max && of_node(streams) >= streams_max;
-    if of_node(pool.busy().saturating_sub(streams)) < most && !has_too_many_streams {
+/// only against a request that `is_stream` for certain.
+pub(crate) fn shed_for_upstream(worker: &Worker, pool: &UpstreamPool, is_stream: bool) -> Result<(), Rejection> {
+    let requests = || pool.busy().saturating_sub(pool.streams());
+    if fits(worker, UPSTREAM_PER_FREE, requests) && (!is_stream || has_room_for_stream(worker, pool)) {
         return Ok(());
     }
     Err(Rejection::new(ProblemType::Overloaded, Reason::RequestsOfUpstream))
+}
+
+/// Whether the upstream may have one more stream. Otherwise a response that turns out to be one counts as a request.
+pub(crate) fn has_room_for_stream(worker: &Worker, pool: &UpstreamPool) -> bool {
+    fits(worker, STREAMS_PER_FREE, || pool.streams())
+}
+
+/// Whether the node has fewer of something than `per_free` times its free capacity. It `counts` those of this worker.
+#[inline]
+fn fits(worker: &Worker, per_free: usize, counts: impl FnOnce() -> usize) -> bool {
+    let shared = &worker.shared;
+    let in_flight = shared.in_flight.load(Ordering::Relaxed);
+    // The count already includes this request.
+    let most = (shared.settings.caps.requests_max + 1).saturating_sub(in_flight).saturating_mul(per_free);
+    // Assumes that the other workers have as many as this one.
+    in_flight < most || counts().saturating_mul(shared.settings.workers.max(1)) < most
 }
 
 /// Measures how late a timer of the worker fires, until the worker ends. The timer queues behind all runnable tasks, as

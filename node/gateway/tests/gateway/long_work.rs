@@ -31,7 +31,7 @@ async fn quiet_upstream() -> String {
                 while let Some(head) = read_head(&mut stream).await {
                     let response = if head.contains("websocket") {
                         "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n"
-                    } else if head.contains(EVENTS) {
+                    } else if head.contains("/live") {
                         "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n"
                     } else {
                         "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n"
@@ -70,6 +70,21 @@ async fn streams_fill_a_node_but_for_some_room_for_requests() {
             drop(streams);
             until("the streams have ended", || cluster.gateway.status().in_flight == 0).await;
         }
+    }
+}
+
+#[tokio::test]
+async fn the_response_decides_what_is_a_stream() {
+    let mut with = GatewayOptions { workers: 1, ..settings() };
+    with.caps.requests_max = 60;
+    let cluster = Cluster::start_with(with, &resources(&quiet_upstream().await)).await;
+    let mut streams = fill(&cluster, "accept: application/json\r\n").await;
+    assert!(streams.len() > 57, "{}", streams.len());
+    streams.truncate(57);
+    until("the last streams have ended", || cluster.gateway.status().in_flight == 57).await;
+    for accepted in ["*/*", "application/json, text/event-stream"] {
+        let request = Request::get("/open/x").header("accept", accepted).body(full("")).unwrap();
+        assert_eq!(ask(cluster.address(), request).await.status, 200, "{accepted}");
     }
 }
 
