@@ -473,15 +473,15 @@ impl<'f> Forwarding<'f> {
             return Err(rejection);
         }
         pooled.condemn_idle(self.now_us);
-        if pool.targets().has_answered_since(target, self.now_us) {
-            // The target serves other requests, so a slow route must not eject it.
+        // Another target would start a new session, and replace the browser's cookie.
+        let is_placed = context.has_affinity_cookie && matches!(pool.upstream().balance, Balance::Cookie(_));
+        if pool.targets().has_answered_since(target, self.now_us) || (is_placed && pool.upstream().health.is_some()) {
+            // The target serves other requests, or its check decides about its sessions. A slow route must not eject it.
             pool.meter.unanswered();
             pool.note_failure(target);
         } else {
             no_answer(self.worker, pool, target, NO_ANSWER_IN_TIME);
         }
-        // Another target would start a new session, and replace the browser's cookie.
-        let is_placed = context.has_affinity_cookie && matches!(pool.upstream().balance, Balance::Cookie(_));
         let may_move = !is_placed && self.may_move(context, is_pinned);
         let was_forgotten = pooled.is_reused() && pooled.is_silent();
         if was_forgotten {

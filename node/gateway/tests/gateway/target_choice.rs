@@ -250,6 +250,17 @@ async fn a_timeout_moves_no_request_that_a_cookie_has_placed() {
 }
 
 #[tokio::test]
+async fn the_timeouts_of_a_session_leave_its_target_to_the_health_check() {
+    let main = hanging_target().await.0.url();
+    let cluster =
+        gateway_for(&format!("targets: ['{main}'], balance: 'hash:cookie:sid', health: {{ path: /, interval: 1h }}"))
+            .await;
+    let slow = |_| ask(cluster.address(), Request::get("/slow").header("cookie", "sid=a").body(full("")).unwrap());
+    assert!(futures::future::join_all((0..6).map(slow)).await.iter().all(|reply| reply.status == 504));
+    assert!(cluster.gateway.targets().iter().all(|target| target.away.is_none()));
+}
+
+#[tokio::test]
 async fn a_timeout_closes_the_connections_that_were_idle_meanwhile() {
     let barrier = Arc::new(tokio::sync::Barrier::new(3));
     let upstream = Upstream::start(move |request| {
