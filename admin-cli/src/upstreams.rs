@@ -29,7 +29,7 @@ struct TargetData {
 #[derive(Serialize)]
 struct SeenData {
     node: u64,
-    /// `well` or `passed_over` for the target, or `unreachable` if the node itself did not respond.
+    /// `well`, `unchecked` or `passed_over` for the target, or `unreachable` if the node itself did not respond.
     state: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
@@ -121,10 +121,15 @@ fn load_rows(reply: &UpstreamHealthReply, name: Option<&str>) -> Vec<Vec<String>
 }
 
 fn seen(node: u64, target: &TargetHealth, load: Option<&UpstreamLoad>) -> SeenData {
-    let is_away = !target.reason.is_empty();
+    let state = match target.reason.as_str() {
+        "" => "well",
+        "unchecked" => "unchecked",
+        _ => "passed_over",
+    };
+    let is_away = state == "passed_over";
     SeenData {
         node,
-        state: if is_away { "passed_over" } else { "well" },
+        state,
         reason: is_away.then(|| target.reason.clone()),
         for_ms: is_away.then_some(target.away_ms),
         exact: (!target.cause.is_empty()).then(|| TargetCauseData {
@@ -145,6 +150,7 @@ fn state(seen: &[SeenData]) -> String {
     let away = seen.iter().filter(|seen| seen.state == "passed_over").count();
     let well = seen.iter().filter(|seen| seen.state == "well").count();
     match (well, away) {
+        (_, 0) if seen.iter().any(|seen| seen.state == "unchecked") => "unchecked".to_owned(),
         (_, 0) => "healthy".to_owned(),
         (0, _) => "ejected".to_owned(),
         _ => format!("ejected by {away} of {}", well + away),
@@ -157,6 +163,7 @@ fn reasons(seen: &[SeenData], names: &BTreeMap<u64, String>) -> String {
     let each = named.map(|(name, seen)| match (&seen.reason, seen.for_ms) {
         (Some(reason), Some(ms)) => format!("{name}: {reason} for {} s", Duration::from_millis(ms).as_secs()),
         _ if seen.state == "well" => name.clone(),
+        _ if seen.state == "unchecked" => format!("{name}: no check yet"),
         _ => format!("{name}: no response"),
     });
     each.collect::<Vec<String>>().join(", ")

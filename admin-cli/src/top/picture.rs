@@ -264,7 +264,7 @@ fn slow(traffic: &TrafficReply) -> Vec<SlowPicture> {
 fn unhealthy_targets(health: &UpstreamHealthReply) -> Vec<TargetPicture> {
     let mut sick: BTreeMap<(&str, &str), TargetPicture> = BTreeMap::new();
     for node in &health.nodes {
-        for target in node.targets.iter().filter(|target| !target.reason.is_empty()) {
+        for target in node.targets.iter().filter(|target| !matches!(&*target.reason, "" | "unchecked")) {
             let seen = sick.entry((&target.upstream, &target.target)).or_default();
             (seen.upstream, seen.target) = (target.upstream.clone(), target.target.clone());
             if seen.for_ms <= target.away_ms {

@@ -75,14 +75,18 @@ impl LocalGateway {
 
     pub(crate) fn own_targets(&self) -> TargetsReport {
         let Some(gateway) = self.running() else { return TargetsReport::default() };
-        let target = |TargetStatus { upstream, target, away, cause, .. }| {
+        let target = |TargetStatus { upstream, target, away, cause, is_unchecked }| {
             let detail = cause.as_ref().and_then(gateway::ConnectCause::code).unwrap_or_default().to_owned();
             let (cause, remedy) =
                 cause.map(|it| super::unreachable_target::in_words(&it, &upstream)).unwrap_or_default();
             TargetHealth {
                 upstream: upstream.to_string(),
                 target: target.to_string(),
-                reason: away.map(|(reason, _)| reason.to_string()).unwrap_or_default(),
+                reason: match away {
+                    Some((reason, _)) => reason.to_string(),
+                    None if is_unchecked => "unchecked".to_owned(),
+                    None => String::new(),
+                },
                 away_ms: away.map_or(0, |(_, away)| u64::try_from(away.as_millis()).unwrap_or(u64::MAX)),
                 detail,
                 cause,

@@ -23,6 +23,8 @@ const NODES_NAMED_MAX: usize = 3;
 #[derive(Default)]
 struct TargetReports {
     well: Vec<String>,
+    /// Whether a node still waits for the target's first check.
+    is_unchecked: bool,
     /// The nodes that consider the target unhealthy: node name, reason, and duration in ms.
     away: Vec<(String, String, u64)>,
     /// The exact causes that they know, each with its remedy.
@@ -97,6 +99,7 @@ fn seen(reply: &UpstreamHealthReply) -> BTreeMap<(&str, &str), TargetReports> {
             let seen = targets.entry((&target.upstream, &target.target)).or_default();
             match target.reason.as_str() {
                 "" => seen.well.push(node.name.clone()),
+                "unchecked" => seen.is_unchecked = true,
                 reason => seen.away.push((node.name.clone(), reason.to_owned(), target.away_ms)),
             }
             seen.causes.extend((!target.cause.is_empty()).then(|| format!("{} {}", target.cause, target.remedy)));
@@ -120,6 +123,7 @@ fn health(reply: &UpstreamHealthReply, upstreams: Option<&[&str]>, slow: &[Share
             return vec![code(target), link("/upstreams", &[("name", upstream)], upstream), badge("warn", "Slow"), why];
         }
         let state = match (seen.well.len(), seen.away.len()) {
+            (_, 0) if seen.is_unchecked => badge("idle", "Unchecked"),
             (_, 0) => badge("good", "Healthy"),
             (0, _) => badge(if serving.contains(upstream) { "warn" } else { "bad" }, "Ejected"),
             (well, away) => badge("warn", &format!("Ejected by {away} of {}", well + away)),

@@ -122,6 +122,8 @@ pub struct TargetStatus {
     pub away: Option<(Reason, Duration)>,
     /// What else is known about the reason.
     pub cause: Option<ConnectCause>,
+    /// Whether the target waits for its first check.
+    pub is_unchecked: bool,
 }
 
 impl NodeTargets {
@@ -190,16 +192,22 @@ impl NodeTargets {
     pub(crate) fn status(&self, now_us: u64) -> Vec<TargetStatus> {
         let mut all = Vec::new();
         for of in &self.0 {
-            let status =
-                |target, away, cause| TargetStatus { upstream: of.upstream.name.as_str().into(), target, away, cause };
+            let status = |target, away, cause, is_unchecked| TargetStatus {
+                upstream: of.upstream.name.as_str().into(),
+                target,
+                away,
+                cause,
+                is_unchecked,
+            };
             for (index, (target, health)) in of.each().enumerate() {
                 let lasted = |since| Duration::from_micros(now_us.saturating_sub(since));
                 let away = health.away.lock().map(|(why, since)| (of.hosts.explain(index, why), lasted(since)));
-                all.push(status(Arc::clone(&target.text), away, away.and_then(|(why, _)| of.cause(index, why))));
+                let cause = away.and_then(|(why, _)| of.cause(index, why));
+                all.push(status(Arc::clone(&target.text), away, cause, health.rank() == TargetRank::Unchecked));
             }
             for (name, lasted) in of.hosts.unresolved(&of.upstream) {
                 let cause = ConnectCause::Unresolved(Arc::clone(&name));
-                all.push(status(name, Some((Reason::NameUnresolved, lasted)), Some(cause)));
+                all.push(status(name, Some((Reason::NameUnresolved, lasted)), Some(cause), false));
             }
         }
         all
@@ -227,7 +235,12 @@ impl UpstreamTargets {
         let holds_back_new = match alike {
             // What a first lookup finds belongs to the change that has started it.
             Some(before) if before.awaits_lookup && Arc::ptr_eq(&before.document, &document) => before.holds_back_new,
-            _ => upstream.health.is_some() && kept.iter().flatten().any(|kept| kept.rank() == TargetRank::Healthy),
+            // A healthy backup does not count, or replacing the other targets would cause a failover.
+            _ => {
+                let mut main = upstream.targets.iter().zip(&kept).filter(|(target, _)| !target.is_backup());
+                upstream.health.is_some()
+                    && main.any(|(_, kept)| kept.as_ref().is_some_and(|kept| kept.rank() == TargetRank::Healthy))
+            }
         };
         let verdict = if holds_back_new { HELD_BACK } else { PRESUMED };
         let new = || Arc::new(TargetHealth { verdict: verdict.into(), ..TargetHealth::default() });

@@ -54,6 +54,7 @@ async fn an_added_target_gets_requests_only_after_it_has_passed_a_check() {
     let mut cluster = Cluster::start(&checked(&[&old])).await;
     cluster.apply(&checked(&[&old, &good, &bad])).await;
     assert_eq!(serving(&cluster).await, "old");
+    assert_eq!(cluster.gateway.targets().iter().filter(|target| target.is_unchecked).count(), 2);
     of_bad.send_replace(Some(503));
     of_good.send_replace(Some(200));
     until("the first failed check ejects", || ejected(&cluster) == 1).await;
@@ -68,6 +69,16 @@ async fn an_added_target_does_not_wait_while_no_other_is_healthy() {
     cluster.apply(&checked(&[&old, &new])).await;
     of_old.send_replace(Some(503));
     until("the old target is ejected", || ejected(&cluster) == 1).await;
+    assert_eq!(serving(&cluster).await, "new");
+}
+
+#[tokio::test]
+async fn replacing_the_only_target_causes_no_failover() {
+    let ((old, _old), (new, _new), (backup, _backup)) =
+        (target("old", Some(200)).await, target("new", None).await, target("backup", Some(200)).await);
+    let with = |main: &String| checked(&[main]).replace("balance", &format!("backup_targets: ['{backup}'], balance"));
+    let mut cluster = Cluster::start(&with(&old)).await;
+    cluster.apply(&with(&new)).await;
     assert_eq!(serving(&cluster).await, "new");
 }
 
