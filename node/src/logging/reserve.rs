@@ -19,6 +19,8 @@ const REQUIRED_BYTES: u64 = 256 * MIB;
 const ADMIN_BYTES: u64 = 64 * MIB;
 /// On a disk that has both logs but no data, ordinary lines leave at most this part free, and required lines half of it.
 const LOG_DISK_PARTS: u64 = 8;
+/// How often two disks must differ to count as two. A file that is written and deleted can spoil one comparison.
+const COMPARISONS: usize = 3;
 
 /// What a log file must leave room for.
 #[derive(Debug)]
@@ -50,11 +52,10 @@ impl LogReserve {
     fn measure(&self, file: &File) -> Option<(StatVfs, [bool; 2])> {
         let device = file.metadata().ok().filter(std::fs::Metadata::is_file)?.dev();
         let space = fstatvfs(file).ok().filter(|space| space.f_blocks > 0)?;
-        // Subvolumes and overlays share their space under different devices. Sizes are compared only at one moment,
-        // because a disk can be resized.
+        // Subvolumes and overlays share their space under different devices.
         let has = |folder: &Path| {
             folder.metadata().is_ok_and(|found| found.dev() == device)
-                || statvfs(folder).is_ok_and(|other| total_bytes(&other) == total_bytes(&space))
+                || (0..COMPARISONS).any(|_| has_space_of(folder, file))
         };
         let mut known = self.known.lock();
         known.take_if(|(known, _)| *known != device);
@@ -82,6 +83,14 @@ impl LogSpace for LogReserve {
             [false, false] => LogRoom::None,
         }
     }
+}
+
+/// Whether a folder has the size and the free space of a file's disk. The file is measured before and after it, because
+/// the disk may be filling.
+fn has_space_of(folder: &Path, file: &File) -> bool {
+    let (Ok(before), Ok(other), Ok(after)) = (fstatvfs(file), statvfs(folder), fstatvfs(file)) else { return false };
+    let [first, last] = [&before, &after].map(free_bytes);
+    total_bytes(&other) == total_bytes(&after) && (first.min(last)..=first.max(last)).contains(&free_bytes(&other))
 }
 
 const fn total_bytes(space: &StatVfs) -> u64 {
