@@ -537,9 +537,9 @@ const PORT_TIMEOUT: Duration = Duration::from_millis(300);
 fn load_trust(directory: &Directory, identity: &NodeIdentity, clock: SystemClock) -> Result<Trust, BootError> {
     let store = &directory.store;
     let mixed = |message: String| BootError::Mixed { folder: directory.path().to_owned(), message };
-    let certificate = store
-        .node()?
-        .ok_or_else(|| mixed("pki/node.pem, its certificate, is missing: the node must join again".to_owned()))?;
+    let rejoin = || raft::rejoin_remedy(identity.name.as_str(), directory.path());
+    let certificate =
+        store.node()?.ok_or_else(|| mixed(format!("pki/node.pem, its certificate, is missing. {}", rejoin())))?;
     let own = CertificateSubject::Node { cluster: identity.cluster, id: identity.node };
     if speaker(&certificate.leaf) != Some(own) {
         return Err(mixed(format!(
@@ -561,7 +561,7 @@ fn load_trust(directory: &Directory, identity: &NodeIdentity, clock: SystemClock
     if ended && !revive(store, identity, &trust, clock)? {
         return Err(mixed(format!(
             "its certificate, pki/node.pem, expired while the node was down, and the node cannot renew it. {}",
-            raft::rejoin_remedy(identity.name.as_str(), directory.path())
+            rejoin()
         )));
     }
     Ok(trust)

@@ -10,13 +10,22 @@ use tokio::time::{Instant, sleep};
 const INTERVAL: Duration = Duration::from_millis(250);
 /// How often the log says that the node waits.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
+/// A longer file can hold a key, so it is not read here.
+const BLANK_BYTES_MAX: u64 = 16;
+
+/// An agent's template renders a missing value as a line break.
+fn is_blank(path: &std::path::Path) -> bool {
+    std::fs::read(path).is_ok_and(|bytes| bytes.trim_ascii().is_empty())
+}
 
 /// Resolves once the key file exists and is not empty, or at once if the settings name none.
 pub(super) async fn wait(settings: Option<&EncryptionSettings>) {
     let Some(EncryptionSettings { key_file, .. }) = settings else { return };
     let file = OutsideFile::with(key_file.clone(), |path| match path.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => Err("it does not exist".to_owned()),
-        Ok(found) if found.is_file() && found.len() == 0 => Err("it is empty".to_owned()),
+        Ok(found) if found.is_file() && found.len() <= BLANK_BYTES_MAX && is_blank(path) => {
+            Err("it is empty".to_owned())
+        }
         // Reading the file reports any other error.
         _ => Ok(Arc::default()),
     });
