@@ -22,6 +22,7 @@ use names::BackupFile;
 use pki::{enrol::Registrar, identity::NodeIdentity};
 use raft::{InspectError, RaftRole, ReadError};
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
     pin::pin,
@@ -193,7 +194,7 @@ impl ScheduledBackups {
 
     /// When a new leader's first backup is due, and the keys of the newest one. They may have changed under another
     /// leader, or during a restart. If the location cannot be read, a backup is due now, and its failure is reported.
-    async fn first_due(self) -> (u64, Vec<EncryptionKeyId>) {
+    async fn first_due(self) -> (u64, BTreeSet<EncryptionKeyId>) {
         let _in_use = self.failures.lock().await;
         let (files, now_ms) = (self.check().await.unwrap_or_default(), self.raft.time().wall.0);
         let newest = newest(&files, now_ms, self.interval_ms).filter(|_| self.keys.is_some()).cloned();
@@ -204,12 +205,12 @@ impl ScheduledBackups {
             }
             (Some(file), BackupStore::Bucket(bucket)) => bucket.key_ids(&file).await,
         };
-        (next_due(&files, now_ms, self.interval_ms), key_ids.unwrap_or_default())
+        (next_due(&files, now_ms, self.interval_ms), key_ids.into_iter().flatten().collect())
     }
 
     /// The keys that open a backup that is made now.
-    fn key_ids(&self) -> Vec<EncryptionKeyId> {
-        self.keys.as_ref().map(|keys| keys.status().ids).unwrap_or_default()
+    fn key_ids(&self) -> BTreeSet<EncryptionKeyId> {
+        self.keys.iter().flat_map(|keys| keys.status().ids).collect()
     }
 
     /// Makes one backup. Returns when the next is due, in cluster time.
