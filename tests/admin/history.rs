@@ -180,8 +180,9 @@ fn a_changed_window_and_its_rollback_warn_about_the_counts() {
     let typo = monthly.replace("/month", "/min");
     let (diff, applied) = (ctl.run_file("diff", &typo, &[]).done(), ctl.apply(&typo));
     let undo = |more: &[&str]| rollback(&ctl, &revision(&applied), more).done();
-    for reply in [&diff, &applied, &undo(&["--dry-run"]), &undo(&[])] {
-        let [warning] = list(reply, "warnings") else { panic!("{reply}") };
+    assert_eq!(text(&rollback(&ctl, &revision(&applied), &[]).refused(1), "type"), "restarts_quota");
+    for reply in [&diff, &applied, &undo(&["--dry-run"]), &undo(&["--yes"])] {
+        let [warning, ..] = list(reply, "warnings") else { panic!("{reply}") };
         assert!(text(warning, "message").contains("`quoratectl limits report plan --window all`"), "{warning}");
     }
     // The commands that the warning names.

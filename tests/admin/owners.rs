@@ -60,7 +60,7 @@ fn teams_change_and_prune_only_their_own_resources() {
         ["delete backend", "delete shop"]
     );
     ctl.json(["consumers", "delete", "acme"]);
-    apply(&export, &[]).done();
+    apply(export.split_once('\n').unwrap().1, &["--yes"]).done();
     assert_eq!([owner(&ctl, "routes", "shop"), owner(&ctl, "consumers", "acme")], ["shop", "api"]);
 
     let taken = apply(&clash, &["--owner", "billing", "--take-over"]).done();
