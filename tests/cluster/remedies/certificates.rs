@@ -20,7 +20,17 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 fn days_later(cluster: &mut Cluster, ctl: Ctl, days: u64) -> Option<Ctl> {
     installed("faketime")?;
     restart_all(cluster, days * DAY_MS);
-    Some(ctl.under(&["env", "FAKETIME_DONT_FAKE_MONOTONIC=1", "faketime", "-f", &format!("+{days}d")]))
+    let ctl = ctl.under(&["env", "FAKETIME_DONT_FAKE_MONOTONIC=1", "faketime", "-f", &format!("+{days}d")]);
+    accept_date(&ctl, days);
+    Some(ctl)
+}
+
+fn accept_date(ctl: &Ctl, days: u64) {
+    eventually("the cluster follows the date", || {
+        let accepted = ctl.run_json(["cluster", "accept-date", "--yes"]);
+        let wall_ms = ctl.json_soon(&["cluster", "clock"])["wall_ms"].as_u64().unwrap();
+        if wall_ms + HOUR_MS > now_ms() + days * DAY_MS { Ok(()) } else { Err(accepted) }
+    });
 }
 
 /// Moves a node's key out of its data directory, and returns where it was.
@@ -110,6 +120,7 @@ pub(super) fn operator_expiring(row: Row) -> Option<Cured> {
     let mut cluster = Cluster::start(1);
     create_admin(&cluster, "deputy", "10d");
     restart_all(&mut cluster, 9 * DAY_MS);
+    accept_date(&cluster.ctl(), 9);
     row.cure_by(&cluster.ctl(), "operators reissue", &["deputy", "--out", &file(&cluster, "reissued.toml")])
 }
 
@@ -153,6 +164,7 @@ pub(super) fn certificate_expired(row: Row) -> Option<Cured> {
     let mut cluster = with_https();
     apply_certificate(&cluster, 1, None);
     restart_all(&mut cluster, 2 * DAY_MS);
+    accept_date(&cluster.ctl(), 2);
     row.cure(&cluster.ctl(), "apply a new certificate", || apply_certificate(&cluster, 90, None))
 }
 
