@@ -85,7 +85,7 @@ fn changes_that_lose_grants_or_overrides_get_a_warning() {
     assert_eq!(changed("quota: 6/month, per: consumer"), "");
     let renamed = format!("{}{consumers}", shop.resources("monthly", limit, ""));
     assert_has(
-        &warnings(&shop.ctl.run_file("apply", &renamed, &["--prune"]).done()),
+        &warnings(&shop.ctl.run_file("apply", &renamed, &["--prune", "--yes"]).done()),
         &format!("limits.bill: {DELETED}"),
     );
 }

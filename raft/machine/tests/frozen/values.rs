@@ -43,10 +43,6 @@ fn scopes(texts: &[&str]) -> BTreeSet<machine::key::KeyScope> {
     texts.iter().map(|text| machine::key::KeyScope::new(text).unwrap()).collect()
 }
 
-fn names(texts: &[&str]) -> BTreeSet<Name> {
-    texts.iter().map(|text| name(text)).collect()
-}
-
 fn hash(byte: u8) -> SecretHash {
     SecretHash([byte; 32])
 }
@@ -331,7 +327,7 @@ pub(crate) fn commands() -> Vec<Command> {
 
 pub(crate) fn changes() -> Vec<Change> {
     let spec = ConsumerSpec {
-        roles: names(&["reader", "writer"]),
+        roles: ["reader", "writer"].map(name).into(),
         attributes: [(name("env"), "prod".to_owned())].into_iter().collect(),
         certificates: ["dns:acme.example".to_owned()].into(),
     };
