@@ -1,6 +1,8 @@
 //! The law of administration: a change can be undone, or it needed consent. Every admin write runs without `--yes`, and
 //! is undone as the manual says. Afterwards every secret works, and every amount, count and record is as before.
 
+#![expect(clippy::indexing_slicing, reason = "a test fails by a panic")]
+
 #[path = "undo/shop.rs"]
 mod shop;
 
