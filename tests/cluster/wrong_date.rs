@@ -363,7 +363,7 @@ fn a_window_that_a_pending_step_ends_takes_no_grant_and_names_a_short_wait() {
     eventually("the wait is short", || {
         let reply = cluster.node(1).client().send(get("/quota").key(&key));
         let wait = reply.header("retry-after").and_then(|seconds| seconds.parse::<u64>().ok());
-        if reply.status == 429 && wait.is_some_and(|seconds| seconds <= 900) { Ok(()) } else { Err(wait) }
+        if reply.status == 429 && wait.is_some_and(|seconds| seconds <= 900) { Ok(()) } else { Err(reply.status) }
     });
     let grant = || cluster.ctl().run_json("limits grant quota --subject acme --amount 5".split(' '));
     assert_eq!(text(&grant().refused(1), "type"), "date_pending");
