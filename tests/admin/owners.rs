@@ -121,8 +121,8 @@ fn an_export_is_rejected_if_it_undoes_later_changes_of_sign_ups() {
     Cluster::start(1).ctl().apply(&export);
 
     // Every loss is named before the consent to all of them.
-    ctl.apply("limits: { q: { quota: 5/day, scope: node } }");
-    let twice = format!("{unstated}\nlimits: {{ q: {{ quota: 5/month, scope: node }} }}");
+    ctl.apply("limits: { q: { quota: 5/day, per: all, scope: node } }");
+    let twice = format!("{unstated}\nlimits: {{ q: {{ quota: 5/month, per: all, scope: node }} }}");
     let error = ctl.run_file("apply", &twice, &[]).refused(1);
     let message = text(&error, "message");
     assert!(message.contains("restart the counts") && message.contains("; it also overwrites"), "{message}");
