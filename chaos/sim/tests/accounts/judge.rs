@@ -371,10 +371,9 @@ impl<S: Seller> Judge<S> {
             let book = self.shop.book();
             before.left = before.left.min(book.terms.amount + book.granted + before.balance + book.terms.overage);
         }
-        // Level 20 can offer credit or a grant for the excess of a quota that was a shadow. The upgrade withholds that excess.
-        if self.was_shadow && !self.shop.offer.is_shadow {
-            let excess = if before.balance > 0 { before.overage } else { 0 };
-            let least = before.left.saturating_sub(excess).min(self.shop.book().room());
+        // Level 20 can offer credit for the excess of a quota that was a shadow. The upgrade withholds that excess.
+        if self.was_shadow && !self.shop.offer.is_shadow && before.balance > 0 {
+            let least = before.left.saturating_sub(before.overage);
             before.left = self.seller.settle(&|_| Ok(()))?.left.clamp(least, before.left);
         }
         // Level 20 shows room that a shadow quota has counted as used.
