@@ -19,7 +19,7 @@ pub struct LimitWork {
     pub requests: LimitBatches,
     /// The time in which it built them.
     pub collecting: Duration,
-    /// The time for which it then held back its next request, so that workers can use the ledger.
+    /// The time for which it then held back its next request, so that workers can use the slots.
     pub resting: Duration,
     /// The time in which it booked the replies.
     pub accepting: Duration,
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
     use machine::{
         allowance::{BucketId, Part, Want},
-        bucket::Spent,
+        bucket::BucketReport,
     };
 
     fn bucket(limit: &str) -> BucketId {
@@ -111,7 +111,8 @@ mod tests {
     #[test]
     fn items_count_by_limit_and_an_admin_write_keeps_its_share_of_the_time() {
         let parts = ["rate", "quota"].map(|limit| Part { bucket: bucket(limit), cost: 1 }).to_vec();
-        let (reports, wants) = (vec![(bucket("rate"), Spent::NO_SHARE)], vec![Want { parts, waiting: 1, ahead: 0 }]);
+        let (reports, wants) =
+            (vec![(bucket("rate"), BucketReport::NoShare)], vec![Want { parts, waiting: 1, ahead: 0 }]);
         let acquires = [Acquire { node: 1, incarnation: 1, request: 1, reports, wants }];
         let (meter, seconds) = (LimitWorkMeter::default(), Duration::from_secs);
         let plain = EntryTimes { total: seconds(3), applying: seconds(1), acquire_bytes: 100, proposal_bytes: 0 };

@@ -2,7 +2,7 @@
 //! other, so they are set together.
 
 use crate::start::StartError;
-use ::session::ledger::RefreshSettings;
+use ::session::local_tokens::RefreshSettings;
 use machine::bucket::Terms;
 use std::time::Duration;
 

@@ -22,7 +22,7 @@ use dated::{DatedCluster, obey_faults};
 use machine::{
     Actor, At, Command, Effects, Entry, Name, Outcome, Proposal, RequestId, State, Wall,
     allowance::{Acquire, BucketId, Grant, Part, Want},
-    bucket::{Spent, Terms},
+    bucket::{BucketReport, Terms},
     consumer::ConsumerEdit,
     key::{KeyId, SecretHash},
     limit::Window,
@@ -227,14 +227,14 @@ impl PastMonths<'_> {
     fn use_quotas(&mut self, customers: u64) {
         let bucket = |number| BucketId { limit: name("monthly"), subject: customer(number).as_str().as_bytes().into() };
         let want = |number| Want { parts: vec![Part { bucket: bucket(number), cost: 1 }], waiting: 1, ahead: 0 };
-        let close = |it: Grant| (it.bucket, Spent { allowance: it.allowance, spent: 1, close: true });
+        let close = |it: Grant| (it.bucket, BucketReport::Closed { allowance: it.allowance, spent: 1 });
         for first in (0..customers).step_by(1_000) {
             let grants = self.acquire(Vec::new(), (first..customers).take(1_000).map(want).collect());
             self.acquire(grants.into_iter().map(close).collect(), Vec::new());
         }
     }
 
-    fn acquire(&mut self, reports: Vec<(BucketId, Spent)>, wants: Vec<Want>) -> Vec<Grant> {
+    fn acquire(&mut self, reports: Vec<(BucketId, BucketReport)>, wants: Vec<Want>) -> Vec<Grant> {
         let acquire = Acquire { node: 1, incarnation: 1, request: self.requests, reports, wants };
         self.enter(Vec::new(), vec![acquire]).answers.remove(0).grants
     }

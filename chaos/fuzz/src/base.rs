@@ -4,7 +4,7 @@
 use machine::{
     Actor, Command, Entry, Name, Outcome, Proposal, RequestId, State, View,
     allowance::{Acquire, BucketId, Part, Want},
-    bucket::{Spent, Terms},
+    bucket::{BucketReport, Terms},
     command::{Initialize, Precondition},
     key::{ImportedKey, KeyId, SecretHash},
     member::{MemberSpec, MemberStanding},
@@ -173,7 +173,7 @@ fn tell() -> Story {
     story.propose(root(), Command::SetStanding { id: 3, standing: MemberStanding::Leaving });
     story.propose(root(), Command::AddAuthority { sha256: [5; 32], certificate_pem: "next".to_owned() });
     story.acquire(vec![acquire(1, 1, &[]), acquire(2, 1, &[])]);
-    let reports = [(bucket("each", &[1; 10]), Spent { allowance: 1, spent: 2, close: false })];
+    let reports = [(bucket("each", &[1; 10]), BucketReport::Used { allowance: 1, spent: 2 })];
     story.acquire(vec![acquire(1, 2, &reports)]);
     story
 }
@@ -184,7 +184,7 @@ pub fn bucket(limit: &str, subject: &[u8]) -> BucketId {
     BucketId { limit: name(limit), subject: subject.into() }
 }
 
-fn acquire(node: u64, request: u64, reports: &[(BucketId, Spent)]) -> Acquire {
+fn acquire(node: u64, request: u64, reports: &[(BucketId, BucketReport)]) -> Acquire {
     let part = |limit: &str| Part { bucket: bucket(limit, &[1; 10]), cost: 1 };
     let wants = vec![
         Want { parts: vec![part("each"), part("daily")], waiting: 2, ahead: 3 },

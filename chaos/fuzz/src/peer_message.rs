@@ -15,7 +15,7 @@ use machine::{
 use prost::Message;
 use proto::peer;
 use raft::fuzzing::{RAFT_MESSAGES, value};
-use session::ledger::{Ledger, RefreshSettings};
+use session::local_tokens::{LocalTokens, RefreshSettings};
 use std::fmt::Debug;
 
 /// Maximum acquires or replies per input, to bound the run time.
@@ -75,7 +75,7 @@ fn acquires(bytes: &[u8]) {
     }
 }
 
-/// Feeds leader replies into a node's ledger.
+/// Feeds leader replies into a node's tokens.
 fn answers(bytes: &[u8]) {
     let pace = RefreshSettings {
         cycle_us: 10_000,
@@ -86,24 +86,24 @@ fn answers(bytes: &[u8]) {
         return_us: 500_000,
         share_idle_us: 300_000_000,
     };
-    let mut ledger = Ledger::new(1, 9, pace);
+    let mut tokens = LocalTokens::new(1, 9, pace);
     let mut now_us = 1_000_000;
-    let [each, daily] = ["each", "daily"].map(|limit| ledger.slot(&base::bucket(limit, &[1; 10]), 10, now_us));
+    let [each, daily] = ["each", "daily"].map(|limit| tokens.slot(&base::bucket(limit, &[1; 10]), 10, now_us));
     for piece in pieces(bytes).take(MESSAGES_MAX) {
         let parts = [(each.clone(), 1), (daily.clone(), 2)];
-        ledger.wait(&parts);
+        tokens.wait(&parts);
         now_us += 50_000;
-        let asked = ledger.collect(now_us).map_or(1, |acquire| acquire.request);
+        let asked = tokens.collect(now_us).map_or(1, |acquire| acquire.request);
         if let Some(answer) = value::<AcquireReply>(piece) {
-            ledger.accept(asked, &answer, now_us);
+            tokens.accept(asked, &answer, now_us);
             // A duplicate reply is ignored, or its grants are returned.
-            ledger.accept(asked, &answer, now_us);
+            tokens.accept(asked, &answer, now_us);
         }
         for slot in [&each, &daily] {
-            session::ledger::admit(&[(slot.clone(), 1)], now_us);
+            session::local_tokens::admit(&[(slot.clone(), 1)], now_us);
         }
-        ledger.done_waiting(&parts);
-        assert!(ledger.next_us().is_some(), "slots are in use, but the ledger does not look at them again");
+        tokens.done_waiting(&parts);
+        assert!(tokens.next_us().is_some(), "slots are in use, but the refresher does not look at them again");
     }
-    ledger.close_all(now_us);
+    tokens.close_all(now_us);
 }

@@ -119,7 +119,7 @@ impl World {
         }
     }
 
-    pub(super) fn held(&self, id: NodeId) -> Vec<session::ledger::HeldAllowance> {
+    pub(super) fn held(&self, id: NodeId) -> Vec<session::local_tokens::HeldAllowance> {
         let Some((node, bucket)) = self.nodes.get(&id).zip(self.buckets.first()) else { return Vec::new() };
         node.held(bucket)
     }

@@ -12,10 +12,10 @@ use super::{
 };
 use machine::{
     allowance::{Acquire, BucketId},
-    bucket::Spent,
+    bucket::BucketReport,
     member::NodeId,
 };
-use session::ledger::{self, Reservation, TokenResult};
+use session::local_tokens::{self, Reservation, TokenResult};
 use std::{collections::BTreeMap, mem};
 
 /// The buckets that calls are metered against: one rate and one quota.
@@ -103,7 +103,7 @@ impl World {
         let left = calls.in_flight.into_values().map(|call| call.admitted(id, call.call.tokens));
         self.trace.admits.extend(left);
         for bucket in node.slots.keys() {
-            self.trace.forgave(bucket, node.ledger.calls(bucket).1);
+            self.trace.forgave(bucket, node.tokens.calls(bucket).1);
         }
         next
     }
@@ -115,12 +115,12 @@ impl Node {
         let now_us = self.now(context);
         if !self.try_call(&call, context) {
             let parts = self.parts_of(&call, now_us);
-            self.ledger.wait(&parts);
+            self.tokens.wait(&parts);
             self.calls.waiting.push((call, now_us + ALLOWANCE_WAIT_US));
         }
     }
 
-    fn parts_of(&mut self, call: &Call, now_us: u64) -> Vec<(std::sync::Arc<ledger::Slot>, u64)> {
+    fn parts_of(&mut self, call: &Call, now_us: u64) -> Vec<(std::sync::Arc<local_tokens::Slot>, u64)> {
         let mut parts = self.parts(std::slice::from_ref(&call.bucket), now_us);
         parts.iter_mut().for_each(|(_, cost)| *cost = call.tokens);
         parts
@@ -130,7 +130,7 @@ impl Node {
     fn try_call(&mut self, call: &Call, context: &mut Context<'_>) -> bool {
         let now_us = self.now(context);
         let parts = self.parts_of(call, now_us);
-        let reservation = match ledger::reserve(&parts, now_us) {
+        let reservation = match local_tokens::reserve(&parts, now_us) {
             Ok(mut reservations) => reservations.pop(),
             Err(TokenResult::Dry) => return false,
             Err(_) => None,
@@ -189,7 +189,7 @@ impl Node {
         for (call, gives_up_us) in mem::take(&mut self.calls.waiting) {
             if self.try_call(&call, context) || now_us >= gives_up_us {
                 let parts = self.parts_of(&call, now_us);
-                self.ledger.done_waiting(&parts);
+                self.tokens.done_waiting(&parts);
             } else {
                 self.calls.waiting.push((call, gives_up_us));
             }
@@ -204,7 +204,7 @@ impl Node {
             let Some(allowance) = call.reservation.allowance() else { continue };
             let held = call.reservation.slot().map(|slot| slot.held()).unwrap_or_default();
             let spent = held.iter().find(|held| held.allowance == allowance).map_or(0, |held| held.spent);
-            reports.push((call.call.bucket.clone(), Spent { allowance, spent, close: true }));
+            reports.push((call.call.bucket.clone(), BucketReport::Closed { allowance, spent }));
         }
         let acquire = Acquire { node: self.id, incarnation: self.process, request: 0, reports, wants: Vec::new() };
         Calls { forgotten: Some(acquire), ..Calls::default() }

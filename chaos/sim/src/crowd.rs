@@ -1,6 +1,6 @@
 //! Measures limits with many nodes and many callers, up to and beyond what the leader can serve.
 //!
-//! The buckets, the ledgers and the pace of entries are real. The leader is a model without faults: it needs a fixed
+//! The buckets, the nodes' tokens and the pace of entries are real. The leader is a model without faults: it needs a fixed
 //! time for each want and report. Every admission is checked against the limit.
 
 use super::{random::Random, replica::TERMS, world::SECOND_US};
@@ -14,7 +14,7 @@ use machine::{
 };
 use session::{
     lease::Lease,
-    ledger::{Ledger, RefreshSettings, Slot, TokenResult, admit},
+    local_tokens::{LocalTokens, RefreshSettings, Slot, TokenResult, admit},
     pacing::entry_pause_us,
 };
 use std::{
@@ -86,7 +86,7 @@ pub struct CrowdFigures {
 type RequestParts = [(Arc<Slot>, u64); 1];
 
 struct CrowdNode {
-    ledger: Ledger,
+    tokens: LocalTokens,
     /// The waiting requests of each caller, by their deadlines.
     queues: BTreeMap<u64, (RequestParts, VecDeque<u64>)>,
     waiting: usize,
@@ -126,20 +126,20 @@ const fn at(now_us: u64) -> At {
 
 impl CrowdNode {
     fn new(id: u64, crowd: &Crowd) -> Self {
-        let mut ledger = Ledger::new(id, id, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
-        ledger.enforce_level(crowd.level, [], 0, 0);
-        let ledger = if crowd.has_budget { ledger } else { ledger.without_budget() };
-        Self { ledger, queues: BTreeMap::new(), waiting: 0, wake_us: u64::MAX }
+        let mut tokens = LocalTokens::new(id, id, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
+        tokens.enforce_level(crowd.level, [], 0, 0);
+        let tokens = if crowd.has_budget { tokens } else { tokens.without_budget() };
+        Self { tokens, queues: BTreeMap::new(), waiting: 0, wake_us: u64::MAX }
     }
 
     fn request(&mut self, caller: u64, id: &BucketId, referee: &mut Referee, now_us: u64) {
-        let parts = [(self.ledger.slot(id, referee.rule.burst(), now_us), 1)];
+        let parts = [(self.tokens.slot(id, referee.rule.burst(), now_us), 1)];
         let result = admit(&parts, now_us);
         referee.judge(caller, result, now_us);
         if result == TokenResult::Dry {
             referee.figures.waited += 1;
             if self.waiting < WAITING_MAX {
-                self.ledger.wait(&parts);
+                self.tokens.wait(&parts);
                 self.queues.entry(caller).or_insert((parts, VecDeque::new())).1.push_back(now_us + WAIT_US);
                 (self.waiting, self.wake_us) = (self.waiting + 1, now_us);
             }
@@ -158,7 +158,7 @@ impl CrowdNode {
                     referee.judge(*caller, result, now_us);
                 }
                 deadlines.pop_front();
-                self.ledger.done_waiting(parts);
+                self.tokens.done_waiting(parts);
                 self.waiting -= 1;
             }
             false
@@ -170,8 +170,8 @@ impl CrowdNode {
         if self.wake_us > now_us {
             return None;
         }
-        let acquire = self.ledger.collect(now_us);
-        self.wake_us = self.ledger.next_us().unwrap_or(u64::MAX);
+        let acquire = self.tokens.collect(now_us);
+        self.wake_us = self.tokens.next_us().unwrap_or(u64::MAX);
         acquire
     }
 }
@@ -266,13 +266,13 @@ fn deliver(
 ) {
     for (acquire, answer) in acquires.iter().zip(&served.answers) {
         if let Some(node) = nodes.get_mut(&acquire.node) {
-            node.ledger.accept(acquire.request, answer, now_us);
+            node.tokens.accept(acquire.request, answer, now_us);
             node.serve(referee, now_us);
         }
     }
     for recall in &served.recalls {
         if let Some(node) = nodes.get_mut(&recall.node) {
-            node.ledger.recall([recall], now_us);
+            node.tokens.recall([recall], now_us);
             node.wake_us = now_us;
         }
     }

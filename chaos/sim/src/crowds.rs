@@ -16,7 +16,7 @@ use machine::{
     limit::{Rate, Rule},
     member::NodeId,
 };
-use session::ledger::CrowdSettings;
+use session::local_tokens::CrowdSettings;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a run lasts after its faults. The measurements begin when all floors have passed.
@@ -130,7 +130,7 @@ impl World {
     /// Keeps the requests that report on divisions, to deliver them again much later.
     pub(super) fn remember_crowd(&mut self, from: NodeId, packet: &Packet) {
         if let Packet::Report { acquire: Some(acquire), .. } = packet
-            && acquire.reports.iter().any(|(_, spent)| matches!(spent.meaning(), BucketReport::Crowd(_)))
+            && acquire.reports.iter().any(|(_, spent)| matches!(spent, BucketReport::Crowd(_)))
         {
             self.trace.crowd.sent.push((from, packet.clone()));
         }

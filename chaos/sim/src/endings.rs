@@ -7,7 +7,7 @@ use super::{
     sharing::Move,
     world::{Event, Keyhole, SECOND_US, World},
 };
-use machine::{bucket::Spent, member::NodeId};
+use machine::{bucket::BucketReport, member::NodeId};
 
 /// The quota's bucket.
 const QUOTA: usize = 2;
@@ -110,7 +110,8 @@ impl World {
         };
         let disowns = |packet: &Packet| match packet {
             Packet::Report { process, acquire: Some(acquire), .. } => {
-                *process == dead && acquire.reports.iter().any(|(of, spent)| *of == id && *spent == Spent::NO_SHARE)
+                *process == dead
+                    && acquire.reports.iter().any(|(of, spent)| *of == id && *spent == BucketReport::NoShare)
             }
             _ => false,
         };

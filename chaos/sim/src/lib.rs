@@ -1,4 +1,4 @@
-//! Simulation of the pure core: the state machine's buckets and the session's lease table, lease, ledger and clocks,
+//! Simulation of the pure core: the state machine's buckets and the session's lease table, lease, tokens and clocks,
 //! driven by a seeded scheduler. Messages are delayed, lost, duplicated and reordered. Nodes crash, stall and are
 //! partitioned, leaders change, and clocks have wrong rates and dates. After each run, the checker verifies every
 //! interval of every bucket, every admit, every allowance, and that the cluster recovers.

@@ -3,7 +3,7 @@
 use super::{mutation::Mutation, replica::Replica};
 use machine::{
     allowance::{Acquire, BucketId},
-    bucket::{Allowance, BucketReport, QuotaReport, Spent},
+    bucket::{Allowance, AllowanceUse, BucketReport, QuotaReport},
 };
 use std::sync::Arc;
 
@@ -20,15 +20,23 @@ impl Replica {
         acquires
     }
 
-    fn misread(&mut self, asker: &Acquire, id: &BucketId, spent: Spent, mutation: Mutation) -> Option<Spent> {
+    fn misread(
+        &mut self,
+        asker: &Acquire,
+        id: &BucketId,
+        spent: BucketReport,
+        mutation: Mutation,
+    ) -> Option<BucketReport> {
         let Some(bucket) = self.buckets.peek_quota(&self.limits, self.at, id) else { return Some(spent) };
-        let recorded = bucket.allowances().get(spent.allowance);
+        let used = spent.allowance_use();
+        let recorded = used.and_then(|used| bucket.allowances().get(used.allowance));
         // A share may end with its window, before any entry has seen it unconfirmed.
         let is_late = |it: &Allowance| it.expired || mutation == Mutation::LateCloseIntoNextWindow;
         for (number, allowance) in bucket.allowances().iter().filter(|(_, it)| is_late(it)) {
             self.memory.unconfirmed.insert(number, (allowance.granted, bucket.window_end()));
         }
-        if let Some((granted, window)) = spent.close.then(|| self.memory.unconfirmed.remove(&spent.allowance)).flatten()
+        if let BucketReport::Closed { allowance, spent } = spent
+            && let Some((granted, window)) = self.memory.unconfirmed.remove(&allowance)
         {
             let returns = match (recorded, window == bucket.window_end()) {
                 (Some(_), _) => Mutation::LateCloseCountedTwice,
@@ -36,7 +44,7 @@ impl Replica {
                 (None, false) => Mutation::LateCloseIntoNextWindow,
             };
             if mutation == returns {
-                self.return_to(id, granted.saturating_sub(spent.spent));
+                self.return_to(id, granted.saturating_sub(spent));
             }
         }
         let mut close_unconfirmed = |is_own: bool, spent: fn(&Allowance) -> u64| {
@@ -44,10 +52,14 @@ impl Replica {
             let is_hit =
                 |it: &Allowance| it.expired && it.node == asker.node && (it.incarnation == asker.incarnation) == is_own;
             for (allowance, it) in bucket.allowances().iter().filter(|(_, it)| is_hit(it)) {
-                Arc::make_mut(stored).book(it.node, it.incarnation, Spent { allowance, spent: spent(it), close: true });
+                Arc::make_mut(stored).book(
+                    it.node,
+                    it.incarnation,
+                    AllowanceUse { allowance, spent: spent(it), is_closed: true },
+                );
             }
         };
-        match (mutation, spent.meaning()) {
+        match (mutation, spent) {
             (Mutation::LateCloseByAnotherProcess, _) => close_unconfirmed(false, |it| it.spent),
             (Mutation::AskingErasesUnconfirmed, BucketReport::Quota(QuotaReport::WantsShare { .. })) => {
                 close_unconfirmed(true, |it| it.granted)
@@ -61,7 +73,7 @@ impl Replica {
             (Mutation::LostGrantNotVoided, BucketReport::Quota(QuotaReport::Void { .. })) => return None,
             (Mutation::ShareNeverReported, BucketReport::Used { .. }) if recorded.is_some() => return None,
             (Mutation::CloseIgnoresReservations, BucketReport::Held { allowance, .. }) => {
-                return Some(BucketReport::Closed { allowance, spent: 0 }.into());
+                return Some(BucketReport::Closed { allowance, spent: 0 });
             }
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! One simulated process: the consensus model plus the real session code (lease table, lease, ledger and clocks).
+//! One simulated process: the consensus model plus the real session code (lease table, lease, tokens and clocks).
 
 use super::{
     consensus::{Consensus, Disk, ELECTION_MAX_US, Message},
@@ -15,14 +15,14 @@ use imbl::OrdMap;
 use machine::{
     Name,
     allowance::{Acquire, AcquireReply, BucketId, Grant, Recall, Refill},
-    bucket::{Limit, Spent},
+    bucket::{BucketReport, Limit},
     limit::Rule,
     member::NodeId,
     time::Wall,
 };
 use session::{
     lease::{Lease, LeaseKeeper},
-    ledger::{self, Ledger, RefreshSettings, Slot},
+    local_tokens::{self, LocalTokens, RefreshSettings, Slot},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -84,7 +84,7 @@ pub enum Wake {
     Ask { process: u64 },
 }
 
-/// The parts of a state that the ledger must know before the node enforces that state.
+/// The parts of a state that the refresher must know before the node enforces that state.
 #[derive(Clone, Debug)]
 pub struct Enforced {
     tenancy: u32,
@@ -154,7 +154,7 @@ pub struct Node {
     pub(super) view: u64,
     pub(super) lease: Arc<Lease>,
     lease_keeper: LeaseKeeper,
-    pub(super) ledger: Ledger,
+    pub(super) tokens: LocalTokens,
     pub(super) slots: BTreeMap<BucketId, Arc<Slot>>,
     pub(super) waiting: Vec<Request>,
     pub(super) asks_soon: bool,
@@ -169,7 +169,7 @@ pub struct Node {
     /// Only with [`Mutation::AllowanceReusedAfterRestart`]: the grants that the next process inherits, each with its
     /// local expiry time.
     remembered: Vec<(Grant, u64)>,
-    /// The limits as the ledger last saw them.
+    /// The limits as the refresher last saw them.
     pub(super) limits: OrdMap<Name, Limit>,
     /// Requests whose worker paused between two limits.
     pub(super) halfway: BTreeMap<u64, Halfway>,
@@ -177,7 +177,7 @@ pub struct Node {
     /// Only with [`Mutation::EndInAnotherTerm`]: tenancies found to be over, and the term of that check.
     pub(super) looked_over: BTreeMap<(NodeId, u32), u64>,
     /// Only with injected bugs: extra reports for the next request.
-    extra: Vec<(BucketId, Spent)>,
+    extra: Vec<(BucketId, BucketReport)>,
     /// Only with [`Mutation::ForgetsBeforeClose`]: the implicit shares whose close was sent.
     pub(super) closed_once: std::collections::BTreeSet<u64>,
     /// Calls whose cost is not known yet.
@@ -202,8 +202,8 @@ impl Node {
         };
         let consensus = Consensus::start(id, voters, learners, Disk::default(), clock.local(0), id * 77_777);
         let limits = initial.limits.clone();
-        let mut ledger = Ledger::new(id, id * 1_000, PACE).with_lease(of_shares);
-        ledger.set_crowd_settings(initial.crowd.unwrap_or_default());
+        let mut tokens = LocalTokens::new(id, id * 1_000, PACE).with_lease(of_shares);
+        tokens.set_crowd_settings(initial.crowd.unwrap_or_default());
         Self {
             id,
             clock,
@@ -218,7 +218,7 @@ impl Node {
             view: 0,
             lease,
             lease_keeper: LeaseKeeper::default(),
-            ledger,
+            tokens,
             slots: BTreeMap::new(),
             waiting: Vec::new(),
             asks_soon: false,
@@ -255,7 +255,7 @@ impl Node {
         let mut next = Self::new(self.id, self.clock, (voters, learners), self.initial.clone(), mutation);
         next.consensus = Consensus::start(self.id, voters, learners, disk, self.clock.local(real_us), jitter);
         next.process = self.process + 1;
-        next.ledger = next.ledger.of_process(next.process);
+        next.tokens = next.tokens.of_process(next.process);
         next.utc_error_ms = self.utc_error_ms;
         next.publish_us = self.publish_us;
         next.stalls = self.stalls;
@@ -267,17 +267,17 @@ impl Node {
         *self = next;
     }
 
-    /// The injected bug: loads the previous process's grants into the new ledger.
+    /// The injected bug: loads the previous process's grants into the new process.
     fn hold_again(&mut self, now_us: u64) {
         let old = std::mem::take(&mut self.remembered);
         for (grant, ends_us) in old.into_iter().filter(|(_, ends_us)| *ends_us > now_us) {
-            let slot = self.ledger.slot(&grant.bucket, 1_000, now_us);
-            self.ledger.wait(&[(Arc::clone(&slot), 1)]);
-            let asked = self.ledger.collect(now_us).map(|acquire| acquire.request);
-            self.ledger.done_waiting(&[(slot, 1)]);
+            let slot = self.tokens.slot(&grant.bucket, 1_000, now_us);
+            self.tokens.wait(&[(Arc::clone(&slot), 1)]);
+            let asked = self.tokens.collect(now_us).map(|acquire| acquire.request);
+            self.tokens.done_waiting(&[(slot, 1)]);
             let grant = Grant { ttl_us: ends_us - now_us, ..grant };
             let answer = AcquireReply { grants: vec![grant.clone()], ..AcquireReply::default() };
-            self.ledger.accept(asked.unwrap_or(0), &answer, now_us);
+            self.tokens.accept(asked.unwrap_or(0), &answer, now_us);
             self.remembered.push((grant, ends_us));
         }
     }
@@ -302,7 +302,7 @@ impl Node {
     }
 
     /// Its share of a bucket, if any.
-    pub fn held_share(&self, id: &BucketId, real_us: u64) -> Option<ledger::HeldShare> {
+    pub fn held_share(&self, id: &BucketId, real_us: u64) -> Option<local_tokens::HeldShare> {
         self.slots.get(id).and_then(|slot| slot.held_share(self.clock.local(real_us)))
     }
 
@@ -313,7 +313,7 @@ impl Node {
 
     /// Whether it is waiting for the leader's reply to an acquire.
     pub fn is_asking(&self) -> bool {
-        self.ledger.under_way().is_some()
+        self.tokens.under_way().is_some()
     }
 
     /// As leader: a bucket's unallocated tokens.
@@ -329,7 +329,7 @@ impl Node {
     }
 
     /// Its allowances from a bucket.
-    pub fn held(&self, id: &BucketId) -> Vec<ledger::HeldAllowance> {
+    pub fn held(&self, id: &BucketId) -> Vec<local_tokens::HeldAllowance> {
         self.slots.get(id).map(|slot| slot.held()).unwrap_or_default()
     }
 
@@ -361,7 +361,7 @@ impl Node {
         for request in gone {
             context.trace.unavailable += 1;
             let parts = self.parts(&request.combination, now_us);
-            self.ledger.done_waiting(&parts);
+            self.tokens.done_waiting(&parts);
         }
         self.lead(context);
     }
@@ -394,7 +394,7 @@ impl Node {
             }
             Packet::Recalled(recalls) => self.recalled(recalls, context),
             Packet::AllowanceRecalled(recall) => {
-                self.ledger.recall_allowances(&[recall], now_us);
+                self.tokens.recall_allowances(&[recall], now_us);
                 self.ask(context);
             }
             Packet::Answered { request, process, answer } => {
@@ -444,7 +444,7 @@ impl Node {
             }
             Wake::CloseShares { process, recalls } => {
                 if process == self.process {
-                    self.ledger.recall(&recalls, self.clock.local(context.real_us));
+                    self.tokens.recall(&recalls, self.clock.local(context.real_us));
                 }
             }
             Wake::Request(request) => {
@@ -504,14 +504,14 @@ impl Node {
         true_ms.saturating_add_signed(self.utc_error_ms)
     }
 
-    /// Sends the ledger's next acquire. Resends a pending one if the leader has changed or has not replied.
+    /// Sends the refresher's next acquire. Resends a pending one if the leader has changed or has not replied.
     fn ask(&mut self, context: &mut Context<'_>) {
         let now_us = self.now(context);
-        if let Some(mut acquire) = self.ledger.collect(now_us) {
+        if let Some(mut acquire) = self.tokens.collect(now_us) {
             if context.mutation == Some(Mutation::AsksWhileHolding) {
                 let holds = |id: &BucketId| self.slots.get(id).is_some_and(|slot| slot.held_share(now_us).is_some());
                 let asked = acquire.wants.iter().flat_map(|want| &want.parts).map(|part| &part.bucket);
-                let held: Vec<_> = asked.filter(|id| holds(id)).map(|id| (id.clone(), Spent::NO_SHARE)).collect();
+                let held: Vec<_> = asked.filter(|id| holds(id)).map(|id| (id.clone(), BucketReport::NoShare)).collect();
                 acquire.reports.extend(held);
             }
             acquire.reports.append(&mut self.extra);
@@ -520,7 +520,7 @@ impl Node {
             self.first_sent_us = now_us;
             self.session_leader = self.consensus.leader();
             self.report(Some(acquire), context);
-        } else if let Some(acquire) = self.ledger.under_way() {
+        } else if let Some(acquire) = self.tokens.under_way() {
             let changed = self.consensus.leader().is_some() && self.session_leader != self.consensus.leader();
             if changed || now_us >= self.acquire_sent_us + REPEAT_US || !self.extra.is_empty() {
                 let mut again = acquire.clone();
@@ -537,7 +537,7 @@ impl Node {
         let mut request = request;
         match context.mutation {
             Some(Mutation::DuplicateAnswerAccepted) => {
-                request = self.ledger.under_way().map_or(request, |acquire| acquire.request);
+                request = self.tokens.under_way().map_or(request, |acquire| acquire.request);
             }
             Some(Mutation::AllowanceFromReply) => {
                 answer.grants.iter_mut().for_each(|grant| grant.ttl_us += now_us.saturating_sub(self.first_sent_us));
@@ -562,7 +562,7 @@ impl Node {
         self.misread_places(&mut answer, context.mutation);
         let sent_us = self.first_sent_us;
         let now_us = if context.mutation == Some(Mutation::ShareRefillsFromSending) { sent_us } else { now_us };
-        if self.ledger.accept(request, &answer, now_us) {
+        if self.tokens.accept(request, &answer, now_us) {
             for request in std::mem::take(&mut self.waiting) {
                 self.go_on(request, context);
             }
@@ -606,21 +606,22 @@ impl Node {
         let now_us = self.now(context);
         if context.mutation != Some(Mutation::KeepsOldRule) {
             let changed = state.limits.iter().filter(|(name, limit)| self.limits.get(*name) != Some(*limit));
-            changed.for_each(|(name, limit)| self.ledger.limit_changed(name, Some(limit), now_us));
+            changed.for_each(|(name, limit)| self.tokens.limit_changed(name, Some(limit), now_us));
             self.limits = state.limits.clone();
         }
         if context.mutation == Some(Mutation::LateCloseWhileSpendable) {
             for (id, slot) in &self.slots {
                 let ended = slot.held_standing().into_iter().filter(|held| held.tenancy < state.tenancy);
-                self.extra.extend(ended.map(|held| (id.clone(), Spent::share(held.share, held.burst, held.level))));
+                self.extra
+                    .extend(ended.map(|held| (id.clone(), BucketReport::share(held.share, held.burst, held.level))));
             }
             if !self.extra.is_empty() {
                 return;
             }
         }
         let tenancy = if context.mutation == Some(Mutation::ShareOutlivesTenancy) { 0 } else { state.tenancy };
-        self.ledger.enforce_level(state.level, &state.limits, tenancy, now_us);
-        state.crowd.iter().for_each(|state| self.ledger.enforce_crowds(state, now_us));
+        self.tokens.enforce_level(state.level, &state.limits, tenancy, now_us);
+        state.crowd.iter().for_each(|state| self.tokens.enforce_crowds(state, now_us));
     }
 
     /// Handles the leader's recall of shares.
@@ -632,10 +633,10 @@ impl Node {
             let held = held.filter(|held| held.share == recall.share);
             match (context.mutation, held) {
                 (Some(Mutation::ReportedBeforeClosed), Some(held)) => {
-                    self.extra.push((recall.bucket.clone(), Spent::share(held.share, held.burst, held.level)));
+                    self.extra.push((recall.bucket.clone(), BucketReport::share(held.share, held.burst, held.level)));
                 }
                 (Some(Mutation::DisownsTooEarly), None) => {
-                    self.extra.push((recall.bucket.clone(), Spent::share(recall.share, u64::MAX, 0)));
+                    self.extra.push((recall.bucket.clone(), BucketReport::share(recall.share, u64::MAX, 0)));
                 }
                 _ => {}
             }
@@ -645,7 +646,7 @@ impl Node {
             return context.later.push((delay_us, Wake::CloseShares { process: self.process, recalls }));
         }
         if context.mutation != Some(Mutation::DisownsTooEarly) {
-            self.ledger.recall(&recalls, now_us);
+            self.tokens.recall(&recalls, now_us);
         }
         self.ask(context);
     }

@@ -5,14 +5,14 @@ use imbl::{OrdMap, OrdSet};
 use machine::{
     At, Feature, Name, Tick,
     allowance::{Acquire, BucketId, Buckets, Served, Sharing},
-    bucket::{AllowanceId, Limit, Terms},
+    bucket::{AllowanceId, BucketReport, Limit, Terms},
     feature::FeatureLevel,
     limit::Rule,
     member::NodeId,
     plan::LimitSource,
     time::Wall,
 };
-use session::ledger::CrowdSettings;
+use session::local_tokens::CrowdSettings;
 use std::sync::Arc;
 
 /// The payload of a log entry.
@@ -184,10 +184,14 @@ impl Replica {
             }
             Some(Mutation::DeltaReports) => {
                 let mut acquires = acquires.to_vec();
-                for (_, spent) in acquires.iter_mut().flat_map(|acquire| &mut acquire.reports) {
-                    let sum = self.sums.entry(spent.allowance).or_default();
-                    *sum += spent.spent;
-                    spent.spent = *sum;
+                for (_, report) in acquires.iter_mut().flat_map(|acquire| &mut acquire.reports) {
+                    let (BucketReport::Used { allowance, spent } | BucketReport::Closed { allowance, spent }) = report
+                    else {
+                        continue;
+                    };
+                    let sum = self.sums.entry(*allowance).or_default();
+                    *sum += *spent;
+                    *spent = *sum;
                 }
                 self.serve_soundly(&acquires)
             }
@@ -227,22 +231,23 @@ impl Replica {
             return;
         }
         for acquire in acquires {
-            for (id, spent) in &acquire.reports {
-                if let Some(bucket) = self.buckets.buckets.get_mut(id) {
+            for (id, report) in &acquire.reports {
+                if let Some((bucket, used)) = self.buckets.buckets.get_mut(id).zip(report.allowance_use()) {
                     let bucket = Arc::make_mut(bucket);
-                    bucket.book(acquire.node, acquire.incarnation, *spent);
-                    bucket.close_share(acquire.node, *spent);
+                    bucket.book(acquire.node, acquire.incarnation, used);
+                    bucket.close_share(acquire.node, used);
                 }
             }
         }
     }
 
     fn returning_into_any_window(&mut self, acquires: &[Acquire]) -> Served {
-        for (id, spent) in acquires.iter().flat_map(|acquire| &acquire.reports) {
+        for (id, report) in acquires.iter().flat_map(|acquire| &acquire.reports) {
+            let Some(spent) = report.allowance_use() else { continue };
             let Some(granted) = self.past.get(&spent.allowance).copied() else { continue };
             let gone =
                 self.buckets.buckets.get(id).is_none_or(|bucket| !bucket.allowances().contains_key(&spent.allowance));
-            if gone && spent.close && granted > spent.spent {
+            if gone && spent.is_closed && granted > spent.spent {
                 // The bug returns the tokens by raising the quota's amount.
                 if let Some(limit) = self.limits.get_mut(&id.limit)
                     && let Rule::Quota(quota) = &mut limit.rule

@@ -12,7 +12,7 @@ use machine::{
     allowance::{Acquire, BucketId, Division, Served},
     bucket::{Bucket, BucketReport, CrowdReport},
 };
-use session::ledger::ImplicitTokens;
+use session::local_tokens::ImplicitTokens;
 use std::sync::Arc;
 
 impl Node {
@@ -26,19 +26,19 @@ impl Node {
     }
 
     pub(super) fn take_implicit(&self, id: &BucketId, context: &Context<'_>) -> Option<ImplicitTokens> {
-        self.ledger.implicit_shares().take(&id.limit, &id.subject, 1, || self.now(context))
+        self.tokens.implicit_shares().take(&id.limit, &id.subject, 1, || self.now(context))
     }
 
     /// Sends the last request of a graceful stop.
     pub(super) fn stop(&mut self, context: &mut Context<'_>) {
-        let acquire = self.ledger.close_all(self.now(context));
+        let acquire = self.tokens.close_all(self.now(context));
         self.report(acquire, context);
     }
 
     /// The injected bugs in the reports that a node sends.
     pub(super) fn misreport_crowd(&mut self, acquire: &mut Acquire, mutation: Option<Mutation>) {
         for (_, spent) in &mut acquire.reports {
-            match (mutation, spent.meaning()) {
+            match (mutation, *spent) {
                 (Some(Mutation::ReturnForgetsUnnamed), BucketReport::Crowd(CrowdReport::Return { seat, .. })) => {
                     *spent = CrowdReport::Return { seat, missing: 0 }.into();
                 }
@@ -131,7 +131,7 @@ impl Replica {
     fn close_any_bucket(&self, acquire: &mut Acquire) {
         for (id, spent) in &mut acquire.reports {
             let mut shares = self.buckets.buckets.get(id).into_iter().flat_map(|bucket| bucket.shares().iter());
-            if let BucketReport::Crowd(CrowdReport::Close { missing, .. }) = spent.meaning()
+            if let BucketReport::Crowd(CrowdReport::Close { missing, .. }) = *spent
                 && let Some(share) = shares.find(|share| share.node == acquire.node)
             {
                 *spent = CrowdReport::Close { share: share.id, missing }.into();

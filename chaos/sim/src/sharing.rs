@@ -15,7 +15,7 @@ use machine::{
     limit::{Rate, Rule},
     member::NodeId,
 };
-use session::ledger::HeldShare;
+use session::local_tokens::HeldShare;
 
 /// The number of light callers' buckets under the first limit.
 pub(super) const SUBJECTS: usize = 5;

@@ -5,7 +5,7 @@ use super::{mutation::Mutation, replica::Replica};
 use imbl::OrdMap;
 use machine::{
     allowance::{Acquire, BucketId, Refill, Served, ShareGrant, Tenancy},
-    bucket::{AllowanceId, Bucket, Share, Spent},
+    bucket::{AllowanceId, AllowanceUse, Bucket, BucketReport, Share},
     limit::Rule,
     member::NodeId,
     time::{Tick, Wall},
@@ -49,7 +49,7 @@ impl Replica {
 
     fn before(&mut self, acquires: &[Acquire], mutation: Mutation) {
         for acquire in acquires {
-            let says_so = acquire.reports.iter().any(|(_, spent)| *spent == Spent::NO_SHARE);
+            let says_so = acquire.reports.iter().any(|(_, spent)| *spent == BucketReport::NoShare);
             let tenancy = self.buckets.tenancies.get(&acquire.node).copied().unwrap_or_default();
             let is_other = tenancy.process.is_some_and(|process| process != acquire.incarnation);
             let session = self.buckets.sessions.get(&acquire.node);
@@ -69,12 +69,12 @@ impl Replica {
                 self.buckets.end_tenancy(acquire.node, tenancy.number, self.at.tick);
             }
             if mutation == Mutation::UnknownCloseReturns {
-                for (id, spent) in acquire.reports.iter().filter(|(_, spent)| spent.close) {
-                    let lost = self.memory.granted.get(&spent.allowance).copied();
-                    let is_gone =
-                        |bucket: &Arc<Bucket>| bucket.shares().iter().all(|share| share.id != spent.allowance);
+                for (id, report) in &acquire.reports {
+                    let BucketReport::Closed { allowance, spent } = *report else { continue };
+                    let lost = self.memory.granted.get(&allowance).copied();
+                    let is_gone = |bucket: &Arc<Bucket>| bucket.shares().iter().all(|share| share.id != allowance);
                     if self.buckets.buckets.get(id).is_some_and(is_gone) {
-                        self.return_to(id, lost.map_or(0, |lost| u64::from(lost.burst).saturating_sub(spent.spent)));
+                        self.return_to(id, lost.map_or(0, |lost| u64::from(lost.burst).saturating_sub(spent)));
                     }
                 }
             }
@@ -97,7 +97,7 @@ impl Replica {
         };
         let shares = bucket.shares().iter().copied().chain([share]).collect();
         let mut changed = Bucket::clone(bucket).with_shares(shares);
-        changed.close_share(NOT_A_NODE, Spent::share(share.id, tokens, tokens));
+        changed.close_share(NOT_A_NODE, AllowanceUse { allowance: share.id, spent: 0, is_closed: true });
         *bucket = Arc::new(changed);
     }
 
@@ -125,7 +125,7 @@ impl Replica {
             let Some(Rule::Rate(rate)) = self.limits.get(&id.limit).map(|limit| limit.rule) else { continue };
             let Some(place) = answer.grants.iter().position(|grant| grant.bucket == *id) else { continue };
             let burst = rate.burst / u64::from(members);
-            if *spent != Spent::NO_SHARE || burst == 0 {
+            if *spent != BucketReport::NoShare || burst == 0 {
                 continue;
             }
             let tenancy = self.buckets.tenancies.get(&acquire.node).map_or(0, |tenancy| tenancy.number);
@@ -173,6 +173,6 @@ fn disowned(acquires: &[Acquire]) -> impl Iterator<Item = (&BucketId, NodeId)> {
     let of = |acquire: &'_ Acquire| acquire.node;
     acquires.iter().flat_map(move |acquire| {
         let node = of(acquire);
-        acquire.reports.iter().filter(|(_, spent)| *spent == Spent::NO_SHARE).map(move |(id, _)| (id, node))
+        acquire.reports.iter().filter(|(_, spent)| *spent == BucketReport::NoShare).map(move |(id, _)| (id, node))
     })
 }

@@ -7,7 +7,7 @@ use super::{
     trace::Admit,
 };
 use machine::{allowance::BucketId, bucket::AllowanceId};
-use session::ledger::{self, Slot, TokenResult};
+use session::local_tokens::{self, Slot, TokenResult};
 use std::sync::Arc;
 
 /// The wake-up latency of the task that requests allowances.
@@ -82,7 +82,7 @@ impl Request {
 #[derive(Debug)]
 pub(super) struct Halfway {
     request: Request,
-    taken: ledger::TakenTokens,
+    taken: local_tokens::TakenTokens,
     spent: Spending,
 }
 
@@ -100,8 +100,8 @@ pub type Spending = Vec<(BucketId, Source)>;
 
 /// A slot's observable state, compared before and after a request.
 struct Seen {
-    held: Vec<ledger::HeldAllowance>,
-    shares: Vec<ledger::HeldShare>,
+    held: Vec<local_tokens::HeldAllowance>,
+    shares: Vec<local_tokens::HeldShare>,
 }
 
 impl Seen {
@@ -114,7 +114,7 @@ impl Seen {
         let after = Self::of(slot, now_us);
         let changed = after.held.iter().find(|held| self.held.iter().all(|old| old != *held));
         let allowance = changed.map(|held| Source::Allowance(held.allowance));
-        let used = |share: &ledger::HeldShare| {
+        let used = |share: &local_tokens::HeldShare| {
             self.shares.iter().all(|old| (old.share, old.used) != (share.share, share.used))
         };
         let share = after.shares.iter().copied().find(used).map(|share| Source::Share(share.share, share.tenancy));
@@ -150,7 +150,7 @@ impl Node {
                         context.trace.isolated += 1;
                         if request.gives_up_us.is_some() {
                             let parts = self.parts(&request.combination, self.now(context));
-                            self.ledger.done_waiting(&parts);
+                            self.tokens.done_waiting(&parts);
                         }
                         return;
                     }
@@ -199,12 +199,12 @@ impl Node {
             _ => request.now_us,
         };
         let mut verdict = match context.mutation {
-            Some(Mutation::SpendWhatCameLater) => ledger::admit_arrived(&parts, now_us, u64::MAX),
-            _ => ledger::admit(&parts, now_us),
+            Some(Mutation::SpendWhatCameLater) => local_tokens::admit_arrived(&parts, now_us, u64::MAX),
+            _ => local_tokens::admit(&parts, now_us),
         };
         // Like a real worker, retry before waiting: tokens may have arrived since it read the clock.
         if verdict == TokenResult::Dry && context.mutation != Some(Mutation::CachedClock) {
-            verdict = ledger::admit(&parts, local_us);
+            verdict = local_tokens::admit(&parts, local_us);
         }
         match verdict {
             TokenResult::Admitted { at_us } => {
@@ -240,7 +240,7 @@ impl Node {
             TokenResult::Dry => {
                 if request.gives_up_us.is_none() {
                     request.gives_up_us = Some(local_us + ALLOWANCE_WAIT_US);
-                    self.ledger.wait(&parts);
+                    self.tokens.wait(&parts);
                 }
                 request.stage = Stage::Clock;
                 self.waiting.push(request);
@@ -259,11 +259,11 @@ impl Node {
             }
         }
         for id in others.iter().filter(|id| !self.slots.contains_key(*id)) {
-            self.ledger.count_newcomer(&id.limit, 1, local_us);
+            self.tokens.count_newcomer(&id.limit, 1, local_us);
         }
         let parts = self.parts(&others, local_us);
         let before: Vec<Seen> = parts.iter().map(|(slot, _)| Seen::of(slot, local_us)).collect();
-        if taken.is_empty() || !matches!(ledger::admit(&parts, local_us), TokenResult::Admitted { .. }) {
+        if taken.is_empty() || !matches!(local_tokens::admit(&parts, local_us), TokenResult::Admitted { .. }) {
             taken.into_iter().for_each(|(_, tokens)| tokens.put_back());
             return false;
         }
@@ -301,7 +301,7 @@ impl Node {
         let parts = self.parts(&request.combination, local_us);
         let Some((_, others)) = parts.split_first() else { return };
         let before: Vec<Seen> = others.iter().map(|(slot, _)| Seen::of(slot, local_us)).collect();
-        if matches!(ledger::admit(others, request.now_us), TokenResult::Admitted { .. }) {
+        if matches!(local_tokens::admit(others, request.now_us), TokenResult::Admitted { .. }) {
             taken.spend();
             spent.extend(others.iter().zip(before).filter_map(|((slot, _), before)| before.spent(slot, local_us)));
             context.trace.admits.push(Admit {
@@ -322,7 +322,7 @@ impl Node {
 
     pub(super) fn stop_waiting(&mut self, request: &Request, parts: &[(Arc<Slot>, u64)]) {
         if request.gives_up_us.is_some() {
-            self.ledger.done_waiting(parts);
+            self.tokens.done_waiting(parts);
         }
     }
 
@@ -330,7 +330,7 @@ impl Node {
         let mut parts = Vec::new();
         for id in combination {
             let Some(limit) = self.replica.limits.get(&id.limit) else { continue };
-            let slot = self.ledger.slot(id, limit.rule.burst(), now_us);
+            let slot = self.tokens.slot(id, limit.rule.burst(), now_us);
             self.slots.insert(id.clone(), Arc::clone(&slot));
             parts.push((slot, 1));
         }

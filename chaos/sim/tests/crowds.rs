@@ -1,4 +1,4 @@
-//! Guarantee 1 for a crowd whose amounts change: the real state machine and three real ledgers, with plans, overrides,
+//! Guarantee 1 for a crowd whose amounts change: the real state machine and three real nodes, with plans, overrides,
 //! namesakes, edits, deletions, an upgrade, crashes and stops. The scenario `crowds` has the leases and the elections.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
@@ -12,7 +12,7 @@ use machine::{
     plan::{ConsumerPart, LimitPlans},
     resource::{Change, Kind},
 };
-use session::ledger::{CrowdSettings, Slot, TokenResult, admit};
+use session::local_tokens::{CrowdSettings, Slot, TokenResult, admit};
 use std::sync::Arc;
 
 const STEP_US: u64 = 10_000;
@@ -131,11 +131,11 @@ impl CrowdRun {
     fn step(&mut self, has_consumers: bool) {
         self.trio.now_us += STEP_US;
         for node in 0..3 {
-            self.trio.nodes[node].ledger.set_crowd_settings(SETTINGS);
+            self.trio.nodes[node].tokens.set_crowd_settings(SETTINGS);
             self.trio.enforce_late(node);
             self.trio.exchange(node);
             for (slot, caller, began_us) in std::mem::take(&mut self.waiting[node]) {
-                self.trio.nodes[node].ledger.done_waiting(&[(Arc::clone(&slot), 1)]);
+                self.trio.nodes[node].tokens.done_waiting(&[(Arc::clone(&slot), 1)]);
                 self.spend(node, slot, caller, began_us);
             }
             if self.trio.random.chance(80) {
@@ -213,7 +213,7 @@ impl CrowdRun {
     }
 
     fn take_implicit(&mut self, node: usize, id: &BucketId, caller: usize) -> bool {
-        let shares = self.trio.nodes[node].ledger.implicit_shares();
+        let shares = self.trio.nodes[node].tokens.implicit_shares();
         let is_taken = shares.take(&id.limit, &id.subject, 1, || self.trio.now_us).is_some();
         if is_taken {
             self.implicit += 1;
@@ -224,9 +224,9 @@ impl CrowdRun {
 
     fn request(&mut self, node: usize, id: &BucketId, caller: usize) {
         if !self.take_implicit(node, id, caller) {
-            let (ledger, now_us) = (&mut self.trio.nodes[node].ledger, self.trio.now_us);
-            ledger.count_newcomer(&id.limit, 1, now_us);
-            let slot = ledger.slot(id, PLANS[1].1.burst, now_us);
+            let (tokens, now_us) = (&mut self.trio.nodes[node].tokens, self.trio.now_us);
+            tokens.count_newcomer(&id.limit, 1, now_us);
+            let slot = tokens.slot(id, PLANS[1].1.burst, now_us);
             self.spend(node, slot, caller, now_us);
         }
     }
@@ -236,7 +236,7 @@ impl CrowdRun {
         match admit(&parts, self.trio.now_us) {
             TokenResult::Admitted { .. } => self.admitted(caller),
             TokenResult::Dry if self.trio.now_us < began_us + SECOND_US => {
-                self.trio.nodes[node].ledger.wait(&parts);
+                self.trio.nodes[node].tokens.wait(&parts);
                 self.waiting[node].push((slot, caller, began_us));
             }
             TokenResult::Dry | TokenResult::Refused { .. } => {}

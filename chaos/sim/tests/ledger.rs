@@ -1,4 +1,4 @@
-//! The usage ledger: the real state machine and three real node ledgers, with edits, rollbacks, deletions, credit, window
+//! The usage ledger: the real state machine and three real nodes, with edits, rollbacks, deletions, credit, window
 //! ends, elections, crashes and lost messages. `world` makes the moves, and `checks` compares the bills with the calls.
 //!
 //! `QUORATE_LEDGER_SEEDS=1000 cargo test --release -p sim ledger` runs more seeds.

@@ -1,4 +1,4 @@
-//! Guarantees 1 and 6 while amounts change: the real state machine and three real ledgers, with plan changes, overrides,
+//! Guarantees 1 and 6 while amounts change: the real state machine and three real nodes, with plan changes, overrides,
 //! grants and resets, late and lost messages, nodes that enforce late, crashes, and windows that end. A write is
 //! acknowledged once every node enforces it. The checker computes the amounts from the writes, not from the state.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
@@ -13,7 +13,7 @@ use machine::{
     resource::Change,
     usage::{ReportedWindow, WindowUsage},
 };
-use session::ledger::{Slot, TokenResult, admit};
+use session::local_tokens::{Slot, TokenResult, admit};
 use sim::levels::RunLevels;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -251,19 +251,19 @@ impl PlanRun {
         let (node, now_us) = (&mut self.trio.nodes[place], self.trio.now_us);
         let (parts, began_us) = match self.waiting[place].take() {
             Some((parts, began_us)) => {
-                node.ledger.done_waiting(&parts);
+                node.tokens.done_waiting(&parts);
                 (parts, began_us)
             }
             None if now_us < BUSY_US && self.trio.random.chance(150) => {
                 let (limit, burst) =
                     if self.trio.random.chance(500) { ("quota", PLANS[0].1) } else { ("rate", PLANS[0].2) };
-                ([(node.ledger.slot(&bucket(limit, "acme"), burst, now_us), 1)], now_us)
+                ([(node.tokens.slot(&bucket(limit, "acme"), burst, now_us), 1)], now_us)
             }
             None => return Ok(()),
         };
         match (admit(&parts, now_us), parts[0].0.id().limit.as_str() == "quota") {
             (TokenResult::Dry, _) => {
-                node.ledger.wait(&parts);
+                node.tokens.wait(&parts);
                 self.waiting[place] = Some((parts, began_us));
                 Ok(())
             }

@@ -1,4 +1,4 @@
-//! What light callers of a monthly quota cost: the real state machine and three real ledgers, on simulated time and
+//! What light callers of a monthly quota cost: the real state machine and three real nodes, on simulated time and
 //! without faults. A run is deterministic, so its bytes and instructions can be compared between commits:
 //! `cargo test -p sim --test quota_cost -- --ignored --nocapture`, under callgrind for the instructions.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, clippy::print_stdout, reason = "a test that measures")]
@@ -16,7 +16,7 @@ use machine::{
 };
 use session::{
     lease::Lease,
-    ledger::{Ledger, RefreshSettings, Slot, TokenResult, admit},
+    local_tokens::{LocalTokens, RefreshSettings, Slot, TokenResult, admit},
     pacing::entry_pause_us,
 };
 use sim::random::Random;
@@ -52,10 +52,10 @@ fn a_subject_takes_little_memory_and_only_its_account_outlasts_its_use() {
         assert_eq!(cluster.used(CALLERS), CALLERS);
         cluster.bytes().map(|bytes| bytes / CALLERS)
     };
-    let ([state, ledgers], [idle_state, idle_ledgers]) = (after(10), after(320));
-    println!("present: {state} + {ledgers}; gone: {idle_state} + {idle_ledgers}");
-    assert!(state <= 1_150 && ledgers <= 1_000, "with a share: {state} in the state, {ledgers} on its node");
-    assert!(idle_state <= 850 && idle_ledgers <= 16, "without: {idle_state} in the state, {idle_ledgers} on its node");
+    let ([state, nodes], [idle_state, idle_nodes]) = (after(10), after(320));
+    println!("present: {state} + {nodes}; gone: {idle_state} + {idle_nodes}");
+    assert!(state <= 1_150 && nodes <= 1_000, "with a share: {state} in the state, {nodes} on its node");
+    assert!(idle_state <= 850 && idle_nodes <= 16, "without: {idle_state} in the state, {idle_nodes} on its node");
 }
 
 /// `QUORATE_CALLERS` callers send one and a half requests each, to random nodes. All use is then reported.
@@ -68,12 +68,12 @@ fn measure_a_crowd() {
     cluster.rest(10);
     assert_eq!(cluster.used(callers), requests);
     let (subjects, slots) =
-        (cluster.state.buckets.buckets.len(), cluster.ledgers.iter().map(Ledger::len).sum::<usize>());
+        (cluster.state.buckets.buckets.len(), cluster.nodes.iter().map(LocalTokens::len).sum::<usize>());
     let QuotaCluster { index, items, .. } = cluster;
     println!("{requests} requests, {index} entries, {items} wants and reports, {subjects} subjects, {slots} slots");
     println!("digest {:016x}", cluster.digest());
-    let [state, ledgers] = cluster.bytes();
-    println!("{} bytes of state a subject, {} bytes a slot", state / subjects as u64, ledgers / slots as u64);
+    let [state, nodes] = cluster.bytes();
+    println!("{} bytes of state a subject, {} bytes a slot", state / subjects as u64, nodes / slots as u64);
 }
 
 type OneCharge = [(Arc<Slot>, u64); 1];
@@ -82,7 +82,7 @@ struct QuotaCluster {
     state: State,
     /// A node publishes its state after each entry, so the next entry copies what it changes.
     published: State,
-    ledgers: Vec<Ledger>,
+    nodes: Vec<LocalTokens>,
     waiting: Vec<(usize, OneCharge)>,
     limit: Name,
     now_us: u64,
@@ -92,9 +92,9 @@ struct QuotaCluster {
 
 impl QuotaCluster {
     fn new() -> Self {
-        let (state, published, ledgers, waiting) = Default::default();
+        let (state, published, nodes, waiting) = Default::default();
         let mut cluster =
-            Self { state, published, ledgers, waiting, limit: name("quota"), now_us: 0, index: 0, items: 0 };
+            Self { state, published, nodes, waiting, limit: name("quota"), now_us: 0, index: 0, items: 0 };
         let root = || Actor::Operator(name("root"));
         cluster.propose(Actor::Bootstrap, Command::Initialize(Box::new(first_entry())));
         for number in [2, 3] {
@@ -107,10 +107,10 @@ impl QuotaCluster {
         let validated_against = cluster.state.registry.resources_revision;
         cluster.propose(root(), Command::ApplyResources { validated_against, changes });
         for node in 1..=3 {
-            let mut ledger = Ledger::new(node, node, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
-            ledger.enforce_subjects(&cluster.state.registry, cluster.state.at.wall, 0);
-            ledger.enforce_level(FEATURE_LEVEL_MAX, &cluster.state.registry.limits, 0, 0);
-            cluster.ledgers.push(ledger);
+            let mut tokens = LocalTokens::new(node, node, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
+            tokens.enforce_subjects(&cluster.state.registry, cluster.state.at.wall, 0);
+            tokens.enforce_level(FEATURE_LEVEL_MAX, &cluster.state.registry.limits, 0, 0);
+            cluster.nodes.push(tokens);
         }
         cluster
     }
@@ -123,9 +123,9 @@ impl QuotaCluster {
                 self.step();
             }
             let (id, node) = (self.id(caller), usize::try_from(node).unwrap());
-            let parts = [(self.ledgers[node].slot(&id, AMOUNT, self.now_us), 1)];
+            let parts = [(self.nodes[node].slot(&id, AMOUNT, self.now_us), 1)];
             if admit(&parts, self.now_us) == TokenResult::Dry {
-                self.ledgers[node].wait(&parts);
+                self.nodes[node].wait(&parts);
                 self.waiting.push((node, parts));
             }
         }
@@ -141,22 +141,22 @@ impl QuotaCluster {
     /// Serves the requests of all nodes in one entry, and lets the pause between two entries pass.
     fn step(&mut self) {
         let now_us = self.now_us;
-        let acquires: Vec<Acquire> = self.ledgers.iter_mut().filter_map(|it| it.collect(now_us)).map(decoded).collect();
+        let acquires: Vec<Acquire> = self.nodes.iter_mut().filter_map(|it| it.collect(now_us)).map(decoded).collect();
         if !acquires.is_empty() {
             self.items += acquires.iter().map(|it| it.wants.len() + it.reports.len()).sum::<usize>();
             let asked: Vec<(u64, u64)> = acquires.iter().map(|it| (it.node, it.request)).collect();
             for ((node, request), answer) in asked.into_iter().zip(self.enter(Vec::new(), acquires).answers) {
-                self.ledgers[usize::try_from(node - 1).unwrap()].accept(request, &answer, now_us);
+                self.nodes[usize::try_from(node - 1).unwrap()].accept(request, &answer, now_us);
             }
             self.waiting.retain(|(node, parts)| {
                 let waits = admit(parts, now_us) == TokenResult::Dry;
                 if !waits {
-                    self.ledgers[*node].done_waiting(parts);
+                    self.nodes[*node].done_waiting(parts);
                 }
                 waits
             });
         }
-        self.now_us += entry_pause_us(self.ledgers.len());
+        self.now_us += entry_pause_us(self.nodes.len());
     }
 
     /// The work that every node does for an entry.
@@ -194,12 +194,12 @@ impl QuotaCluster {
         hasher.finish()
     }
 
-    /// The bytes of the replicated state, and of all ledgers.
+    /// The bytes of the replicated state, and of all nodes.
     fn bytes(self) -> [u64; 2] {
-        let Self { state, published, ledgers, .. } = self;
-        let in_ledgers = allocation_counter::measure(|| drop(ledgers));
+        let Self { state, published, nodes, .. } = self;
+        let in_nodes = allocation_counter::measure(|| drop(nodes));
         let in_state = allocation_counter::measure(|| drop((state, published)));
-        [in_state, in_ledgers].map(|freed| freed.bytes_current.unsigned_abs())
+        [in_state, in_nodes].map(|freed| freed.bytes_current.unsigned_abs())
     }
 }
 

@@ -1,4 +1,4 @@
-//! The real state machine, the leader's review of denials and three real node ledgers, joined by late and lost
+//! The real state machine, the leader's review of denials and three real nodes, joined by late and lost
 //! messages. There is no consensus, and leases never expire. `plans`, `ledger` and `accounts` make their moves on it.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
@@ -17,7 +17,7 @@ use machine::{
 use session::{
     denials::{DenialReview, ReviewedEntry},
     lease::Lease,
-    ledger::{Ledger, RefreshSettings},
+    local_tokens::{LocalTokens, RefreshSettings},
 };
 use sim::random::Random;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ pub(crate) struct Trio {
 pub(crate) struct TrioNode {
     pub(crate) id: u64,
     process: u64,
-    pub(crate) ledger: Ledger,
+    pub(crate) tokens: LocalTokens,
     pub(crate) enforced: State,
     enforces_us: u64,
     /// Until then, none of its requests arrives.
@@ -188,16 +188,16 @@ impl Trio {
     /// Stops a node that hears no reply any more, and starts it again. Its last request may still have been served.
     pub(crate) fn stop_unheard(&mut self, place: usize) {
         let (id, process, now_us) = (self.nodes[place].id, self.nodes[place].process, self.now_us);
-        let last = self.nodes[place].ledger.close_all(now_us);
+        let last = self.nodes[place].tokens.close_all(now_us);
         let sent = self.nodes[place].sent.drain(..).map(|(_, acquire)| acquire).chain(last).collect::<Vec<_>>();
         for acquire in sent {
             if self.random.chance(300) {
                 self.serve(acquire);
             }
         }
-        let closes = self.nodes[place].ledger.take_closes(now_us);
+        let closes = self.nodes[place].tokens.take_closes(now_us);
         self.nodes[place] = TrioNode::new(id, process + 1);
-        self.nodes[place].ledger.inherit(closes);
+        self.nodes[place].tokens.inherit(closes);
         if self.random.chance(500) {
             // The others have been running for a lease.
             self.end_tenancy(place);
@@ -227,22 +227,22 @@ impl Trio {
         let tenancy = self.tenancy(self.nodes[place].id);
         let (node, registry, now_us) = (&mut self.nodes[place], &self.state.registry, self.now_us);
         if self.retires {
-            node.ledger.enforce_subjects(registry, self.state.at.wall, now_us);
+            node.tokens.enforce_subjects(registry, self.state.at.wall, now_us);
         }
         let (old, new) = (&node.enforced.registry.limits, &registry.limits);
         let limits = old.keys().filter(|limit| !new.contains_key(*limit)).chain(new.keys());
         for limit in limits.filter(|limit| old.get(*limit) != new.get(*limit)) {
-            node.ledger.limit_changed(limit, new.get(limit), now_us);
+            node.tokens.limit_changed(limit, new.get(limit), now_us);
         }
-        node.ledger.enforce_level(registry.feature_level, new, tenancy, now_us);
-        node.ledger.enforce_crowds(&self.state, now_us);
+        node.tokens.enforce_level(registry.feature_level, new, tenancy, now_us);
+        node.tokens.enforce_crowds(&self.state, now_us);
         node.enforced = self.state.clone();
     }
 
     /// Moves a node's requests to the leader, and its mail to the node. Returns what the leader has replied.
     pub(crate) fn exchange(&mut self, place: usize) -> Vec<AcquireReply> {
         let now_us = self.now_us;
-        if let Some(acquire) = self.nodes[place].ledger.collect(now_us) {
+        if let Some(acquire) = self.nodes[place].tokens.collect(now_us) {
             let due_us = self.arrival_us();
             self.nodes[place].sent.push((due_us, acquire));
         }
@@ -253,9 +253,9 @@ impl Trio {
         let node = &mut self.nodes[place];
         for (_, mail) in node.mail.extract_if(.., |(due_us, _)| *due_us <= now_us) {
             match mail {
-                Mail::Reply(request, reply) => drop(node.ledger.accept(request, &reply, now_us)),
-                Mail::ShareRecall(recall) => node.ledger.recall([&recall], now_us),
-                Mail::AllowanceRecall(recall) => node.ledger.recall_allowances(&[recall], now_us),
+                Mail::Reply(request, reply) => drop(node.tokens.accept(request, &reply, now_us)),
+                Mail::ShareRecall(recall) => node.tokens.recall([&recall], now_us),
+                Mail::AllowanceRecall(recall) => node.tokens.recall_allowances(&[recall], now_us),
             }
         }
         replies
@@ -267,7 +267,7 @@ impl Trio {
     }
 
     fn serve(&mut self, mut acquire: Acquire) -> AcquireReply {
-        acquire.reports.retain(|(_, spent)| !(self.omits)(spent.meaning()));
+        acquire.reports.retain(|(_, spent)| !(self.omits)(*spent));
         let acquires = &[acquire];
         let Effects { mut answers, recalls, .. } = self.enter(Vec::new(), acquires.to_vec());
         let is_gone = &|id, process| !self.nodes.iter().any(|node| (node.id, node.process) == (id, process));
@@ -306,9 +306,9 @@ impl Trio {
 
 impl TrioNode {
     fn new(id: u64, process: u64) -> Self {
-        let ledger = Ledger::new(id, process, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
+        let tokens = LocalTokens::new(id, process, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
         let (sent, mail) = Default::default();
-        Self { id, process, ledger, enforced: State::default(), enforces_us: 0, muted_us: 0, sent, mail }
+        Self { id, process, tokens, enforced: State::default(), enforces_us: 0, muted_us: 0, sent, mail }
     }
 }
 

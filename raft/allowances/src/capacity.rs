@@ -15,8 +15,8 @@ impl Allowances {
     /// [`Allowances::slot`] rejects its new buckets.
     pub fn fullest<'n>(&self, limits: impl Iterator<Item = &'n Name>) -> Option<(&'n Name, usize)> {
         let inner = lock(&self.inner);
-        let (limit, own) = limits.map(|limit| (limit, inner.ledger.len_of(limit))).max_by_key(|(_, own)| *own)?;
-        let taken = own.saturating_add(inner.ledger.len());
+        let (limit, own) = limits.map(|limit| (limit, inner.tokens.len_of(limit))).max_by_key(|(_, own)| *own)?;
+        let taken = own.saturating_add(inner.tokens.len());
         Some((limit, taken.saturating_mul(100).checked_div(self.caps.slots.saturating_mul(2))?))
     }
 }

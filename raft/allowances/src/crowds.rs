@@ -1,4 +1,4 @@
-//! The workers' door to the implicit shares of rates with a crowd. It takes no lock of the ledger.
+//! The workers' door to the implicit shares of rates with a crowd. It takes no lock that the refresher holds.
 
 use crate::{Allowances, CrowdSettings, ImplicitTokens, lock};
 use machine::Name;
@@ -6,7 +6,7 @@ use machine::Name;
 impl Allowances {
     /// Replaces the thresholds of a crowd, for simulations and tests.
     pub fn set_crowd_settings(&self, settings: CrowdSettings) {
-        lock(&self.inner).ledger.set_crowd_settings(settings);
+        lock(&self.inner).tokens.set_crowd_settings(settings);
     }
 
     /// Whether this node holds a share of every subject of a rate that has no bucket.

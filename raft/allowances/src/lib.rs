@@ -1,4 +1,4 @@
-//! This node's tokens for cluster-wide limits: the ledger shared by all workers, and the queues of requests waiting for
+//! This node's tokens for cluster-wide limits: the slots shared by all workers, and the queues of requests waiting for
 //! tokens.
 //!
 //! The hot path does not come here: each worker caches the slots of its buckets and spends from them with [`admit`].
@@ -16,7 +16,7 @@ pub use clock::Clock;
 pub use places::NoPlace;
 pub use session::{
     lease::Lease,
-    ledger::{
+    local_tokens::{
         CrowdSettings, ImplicitTokens, NO_RETRY_US, PlaceCover, PlaceTicket, RefreshSettings, Reservation,
         Reservations, Slot, TakenPlace, TokenResult, admit, reserve,
     },
@@ -33,7 +33,7 @@ use machine::{
     plan::TokenPlan,
 };
 use outage::OutageState;
-use session::ledger::{ImplicitShares, Ledger};
+use session::local_tokens::{ImplicitShares, LocalTokens};
 use std::{
     collections::{BTreeMap, VecDeque},
     fmt,
@@ -45,7 +45,7 @@ use tokio::{
     time::Instant,
 };
 
-/// What one limit can take of a node's ledger. All limits together take at most twice as much.
+/// What one limit can take of a node's tokens. All limits together take at most twice as much.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AllowanceCaps {
     /// Maximum buckets in use at a time. Each costs a few hundred bytes, plus periodic checks by the refresher.
@@ -83,7 +83,7 @@ pub struct Allowances {
 }
 
 struct AllowancesState {
-    ledger: Ledger,
+    tokens: LocalTokens,
     queues: BTreeMap<Combination, WaitQueue>,
     waiting: WaitingCounts,
     next_waiter: u64,
@@ -140,7 +140,7 @@ impl fmt::Debug for Allowances {
 }
 
 impl Allowances {
-    /// Creates an empty ledger. `incarnation` is a random number that identifies this process.
+    /// Begins without tokens. `incarnation` is a random number that identifies this process.
     #[must_use]
     pub fn new(
         node: NodeId,
@@ -161,16 +161,16 @@ impl Allowances {
         let wanted = Arc::new(Notify::new());
         let wake = Arc::clone(&wanted);
         let inner = AllowancesState {
-            ledger: Ledger::new(node, incarnation, pace).with_wake(move || wake.notify_one()),
+            tokens: LocalTokens::new(node, incarnation, pace).with_wake(move || wake.notify_one()),
             queues: BTreeMap::new(),
             waiting: WaitingCounts::default(),
             next_waiter: 0,
             closed: false,
         };
-        // The ledger's patience is the duration of a lease.
+        // The refresher's patience is the duration of a lease.
         let outage = Arc::new(OutageState::new(Arc::clone(&clock), pace.patience_us, caps.waiting));
-        let cover = Arc::clone(inner.ledger.place_cover());
-        let implicit = Arc::clone(inner.ledger.implicit_shares());
+        let cover = Arc::clone(inner.tokens.place_cover());
+        let implicit = Arc::clone(inner.tokens.implicit_shares());
         Self { clock, caps, inner: Mutex::new(inner), wanted, outage, cover, implicit, place_waits: Mutex::default() }
     }
 
@@ -184,15 +184,15 @@ impl Allowances {
     #[must_use]
     pub fn with_lease(self, lease: Arc<Lease>) -> Self {
         let inner = self.inner.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let ledger = inner.ledger.with_lease(lease);
-        let (cover, implicit) = (Arc::clone(ledger.place_cover()), Arc::clone(ledger.implicit_shares()));
-        Self { cover, implicit, inner: Mutex::new(AllowancesState { ledger, ..inner }), ..self }
+        let tokens = inner.tokens.with_lease(lease);
+        let (cover, implicit) = (Arc::clone(tokens.place_cover()), Arc::clone(tokens.implicit_shares()));
+        Self { cover, implicit, inner: Mutex::new(AllowancesState { tokens, ..inner }), ..self }
     }
 
     /// Returns the slot of a bucket, creating it on first use; `None` if that would exceed the node's cap on slots.
     /// `burst` is the bucket's capacity ([`machine::limit::Rule::burst`]).
     ///
-    /// A worker caches the slot in its own map and drops it after a few idle seconds. The ledger removes a bucket only
+    /// A worker caches the slot in its own map and drops it after a few idle seconds. The refresher removes a bucket only
     /// when nothing else refers to its slot.
     pub fn slot(&self, id: &BucketId, burst: u64) -> Option<Arc<Slot>> {
         self.slot_counting(id, burst, None)
@@ -203,16 +203,16 @@ impl Allowances {
     pub fn slot_counting(&self, id: &BucketId, burst: u64, cost: Option<u64>) -> Option<Arc<Slot>> {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
-        let before = inner.ledger.len();
-        if !has_room(self.caps.slots, before, inner.ledger.len_of(&id.limit)) && inner.ledger.find(id).is_none() {
+        let before = inner.tokens.len();
+        if !has_room(self.caps.slots, before, inner.tokens.len_of(&id.limit)) && inner.tokens.find(id).is_none() {
             drop(inner);
             metrics::counter!(metric_names::LIMIT_SLOTS_REFUSED_TOTAL).increment(1);
             return None;
         }
-        let slot = inner.ledger.slot(id, burst, now_us);
-        let is_new = inner.ledger.len() > before;
+        let slot = inner.tokens.slot(id, burst, now_us);
+        let is_new = inner.tokens.len() > before;
         if let Some(cost) = cost.filter(|_| is_new) {
-            inner.ledger.count_newcomer(&id.limit, cost, now_us);
+            inner.tokens.count_newcomer(&id.limit, cost, now_us);
         }
         drop(inner);
         if is_new {
@@ -280,7 +280,7 @@ impl Allowances {
         let number = inner.next_waiter;
         let (verdict, answer) = oneshot::channel();
         inner.next_waiter = inner.next_waiter.wrapping_add(1);
-        inner.ledger.wait(parts);
+        inner.tokens.wait(parts);
         let new = || WaitQueue { parts: parts.to_vec(), reserves, waiters: VecDeque::new() };
         let queue = inner.queues.entry(combination.clone()).or_insert_with(new);
         queue.waiters.push_back(TokenWaiter { number, verdict });
@@ -293,22 +293,22 @@ impl Allowances {
     /// `now_us`, so read the clock before sending.
     pub fn collect(&self, now_us: u64) -> Option<Acquire> {
         let mut inner = lock(&self.inner);
-        let acquire = if inner.closed { None } else { inner.ledger.collect(now_us) };
-        self.outage.set_asking(inner.ledger.under_way().is_some(), now_us);
+        let acquire = if inner.closed { None } else { inner.tokens.collect(now_us) };
+        self.outage.set_asking(inner.tokens.under_way().is_some(), now_us);
         acquire
     }
 
     /// When [`Allowances::collect`] next has work, as far as is known now; `None` if no bucket is in use.
     #[must_use]
     pub fn next_us(&self) -> Option<u64> {
-        lock(&self.inner).ledger.next_us()
+        lock(&self.inner).tokens.next_us()
     }
 
     /// Accepts the reply to the request in flight and serves the waiting requests. Any other reply is ignored,
     /// including a duplicate. Returns whether the reply was accepted.
     pub fn accept(&self, request: u64, answer: &AcquireReply, now_us: u64) -> bool {
         let mut inner = lock(&self.inner);
-        let taken = inner.ledger.accept(request, answer, now_us);
+        let taken = inner.tokens.accept(request, answer, now_us);
         if !taken {
             return false;
         }
@@ -330,7 +330,7 @@ impl Allowances {
     /// Whether a request to the leader is in flight: neither answered nor abandoned.
     #[must_use]
     pub fn is_asking(&self) -> bool {
-        lock(&self.inner).ledger.under_way().is_some()
+        lock(&self.inner).tokens.under_way().is_some()
     }
 
     /// Resolves when the refresher should run before [`Allowances::next_us`], for example because a request is waiting
@@ -353,23 +353,23 @@ impl Allowances {
                 let _: Result<_, _> = waiter.verdict.send(Err(TokenResult::Dry));
             }
         }
-        inner.ledger.close_all(now_us)
+        inner.tokens.close_all(now_us)
     }
 
     /// Takes all that [`Allowances::close_all`] still has to send, for the node's next process.
     pub fn take_closes(&self, now_us: u64) -> Vec<Acquire> {
-        lock(&self.inner).ledger.take_closes(now_us)
+        lock(&self.inner).tokens.take_closes(now_us)
     }
 
     /// Takes over the last closes of earlier processes. [`Allowances::collect`] returns them first.
     pub fn inherit(&self, closes: Vec<Acquire>) {
-        lock(&self.inner).ledger.inherit(closes);
+        lock(&self.inner).tokens.inherit(closes);
     }
 
     /// Whether closes of earlier processes still wait for their reply.
     #[must_use]
     pub fn has_inherited(&self) -> bool {
-        lock(&self.inner).ledger.has_inherited()
+        lock(&self.inner).tokens.has_inherited()
     }
 
     /// Called once all workers of this node enforce `state`. Drops the standing shares that `state` ends, and adopts
@@ -379,21 +379,21 @@ impl Allowances {
     /// `share-dropped-after-lease`).
     pub fn enforce(&self, node: NodeId, limits: &OrdMap<Name, Limit>, state: &State) {
         self.outage.enforce(node, state);
-        lock(&self.inner).ledger.enforce_subjects(&state.registry, state.at.wall, self.clock.boot_us());
+        lock(&self.inner).tokens.enforce_subjects(&state.registry, state.at.wall, self.clock.boot_us());
         self.limits_changed(limits, &state.registry.limits);
         let tenancy = state.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number);
         let (registry, now_us) = (&state.registry, self.clock.boot_us());
-        let ledger = &mut lock(&self.inner).ledger;
-        ledger.enforce_level(registry.feature_level, &registry.limits, tenancy, now_us);
+        let tokens = &mut lock(&self.inner).tokens;
+        tokens.enforce_level(registry.feature_level, &registry.limits, tenancy, now_us);
         // A floor counts from here, so the clock is read after the state was applied.
-        ledger.enforce_crowds(state, now_us);
+        tokens.enforce_crowds(state, now_us);
     }
 
     /// Makes a bucket follow the plan that a caller's token names, unless it has the plan of a newer token.
     #[inline]
     pub fn follow_token(&self, slot: &Slot, token: TokenPlan) {
         if !slot.follows_token(token) {
-            lock(&self.inner).ledger.follow_token(slot, token, self.clock.boot_us());
+            lock(&self.inner).tokens.follow_token(slot, token, self.clock.boot_us());
         }
     }
 
@@ -403,7 +403,7 @@ impl Allowances {
         self.outage.with_ledger(|_, state| state.buckets.peek(&state.registry, state.at.max(at), id))
     }
 
-    /// The ledger's count of a subject's use in the window that ends at `end`; `None` unless the cluster keeps one.
+    /// The usage ledger's count of a subject's use in the window that ends at `end`; `None` unless the cluster keeps one.
     #[must_use]
     pub fn counted(&self, id: &BucketId, end: Wall) -> Option<u64> {
         self.outage.with_ledger(|_, state| {
@@ -413,7 +413,7 @@ impl Allowances {
 
     /// Returns recalled standing shares and places, because requests are waiting for them.
     pub fn recall(&self, recalls: &[Recall], now_us: u64) {
-        lock(&self.inner).ledger.recall(recalls, now_us);
+        lock(&self.inner).tokens.recall(recalls, now_us);
         let shares = recalls.iter().filter(|recall| recall.round().is_none()).count();
         metrics::counter!(metric_names::LIMIT_SHARES_RECALLED_TOTAL).increment(shares as u64);
         self.wanted.notify_one();
@@ -421,7 +421,7 @@ impl Allowances {
 
     /// Returns the tokens of quotas that requests on other nodes are waiting for.
     pub fn recall_allowances(&self, recalls: &[Recall], now_us: u64) {
-        lock(&self.inner).ledger.recall_allowances(recalls, now_us);
+        lock(&self.inner).tokens.recall_allowances(recalls, now_us);
         self.wanted.notify_one();
     }
 
@@ -439,7 +439,7 @@ impl Allowances {
                 DiffItem::Add(name, limit) | DiffItem::Update { new: (name, limit), .. } => (name, Some(limit)),
                 DiffItem::Remove(name, _) => (name, None),
             };
-            inner.ledger.limit_changed(name, limit, now_us);
+            inner.tokens.limit_changed(name, limit, now_us);
         }
         drop(inner);
         // Waiting requests may be servable now.
@@ -449,10 +449,10 @@ impl Allowances {
     /// A bucket's reserved, owed, and spent but unreported tokens on this node.
     #[must_use]
     pub fn calls(&self, id: &BucketId) -> CallTokens {
-        let ledger = &lock(&self.inner).ledger;
-        let (reserved, owed) = ledger.calls(id);
-        let places = ledger.find(id).and_then(|slot| slot.places()).map_or(0, |places| places.used);
-        CallTokens { reserved: reserved.saturating_add(places), owed, unreported: ledger.unreported(id) }
+        let tokens = &lock(&self.inner).tokens;
+        let (reserved, owed) = tokens.calls(id);
+        let places = tokens.find(id).and_then(|slot| slot.places()).map_or(0, |places| places.used);
+        CallTokens { reserved: reserved.saturating_add(places), owed, unreported: tokens.unreported(id) }
     }
 
     /// Current counts, for metrics. Iterates over all slots.
@@ -461,9 +461,9 @@ impl Allowances {
         let now_us = self.clock.boot_us();
         let inner = lock(&self.inner);
         let waiting = inner.waiting.total().saturating_add(lock(&self.place_waits).total());
-        let mut stats = AllowanceStats { slots: inner.ledger.len(), waiting, ..AllowanceStats::default() };
+        let mut stats = AllowanceStats { slots: inner.tokens.len(), waiting, ..AllowanceStats::default() };
         // One pass, because each slot is a cache miss and new callers wait for the lock.
-        for slot in inner.ledger.slots() {
+        for slot in inner.tokens.slots() {
             stats.tokens = stats.tokens.saturating_add(slot.remaining(now_us)).saturating_add(slot.share_level(now_us));
             stats.shares += usize::from(slot.held_share(now_us).is_some());
             if let Some(places) = slot.places() {
@@ -478,7 +478,7 @@ impl AllowancesState {
     /// Serves waiting requests in arrival order while tokens last. Queues can share a bucket, so the order holds across
     /// them: otherwise the same queue would get a scarce bucket's tokens every time.
     fn serve(&mut self, now_us: u64) {
-        let Self { ledger, queues, waiting, .. } = self;
+        let Self { tokens, queues, waiting, .. } = self;
         let mut by_arrival: BTreeMap<u64, &mut WaitQueue> =
             queues.values_mut().filter_map(|queue| Some((queue.waiters.front()?.number, queue))).collect();
         while let Some((_, queue)) = by_arrival.pop_first() {
@@ -487,7 +487,7 @@ impl AllowancesState {
                 continue;
             }
             let Some(waiter) = queue.waiters.pop_front() else { continue };
-            ledger.done_waiting(&queue.parts);
+            tokens.done_waiting(&queue.parts);
             waiting.leave(&limits_of(&queue.parts));
             // If the waiter has just gone, its spent tokens are lost, as for any cancelled request. Tokens that it
             // only reserved are returned.
@@ -502,7 +502,7 @@ impl AllowancesState {
     }
 
     fn left(&mut self, parts: &[(Arc<Slot>, u64)]) {
-        self.ledger.done_waiting(parts);
+        self.tokens.done_waiting(parts);
         self.waiting.leave(&limits_of(parts));
     }
 
@@ -563,7 +563,7 @@ fn give_back(reservations: Reservations, now_us: u64) {
     }
 }
 
-/// Takes the lock even if it is poisoned: the ledger and the queues are consistent after every step.
+/// Takes the lock even if it is poisoned: the slots and the queues are consistent after every step.
 fn lock<T>(inner: &Mutex<T>) -> MutexGuard<'_, T> {
     inner.lock().unwrap_or_else(PoisonError::into_inner)
 }

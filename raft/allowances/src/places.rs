@@ -26,7 +26,7 @@ impl Allowances {
     #[must_use]
     pub fn places_in_use(&self) -> BTreeMap<Name, u64> {
         let mut in_use: BTreeMap<Name, u64> = BTreeMap::new();
-        for slot in lock(&self.inner).ledger.slots() {
+        for slot in lock(&self.inner).tokens.slots() {
             if let Some(places) = slot.places() {
                 *in_use.entry(slot.id().limit.clone()).or_default() += places.used;
             }
@@ -38,7 +38,7 @@ impl Allowances {
     #[must_use]
     pub fn ask_for_place(&self, slot: &Slot, limit: u64) -> Option<PlaceTicket> {
         if slot.places().is_none() {
-            lock(&self.inner).ledger.open_places(slot);
+            lock(&self.inner).tokens.open_places(slot);
         }
         slot.wait_for_place(limit, self.clock.boot_us())
     }

@@ -212,7 +212,7 @@ async fn closing_returns_all_allowances_and_rejects_waiters() {
     assert!((&mut waits).now_or_never().is_none());
     let closing = allowances.close_all(20).unwrap();
     let [(bucket, spent)] = &closing.reports[..] else { panic!("{closing:?}") };
-    assert_eq!((bucket, spent.spent, spent.close), (&id("l"), 1, true));
+    assert_eq!((bucket, spent.allowance_use().map(|it| (it.spent, it.is_closed))), (&id("l"), Some((1, true))));
     assert_eq!(waits.await, TokenResult::Dry);
     assert!(allowances.is_asking());
     assert_eq!(allowances.wait(&parts, LONG).await, TokenResult::Dry);

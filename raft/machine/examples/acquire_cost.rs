@@ -18,7 +18,7 @@
 use machine::{
     Actor, Command, Effects, Entry, Feature, Name, Outcome, Proposal, RequestId, State,
     allowance::{Acquire, AcquireReply, BucketId, Part, Want},
-    bucket::{Bucket, Spent, Terms},
+    bucket::{Bucket, BucketReport, Terms},
     command::Initialize,
     limit::{Rate, Rule},
     member::{MemberSpec, NodeId},
@@ -152,7 +152,7 @@ impl Node {
     fn acquire(&mut self, wants: Vec<Want>) -> Acquire {
         self.request += 1;
         let grants = std::mem::take(&mut self.answer.grants);
-        let spent = |allowance: u64, spent: u64| Spent { allowance, spent, close: true };
+        let spent = |allowance: u64, spent: u64| BucketReport::Closed { allowance, spent };
         let reports = grants.into_iter().map(|grant| (grant.bucket, spent(grant.allowance, grant.amount))).collect();
         Acquire { node: self.id, incarnation: self.id, request: self.request, reports, wants }
     }
@@ -258,7 +258,7 @@ fn light(buckets: u64, nodes: u64) {
         for node in &mut members {
             let wants: Vec<Want> = (first..buckets.min(first + AT_ONCE)).map(one_request).collect();
             // A node that reports holding no share is granted one.
-            let reports = wants.iter().map(|want| (want.parts[0].bucket.clone(), Spent::NO_SHARE)).collect();
+            let reports = wants.iter().map(|want| (want.parts[0].bucket.clone(), BucketReport::NoShare)).collect();
             let acquire = Acquire { reports, ..node.acquire(wants) };
             // The replies are dropped, because their memory belongs to the node and not to the state.
             shares += cluster.enter(Vec::new(), vec![acquire]).answers[0].shares.len() as u64;

@@ -16,7 +16,7 @@
 use machine::{
     Actor, Command, Effects, Entry, FEATURE_LEVEL_MAX, Name, Outcome, Proposal, RequestId, State,
     allowance::{Acquire, BucketId, Part, Want},
-    bucket::{Spent, Terms},
+    bucket::{BucketReport, Terms},
     command::Initialize,
     consumer::ConsumerEdit,
     key::{KeyId, SecretHash},
@@ -74,7 +74,7 @@ impl Cluster {
             let acquire = Acquire { node: 1, incarnation: 2, request: self.index, reports: Vec::new(), wants };
             let grants = self.enter(Vec::new(), vec![acquire]).answers.remove(0).grants.into_iter();
             let reports =
-                grants.map(|it| (it.bucket, Spent { allowance: it.allowance, spent: it.amount, close: true }));
+                grants.map(|it| (it.bucket, BucketReport::Closed { allowance: it.allowance, spent: it.amount }));
             let (request, reports) = (self.index, reports.collect());
             self.enter(Vec::new(), vec![Acquire { node: 1, incarnation: 2, request, reports, wants: Vec::new() }]);
         }
@@ -121,7 +121,7 @@ fn main() {
         let want =
             |bucket: &BucketId| Want { parts: vec![Part { bucket: bucket.clone(), cost: 1 }], waiting: 1, ahead: 0 };
         // A node that reports holding no share is granted one.
-        let reports = buckets.iter().map(|bucket| (bucket.clone(), Spent::NO_SHARE)).collect();
+        let reports = buckets.iter().map(|bucket| (bucket.clone(), BucketReport::NoShare)).collect();
         let wants = buckets.iter().map(want).collect();
         let acquire = Acquire { node: 1, incarnation: 1, request: first + 1, reports, wants };
         shares += cluster.enter(Vec::new(), vec![acquire]).answers[0].shares.len();

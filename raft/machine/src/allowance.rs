@@ -28,7 +28,7 @@ pub use tenancy::{Tenancies, Tenancy};
 pub(crate) use unconfirmed::forgive_subjects;
 
 use crate::{
-    bucket::{AllowanceId, Incarnation, Spent},
+    bucket::{AllowanceId, BucketReport, Incarnation},
     cap::{PARTS_PER_WANT_MAX, SUBJECT_BYTES_MAX},
     member::NodeId,
     name::Name,
@@ -56,7 +56,7 @@ pub struct Acquire {
     /// The process's request number, starting at 1. A duplicate is answered again and grants nothing new.
     pub request: u64,
     /// The tokens spent, by bucket.
-    pub reports: Vec<(BucketId, Spent)>,
+    pub reports: Vec<(BucketId, BucketReport)>,
     /// The tokens wanted.
     pub wants: Vec<Want>,
 }

@@ -9,7 +9,7 @@ use crate::{
     Feature, adjustment,
     allowance::{self, Acquire, BucketId, Served, Sharing},
     authority,
-    bucket::{BucketReport, CrowdReport, PlaceReport, QuotaReport, Spent, Terms},
+    bucket::{BucketReport, CrowdReport, PlaceReport, QuotaReport, Terms},
     canary,
     cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, EVICTED_PER_INSERT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
@@ -277,7 +277,7 @@ impl State {
         let sharing = Sharing::at_level(self.registry.feature_level, u32::try_from(members).unwrap_or(u32::MAX));
         let (at, registry) = (self.at, &self.registry);
         // For a leaving member, or for a node that is none. Only members may have a session or a tenancy.
-        let is_barred = |(_, spent): &(BucketId, Spent), is_member: bool| match spent.meaning() {
+        let is_barred = |(_, spent): &(BucketId, BucketReport), is_member: bool| match *spent {
             BucketReport::Quota(QuotaReport::Void { .. }) => !is_member && registry.has(Feature::Tallies),
             BucketReport::Places(PlaceReport::Keeps { places, .. }) => !is_member && places > 0,
             BucketReport::Places(PlaceReport::Wants { .. }) | BucketReport::Crowd(CrowdReport::Join { .. }) => true,
@@ -289,7 +289,7 @@ impl State {
         };
         let knows_holds = registry.has(Feature::Holds);
         let is_known =
-            |(_, spent): &(BucketId, Spent)| knows_holds || !matches!(spent.meaning(), BucketReport::Held { .. });
+            |(_, spent): &(BucketId, BucketReport)| knows_holds || !matches!(spent, BucketReport::Held { .. });
         if acquires.iter().all(|acquire| may_have(acquire) && (knows_holds || acquire.reports.iter().all(is_known))) {
             return self.buckets.serve(registry, at, terms, sharing, acquires);
         }

@@ -24,7 +24,7 @@ pub use allowances::AllowanceList;
 pub use billing::BucketBilling;
 pub use meter::{Meter, MeterLevel};
 pub(crate) use report::TAGGED_VALUE_MAX;
-pub use report::{BucketReport, CrowdReport, PlaceReport, QuotaReport, UNCOVERED_TOKENS_MAX, UseReport};
+pub use report::{AllowanceUse, BucketReport, CrowdReport, PlaceReport, QuotaReport, UNCOVERED_TOKENS_MAX, UseReport};
 pub use shares::{Share, Shares, WHOLE_RATE};
 pub use sticky::TOKEN_FRACTIONS;
 pub(crate) use tally::QuotaShareWanted;
@@ -111,17 +111,6 @@ pub struct Limit {
     pub changed: Tick,
     /// For a quota: until this time, absent buckets count as used up instead of full. Set by a restore.
     pub spent_until: Wall,
-}
-
-/// A node's report of the tokens it has spent from an allowance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Spent {
-    /// The allowance's id.
-    pub allowance: AllowanceId,
-    /// Tokens spent since the grant. Cumulative, so that duplicated, lost or reordered reports are harmless.
-    pub spent: u64,
-    /// The holder has permanently stopped spending the allowance, and returns the remainder.
-    pub close: bool,
 }
 
 /// A request for a standing share.
@@ -345,7 +334,7 @@ impl Bucket {
     /// Step 3. Records a node's spend report, and returns whether it changed anything. A report is ignored if the
     /// allowance belongs to another node or process, or no longer exists: a token bucket may have refilled since, and a
     /// quota's next window must not get the tokens.
-    pub fn book(&mut self, node: NodeId, incarnation: Incarnation, report: Spent) -> bool {
+    pub fn book(&mut self, node: NodeId, incarnation: Incarnation, report: AllowanceUse) -> bool {
         let Some(allowance) = self.allowances.get_mut(report.allowance) else {
             return self.book_forgiven((node, incarnation), report);
         };
@@ -353,23 +342,23 @@ impl Bucket {
             return false;
         }
         let before = allowance.spent;
-        if self.tally.is_none() || report.spent != Spent::NEVER_HELD {
+        if self.tally.is_none() || report.spent != BucketReport::NEVER_HELD {
             allowance.spent = before.max(report.spent.min(allowance.granted));
         }
         let (spent, unspent) = (allowance.spent.saturating_sub(before), allowance.left());
         self.note_spending(report.allowance, spent);
-        if report.close {
+        if report.is_closed {
             self.allowances.remove(report.allowance);
             self.unmark_closed();
             self.meter.give_back(unspent, self.held());
         }
-        spent > 0 || report.close
+        spent > 0 || report.is_closed
     }
 
     /// Step 3, for a share that its node has closed. Returns its remaining tokens to the bucket, up to the free
     /// capacity. An unknown share returns no tokens. The result is whether a share was closed.
-    pub fn close_share(&mut self, node: NodeId, report: Spent) -> bool {
-        let Some(share) = report.close.then(|| self.shares.remove(node, report.allowance)).flatten() else {
+    pub fn close_share(&mut self, node: NodeId, report: AllowanceUse) -> bool {
+        let Some(share) = report.is_closed.then(|| self.shares.remove(node, report.allowance)).flatten() else {
             return false;
         };
         // What a deleted consumer has spent is not missing from its namesake's bucket.

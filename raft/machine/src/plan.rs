@@ -7,7 +7,7 @@
 use crate::{
     Feature,
     allowance::BucketId,
-    bucket::{Bucket, BucketReport, Limit, Spent, TAGGED_VALUE_MAX},
+    bucket::{Bucket, BucketReport, Limit, TAGGED_VALUE_MAX},
     cap::LIMIT_TOKENS_MAX,
     consumer::Consumer,
     feature::FeatureLevel,
@@ -474,8 +474,8 @@ impl TokenPlan {
 
     /// The report that carries it.
     #[must_use]
-    pub fn report(self) -> Spent {
-        BucketReport::Plan(self).into()
+    pub const fn report(self) -> BucketReport {
+        BucketReport::Plan(self)
     }
 
     /// The plan of the newer token. `later` wins a tie.

@@ -18,7 +18,7 @@ pub(crate) use retention::Retention;
 
 use crate::{
     allowance::{Acquire, BucketId},
-    bucket::{Allowance, AllowanceId, Bucket, Incarnation, Spent},
+    bucket::{Allowance, AllowanceId, AllowanceUse, Bucket, BucketReport, Incarnation},
     limit::Window,
     member::NodeId,
     name::Name,
@@ -168,7 +168,7 @@ impl WindowUsage {
         }
     }
 
-    fn book_late(&mut self, place: usize, report: Spent) {
+    fn book_late(&mut self, place: usize, report: AllowanceUse) {
         let Some(allowance) = self.late.get_mut(place) else { return };
         let (spent, settled) = allowance.book(report);
         self.used = self.used.saturating_add(spent);
@@ -182,21 +182,21 @@ impl WindowUsage {
 
 impl LateAllowance {
     /// Whether a report of this process is about this allowance.
-    pub(crate) fn is_meant(&self, process: (NodeId, Incarnation), report: &Spent) -> bool {
+    pub(crate) fn is_meant(&self, process: (NodeId, Incarnation), report: &AllowanceUse) -> bool {
         self.id == report.allowance && self.process == process
     }
 
     /// Records a report. Returns the tokens that it confirms as spent, and all that it puts beyond doubt.
-    pub(crate) fn book(&mut self, report: Spent) -> (u64, u64) {
+    pub(crate) fn book(&mut self, report: AllowanceUse) -> (u64, u64) {
         let (before, doubtful) = (self.spent, self.granted.saturating_sub(self.spent));
-        if report.spent != Spent::NEVER_HELD {
+        if report.spent != BucketReport::NEVER_HELD {
             self.spent = before.max(report.spent.min(self.granted));
         }
-        if report.close {
+        if report.is_closed {
             self.granted = self.spent;
         }
         let spent = self.spent.saturating_sub(before);
-        (spent, if report.close { doubtful } else { spent })
+        (spent, if report.is_closed { doubtful } else { spent })
     }
 
     pub(crate) const fn is_settled(&self) -> bool {
@@ -263,7 +263,8 @@ impl UsageBook {
             return;
         }
         for (id, report) in acquire.reports.iter().take(reports_max) {
-            let is_meant = |it: &LateAllowance| it.is_meant((acquire.node, acquire.incarnation), report);
+            let Some(report) = report.allowance_use() else { continue };
+            let is_meant = |it: &LateAllowance| it.is_meant((acquire.node, acquire.incarnation), &report);
             let windows = self.histories.get(id).into_iter().flat_map(|history| history.windows.iter().enumerate());
             let mut waiting = windows.filter(|(_, usage)| now < usage.late_until());
             let found = waiting.find_map(|(window, usage)| Some((window, usage.late.iter().position(is_meant)?)));
@@ -271,7 +272,7 @@ impl UsageBook {
             if let Some((window, place)) = found
                 && let Some(usage) = self.histories.get_mut(id).and_then(|it| Arc::make_mut(it).windows.get_mut(window))
             {
-                usage.book_late(place, *report);
+                usage.book_late(place, report);
             }
         }
     }

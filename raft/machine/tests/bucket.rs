@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use machine::{
     At, Name, Tick, Wall,
     allowance::{Acquire, AcquireReply, BucketId, Buckets, Part, Want},
-    bucket::{Limit, Spent, Terms},
+    bucket::{AllowanceUse, BucketReport, Limit, Terms},
     cap,
     limit::{Quota, Rate, Rule, Window},
 };
@@ -47,7 +47,7 @@ fn ask(node: u64, request: u64, wants: Vec<Want>) -> Acquire {
 
 fn report(acquire: Acquire, limit: &str, allowance: u64, spent: u64, close: bool) -> Acquire {
     let mut acquire = acquire;
-    acquire.reports.push((id(limit), Spent { allowance, spent, close }));
+    acquire.reports.push((id(limit), BucketReport::from(AllowanceUse { allowance, spent, is_closed: close })));
     acquire
 }
 
@@ -91,7 +91,7 @@ fn calls_in_flight_keep_their_tokens_and_bucket_capacity() {
         let limits = limits(&[("l", rule)]);
         let mut buckets = Buckets::default();
         let mut request = 0;
-        let mut say = |spent: Option<Spent>, us: u64| {
+        let mut say = |spent: Option<BucketReport>, us: u64| {
             request += 1;
             let mut acquire = ask(1, request, if spent.is_none() { vec![want(&["l"], 50, 0)] } else { Vec::new() });
             acquire.reports.extend(spent.map(|spent| (id("l"), spent)));
@@ -100,19 +100,27 @@ fn calls_in_flight_keep_their_tokens_and_bucket_capacity() {
             (bucket.available(), bucket.outstanding())
         };
         assert_eq!(say(None, 0), (50, 50));
-        assert_eq!(say(Some(Spent::hold(0, 30)), 0), (70, 30), "twenty go back");
-        assert_eq!(say(Some(Spent::hold(0, 45)), 0), (70, 30), "what is said late changes nothing");
+        assert_eq!(say(Some(BucketReport::Held { allowance: 0, kept: 30 }), 0), (70, 30), "twenty go back");
+        assert_eq!(
+            say(Some(BucketReport::Held { allowance: 0, kept: 45 }), 0),
+            (70, 30),
+            "what is said late changes nothing"
+        );
         for second in 1..=9 {
-            assert_eq!(say(Some(Spent::hold(0, 30)), second * 1_000_000), (70, 30), "no time fills their room");
+            assert_eq!(
+                say(Some(BucketReport::Held { allowance: 0, kept: 30 }), second * 1_000_000),
+                (70, 30),
+                "no time fills their room"
+            );
         }
-        assert_eq!(say(Some(Spent { allowance: 0, spent: 5, close: true }), 10_000_000), (95, 0));
+        assert_eq!(say(Some(BucketReport::Closed { allowance: 0, spent: 5 }), 10_000_000), (95, 0));
 
         // The holder of a second allowance stops reporting: all tokens that it kept count as spent.
         assert_eq!(say(None, 11_000_000).1, 50);
-        say(Some(Spent::hold(1, 30)), 11_000_000);
-        let (left, held) = say(Some(Spent::hold(9, 1)), 14_000_000);
+        say(Some(BucketReport::Held { allowance: 1, kept: 30 }), 11_000_000);
+        let (left, held) = say(Some(BucketReport::Held { allowance: 9, kept: 1 }), 14_000_000);
         assert_eq!((left, held), (if refills { 70 } else { 65 }, 0));
-        let late = say(Some(Spent { allowance: 1, spent: 0, close: true }), 14_000_000);
+        let late = say(Some(BucketReport::Closed { allowance: 1, spent: 0 }), 14_000_000);
         assert_eq!(late, (if refills { 70 } else { 95 }, 0), "a quota takes it back in its window");
     }
 }

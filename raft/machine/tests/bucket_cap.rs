@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use machine::{
     At, Name, Tick, Wall,
     allowance::{Acquire, AcquireReply, BucketId, Buckets, Part, Want},
-    bucket::{Bucket, Limit, Spent, Terms},
+    bucket::{Bucket, BucketReport, Limit, Terms},
     cap,
     limit::{Quota, Rate, Rule, Window},
 };
@@ -59,7 +59,7 @@ fn wants_per_acquire_are_capped() {
 fn reports_per_acquire_are_capped() {
     let mut buckets = Buckets::default();
     buckets.acquire(&limits(), at(0), TERMS, &[ask(1, 1, vec![want(id("rate", 0), 10)])]);
-    let report = |spent| (id("rate", 0), Spent { allowance: 0, spent, close: false });
+    let report = |spent| (id("rate", 0), BucketReport::Used { allowance: 0, spent });
     let mut reports = vec![report(1); cap::REPORTS_PER_ACQUIRE_MAX];
     reports.push(report(9));
     buckets.acquire(&limits(), at(1), TERMS, &[Acquire { reports, ..ask(1, 2, Vec::new()) }]);
@@ -142,7 +142,7 @@ fn expired_allowances_kept_per_quota_are_capped() {
     for request in 1..=count {
         buckets.acquire(&limits(), at(0), TERMS, &[ask(1, request, vec![want(bucket.clone(), 10)])]);
     }
-    let close = |allowance| (bucket.clone(), Spent { allowance, spent: 0, close: true });
+    let close = |allowance| (bucket.clone(), BucketReport::Closed { allowance, spent: 0 });
     let closing = Acquire { reports: (0..count).map(close).collect(), ..ask(1, count + 1, Vec::new()) };
     buckets.acquire(&limits(), at(5_000_000), TERMS, &[closing]);
     let left = buckets.peek(&limits(), at(5_000_000), &bucket).unwrap().available();

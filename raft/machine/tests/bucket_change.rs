@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use machine::{
     At, Name, Tick, Wall,
     allowance::{Acquire, BucketId, Buckets, Part, Want},
-    bucket::{Limit, Spent, Terms},
+    bucket::{AllowanceUse, BucketReport, Limit, Terms},
     limit::{Quota, Rate, Rule, Window},
 };
 use proptest::prelude::*;
@@ -98,7 +98,7 @@ impl World {
         *limit = Limit { rule, generation: limit.generation + 1, changed, spent_until: Wall(0) };
     }
 
-    fn acquire(&mut self, node: u64, wants: Vec<Want>, reports: Vec<(BucketId, Spent)>) {
+    fn acquire(&mut self, node: u64, wants: Vec<Want>, reports: Vec<(BucketId, BucketReport)>) {
         self.requests[node as usize] += 1;
         let acquire = Acquire { node, incarnation: node, request: self.requests[node as usize], reports, wants };
         let answers = self.buckets.acquire(&self.limits, self.at(), TERMS, &[acquire]);
@@ -125,7 +125,10 @@ impl World {
         for holding in of_node {
             holding.is_closed |= close;
             let spent = if is_old && !close { holding.spent / 2 } else { holding.spent };
-            reports.push((id(), Spent { allowance: holding.allowance, spent, close: holding.is_closed }));
+            reports.push((
+                id(),
+                BucketReport::from(AllowanceUse { allowance: holding.allowance, spent, is_closed: holding.is_closed }),
+            ));
         }
         self.acquire(node, Vec::new(), reports);
     }

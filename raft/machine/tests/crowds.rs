@@ -9,7 +9,7 @@ use crate::{
 use machine::{
     Actor, At, Command, Effects, Entry, Feature, Outcome, State, Tick, Wall,
     allowance::{Acquire, BucketId, Division, Part, Want},
-    bucket::{CrowdReport, Spent, TOKEN_FRACTIONS, Terms},
+    bucket::{BucketReport, CrowdReport, TOKEN_FRACTIONS, Terms},
     command::{Initialize, Restore},
     limit::{Rate, Rule},
     resource::Change,
@@ -58,7 +58,7 @@ impl Crowded {
         self.write(Actor::Operator(name("root")), Command::ApplyResources { validated_against, changes });
     }
 
-    fn request(&mut self, node: u64, reports: &[(&str, Spent)], wants: &[(&str, u64)]) -> Acquire {
+    fn request(&mut self, node: u64, reports: &[(&str, BucketReport)], wants: &[(&str, u64)]) -> Acquire {
         self.requests += 1;
         let want = |(subject, waiting): &(&str, u64)| Want {
             parts: vec![Part { bucket: id(subject), cost: 1 }],
@@ -86,12 +86,12 @@ impl Crowded {
         effects
     }
 
-    fn send(&mut self, node: u64, reports: &[(&str, Spent)], wants: &[(&str, u64)]) -> Effects {
+    fn send(&mut self, node: u64, reports: &[(&str, BucketReport)], wants: &[(&str, u64)]) -> Effects {
         let acquire = self.request(node, reports, wants);
         self.enter(vec![acquire])
     }
 
-    fn join_report(&self) -> Spent {
+    fn join_report(&self) -> BucketReport {
         let generation = self.state.registry.limits[&name("rate")].generation;
         CrowdReport::Join { generation, lasts_us: 60 * SECOND_US }.into()
     }
@@ -102,7 +102,7 @@ impl Crowded {
 
     fn give_up(&mut self, node: u64, floor: u64, named: &[(&str, u64)]) {
         let seat = self.division().seat_of(node).unwrap().0;
-        let name = |tokens: u64| Spent::from(CrowdReport::Named { seat, missing: tokens * TOKEN_FRACTIONS });
+        let name = |tokens: u64| BucketReport::from(CrowdReport::Named { seat, missing: tokens * TOKEN_FRACTIONS });
         let mut reports = vec![("", CrowdReport::Return { seat, missing: floor * TOKEN_FRACTIONS }.into())];
         reports.extend(named.iter().map(|(subject, tokens)| (*subject, name(*tokens))));
         self.send(node, &reports, &[]);
@@ -113,7 +113,7 @@ impl Crowded {
         self.send(1, &[], &[(subject, 99)]).answers[0].grants.iter().map(|grant| grant.amount).sum()
     }
 
-    fn close(&self, node: u64, subject: &str, tokens: u64) -> Spent {
+    fn close(&self, node: u64, subject: &str, tokens: u64) -> BucketReport {
         let share = self.state.buckets.buckets[&id(subject)].shares().iter().find(|it| it.node == node).unwrap().id;
         CrowdReport::Close { share, missing: tokens * TOKEN_FRACTIONS }.into()
     }
@@ -167,11 +167,11 @@ fn a_lowered_burst_keeps_the_level_that_the_floors_leave() {
 #[test]
 fn no_recall_and_no_other_report_ends_an_implicit_share() {
     let mut cluster = Crowded::new();
-    assert!(cluster.send(1, &[("anna", Spent::NO_SHARE)], &[("anna", 99)]).recalls.is_empty());
+    assert!(cluster.send(1, &[("anna", BucketReport::NoShare)], &[("anna", 99)]).recalls.is_empty());
     let shares = cluster.state.buckets.buckets[&id("anna")].shares().clone();
     let (own, seat) = (shares.iter().next().unwrap().id, cluster.division().seat_of(1).unwrap().0);
     let named = CrowdReport::Named { seat, missing: 0 }.into();
-    let reports = [Spent::share(own, 10, 10), Spent::NO_SHARE, named, cluster.close(2, "anna", 0)];
+    let reports = [BucketReport::share(own, 10, 10), BucketReport::NoShare, named, cluster.close(2, "anna", 0)];
     cluster.send(1, &reports.map(|report| ("anna", report)), &[("anna", 1)]);
     let other_process = Acquire { incarnation: 9, ..cluster.request(1, &[("anna", cluster.close(1, "anna", 0))], &[]) };
     cluster.enter(vec![other_process]);
@@ -181,7 +181,7 @@ fn no_recall_and_no_other_report_ends_an_implicit_share() {
 #[test]
 fn a_light_caller_that_asks_gets_the_cluster_s_part_as_a_standing_share() {
     let mut cluster = Crowded::new();
-    let shares = cluster.send(1, &[("anna", Spent::NO_SHARE)], &[("anna", 1)]).answers.remove(0).shares;
+    let shares = cluster.send(1, &[("anna", BucketReport::NoShare)], &[("anna", 1)]).answers.remove(0).shares;
     assert_eq!(shares.iter().map(|share| (share.burst, share.left)).collect::<Vec<_>>(), [(10, 0)]);
     cluster.send(1, &[("anna", cluster.close(1, "anna", 4))], &[]);
     assert_eq!((cluster.state.buckets.shares, cluster.drain("anna")), (2, 6));

@@ -5,7 +5,7 @@ use imbl::OrdMap;
 use machine::{
     At, Name, Tick, Wall,
     allowance::{Acquire, BucketId, Buckets, Part, Served, Sharing, Want},
-    bucket::{Bucket, Limit, QuotaReport, QuotaUse, Spent, Terms},
+    bucket::{Bucket, BucketReport, Limit, QuotaReport, QuotaUse, Terms},
     cap::EXPIRED_ALLOWANCES_MAX,
     limit::{Quota, Rule, Window},
 };
@@ -30,7 +30,7 @@ impl Plan {
         Self { buckets: Buckets::default(), limits: OrdMap::unit(id.limit.clone(), limit), id, at, requests: 0 }
     }
 
-    fn send(&mut self, incarnation: u64, report: impl Into<Spent>) -> Served {
+    fn send(&mut self, incarnation: u64, report: impl Into<BucketReport>) -> Served {
         self.requests += 1;
         let report = report.into();
         let want = Want { parts: vec![Part { bucket: self.id.clone(), cost: 1 }], waiting: 1, ahead: 0 };
@@ -114,7 +114,7 @@ fn a_share_that_outlives_its_window_is_deducted_but_not_billed_in_the_next() {
     let mut plan = Plan::new();
     let allowance = plan.send(1, WANTS_SHARE).answers[0].shares[0].share;
     plan.next_window();
-    plan.send(1, Spent { allowance, spent: 5, close: true });
+    plan.send(1, BucketReport::Closed { allowance, spent: 5 });
     assert_eq!(plan.bucket().quota_use(), QuotaUse { carried: 5, ..QuotaUse::default() });
 }
 

@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use machine::{
     At, Name, Tick, Wall,
     allowance::{Acquire, BucketId, Buckets, Part, Served, Sharing, Want},
-    bucket::{Bucket, Limit, QuotaReport, Spent, TOKEN_FRACTIONS, Terms},
+    bucket::{AllowanceUse, Bucket, BucketReport, Limit, QuotaReport, TOKEN_FRACTIONS, Terms},
     limit::{Quota, Rate, Rule, Window},
 };
 
@@ -32,7 +32,7 @@ impl Subject {
         Self::new(Rule::Rate(Rate { tokens: 1, period_us: 1_000_000, burst }), is_sticky)
     }
 
-    fn send(&mut self, node: u64, reports: &[Spent], waiting: u64) -> Served {
+    fn send(&mut self, node: u64, reports: &[BucketReport], waiting: u64) -> Served {
         self.requests += 1;
         let want = Want { parts: vec![Part { bucket: self.id.clone(), cost: 1 }], waiting, ahead: 0 };
         let reports = reports.iter().map(|report| (self.id.clone(), *report)).collect();
@@ -45,17 +45,17 @@ impl Subject {
     }
 
     fn ask(&mut self, node: u64) -> Served {
-        self.send(node, &[Spent::NO_SHARE], 1)
+        self.send(node, &[BucketReport::NoShare], 1)
     }
 
     /// The close of a node's share with no whole token left.
-    fn dry_close(&self, node: u64, fraction: u64) -> Spent {
+    fn dry_close(&self, node: u64, fraction: u64) -> BucketReport {
         let share = *self.bucket().shares().iter().find(|share| share.node == node).unwrap();
-        Spent { allowance: share.id, spent: Spent::less_fraction(share.burst.into(), fraction), close: true }
+        BucketReport::Closed { allowance: share.id, spent: BucketReport::less_fraction(share.burst.into(), fraction) }
     }
 
     fn exchange(&mut self, node: u64) -> Served {
-        self.send(node, &[self.dry_close(node, 0), Spent::NO_SHARE], 1)
+        self.send(node, &[self.dry_close(node, 0), BucketReport::NoShare], 1)
     }
 
     fn bucket(&self) -> Bucket {
@@ -110,7 +110,12 @@ fn a_share_that_never_arrived_returns_no_fraction() {
     let mut subject = Subject::with_burst(10, true);
     for node in 1..=3 {
         subject.ask(node);
-        subject.send(node, &[Spent { spent: Spent::NEVER_HELD, ..subject.dry_close(node, 0) }], 0);
+        subject.send(
+            node,
+            &[AllowanceUse { spent: BucketReport::NEVER_HELD, ..subject.dry_close(node, 0).allowance_use().unwrap() }
+                .into()],
+            0,
+        );
     }
     assert_eq!((subject.shares(), subject.bucket().available()), (vec![], 7));
 }

@@ -20,7 +20,7 @@ use machine::{
     Actor, At, Command, Effects, Entry, Feature, Outcome, Proposal, ProposalRejection, RequestId, State, Tick,
     adjustment::{AdjustmentAction, AdjustmentRejection, LimitAdjustment},
     allowance::{Acquire, BucketId, Part, Want},
-    bucket::{BucketReport, QuotaReport, Spent, Terms, UseReport},
+    bucket::{AllowanceUse, BucketReport, QuotaReport, Terms, UseReport},
     cap::LIMIT_TOKENS_MAX,
     command::{Initialize, Restore},
     consumer::ConsumerSpec,
@@ -131,21 +131,21 @@ impl Shop {
         effects
     }
 
-    fn ask(&mut self, reports: Vec<(BucketId, Spent)>, wants: Vec<Want>) -> Effects {
+    fn ask(&mut self, reports: Vec<(BucketId, BucketReport)>, wants: Vec<Want>) -> Effects {
         self.requests += 1;
         let node = *self.state.registry.members.keys().next().unwrap();
         self.enter(Vec::new(), vec![Acquire { node, incarnation: 1, request: self.requests, reports, wants }])
     }
 
     /// Obtains up to so many tokens. Returns the close that reports them as spent.
-    pub(crate) fn hold(&mut self, waiting: u64) -> Option<Spent> {
+    pub(crate) fn hold(&mut self, waiting: u64) -> Option<AllowanceUse> {
         let want = Want { parts: vec![Part { bucket: acme(), cost: 1 }], waiting, ahead: 0 };
         let grant = self.ask(Vec::new(), vec![want]).answers.remove(0).grants.pop()?;
-        Some(Spent { allowance: grant.allowance, spent: grant.amount, close: true })
+        Some(AllowanceUse { allowance: grant.allowance, spent: grant.amount, is_closed: true })
     }
 
-    pub(crate) fn report(&mut self, spent: Spent) {
-        self.ask(vec![(acme(), spent)], Vec::new());
+    pub(crate) fn report(&mut self, report: impl Into<BucketReport>) {
+        self.ask(vec![(acme(), report.into())], Vec::new());
     }
 
     /// Makes so many requests, and returns how many were admitted.
@@ -228,7 +228,7 @@ fn unconfirmed_credit_returns_and_a_late_report_is_a_correction() {
     let written = shop.records();
     shop.pass(HOUR_MS);
     for _ in 0..2 {
-        shop.report(Spent { spent: 4, ..close });
+        shop.report(AllowanceUse { spent: 4, ..close });
     }
     let records = shop.records();
     assert_eq!((&records[..1], records[1].corrects, records[1].figures.unconfirmed), (&written[..], Some(0), -6));
@@ -240,7 +240,7 @@ fn after_a_date_step_of_months_the_record_waits_for_the_nodes() {
     let mut shop = Shop::with_limit(9, Window::Month, "");
     let close = shop.hold(6).unwrap();
     shop.pass(70 * DAY_MS);
-    shop.report(Spent { spent: 4, ..close });
+    shop.report(AllowanceUse { spent: 4, ..close });
     assert_eq!(shop.records().iter().map(|it| (it.figures.used, it.figures.unconfirmed)).collect::<Vec<_>>(), [(4, 0)]);
 }
 
@@ -364,8 +364,8 @@ fn the_next_order_pays_for_an_overrun() {
     let mut shop = Shop::with_limit(0, Window::Day, "");
     shop.credit(10, "a");
     let close = shop.hold(10).unwrap();
-    shop.report(BucketReport::Use(UseReport::Served { allowance: close.allowance, used: 15 }).into());
-    shop.report(QuotaReport::Charge { number: 1, tokens: 5 }.into());
+    shop.report(BucketReport::Use(UseReport::Served { allowance: close.allowance, used: 15 }));
+    shop.report(QuotaReport::Charge { number: 1, tokens: 5 });
     shop.report(close);
     shop.credit(10, "b");
     assert_eq!((shop.state.credit_left(&acme()), shop.spend(99)), (5, 5));

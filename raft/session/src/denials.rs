@@ -228,7 +228,7 @@ impl<'a, L: LimitSource> ReviewedEntry<'a, L> {
     fn overdrawn_allowances(&self) -> Vec<Recall> {
         let mut recalls = Vec::new();
         for (id, report) in self.acquires.iter().flat_map(|acquire| &acquire.reports) {
-            let BucketReport::Quota(QuotaReport::Charge { .. }) = report.meaning() else { continue };
+            let BucketReport::Quota(QuotaReport::Charge { .. }) = report else { continue };
             let Some(bucket) = self.quota(id).filter(|bucket| bucket.available() == 0) else { continue };
             let live = bucket.allowances().iter().filter(|(_, it)| !it.expired && it.left() > 0);
             recalls.extend(live.map(|(share, it)| Recall { node: it.node, bucket: id.clone(), share }));
@@ -278,7 +278,7 @@ impl Shortfall<'_> {
 
 /// The allowances of which a request keeps only reserved tokens.
 fn holds(acquire: &Acquire) -> impl Iterator<Item = (&BucketId, AllowanceId)> {
-    acquire.reports.iter().filter_map(|(id, report)| match report.meaning() {
+    acquire.reports.iter().filter_map(|(id, report)| match *report {
         BucketReport::Held { allowance, .. } => Some((id, allowance)),
         _ => None,
     })

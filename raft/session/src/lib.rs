@@ -5,7 +5,7 @@
 //! - [`denials`]: the leader denies a quota only after other nodes have returned what they hold.
 //! - [`lease_table`]: which leases the leader has granted, and when a write is enforced everywhere.
 //! - [`lease`]: a node's right to admit requests.
-//! - [`ledger`]: a node's allowances, spent with an atomic decrement.
+//! - [`local_tokens`]: a node's allowances, spent with an atomic decrement.
 //! - [`local_use`]: what a node admits of a limit while it cannot reach the cluster.
 //! - [`pacing`]: how often the leader serves requests for tokens, and how large they are.
 //!
@@ -17,7 +17,7 @@ pub mod date;
 pub mod denials;
 pub mod lease;
 pub mod lease_table;
-pub mod ledger;
+pub mod local_tokens;
 pub mod local_use;
 pub mod pacing;
 

@@ -5,7 +5,7 @@ use super::{decode, encode, form::*};
 use machine::{
     Actor, At, Command, Entry, Name, Outcome, Proposal, RequestId, Tick, Wall,
     allowance::{Acquire, AcquireReply, BucketId, DeniedBucket, Grant, Part, Recall, Refill, ShareGrant, Want},
-    bucket::{Spent, Terms},
+    bucket::{BucketReport, Terms},
     command::{Initialize, Precondition},
     key::{KeyId, SecretHash},
     member::{MemberSpec, MemberStanding},
@@ -121,7 +121,7 @@ fn proposal((number, (actor, command)): (usize, (Actor, Command))) -> Proposal {
 
 fn acquire() -> Acquire {
     let bucket = BucketId { limit: name("plan"), subject: b"acme".as_slice().into() };
-    let reports = vec![(bucket.clone(), Spent { allowance: 70_001, spent: 300, close: true })];
+    let reports = vec![(bucket.clone(), BucketReport::Closed { allowance: 70_001, spent: 300 })];
     let wants = vec![Want { parts: vec![Part { bucket, cost: 3 }], waiting: 4, ahead: 500 }];
     Acquire { node: 2, incarnation: u64::MAX, request: 600, reports, wants }
 }

@@ -136,7 +136,7 @@ fn read(files: &dyn Fs, path: &Path, cipher: &DirectoryCipher) -> io::Result<Vec
 mod tests {
     use super::*;
     use crate::environment::SimulatedEnvironment;
-    use machine::{Name, allowance::BucketId, bucket::Spent};
+    use machine::{Name, allowance::BucketId, bucket::BucketReport};
     use std::time::Duration;
     use storage::{
         encryption::{DataKey, KeyRing},
@@ -160,7 +160,7 @@ mod tests {
 
     fn closes() -> Vec<Acquire> {
         let bucket = BucketId { limit: Name::new("l").unwrap(), subject: b"a".as_slice().into() };
-        let reports = vec![(bucket, Spent { allowance: 5, spent: 6, close: true })];
+        let reports = vec![(bucket, BucketReport::Closed { allowance: 5, spent: 6 })];
         let acquire = |request| Acquire { node: 2, incarnation: 9, request, reports: reports.clone(), wants: vec![] };
         vec![acquire(3), acquire(4)]
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use machine::{
     Feature,
     allowance::{Acquire, AcquireReply},
-    bucket::Spent,
+    bucket::BucketReport,
     cap::LIMIT_TOKENS_MAX,
 };
 use std::{sync::Arc, time::Duration};
@@ -66,8 +66,11 @@ impl RequestQueue {
 
     fn put(&self, mut acquire: Acquire) {
         allowances::inject_bug!(ClosesAsSpent, {
-            let closes = acquire.reports.iter_mut().filter(|(_, it)| it.close && *it != Spent::NO_SHARE);
-            closes.for_each(|(_, it)| it.spent = LIMIT_TOKENS_MAX);
+            for (_, report) in &mut acquire.reports {
+                if let BucketReport::Closed { spent, .. } = report {
+                    *spent = LIMIT_TOKENS_MAX;
+                }
+            }
         });
         match codec::encode(&acquire) {
             Ok(record) => {
@@ -131,7 +134,7 @@ pub(crate) async fn ask(node: Arc<Node>) {
     }
 }
 
-/// Hands the last closes of the previous process to the ledger. Returns whether there was a file of them.
+/// Hands the last closes of the previous process to the refresher. Returns whether there was a file of them.
 async fn inherit(node: &Node) -> bool {
     if !node.closes.is_found() {
         return false;

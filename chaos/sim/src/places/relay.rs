@@ -10,7 +10,7 @@ use machine::{
     limit::Rule,
     member::NodeId,
 };
-use session::ledger::{PlaceTicket, TakenPlace};
+use session::local_tokens::{PlaceTicket, TakenPlace};
 use std::{
     collections::BTreeMap,
     task::{Poll, Waker},
@@ -61,8 +61,8 @@ impl Node {
     pub(crate) fn relay(&mut self, id: &BucketId, lasts_us: u64, context: &mut Context<'_>) {
         let now_us = self.now(context);
         let Some(Rule::InFlight(limit)) = self.limits.get(&id.limit).map(|limit| limit.rule) else { return };
-        let slot = self.ledger.slot(id, limit, now_us);
-        self.ledger.open_places(&slot);
+        let slot = self.tokens.slot(id, limit, now_us);
+        self.tokens.open_places(&slot);
         if let Some(place) = slot.take_place(limit, now_us) {
             return self.admit(place, lasts_us, context);
         }
@@ -85,7 +85,7 @@ impl Node {
     pub(crate) fn tick_relay(&mut self, context: &mut Context<'_>) {
         if context.real_us + 10_000 >= self.relay.checked_us + ABORT_LAG_US {
             self.relay.checked_us = context.real_us;
-            let (cover, now_us) = (self.ledger.place_cover(), self.now(context));
+            let (cover, now_us) = (self.tokens.place_cover(), self.now(context));
             let first_epoch = match context.mutation {
                 Some(Mutation::PlacesKeptWhenCutOff) => 0,
                 Some(Mutation::PlacesKeptInDoubt) if self.lease.is_valid(now_us) => 0,
@@ -109,7 +109,7 @@ impl Node {
             }
         }
         let has_places = self.relay.numbers > 0 || !self.relay.waiting.is_empty();
-        if has_places && self.ledger.next_us().is_some_and(|next_us| next_us <= now_us) {
+        if has_places && self.tokens.next_us().is_some_and(|next_us| next_us <= now_us) {
             self.ask_soon(context);
         }
     }
@@ -124,7 +124,7 @@ impl Node {
     /// The requests for which the limit must hold. A process that was paused counts only until its abort was due.
     pub(crate) fn relayed(&self, real_us: u64) -> u64 {
         let was_paused = real_us > self.relay.checked_us + ABORT_LAG_US;
-        let first_epoch = if was_paused { self.ledger.place_cover().first_epoch(self.clock.local(real_us)) } else { 0 };
+        let first_epoch = if was_paused { self.tokens.place_cover().first_epoch(self.clock.local(real_us)) } else { 0 };
         self.relay.running.values().filter(|place| place.epoch() >= first_epoch).count() as u64
     }
 
@@ -146,7 +146,7 @@ impl Node {
 /// Injects a bug into a request.
 pub(crate) fn misreport_places(acquire: &mut Acquire, mutation: Option<Mutation>) {
     for (_, spent) in &mut acquire.reports {
-        let BucketReport::Places(report) = spent.meaning() else { continue };
+        let BucketReport::Places(report) = *spent else { continue };
         *spent = match (mutation, report) {
             (Some(Mutation::PlacesFreeWithTenancy), PlaceReport::Wants { places, .. }) => {
                 PlaceReport::Wants { places, grace_us: 0 }

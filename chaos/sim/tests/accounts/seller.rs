@@ -19,7 +19,7 @@ use machine::{
     usage::ReportedWindow,
     usage_ledger::{UsageCorrection, UsageFigures, UsageRecord},
 };
-use session::ledger::{NO_RETRY_US, Reservations, Slot, TokenResult, reserve};
+use session::local_tokens::{NO_RETRY_US, Reservations, Slot, TokenResult, reserve};
 use std::{collections::BTreeMap, sync::Arc};
 
 const STEP_US: u64 = 5_000;
@@ -134,9 +134,9 @@ impl TrioSeller {
             if waiting.is_empty() {
                 break;
             }
-            waiting.iter().for_each(|(place, parts, _)| self.trio.nodes[calls[*place].node].ledger.wait(parts));
+            waiting.iter().for_each(|(place, parts, _)| self.trio.nodes[calls[*place].node].tokens.wait(parts));
             self.tick(STEP_US);
-            waiting.iter().for_each(|(place, parts, _)| self.trio.nodes[calls[*place].node].ledger.done_waiting(parts));
+            waiting.iter().for_each(|(place, parts, _)| self.trio.nodes[calls[*place].node].tokens.done_waiting(parts));
         }
         (verdicts, running)
     }
@@ -161,7 +161,7 @@ impl TrioSeller {
         let part = |(limit, cost)| {
             let id = bucket(limit, "acme");
             let burst = self.capacity(limit);
-            (self.trio.nodes[call.node].ledger.slot(&id, burst, self.trio.now_us), cost)
+            (self.trio.nodes[call.node].tokens.slot(&id, burst, self.trio.now_us), cost)
         };
         costs.map(part).collect()
     }
@@ -199,7 +199,7 @@ impl TrioSeller {
         while !self.trio.is_quiet() {
             self.tick(STEP_US);
         }
-        let closes = self.trio.nodes.iter_mut().filter_map(|node| node.ledger.close_all(self.trio.now_us)).collect();
+        let closes = self.trio.nodes.iter_mut().filter_map(|node| node.tokens.close_all(self.trio.now_us)).collect();
         self.trio.enter(Vec::new(), closes);
     }
 

@@ -12,7 +12,7 @@ use machine::{
     plan::{ConsumerPart, LimitPlans},
     resource::{Change, Kind},
 };
-use session::ledger::{Reservation, Slot, TokenResult, reserve};
+use session::local_tokens::{Reservation, Slot, TokenResult, reserve};
 use std::{collections::BTreeMap, sync::Arc};
 
 const STEP_US: u64 = 10_000;
@@ -274,13 +274,13 @@ impl BillingRun {
     /// Retries the node's waiting request, or sometimes starts one.
     fn serve(&mut self, place: usize) -> Result<(), String> {
         let (node, now_us) = (&mut self.trio.nodes[place], self.trio.now_us);
-        let waited = self.workers[place].waiting.take().inspect(|parts| node.ledger.done_waiting(parts));
+        let waited = self.workers[place].waiting.take().inspect(|parts| node.tokens.done_waiting(parts));
         let parts = match waited {
             Some(parts) => parts,
             None if now_us < BUSY_US && self.trio.random.chance(120) => {
                 let limit = *self.trio.random.pick(if self.is_old { &LIMITS[..3] } else { &LIMITS }).unwrap();
                 let id = bucket(limit, self.trio.random.pick(&CUSTOMERS).unwrap());
-                [(node.ledger.slot(&id, 1_000, now_us), if limit == "metered" { 10 } else { 1 })]
+                [(node.tokens.slot(&id, 1_000, now_us), if limit == "metered" { 10 } else { 1 })]
             }
             None => return Ok(()),
         };
@@ -294,7 +294,7 @@ impl BillingRun {
         match (reserve(&parts, now_us), id.limit.as_str()) {
             (Ok(mut reservations), _) => return self.begin_call(place, &id, reservations.remove(0)),
             (Err(TokenResult::Dry), _) => {
-                node.ledger.wait(&parts);
+                node.tokens.wait(&parts);
                 self.workers[place].waiting = Some(parts);
             }
             (Err(_), "shadow") => {

@@ -5,7 +5,7 @@
 
 use super::{Acquire, BucketId, Buckets, Grant, Recall, Tenancies, insert_shared, tenancy::Tenant};
 use crate::{
-    bucket::{ASK_AGAIN_US, AllowanceId, Bucket, BucketReport, CrowdReport, Limit, QuotaReport, Spent, Terms},
+    bucket::{ASK_AGAIN_US, AllowanceId, AllowanceUse, Bucket, BucketReport, CrowdReport, Limit, QuotaReport, Terms},
     cap::{
         ACQUIRES_PER_ENTRY_MAX, LIMIT_TOKENS_MAX, NO_ROOM_DUE_US, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX,
         WAITING_MAX, WANTS_PER_ACQUIRE_MAX,
@@ -108,7 +108,7 @@ pub(super) struct DemandPart {
 struct SpendReport {
     entry: usize,
     acquire: usize,
-    spent: Spent,
+    content: BucketReport,
 }
 
 impl SpendReport {
@@ -165,9 +165,9 @@ impl<'a> Allocator<'a> {
     fn read(&mut self) -> Vec<Mention<'a>> {
         let mut mentions = Vec::new();
         for (acquire, asked) in self.acquires.iter().enumerate() {
-            for (id, spent) in asked.reports.iter().take(REPORTS_PER_ACQUIRE_MAX) {
+            for (id, report) in asked.reports.iter().take(REPORTS_PER_ACQUIRE_MAX) {
                 mentions.push(Mention { id, acquire, place: MentionSource::Report(self.reports.len()) });
-                self.reports.push(SpendReport { entry: 0, acquire, spent: *spent });
+                self.reports.push(SpendReport { entry: 0, acquire, content: *report });
             }
             for want in asked.wants.iter().take(WANTS_PER_ACQUIRE_MAX).filter(|want| want.is_sound()) {
                 let first = self.parts.len();
@@ -211,7 +211,7 @@ impl<'a> Allocator<'a> {
             MentionSource::Report(place) => {
                 if let Some(report) = self.reports.get_mut(place) {
                     report.entry = entry;
-                    match (report.spent.meaning(), self.entries.last_mut()) {
+                    match (report.content, self.entries.last_mut()) {
                         (BucketReport::Plan(plan), Some(entry)) => {
                             entry.token_plan = TokenPlan::newest(entry.token_plan, Some(plan));
                         }
@@ -335,23 +335,27 @@ impl<'a> Allocator<'a> {
             let (allotment, limit) = (report.allotment(&mut self.allotments), entry.limit.as_ref());
             let has_ledger = limit.is_some_and(|limit| limit.has_ledger());
             let is_earlier = |allowance| entry.bucket.as_ref().is_some_and(|it| !it.is_of_this_window(allowance));
-            match report.spent.meaning() {
+            match report.content {
                 // Only its close tells whether an earlier window's share was spent in this one.
                 BucketReport::Used { allowance, .. } if has_ledger && is_earlier(allowance) => {}
                 BucketReport::Stopped { allowance, ago_us } if has_ledger => {
                     let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
                     entry.is_changed |= bucket.release(asked, allowance, ago_us, at.wall);
                 }
-                BucketReport::Used { allowance, .. } | BucketReport::Closed { allowance, .. } => {
+                BucketReport::Used { allowance, spent } | BucketReport::Closed { allowance, spent } => {
                     let Some(bucket) = entry.bucket.as_mut().map(Arc::make_mut) else { continue };
-                    let (close, fraction) =
-                        if has_fractions { report.spent.split_fraction() } else { (report.spent, 0) };
+                    let used = AllowanceUse {
+                        allowance,
+                        spent,
+                        is_closed: matches!(report.content, BucketReport::Closed { .. }),
+                    };
+                    let (close, fraction) = if has_fractions { used.split_fraction() } else { (used, 0) };
                     if let Some(share) = bucket.shares().iter().find(|share| share.id == allowance)
                         && let Some(allotment) = allotment
                     {
                         allotment.returned = Some(u64::from(share.burst).saturating_sub(close.spent));
                     }
-                    entry.is_changed |= bucket.book(asked.node, asked.incarnation, report.spent)
+                    entry.is_changed |= bucket.book(asked.node, asked.incarnation, used)
                         || (tenant.holds
                             && bucket.end_share(limit, |it| it.close_share_exactly(asked.node, close, fraction)));
                 }
@@ -445,7 +449,7 @@ impl<'a> Allocator<'a> {
     /// The current remainder for each report on a standing share of a quota, with the index of its request.
     pub(super) fn remainders(&self) -> impl Iterator<Item = (usize, Grant)> {
         self.reports.iter().filter_map(|report| {
-            let (entry, allowance) = (self.entries.get(report.entry)?, report.spent.allowance);
+            let (entry, allowance) = (self.entries.get(report.entry)?, report.content.allowance_use()?.allowance);
             let bucket = entry.bucket.as_ref().filter(|bucket| bucket.is_standing(allowance))?;
             let left = bucket.left_for(self.acquires.get(report.acquire)?);
             Some((

@@ -236,7 +236,7 @@ impl Buckets {
 
     /// Marks abandoned requests as seen. One that is still on its way would otherwise get tokens that no process closes.
     fn skip_void_requests(&mut self, acquire: &Acquire) {
-        let void = acquire.reports.iter().filter_map(|(_, spent)| match spent.meaning() {
+        let void = acquire.reports.iter().filter_map(|(_, spent)| match *spent {
             BucketReport::Quota(QuotaReport::Void { last, .. }) => Some(last),
             _ => None,
         });

@@ -177,7 +177,7 @@ fn claims<'a>(acquires: &'a [Acquire], tenants: &[Tenant]) -> BTreeMap<&'a Bucke
     for (index, (acquire, &tenant)) in acquires.iter().zip(tenants).enumerate() {
         for (id, spent) in acquire.reports.iter().take(REPORTS_PER_ACQUIRE_MAX).filter(|(id, _)| id.is_sound()) {
             let own = claims.get_mut(id).and_then(|claims| claims.last_mut()).filter(|claim| claim.index == index);
-            match (spent.meaning(), own) {
+            match (*spent, own) {
                 (BucketReport::Places(PlaceReport::Keeps { places: keeps, round }), None) => {
                     let claim = Claim { index, acquire, tenant, keeps, round, unmet: 0, grace_us: 0, token_plan: None };
                     claims.entry(id).or_default().push(claim);

@@ -185,7 +185,7 @@ impl Buckets {
 }
 
 fn crowd_reports(acquire: &Acquire) -> impl Iterator<Item = (&BucketId, CrowdReport)> {
-    acquire.reports.iter().take(REPORTS_PER_ACQUIRE_MAX).filter_map(|(id, spent)| match spent.meaning() {
+    acquire.reports.iter().take(REPORTS_PER_ACQUIRE_MAX).filter_map(|(id, spent)| match *spent {
         BucketReport::Crowd(report) => Some((id, report)),
         _ => None,
     })

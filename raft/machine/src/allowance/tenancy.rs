@@ -3,7 +3,7 @@
 
 use super::{Acquire, Buckets};
 use crate::{
-    bucket::{AllowanceId, BucketReport, CrowdReport, Incarnation, PlaceReport, QuotaReport, Share, Spent},
+    bucket::{AllowanceId, BucketReport, CrowdReport, Incarnation, PlaceReport, QuotaReport, Share},
     member::NodeId,
     time::Tick,
 };
@@ -42,16 +42,16 @@ impl Buckets {
     pub(super) fn tenant(&mut self, acquire: &Acquire, tallies: bool, has_places: bool, has_crowds: bool) -> Tenant {
         let known = self.tenancies.get(&acquire.node).copied().unwrap_or_default();
         let holds = known.process == Some(acquire.incarnation);
-        let wants_share = |spent: &Spent| match spent.meaning() {
+        let wants_share = |spent: &BucketReport| match *spent {
             BucketReport::NoShare => true,
             BucketReport::Quota(QuotaReport::WantsShare { .. }) => tallies,
             _ => false,
         };
-        let claims_places = |spent: &Spent| match spent.meaning() {
+        let claims_places = |spent: &BucketReport| match *spent {
             BucketReport::Places(PlaceReport::Keeps { places, .. } | PlaceReport::Wants { places, .. }) => places > 0,
             _ => false,
         };
-        let moves_seat = |spent: &Spent| match spent.meaning() {
+        let moves_seat = |spent: &BucketReport| match *spent {
             BucketReport::Crowd(CrowdReport::Join { .. }) => has_crowds,
             BucketReport::Crowd(CrowdReport::Return { .. }) => has_crowds && holds,
             _ => false,

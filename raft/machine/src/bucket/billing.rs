@@ -4,7 +4,7 @@
 //! INVARIANT: a change of plan, override or billing day keeps a quota's count and the end of its current window
 //! (`tests/plans.rs`). A new billing day takes effect when the next window begins.
 
-use super::{AllowanceId, Bucket, Incarnation, Meter, Spent};
+use super::{AllowanceId, AllowanceUse, Bucket, Incarnation, Meter};
 use crate::{
     Feature,
     allowance::Tenancies,
@@ -307,7 +307,7 @@ impl Bucket {
     }
 
     /// Step 3, for an allowance that a reset has forgiven. Its tokens are available already, so only the report changes.
-    pub(super) fn book_forgiven(&mut self, process: (NodeId, Incarnation), report: Spent) -> bool {
+    pub(super) fn book_forgiven(&mut self, process: (NodeId, Incarnation), report: AllowanceUse) -> bool {
         let Some(own) = self.billing.as_mut().filter(|own| !own.late.is_empty()).map(Arc::make_mut) else {
             return false;
         };

@@ -1,16 +1,17 @@
-//! What a node tells a bucket, and how that travels as a [`Spent`]. No other file knows the layout.
+//! What a node tells a bucket, and how that is encoded. No other file sees the encoding.
 //!
-//! Log entries have only the three fields of a `Spent`. Allowance ids count up from 0, one per grant, and never reach the
+//! Log entries and messages have only the three fields of a `Spent`. Allowance ids count up from 0, one per grant, and never reach the
 //! top four bits, which therefore mark the other kinds of report. A new kind takes a free tag, a variant of
 //! [`BucketReport`] and a feature level.
 
-use super::{AllowanceId, Spent, TOKEN_FRACTIONS};
+use super::{AllowanceId, TOKEN_FRACTIONS};
 use crate::{
     allowance::{BucketId, Recall},
     member::NodeId,
     plan::TokenPlan,
     time::Wall,
 };
+use serde::{Deserialize, Serialize};
 
 const TAG_SHIFT: u32 = 60;
 /// The largest value beside a tag.
@@ -44,8 +45,9 @@ const HOLD: AllowanceId = 1 << 63;
 /// The close of a rate's share carries its fraction of a token in these bits of `spent`.
 const FRACTION_SHIFT: u32 = 48;
 
-/// The meaning of a [`Spent`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// One thing that a node tells a bucket. Totals are cumulative, so that duplicated, lost or reordered reports are harmless.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Spent", into = "Spent")]
 pub enum BucketReport {
     /// The holder has spent this much of an allowance so far.
     Used {
@@ -58,7 +60,7 @@ pub enum BucketReport {
     Closed {
         /// The allowance or share. Only the bucket knows which it is.
         allowance: AllowanceId,
-        /// Tokens spent since the grant, or [`Spent::NEVER_HELD`]. For a rate's share: see [`Spent::less_fraction`].
+        /// Tokens spent since the grant, or [`Self::NEVER_HELD`]. For a rate's share: see [`Self::less_fraction`].
         spent: u64,
     },
     /// The holder has stopped spending an allowance, but calls in flight still need it. The rest is returned. Ignored
@@ -90,6 +92,25 @@ pub enum BucketReport {
     Places(PlaceReport),
     /// Concerns the division of a rate.
     Crowd(CrowdReport),
+}
+
+/// What [`BucketReport::Used`] and [`BucketReport::Closed`] have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AllowanceUse {
+    /// The allowance or share.
+    pub allowance: AllowanceId,
+    /// Tokens spent since the grant.
+    pub spent: u64,
+    /// Whether the holder has permanently stopped spending, and returns the remainder.
+    pub is_closed: bool,
+}
+
+/// The encoding of a [`BucketReport`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Spent {
+    allowance: AllowanceId,
+    spent: u64,
+    close: bool,
 }
 
 /// A report on a [division](crate::allowance::Division). Ignored without [`crate::Feature::Crowds`]. What a share lacks is
@@ -210,62 +231,15 @@ pub enum QuotaReport {
     },
 }
 
-impl Spent {
+impl BucketReport {
     /// The `spent` of a close for a recalled share that the process never received. A rate's share then returns
     /// nothing, and a quota's standing allowance returns everything.
     pub const NEVER_HELD: u64 = u64::MAX;
 
-    /// [`BucketReport::NoShare`].
-    pub const NO_SHARE: Self = Self { allowance: AllowanceId::MAX, spent: 0, close: true };
-
-    /// What the report means. INVARIANT: `Spent::from` gives the same bytes again (`every_report_has_one_meaning`).
-    #[must_use]
-    pub const fn meaning(self) -> BucketReport {
-        let Self { allowance, spent, close } = self;
-        let value = allowance & TAGGED_VALUE_MAX;
-        match (close, allowance >> TAG_SHIFT) {
-            (true, _) if allowance == Self::NO_SHARE.allowance && spent == 0 => BucketReport::NoShare,
-            (true, STOPPED) => BucketReport::Stopped { allowance: value, ago_us: spent },
-            (true, KEEPS_PLACES) => BucketReport::Places(PlaceReport::Keeps { places: spent, round: value }),
-            (true, WANTS_PLACES) => BucketReport::Places(PlaceReport::Wants { places: spent, grace_us: value }),
-            (true, JOINS) => BucketReport::Crowd(CrowdReport::Join { generation: value, lasts_us: spent }),
-            (true, RETURNS_SEAT) => BucketReport::Crowd(CrowdReport::Return { seat: value, missing: spent }),
-            (true, NAMED) => BucketReport::Crowd(CrowdReport::Named { seat: value, missing: spent }),
-            (true, CLOSES_IMPLICIT) => BucketReport::Crowd(CrowdReport::Close { share: value, missing: spent }),
-            (true, UNCOVERED_AT) => {
-                let at = Wall(((spent >> MINUTE_SHIFT) << TIME_LOW_BITS) | (value >> NUMBER_BITS));
-                BucketReport::Use(UseReport::UncoveredAt {
-                    number: value & NUMBER_MAX,
-                    at,
-                    tokens: spent & UNCOVERED_TOKENS_MAX,
-                })
-            }
-            (true, _) => BucketReport::Closed { allowance, spent },
-            (false, _) if allowance & HOLD != 0 => BucketReport::Held { allowance: allowance & !HOLD, kept: spent },
-            (false, WANTS_SHARE) => BucketReport::Quota(QuotaReport::WantsShare { target: spent, call: value }),
-            (false, VOID) => BucketReport::Quota(QuotaReport::Void { first: value, last: spent }),
-            (false, CHARGE) => BucketReport::Quota(QuotaReport::Charge { number: value, tokens: spent }),
-            (false, PLAN) => BucketReport::Plan(TokenPlan { id: value, issued: Wall(spent) }),
-            (false, SERVED) => BucketReport::Use(UseReport::Served { allowance: value, used: spent }),
-            (false, ESTIMATED) => BucketReport::Use(UseReport::Estimated { allowance: value, tokens: spent }),
-            (false, UNCOVERED) => {
-                let (minute, tokens) = (spent >> MINUTE_SHIFT, spent & UNCOVERED_TOKENS_MAX);
-                BucketReport::Use(UseReport::Uncovered { number: value, minute, tokens })
-            }
-            (false, _) => BucketReport::Used { allowance, spent },
-        }
-    }
-
-    /// [`BucketReport::Held`].
-    #[must_use]
-    pub fn hold(allowance: AllowanceId, kept: u64) -> Self {
-        BucketReport::Held { allowance, kept }.into()
-    }
-
     /// The report that closes a share with capacity `burst` and `level` tokens left.
     #[must_use]
     pub const fn share(share: AllowanceId, burst: u64, level: u64) -> Self {
-        Self { allowance: share, spent: burst.saturating_sub(level), close: true }
+        Self::Closed { allowance: share, spent: burst.saturating_sub(level) }
     }
 
     /// The `spent` of a close of a rate's share, of which `fraction` of one spent token has refilled. Only with
@@ -275,6 +249,25 @@ impl Spent {
         spent | ((fraction % TOKEN_FRACTIONS) << FRACTION_SHIFT)
     }
 
+    /// What the report says was spent; `None` for any other kind.
+    #[must_use]
+    pub const fn allowance_use(self) -> Option<AllowanceUse> {
+        match self {
+            Self::Used { allowance, spent } => Some(AllowanceUse { allowance, spent, is_closed: false }),
+            Self::Closed { allowance, spent } => Some(AllowanceUse { allowance, spent, is_closed: true }),
+            _ => None,
+        }
+    }
+
+    /// The report as other nodes decode it: numbers that the encoding cannot hold are cut. A leader must not apply its own
+    /// reports with larger ones than its followers.
+    #[must_use]
+    pub fn as_decoded(self) -> Self {
+        Spent::from(self).into()
+    }
+}
+
+impl AllowanceUse {
     /// The close of a rate's share without its fraction, and the fraction.
     pub(crate) const fn split_fraction(self) -> (Self, u64) {
         match self.spent >> FRACTION_SHIFT {
@@ -282,6 +275,48 @@ impl Spent {
                 (Self { spent: self.spent ^ (fraction << FRACTION_SHIFT), ..self }, fraction)
             }
             _ => (self, 0),
+        }
+    }
+}
+
+impl Spent {
+    const NO_SHARE: Self = Self { allowance: AllowanceId::MAX, spent: 0, close: true };
+}
+
+/// INVARIANT: `Spent::from` gives the same bytes again (`every_report_has_one_meaning`).
+impl From<Spent> for BucketReport {
+    fn from(Spent { allowance, spent, close }: Spent) -> Self {
+        let value = allowance & TAGGED_VALUE_MAX;
+        match (close, allowance >> TAG_SHIFT) {
+            (true, _) if allowance == Spent::NO_SHARE.allowance && spent == 0 => Self::NoShare,
+            (true, STOPPED) => Self::Stopped { allowance: value, ago_us: spent },
+            (true, KEEPS_PLACES) => Self::Places(PlaceReport::Keeps { places: spent, round: value }),
+            (true, WANTS_PLACES) => Self::Places(PlaceReport::Wants { places: spent, grace_us: value }),
+            (true, JOINS) => Self::Crowd(CrowdReport::Join { generation: value, lasts_us: spent }),
+            (true, RETURNS_SEAT) => Self::Crowd(CrowdReport::Return { seat: value, missing: spent }),
+            (true, NAMED) => Self::Crowd(CrowdReport::Named { seat: value, missing: spent }),
+            (true, CLOSES_IMPLICIT) => Self::Crowd(CrowdReport::Close { share: value, missing: spent }),
+            (true, UNCOVERED_AT) => {
+                let at = Wall(((spent >> MINUTE_SHIFT) << TIME_LOW_BITS) | (value >> NUMBER_BITS));
+                Self::Use(UseReport::UncoveredAt {
+                    number: value & NUMBER_MAX,
+                    at,
+                    tokens: spent & UNCOVERED_TOKENS_MAX,
+                })
+            }
+            (true, _) => Self::Closed { allowance, spent },
+            (false, _) if allowance & HOLD != 0 => Self::Held { allowance: allowance & !HOLD, kept: spent },
+            (false, WANTS_SHARE) => Self::Quota(QuotaReport::WantsShare { target: spent, call: value }),
+            (false, VOID) => Self::Quota(QuotaReport::Void { first: value, last: spent }),
+            (false, CHARGE) => Self::Quota(QuotaReport::Charge { number: value, tokens: spent }),
+            (false, PLAN) => Self::Plan(TokenPlan { id: value, issued: Wall(spent) }),
+            (false, SERVED) => Self::Use(UseReport::Served { allowance: value, used: spent }),
+            (false, ESTIMATED) => Self::Use(UseReport::Estimated { allowance: value, tokens: spent }),
+            (false, UNCOVERED) => {
+                let (minute, tokens) = (spent >> MINUTE_SHIFT, spent & UNCOVERED_TOKENS_MAX);
+                Self::Use(UseReport::Uncovered { number: value, minute, tokens })
+            }
+            (false, _) => Self::Used { allowance, spent },
         }
     }
 }
@@ -332,15 +367,27 @@ impl From<BucketReport> for Spent {
     }
 }
 
-impl From<PlaceReport> for Spent {
-    fn from(report: PlaceReport) -> Self {
-        BucketReport::Places(report).into()
+impl From<AllowanceUse> for BucketReport {
+    fn from(AllowanceUse { allowance, spent, is_closed }: AllowanceUse) -> Self {
+        if is_closed { Self::Closed { allowance, spent } } else { Self::Used { allowance, spent } }
     }
 }
 
-impl From<CrowdReport> for Spent {
+impl From<QuotaReport> for BucketReport {
+    fn from(report: QuotaReport) -> Self {
+        Self::Quota(report)
+    }
+}
+
+impl From<PlaceReport> for BucketReport {
+    fn from(report: PlaceReport) -> Self {
+        Self::Places(report)
+    }
+}
+
+impl From<CrowdReport> for BucketReport {
     fn from(report: CrowdReport) -> Self {
-        BucketReport::Crowd(report).into()
+        Self::Crowd(report)
     }
 }
 
@@ -358,12 +405,6 @@ impl Recall {
     }
 }
 
-impl From<QuotaReport> for Spent {
-    fn from(report: QuotaReport) -> Self {
-        BucketReport::Quota(report).into()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -378,7 +419,7 @@ mod tests {
         #[test]
         fn every_report_has_one_meaning(allowance in bits(), spent in bits(), close: bool) {
             let report = Spent { allowance, spent, close };
-            prop_assert_eq!(Spent::from(report.meaning()), report);
+            prop_assert_eq!(Spent::from(BucketReport::from(report)), report);
         }
 
         #[test]
@@ -404,7 +445,7 @@ mod tests {
                 BucketReport::Crowd(CrowdReport::Named { seat: id, missing: tokens }),
                 BucketReport::Crowd(CrowdReport::Close { share: id, missing: tokens }),
             ] {
-                prop_assert_eq!(Spent::from(report).meaning(), report);
+                prop_assert_eq!(report.as_decoded(), report);
             }
         }
     }

@@ -4,7 +4,7 @@
 //! at a node if at most one other node holds a share. Sizes do not affect safety: [`Bucket::grant_share`] refuses any
 //! share that does not fit.
 
-use super::{AllowanceId, Bucket, ShareWanted, Spent, Terms};
+use super::{AllowanceId, AllowanceUse, Bucket, ShareWanted, Terms};
 use crate::{limit::Rule, member::NodeId, time::At};
 
 /// The most nodes that a sticky subject uses.
@@ -16,7 +16,7 @@ pub const TOKEN_FRACTIONS: u64 = 1 << 10;
 impl Bucket {
     /// Like [`Bucket::close_share`], and also takes back a fraction of a token. Each recall and each exchange of a share
     /// would otherwise cost its subject up to one request.
-    pub(crate) fn close_share_exactly(&mut self, node: NodeId, report: Spent, fraction: u64) -> bool {
+    pub(crate) fn close_share_exactly(&mut self, node: NodeId, report: AllowanceUse, fraction: u64) -> bool {
         let is_closed = self.close_share(node, report);
         if is_closed {
             self.meter.give_back_fraction(fraction, self.held());

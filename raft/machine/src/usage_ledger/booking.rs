@@ -8,7 +8,7 @@ use super::{
 use crate::{
     Feature,
     allowance::{Acquire, AcquireReply, BucketId},
-    bucket::{AllowanceId, BucketReport, Incarnation, QuotaReport, Spent, UseReport},
+    bucket::{AllowanceId, BucketReport, Incarnation, QuotaReport, UseReport},
     cap::{
         ACQUIRES_PER_ENTRY_MAX, ALLOWANCES_PER_BUCKET_MAX, BUCKETS_MAX, REPORTS_PER_ACQUIRE_MAX, SUBJECT_BYTES_MAX,
         WANTS_PER_ACQUIRE_MAX,
@@ -29,14 +29,14 @@ impl Bookkeeper<'_> {
             for of_bucket in reports.chunk_by(|(one, _), (other, _)| one == other) {
                 let Some((id, _)) = of_bucket.first().filter(|(id, _)| self.concerns(id)) else { continue };
                 // A flood on a spent quota sends only such reports.
-                let is_request = |(_, it): &(BucketId, Spent)| {
-                    matches!(it.meaning(), BucketReport::Quota(QuotaReport::WantsShare { .. }) | BucketReport::Plan(_))
+                let is_request = |(_, it): &(BucketId, BucketReport)| {
+                    matches!(it, BucketReport::Quota(QuotaReport::WantsShare { .. }) | BucketReport::Plan(_))
                 };
                 if self.keeps_books() && of_bucket.iter().all(is_request) {
                     continue;
                 }
                 self.edit_any(id, |keeper, account| {
-                    of_bucket.iter().for_each(|(_, spent)| keeper.book(id, account, acquire, spent.meaning()));
+                    of_bucket.iter().for_each(|(_, report)| keeper.book(id, account, acquire, *report));
                 });
             }
         }
@@ -177,7 +177,7 @@ impl BookedAllowance {
     fn book(&mut self, report: BucketReport) -> (u64, u64) {
         let before = *self;
         match report {
-            BucketReport::Closed { spent: Spent::NEVER_HELD, .. } => {}
+            BucketReport::Closed { spent: BucketReport::NEVER_HELD, .. } => {}
             BucketReport::Used { spent, .. } | BucketReport::Closed { spent, .. } => {
                 self.spent = self.spent.max(spent.min(self.granted));
                 if !self.is_itemized {

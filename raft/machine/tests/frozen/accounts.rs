@@ -5,7 +5,7 @@ use machine::{
     Command, Feature, Record, RecordKey, Wall,
     adjustment::AdjustmentAction,
     billing_record::{BillingKey, BillingRecord},
-    bucket::{BucketReport, Spent, UseReport},
+    bucket::{BucketReport, UseReport},
     isolation::LocalUse,
     limit::Window,
     usage_ledger::BookStep,
@@ -85,6 +85,6 @@ fn account(shop: &Shop) -> BillingRecord {
     account.unwrap()
 }
 
-pub(super) fn report() -> Spent {
-    BucketReport::Use(UseReport::UncoveredAt { number: 706, at: Wall(1_800_000_000_707), tokens: 708 }).into()
+pub(super) fn report() -> BucketReport {
+    BucketReport::Use(UseReport::UncoveredAt { number: 706, at: Wall(1_800_000_000_707), tokens: 708 })
 }

@@ -13,7 +13,7 @@ use machine::{
     adjustment::{AdjustmentAction, AdjustmentRejection, LimitAdjustment},
     allowance::{Acquire, BucketId, Part, Want},
     billing_record::{BillingKey, BillingRecord},
-    bucket::{Spent, Terms},
+    bucket::{BucketReport, Terms},
     limit::{Quota, Rule, Window},
     plan::{ConsumerPart, LimitPlans, TokenPlan},
     resource::Change,
@@ -95,9 +95,9 @@ pub(crate) fn records() -> Vec<BillingRecord> {
     apply(&mut state, root(), adjust(actions().remove(2)));
     // The first allowance is not closed when its window ends.
     ask(&mut state, 0, None);
-    ask(&mut state, 1, Some(Spent { allowance: 0, spent: 5, close: false }));
+    ask(&mut state, 1, Some(BucketReport::Used { allowance: 0, spent: 5 }));
     ask(&mut state, 60, None);
-    ask(&mut state, 61, Some(Spent { allowance: 2, spent: 6, close: true }));
+    ask(&mut state, 61, Some(BucketReport::Closed { allowance: 2, spent: 6 }));
     apply(&mut state, root(), adjust(AdjustmentAction::Reset));
     let records = state.records().filter_map(|(key, record)| match record {
         Record::Billing(record) if key != RecordKey::Billing(BillingKey::Notice(0)) => Some(record),
@@ -111,7 +111,7 @@ pub(crate) fn records() -> Vec<BillingRecord> {
     records
 }
 
-fn ask(state: &mut State, second: u64, spent: Option<Spent>) {
+fn ask(state: &mut State, second: u64, spent: Option<BucketReport>) {
     let reports = spent.into_iter().chain([token_plan().report()]).map(|report| (id(), report)).collect();
     let wants = vec![Want { parts: vec![Part { bucket: id(), cost: 1 }], waiting: 9, ahead: 0 }];
     let acquires = vec![Acquire { node: 1, incarnation: 305, request: second + 1, reports, wants }];

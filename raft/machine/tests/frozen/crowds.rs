@@ -3,7 +3,7 @@
 use machine::{
     Name, Record, RecordKey, Tick,
     allowance::{Division, DivisionSeat},
-    bucket::{CrowdReport, Spent},
+    bucket::{BucketReport, CrowdReport},
     limit::Rate,
 };
 
@@ -20,12 +20,12 @@ pub(super) fn record() -> Record {
     Record::Division(Division { generation: 157, rate, until: Tick(158), is_outgrown: true, seats }.into())
 }
 
-pub(super) fn reports() -> [Spent; 4] {
+pub(super) fn reports() -> [BucketReport; 4] {
     [
         CrowdReport::Join { generation: 159, lasts_us: 160 },
         CrowdReport::Return { seat: 161, missing: 162 },
         CrowdReport::Named { seat: 163, missing: 164 },
         CrowdReport::Close { share: 165, missing: 166 },
     ]
-    .map(Spent::from)
+    .map(BucketReport::from)
 }

@@ -4,7 +4,7 @@
 use machine::{
     At, Feature, Name, Record, RecordKey, Tick, Wall,
     allowance::{Acquire, BucketId, Buckets, PlaceGrant, PlaceUpkeep, Recall, Sharing},
-    bucket::{Limit, PlaceReport, Spent, Terms},
+    bucket::{BucketReport, Limit, PlaceReport, Terms},
     limit::Rule,
 };
 use std::sync::Arc;
@@ -15,7 +15,7 @@ fn id() -> BucketId {
     BucketId { limit: Name::new("parallel").unwrap(), subject: b"acme".as_slice().into() }
 }
 
-pub(super) fn reports() -> Vec<Spent> {
+pub(super) fn reports() -> Vec<BucketReport> {
     vec![
         PlaceReport::Keeps { places: 95, round: 96 }.into(),
         PlaceReport::Wants { places: 97, grace_us: 2_500_000 }.into(),

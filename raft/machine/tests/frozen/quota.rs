@@ -6,7 +6,7 @@ use bincode::{
 };
 use machine::{
     Record,
-    bucket::{Bucket, QuotaReport, Spent},
+    bucket::{Bucket, BucketReport, QuotaReport},
     limit::{Quota, Rule, Window},
 };
 
@@ -22,7 +22,7 @@ pub(crate) fn record() -> Record {
     Record::TalliedBucket(bare.into(), bucket.shares().clone(), bucket.tally().unwrap().clone().into())
 }
 
-pub(crate) fn reports() -> [Spent; 3] {
+pub(crate) fn reports() -> [BucketReport; 3] {
     [
         QuotaReport::WantsShare { target: 301, call: 302 }.into(),
         QuotaReport::Void { first: 303, last: 304 }.into(),

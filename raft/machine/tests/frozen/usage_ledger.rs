@@ -12,7 +12,7 @@ use machine::{
     Command, Record,
     adjustment::{AdjustmentAction, AdjustmentRejection},
     billing_record::{BillingKey, BillingRecord},
-    bucket::{BucketReport, Spent, UseReport},
+    bucket::{BucketReport, UseReport},
     limit::Window,
     plan::ConsumerPart,
     usage_ledger::UsageCorrection,
@@ -46,14 +46,14 @@ pub(super) fn consumer_parts() -> Vec<ConsumerPart> {
     vec![ConsumerPart::Name(1), ConsumerPart::Key(2), ConsumerPart::Attribute(3, name("org"))]
 }
 
-pub(super) fn reports() -> Vec<Spent> {
+pub(super) fn reports() -> Vec<BucketReport> {
     let uses = [
         UseReport::Served { allowance: 405, used: 406 },
         UseReport::Estimated { allowance: 407, tokens: 408 },
         UseReport::Uncovered { number: 409, minute: 410, tokens: 411 },
     ];
     let stopped = BucketReport::Stopped { allowance: 412, ago_us: 413 };
-    uses.map(BucketReport::Use).into_iter().chain([stopped]).map(Spent::from).collect()
+    uses.map(BucketReport::Use).into_iter().chain([stopped]).collect()
 }
 
 /// One record of each kind, in the order of the variants.

@@ -8,7 +8,7 @@ use machine::{
     },
     audit::AuditEntry,
     authority::{Authority, Phase},
-    bucket::{Allowance, Bucket, Limit, Share, Spent, Terms},
+    bucket::{Allowance, AllowanceUse, Bucket, BucketReport, Limit, Share, Terms},
     command::{Initialize, Precondition, Restore},
     consumer::{Consumer, ConsumerSpec},
     history::ReplacedResources,
@@ -90,8 +90,8 @@ fn acquire() -> Acquire {
         incarnation: 0x0123_4567_89ab_cdef,
         request: 301,
         reports: vec![
-            (bucket_id("burst"), Spent { allowance: 70_001, spent: 302, close: false }),
-            (bucket_id("plan"), Spent { allowance: 70_002, spent: 303, close: true }),
+            (bucket_id("burst"), BucketReport::Used { allowance: 70_001, spent: 302 }),
+            (bucket_id("plan"), BucketReport::Closed { allowance: 70_002, spent: 303 }),
         ],
         wants: vec![Want { parts: vec![part("burst", 2), part("plan", 3)], waiting: 4, ahead: 305 }],
     }
@@ -174,7 +174,7 @@ pub(super) fn bucket(rule: Rule) -> Bucket {
     };
     bucket.grant(70_001, allowance.clone());
     bucket.grant(70_002, Allowance { node: 4, request: 302, granted: 30, ..allowance });
-    bucket.book(3, 0x0123_4567_89ab_cdef, Spent { allowance: 70_001, spent: 7, close: false });
+    bucket.book(3, 0x0123_4567_89ab_cdef, AllowanceUse { allowance: 70_001, spent: 7, is_closed: false });
     bucket.refill(&limit, At { tick: Tick(1_235_678), ..at() });
     bucket
 }

@@ -5,7 +5,7 @@ use machine::{
     Actor, Command, Entry, Name, Proposal, RequestId, State,
     allowance::{Acquire, BucketId, Part, Want},
     authority::Phase,
-    bucket::{CrowdReport, PlaceReport, QuotaReport, Spent, Terms},
+    bucket::{AllowanceUse, BucketReport, CrowdReport, PlaceReport, QuotaReport, Terms},
     command::{Initialize, Precondition},
     consumer::ConsumerSpec,
     key::{ImportedKey, KeyId, SecretHash},
@@ -134,8 +134,8 @@ fn terms() -> impl Strategy<Value = Terms> {
 /// Acquire requests from members and non-members. Processes, buckets, request numbers and allowance ids come from small
 /// ranges, so they often collide.
 fn acquires() -> impl Strategy<Value = Acquire> {
-    let spent =
-        (0..40_u64, 0..12_u64, any::<bool>()).prop_map(|(allowance, spent, close)| Spent { allowance, spent, close });
+    let spent = (0..40_u64, 0..12_u64, any::<bool>())
+        .prop_map(|(allowance, spent, close)| BucketReport::from(AllowanceUse { allowance, spent, is_closed: close }));
     let of_quota = prop_oneof![
     3 => (0..40_u64, 0..8_u64).prop_map(|(target, call)| QuotaReport::WantsShare { target, call }),
     1 => (0..40_u64, 0..40_u64).prop_map(|(first, last)| QuotaReport::Void { first, last }),
@@ -148,8 +148,8 @@ fn acquires() -> impl Strategy<Value = Acquire> {
         1 => (0..8_u64, amount()).prop_map(|(seat, missing)| CrowdReport::Named { seat, missing }),
         1 => (0..20_u64, amount()).prop_map(|(share, missing)| CrowdReport::Close { share, missing }),
     ];
-    let spent = prop_oneof![spent, of_quota.prop_map(Spent::from), of_crowd.prop_map(Spent::from)];
-    let reports = collection::vec((bucket_ids(), prop_oneof![5 => spent, 2 => Just(Spent::NO_SHARE)]), 0..6);
+    let spent = prop_oneof![spent, of_quota.prop_map(BucketReport::from), of_crowd.prop_map(BucketReport::from)];
+    let reports = collection::vec((bucket_ids(), prop_oneof![5 => spent, 2 => Just(BucketReport::NoShare)]), 0..6);
     let places = (bucket_ids(), 0..6_u64, 0..40_u64, 0..6_u64, select(vec![0, 2_500_000, u64::MAX >> 4]));
     let places = places.prop_map(|(id, places, round, wanted, grace_us)| {
         [PlaceReport::Keeps { places, round }, PlaceReport::Wants { places: wanted, grace_us }]

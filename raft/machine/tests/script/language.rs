@@ -18,7 +18,7 @@ use machine::{
     Actor, Applied, Command, Effects, Entry, Name, Outcome, Proposal, RequestId, State,
     allowance::{Acquire, BucketId, Part, Refill, Want},
     authority::Phase,
-    bucket::{Spent, Terms},
+    bucket::{AllowanceUse, BucketReport, Terms},
     command::{Initialize, Precondition},
     consumer::ConsumerSpec,
     invariant,
@@ -616,7 +616,7 @@ fn want(text: &str) -> Result<Want> {
     Ok(Want { parts, waiting: parse(waiting)?, ahead: parse(ahead)? })
 }
 
-fn report(text: &str) -> Result<(BucketId, Spent)> {
+fn report(text: &str) -> Result<(BucketId, BucketReport)> {
     let parts: Vec<&str> = text.split(':').collect();
     let close = match parts.get(3) {
         None | Some(&"keep") => false,
@@ -626,11 +626,14 @@ fn report(text: &str) -> Result<(BucketId, Spent)> {
     };
     match parts.as_slice() {
         [bucket, "plan", plan, issued] => Ok((bucket_id(bucket)?, plans::token_plan(plan, issued)?)),
-        [bucket, "none"] => Ok((bucket_id(bucket)?, Spent::NO_SHARE)),
-        [bucket, allowance, kept, "keep"] => Ok((bucket_id(bucket)?, Spent::hold(parse(allowance)?, parse(kept)?))),
-        [bucket, allowance, spent, ..] => {
-            Ok((bucket_id(bucket)?, Spent { allowance: parse(allowance)?, spent: parse(spent)?, close }))
+        [bucket, "none"] => Ok((bucket_id(bucket)?, BucketReport::NoShare)),
+        [bucket, allowance, kept, "keep"] => {
+            Ok((bucket_id(bucket)?, BucketReport::Held { allowance: parse(allowance)?, kept: parse(kept)? }))
         }
+        [bucket, allowance, spent, ..] => Ok((
+            bucket_id(bucket)?,
+            BucketReport::from(AllowanceUse { allowance: parse(allowance)?, spent: parse(spent)?, is_closed: close }),
+        )),
         _ => Err(format!("{text} is not a report")),
     }
 }

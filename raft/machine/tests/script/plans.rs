@@ -9,7 +9,7 @@ use super::language::{Result, bucket_id, duration, name, parse, rule};
 use machine::{
     Command, Name, State, Wall,
     adjustment::{AdjustmentAction, LimitAdjustment},
-    bucket::Spent,
+    bucket::BucketReport,
     plan::{ConsumerPart, LimitPlans, TokenPlan, WINDOWS_KEPT},
     resource::Change,
     usage::{ReportedWindow, WindowUsage},
@@ -41,7 +41,7 @@ pub(super) fn planned_limit(limit: Name, text: &str) -> Result<Change> {
     Ok(Change::PutPlannedLimit { name: limit, bytes: text.as_bytes().into(), rule: own, plans: plans.into() })
 }
 
-pub(super) fn token_plan(plan: &str, issued: &str) -> Result<Spent> {
+pub(super) fn token_plan(plan: &str, issued: &str) -> Result<BucketReport> {
     Ok(TokenPlan { id: TokenPlan::id_of(&name(plan)?), issued: Wall(parse(issued)?) }.report())
 }
 

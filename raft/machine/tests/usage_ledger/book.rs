@@ -87,11 +87,11 @@ fn finalizing_changes_no_balance_count_or_record() {
 }
 
 /// A day of 50 tokens and 9 of credit that counts the use of the day before, and the allowance that keeps the meter there.
-pub(super) fn with_inherited_day() -> (Shop, Spent) {
+pub(super) fn with_inherited_day() -> (Shop, AllowanceUse) {
     let mut shop = Shop::at_level(LEVEL - 1, 50, Window::Month, "");
     shop.credit(9, "order");
     shop.spend(50);
-    let held = Spent { spent: 0, ..shop.hold(1).unwrap() };
+    let held = AllowanceUse { spent: 0, ..shop.hold(1).unwrap() };
     shop.put_limit(50, Window::Day, "");
     shop.hold(0);
     shop.at.wall = shop.at.wall.plus_ms(DAY_MS);
@@ -117,7 +117,7 @@ fn a_corrected_day_admits_and_charges_what_was_sold() {
                 2 => shop.put_consumer("acme", &[("plan", ["free", "basic"][usize::from(step % 2 == 0)])]),
                 _ => {
                     let (minute, tokens) = (shop.at.wall.0 / 60_000, dice.below(14));
-                    shop.report(BucketReport::Use(UseReport::Uncovered { number: step + 1, minute, tokens }).into());
+                    shop.report(BucketReport::Use(UseReport::Uncovered { number: step + 1, minute, tokens }));
                     used += tokens;
                 }
             }
@@ -135,7 +135,7 @@ fn a_corrected_day_withholds_all_of_its_own_use() {
         let (mut shop, held) = with_inherited_day();
         let minute = shop.at.wall.0 / 60_000;
         let report = machine::bucket::UseReport::Uncovered { number: 1, minute, tokens: used };
-        shop.report(machine::bucket::BucketReport::Use(report).into());
+        shop.report(machine::bucket::BucketReport::Use(report));
         if is_returned_first {
             shop.report(held);
         }

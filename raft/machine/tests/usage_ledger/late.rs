@@ -14,7 +14,7 @@ fn credit_stays_withheld_for_as_long_as_its_hold_is_renewed() {
         let close = shop.hold(8).unwrap();
         for _ in 0..40 {
             shop.pass(5_000);
-            shop.report(Spent::hold(close.allowance, 8));
+            shop.report(BucketReport::Held { allowance: close.allowance, kept: 8 });
         }
         let mut silent = shop.clone();
         assert_eq!(shop.spend(99), if is_kept { 2 } else { 10 });
@@ -77,7 +77,7 @@ fn use_beyond_a_shadow_quota_stays_with_the_plan_at_its_admission() {
         let mut reports = [(at, 20), (shop.at.wall, 3)];
         reports.rotate_left(uses_new_plan_first.into());
         for (number, (at, tokens)) in (1..).zip(reports) {
-            (0..2).for_each(|_| shop.report(BucketReport::Use(UseReport::UncoveredAt { number, at, tokens }).into()));
+            (0..2).for_each(|_| shop.report(BucketReport::Use(UseReport::UncoveredAt { number, at, tokens })));
         }
         let counts = shop.state.buckets.peek_quota(&shop.state.registry, shop.at, &acme()).unwrap().quota_use();
         assert_eq!((counts.used, counts.unconfirmed), (28, 0));

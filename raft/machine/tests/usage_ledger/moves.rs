@@ -56,15 +56,15 @@ impl Shop {
     }
 
     /// Closes an allowance whose calls have cost `used`, as a node does.
-    pub(super) fn settle(&mut self, close: Spent, used: u64) {
-        let served = BucketReport::Use(UseReport::Served { allowance: close.allowance, used }).into();
+    pub(super) fn settle(&mut self, close: AllowanceUse, used: u64) {
+        let served = BucketReport::Use(UseReport::Served { allowance: close.allowance, used });
         let charge = QuotaReport::Charge { number: self.requests, tokens: used.saturating_sub(close.spent) }.into();
-        let reports = [served, Spent { spent: used.min(close.spent), ..close }, charge];
+        let reports = [served, AllowanceUse { spent: used.min(close.spent), ..close }.into(), charge];
         self.ask(reports.map(|report| (acme(), report)).into(), Vec::new());
     }
 
     /// Any move, including faults and rare edits. `held` has the allowances that are not closed.
-    pub(super) fn play(&mut self, dice: &mut Dice, held: &mut Vec<Spent>) {
+    pub(super) fn play(&mut self, dice: &mut Dice, held: &mut Vec<AllowanceUse>) {
         match dice.below(40) {
             0..=11 => self.operate(dice),
             12..=21 => held.extend(self.hold(1 + dice.below(8))),

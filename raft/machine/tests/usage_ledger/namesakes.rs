@@ -42,7 +42,7 @@ fn a_recreated_limit_counts_only_the_tokens_that_nodes_still_hold() {
             shop.change(limit(new));
             shop.pass(pause_ms);
             if returns {
-                shop.report(Spent { spent: 0, ..held });
+                shop.report(AllowanceUse { spent: 0, ..held });
             }
             // An expired allowance stays in the deleted quota's book.
             let left = if (old, new) == (QUOTA, QUOTA) && pause_ms > 0 { 10 } else { left };
@@ -142,8 +142,8 @@ fn an_account_ends_with_its_consumer_in_any_team_and_form_of_subject() {
             let spend = |shop: &mut Shop, waiting| {
                 let want = Want { parts: vec![Part { bucket: id.clone(), cost: 1 }], waiting, ahead: 0 };
                 let grant = shop.ask(Vec::new(), vec![want]).answers.remove(0).grants.remove(0);
-                let close = Spent { allowance: grant.allowance, spent: grant.amount, close: true };
-                shop.ask(vec![(id.clone(), close)], Vec::new());
+                let close = AllowanceUse { allowance: grant.allowance, spent: grant.amount, is_closed: true };
+                shop.ask(vec![(id.clone(), close.into())], Vec::new());
                 shop.pass(1_000);
                 grant.amount
             };

@@ -74,7 +74,7 @@ fn the_credit_of_a_silent_node_is_withheld_until_it_reports_or_restarts() {
 
     let (mut shop, close) = silent(level);
     assert_eq!(shop.spend(99), 6);
-    shop.report(Spent { spent: 3, ..close });
+    shop.report(AllowanceUse { spent: 3, ..close });
     assert_eq!((shop.spend(99), shop.state.credit_left(&acme())), (1, 0));
 
     let (mut shop, _) = silent(level);

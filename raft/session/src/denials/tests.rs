@@ -1,9 +1,9 @@
-//! Three ledgers, the real buckets and the review, with one subject of one quota. Messages take time, and none is lost.
+//! Three nodes, the real buckets and the review, with one subject of one quota. Messages take time, and none is lost.
 
 use super::*;
 use crate::{
     lease::Lease,
-    ledger::{Ledger, NO_RETRY_US, RefreshSettings, Reservation, Slot, TokenResult, reserve},
+    local_tokens::{LocalTokens, NO_RETRY_US, RefreshSettings, Reservation, Slot, TokenResult, reserve},
 };
 use machine::{
     FEATURE_LEVEL_MAX, Feature, Name, State, Tick,
@@ -31,8 +31,8 @@ const PACE: RefreshSettings = RefreshSettings {
 /// Calls that arrive together, the pause after them, whether all running calls end, and whether they cost only 1.
 type DrawnCalls = (Vec<(usize, u64)>, u64, bool, bool);
 
-struct ThreeLedgers {
-    ledgers: Vec<Ledger>,
+struct ThreeNodes {
+    nodes: Vec<LocalTokens>,
     state: State,
     review: DenialReview,
     now_us: u64,
@@ -46,24 +46,24 @@ fn id() -> BucketId {
     BucketId { limit: Name::new("plan").unwrap(), subject: b"anna".as_slice().into() }
 }
 
-impl ThreeLedgers {
+impl ThreeNodes {
     fn at(now_us: u64) -> Self {
         let (mut state, rule) = (State::default(), Rule::Quota(Quota { amount: AMOUNT, window: Window::Minute }));
         state.registry.feature_level = Feature::UsageLedger.level();
         state.registry.limits.insert(id().limit, Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) });
-        let ledger = |node| {
-            let mut ledger = Ledger::new(node, 1, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
-            ledger.enforce_level(FEATURE_LEVEL_MAX, &state.registry.limits, 0, now_us);
-            ledger
+        let tokens = |node| {
+            let mut tokens = LocalTokens::new(node, 1, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
+            tokens.enforce_level(FEATURE_LEVEL_MAX, &state.registry.limits, 0, now_us);
+            tokens
         };
-        let (ledgers, review) = ((1..=3).map(ledger).collect(), DenialReview::new(LEASE_US));
-        Self { ledgers, state, review, now_us, delay_us: 1_000, paused: None, entries: 0 }
+        let (nodes, review) = ((1..=3).map(tokens).collect(), DenialReview::new(LEASE_US));
+        Self { nodes, state, review, now_us, delay_us: 1_000, paused: None, entries: 0 }
     }
 
     /// One round trip, with one entry for all nodes that have a request.
     fn exchange(&mut self) {
-        let running = self.ledgers.iter_mut().enumerate().filter(|(node, _)| self.paused != Some(*node));
-        let acquires = &Vec::from_iter(running.filter_map(|(_, ledger)| ledger.collect(self.now_us)));
+        let running = self.nodes.iter_mut().enumerate().filter(|(node, _)| self.paused != Some(*node));
+        let acquires = &Vec::from_iter(running.filter_map(|(_, tokens)| tokens.collect(self.now_us)));
         self.now_us += self.delay_us;
         if acquires.is_empty() {
             return;
@@ -75,12 +75,12 @@ impl ThreeLedgers {
         let entry = ReviewedEntry { acquires, at, limits, buckets: &self.state.buckets, is_gone: &|_, _| false };
         let recalls = self.review.review(&entry, &mut served.answers, self.now_us);
         (self.now_us, self.entries) = (self.now_us + self.delay_us, self.entries + 1);
-        for (node, ledger) in (1..).zip(&mut self.ledgers) {
-            ledger.recall(served.recalls.iter().filter(|it| it.node == node), self.now_us);
-            ledger
+        for (node, tokens) in (1..).zip(&mut self.nodes) {
+            tokens.recall(served.recalls.iter().filter(|it| it.node == node), self.now_us);
+            tokens
                 .recall_allowances(&Vec::from_iter(recalls.iter().filter(|it| it.node == node).cloned()), self.now_us);
             for (acquire, answer) in acquires.iter().zip(&served.answers).filter(|(it, _)| it.node == node) {
-                assert!(ledger.accept(acquire.request, answer, self.now_us));
+                assert!(tokens.accept(acquire.request, answer, self.now_us));
             }
         }
     }
@@ -89,13 +89,13 @@ impl ThreeLedgers {
         let until_us = self.now_us + span_us;
         while self.now_us < until_us {
             self.exchange();
-            self.now_us = self.ledgers.iter().filter_map(Ledger::next_us).fold(until_us, u64::min).max(self.now_us);
+            self.now_us = self.nodes.iter().filter_map(LocalTokens::next_us).fold(until_us, u64::min).max(self.now_us);
         }
     }
 
     fn wait(&mut self, node: usize, cost: u64) -> [(Arc<Slot>, u64); 1] {
-        let parts = [(self.ledgers[node].slot(&id(), AMOUNT, self.now_us), cost)];
-        self.ledgers[node].wait(&parts);
+        let parts = [(self.nodes[node].slot(&id(), AMOUNT, self.now_us), cost)];
+        self.nodes[node].wait(&parts);
         parts
     }
 
@@ -110,7 +110,7 @@ impl ThreeLedgers {
                     Err(TokenResult::Refused { retry_us }) => Some(Err(retry_us)),
                     Err(_) => continue,
                 };
-                self.ledgers[*node].done_waiting(parts);
+                self.nodes[*node].done_waiting(parts);
             }
             if calls.iter().all(|(.., result)| result.is_some()) {
                 return calls.into_iter().filter_map(|(.., result)| result).collect();
@@ -136,8 +136,7 @@ fn a_call_is_rejected_only_if_it_does_not_fit() {
     let pause = prop::sample::select(&[0, 0, 0, 60_000, 1_400_000][..]);
     let steps = prop::collection::vec((calls, pause, any::<bool>(), any::<bool>()), 1..25);
     let check = |steps: Vec<DrawnCalls>| {
-        let (mut cluster, mut gone, mut running, mut rejected_us) =
-            (ThreeLedgers::at(MINUTE_US), 0, Vec::new(), [0; 3]);
+        let (mut cluster, mut gone, mut running, mut rejected_us) = (ThreeNodes::at(MINUTE_US), 0, Vec::new(), [0; 3]);
         for (calls, pause_us, ends, is_cheap) in steps {
             let results = cluster.together(&calls);
             gone += results.iter().flatten().map(Reservation::tokens).sum::<u64>();
@@ -172,7 +171,7 @@ fn a_call_is_rejected_only_if_it_does_not_fit() {
 fn a_minute_serves_its_whole_quota_wherever_the_caller_begins() {
     let begins_ms = (0..57_000).step_by(9_000).chain((57_000..60_000).step_by(130));
     for (begin_ms, stay) in begins_ms.flat_map(|ms| [(ms, 1), (ms, 10)]) {
-        let (mut cluster, mut served) = (ThreeLedgers::at(begin_ms * 1_000), [0; 2]);
+        let (mut cluster, mut served) = (ThreeNodes::at(begin_ms * 1_000), [0; 2]);
         for sent in 0.. {
             let result = cluster.call(sent / stay % 3, 1);
             let minute = cluster.now_us / MINUTE_US;
@@ -192,11 +191,11 @@ fn a_minute_serves_its_whole_quota_wherever_the_caller_begins() {
 
 #[test]
 fn a_flood_on_a_spent_quota_writes_one_entry_for_each_node() {
-    let mut cluster = ThreeLedgers::at(0);
+    let mut cluster = ThreeNodes::at(0);
     cluster.call(0, AMOUNT - 10).unwrap();
     cluster.pass(LEASE_US);
     cluster.entries = 0;
-    let slots = Vec::from_iter(cluster.ledgers.iter_mut().map(|it| it.slot(&id(), AMOUNT, cluster.now_us)));
+    let slots = Vec::from_iter(cluster.nodes.iter_mut().map(|it| it.slot(&id(), AMOUNT, cluster.now_us)));
     for (sent, cost) in (11..200).rev().enumerate() {
         assert!(cluster.call(sent % 3, cost).unwrap_err() > 10 * SECOND_US);
         cluster.pass(100_000);
@@ -208,11 +207,11 @@ fn a_flood_on_a_spent_quota_writes_one_entry_for_each_node() {
 #[test]
 fn a_round_that_its_request_has_left_decides_nothing_for_the_next() {
     for (exchanges, pause_us) in (1..12).flat_map(|exchanges| [(exchanges, 600_000), (exchanges, 990_000)]) {
-        let mut cluster = ThreeLedgers::at(0);
+        let mut cluster = ThreeNodes::at(0);
         let running = cluster.begin(0, 90).unwrap();
         let left = cluster.wait(1, 90);
         (0..exchanges).for_each(|_| cluster.exchange());
-        cluster.ledgers[1].done_waiting(&left);
+        cluster.nodes[1].done_waiting(&left);
         cluster.pass(pause_us);
         // The next request overtakes the report of the call's end.
         running.settle(1, cluster.now_us);
@@ -220,14 +219,14 @@ fn a_round_that_its_request_has_left_decides_nothing_for_the_next() {
         let next = cluster.wait(1, 90);
         cluster.pass(20_000);
         cluster.paused = None;
-        cluster.ledgers[1].done_waiting(&next);
+        cluster.nodes[1].done_waiting(&next);
         assert_eq!(cluster.call(1, 90), Ok(()), "{exchanges} exchanges, then {pause_us} µs");
     }
 }
 
 #[test]
 fn a_silent_holder_is_waited_for_once() {
-    let mut cluster = ThreeLedgers::at(0);
+    let mut cluster = ThreeNodes::at(0);
     cluster.begin(0, 90).unwrap().settle(1, cluster.now_us);
     cluster.paused = Some(0);
     for node in [1, 2] {
@@ -238,7 +237,7 @@ fn a_silent_holder_is_waited_for_once() {
 
 #[test]
 fn a_denial_that_arrives_after_its_window_rejects_nothing() {
-    let mut cluster = ThreeLedgers::at(50 * SECOND_US);
+    let mut cluster = ThreeNodes::at(50 * SECOND_US);
     cluster.call(0, AMOUNT).unwrap();
     cluster.pass(9_850_000);
     cluster.delay_us = 100_000;
@@ -247,7 +246,7 @@ fn a_denial_that_arrives_after_its_window_rejects_nothing() {
 
 #[test]
 fn an_overrun_recalls_the_allowances_that_it_has_used_up() {
-    let mut cluster = ThreeLedgers::at(0);
+    let mut cluster = ThreeNodes::at(0);
     cluster.begin(0, 40).unwrap().settle(1, cluster.now_us);
     cluster.begin(1, 40).unwrap().settle(90, cluster.now_us);
     cluster.pass(20_000);

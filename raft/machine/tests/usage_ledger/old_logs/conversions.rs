@@ -53,7 +53,7 @@ fn after_a_jump(seed: u64) -> FrozenLog {
     let (shop, held) = with_inherited_day();
     recorded(shop, |shop| {
         let (minute, tokens) = (shop.at.wall.0 / 60_000, seed * 5);
-        shop.report(BucketReport::Use(UseReport::Uncovered { number: 1, minute, tokens }).into());
+        shop.report(BucketReport::Use(UseReport::Uncovered { number: 1, minute, tokens }));
         if seed.is_multiple_of(3) {
             shop.report(held);
         }
@@ -139,8 +139,11 @@ fn credit(shop: &mut Shop, id: &BucketId, amount: u64) {
 }
 
 /// Obtains up to so many tokens of each account. Returns the closes that report them as spent.
-fn hold(shop: &mut Shop, ids: &[BucketId], waiting: u64) -> Vec<(BucketId, Spent)> {
+fn hold(shop: &mut Shop, ids: &[BucketId], waiting: u64) -> Vec<(BucketId, BucketReport)> {
     let wants = ids.iter().map(|id| Want { parts: vec![Part { bucket: id.clone(), cost: 1 }], waiting, ahead: 0 });
     let grants = shop.ask(Vec::new(), wants.collect()).answers.remove(0).grants;
-    grants.into_iter().map(|it| (it.bucket, Spent { allowance: it.allowance, spent: it.amount, close: true })).collect()
+    grants
+        .into_iter()
+        .map(|it| (it.bucket, BucketReport::Closed { allowance: it.allowance, spent: it.amount }))
+        .collect()
 }
