@@ -57,6 +57,9 @@ struct UsageData {
     /// The places in use. Set only for a limit on requests in flight.
     #[serde(skip_serializing_if = "Option::is_none")]
     in_use: Option<u64>,
+    /// Set while a rate is divided for a crowd.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    divided_by: Option<u32>,
     limit_value: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     window_end: Option<String>,
@@ -239,6 +242,7 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         ("subject", reply.subject.clone()),
         summary(&reply),
     ];
+    pairs.extend(reply.divided_by.map(|by| ("divided", format!("for a crowd, in shares of 1/{by}"))));
     if reply.window_end_ms.is_some() {
         pairs.push(("used", used.to_string()));
         pairs.extend(reply.unconfirmed.map(|tokens| ("unconfirmed", tokens.to_string())));
@@ -268,6 +272,7 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         carried: reply.carried,
         held,
         in_use: reply.in_use,
+        divided_by: reply.divided_by,
         limit_value: reply.limit_value,
         window_end,
         reset_ms: reply.reset_ms,

@@ -265,6 +265,12 @@ impl Node {
             window_end: matches!(bucket.rule(), Rule::Quota(_)).then(|| bucket.window_end()),
             quota: state.buckets.peek_quota(&state.registry, at, id).map(|bucket| bucket.quota_use()),
             places: None,
+            divided_by: state
+                .buckets
+                .divisions
+                .get(&id.limit)
+                .filter(|_| bucket.rule().window().is_none())
+                .map(|it| it.one_of()),
         }
     }
 

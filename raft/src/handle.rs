@@ -181,6 +181,8 @@ pub struct Usage {
     pub quota: Option<machine::bucket::QuotaUse>,
     /// The nodes that hold places; `None` unless the limit counts requests in flight.
     pub places: Option<Vec<machine::allowance::PlaceHolder>>,
+    /// While the rate is divided for a crowd: the part of it that each node's share is, as a divisor.
+    pub divided_by: Option<u32>,
 }
 
 /// The tonic services that the node's cluster port mounts, with their message sizes set.

@@ -51,6 +51,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
     let mut disk_at = Instant::now();
     let mut limit_gauges_at = Instant::now();
     let mut quotas = QuotaGauges::default();
+    let mut divided = Vec::new();
     node.disk.check();
     while !*stopping.borrow_and_update() {
         tokio::select! {
@@ -69,6 +70,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
         if limit_gauges_at <= Instant::now() {
             limit_gauges_at = Instant::now() + gauge_limits(&node);
         }
+        divided = gauge_divisions(&node, divided);
         quotas.step(&node.applied().state, node.time());
     }
 }
@@ -167,6 +169,17 @@ fn gauge(node: &Node) {
         offset_ms / 1000.0
     });
     metrics::gauge!(metric_names::DISK_LOW).set(if local.disk_low { 1.0 } else { 0.0 });
+}
+
+/// Shows which rates are divided. Takes those of the last call, and returns the present ones.
+fn gauge_divisions(node: &Node, before: Vec<machine::Name>) -> Vec<machine::Name> {
+    let applied = node.applied();
+    let divisions = &applied.state.buckets.divisions;
+    for limit in before.iter().chain(divisions.keys()) {
+        metrics::gauge!(metric_names::LIMIT_DIVIDED, "limit" => limit.to_string())
+            .set(u8::from(divisions.contains_key(limit)));
+    }
+    divisions.keys().cloned().collect()
 }
 
 /// Sets the gauges of the node's limits, and returns how long to wait before the next time.

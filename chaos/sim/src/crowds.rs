@@ -57,6 +57,8 @@ pub(super) enum CrowdMove {
 pub(super) struct CrowdTrace {
     /// The tenancy of each seat that was taken.
     pub(super) seats: BTreeMap<AllowanceId, u32>,
+    /// The spans in which a seat was too large for its limit: from the entry that lowered it, until a real time.
+    pub(super) oversized: BTreeMap<AllowanceId, Vec<(usize, u64)>>,
     /// The subjects that the cluster was asked for, and the light callers that are measured.
     pub(super) logged: BTreeSet<BucketId>,
     measured: Vec<BucketId>,
@@ -80,6 +82,8 @@ pub(super) const fn settings(random: &mut Random) -> CrowdSettings {
         lasts_us: random.between(2 * SECOND_US, 6 * SECOND_US),
         subjects_max: if random.chance(100) { 1 } else { 100_000 },
         named_max: random.between(0, 3) as usize,
+        // A seat that is returned early leaves a floor, as at a stop.
+        drain_max_us: if random.chance(300) { 0 } else { u64::MAX },
     }
 }
 
@@ -205,8 +209,11 @@ impl World {
                 self.schedule(lasts_us, Event::Restart(node));
             }
             5 | 6 => {
-                // The checker allows the largest of all rules, so an edit keeps the rule or lowers it.
-                let burst = if self.random.chance(700) { rate.burst } else { (rate.burst * 3 / 4).max(8) };
+                // The checker allows the largest of all rules, so no edit exceeds the first.
+                let first =
+                    self.nodes.values().find_map(|node| node.initial.limits.get(&self.subject(0).limit).copied());
+                let most = first.map_or(rate.burst, |limit| limit.rule.burst());
+                let burst = if self.random.chance(500) { most } else { (rate.burst * 3 / 4).max(8) };
                 self.write_change(Change::SetLimit(self.subject(0).limit, Rule::Rate(Rate { burst, ..rate })));
             }
             _ => {}

@@ -166,6 +166,6 @@ crate::bugs! {
     ReturnForgetsUnnamed = "return-forgets-unnamed",
     /// A node forgets what a subject has spent before its close is applied.
     ForgetsBeforeClose = "forgets-before-close",
-    /// A node keeps its seat after an edit of the limit.
+    /// A node keeps its seat after the burst was lowered.
     SeatKeepsOldRule = "seat-keeps-old-rule",
 }

@@ -669,7 +669,7 @@ impl Node {
             }
         }
         if number > context.trace.entries {
-            context.trace.record_crowd(&self.replica, number, payload);
+            context.trace.record_crowd(&self.replica, number, payload, context.real_us);
             context.trace.record_accounts(&self.replica, payload, context.real_us);
         }
         context.trace.entry(number, payload);

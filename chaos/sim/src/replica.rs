@@ -124,15 +124,21 @@ impl Replica {
             Payload::Acquires { at, acquires } => {
                 self.at = self.at.max(*at);
                 let served = self.serve(acquires, mutation);
-                let swept = self.buckets.sweep(&self.limits, self.at, self.swept.as_ref(), 8);
+                let limits = RulesAtLevel(&self.limits, self.level());
+                let swept = match self.limits.values().all(|limit| matches!(limit.rule, Rule::Rate(_))) {
+                    true => self.buckets.sweep(&limits, self.at, self.swept.as_ref(), 8),
+                    // At a level, the sweep would file the windows of quotas, which the simulation does not model.
+                    false => self.buckets.sweep(&self.limits, self.at, self.swept.as_ref(), 8),
+                };
                 self.swept = swept.filter(|_| self.crowd.is_some());
-                self.buckets.sweep_divisions(&self.limits, self.at.tick);
+                self.buckets.sweep_divisions(&limits, self.at.tick);
                 self.buckets.sweep_places(self.at, 8);
                 served
             }
             Payload::Write { at, change, .. } => {
                 self.at = self.at.max(*at);
                 self.change(change, mutation);
+                self.buckets.sweep_divisions(&RulesAtLevel(&self.limits, self.level()), self.at.tick);
                 Served::default()
             }
             Payload::End { at, node, number } => {

@@ -58,11 +58,39 @@ impl Trace {
         Source::Share(tokens.seat, self.crowd.seats.get(&tokens.seat).copied().unwrap_or(0))
     }
 
+    /// A node that enforces a lowered burst spends nothing from a seat of the larger one.
+    pub(super) fn no_seat_is_oversized(&self) -> Result<(), String> {
+        for admit in &self.admits {
+            for (id, source) in &admit.spent {
+                let Source::Share(seat, _) = source else { continue };
+                let mut spans = self.crowd.oversized.get(seat).into_iter().flatten();
+                if spans.any(|(from, until_us)| *from as u64 <= admit.view && admit.real_us < *until_us) {
+                    let Admit { node, real_us, .. } = admit;
+                    return Err(format!(
+                        "crowds: node {node} spent seat {seat} of the lowered {} at {real_us} µs",
+                        id.limit
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Records the seats after an entry, and the subjects that it has served.
-    pub(super) fn record_crowd(&mut self, replica: &Replica, number: usize, payload: &Payload) {
+    pub(super) fn record_crowd(&mut self, replica: &Replica, number: usize, payload: &Payload, real_us: u64) {
         for (node, seat) in replica.buckets.divisions.values().flat_map(|it| &it.seats).filter_map(|it| it.holder) {
             self.crowd.seats.entry(seat).or_insert(replica.buckets.tenancies.get(&node).map_or(0, |it| it.number));
-            self.shared(seat, number);
+        }
+        for (name, division) in &replica.buckets.divisions {
+            let is_oversized = replica.limits.get(name).is_some_and(|limit| limit.rule.burst() < division.rate.burst);
+            for (_, seat) in division.seats.iter().filter_map(|seat| seat.holder) {
+                let spans = self.crowd.oversized.entry(seat).or_default();
+                match spans.last_mut().filter(|(_, until_us)| *until_us == u64::MAX) {
+                    Some((_, until_us)) if !is_oversized => *until_us = real_us,
+                    None if is_oversized => spans.push((number, u64::MAX)),
+                    _ => {}
+                }
+            }
         }
         if let (Some(_), Payload::Acquires { acquires, .. }) = (replica.crowd, payload) {
             let parts = acquires.iter().flat_map(|acquire| &acquire.wants).flat_map(|want| &want.parts);

@@ -187,6 +187,7 @@ impl Trace {
         self.no_allowance_is_exceeded()?;
         self.no_share_is_spent_after_its_end()?;
         self.no_share_outlives_its_rule()?;
+        self.no_seat_is_oversized()?;
         self.no_quota_is_spent_after_its_window()?;
         self.what_is_owed_is_paid()?;
         self.acknowledged_is_enforced()

@@ -1,5 +1,5 @@
 //! Guarantee 1 for a crowd whose amounts change: the real state machine and three real nodes, with plans, overrides,
-//! namesakes, edits, deletions, an upgrade, crashes and stops. The scenario `crowds` has the leases and the elections.
+//! namesakes, edits, deletions, an upgrade, joins, crashes and stops. The scenario `crowds` has the leases and the elections.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 use crate::trio::{SECOND_US, START_MS, Trio, bucket, name};
@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 const STEP_US: u64 = 10_000;
 const CONSUMERS: usize = 8;
+const NODES_MAX: usize = 5;
 /// The limit's own rule is the second. No two fill in the same time.
 const PLANS: [(&str, Rate); 3] = [("free", rate(2, 14)), ("plain", rate(4, 12)), ("pro", rate(9, 50))];
 const SETTINGS: CrowdSettings = CrowdSettings {
@@ -27,6 +28,7 @@ const SETTINGS: CrowdSettings = CrowdSettings {
     lasts_us: 4 * SECOND_US,
     subjects_max: 9_999,
     named_max: 2,
+    drain_max_us: u64::MAX,
 };
 
 #[test]
@@ -34,6 +36,16 @@ fn changing_amounts_are_never_exceeded_in_a_crowd() {
     let seeds = std::env::var("QUORATE_CROWD_SEEDS").map_or(24, |seeds| seeds.parse().unwrap());
     let implicit: u64 = (0..seeds).map(|seed| CrowdRun::new(seed).run().map_err(|it| (seed, it)).unwrap()).sum();
     assert!(implicit > 500 * seeds, "only {implicit} requests used implicit shares");
+}
+
+#[test]
+fn switching_plans_exceeds_a_rate_at_the_previous_level() {
+    let found = (0..24).map(|seed| {
+        let mut run = CrowdRun::new(4 * seed + 2);
+        run.trio.state.registry.feature_level = Feature::WholeRates.level() - 1;
+        run.run()
+    });
+    assert!(found.filter_map(Result::err).any(|it| it.starts_with("G1 across changes")));
 }
 
 #[test]
@@ -61,9 +73,11 @@ struct CrowdRun {
     trio: Trio,
     callers: [CrowdCaller; CONSUMERS],
     /// Each node's waiting requests, with their consumer and their start.
-    waiting: [Vec<(Arc<Slot>, usize, u64)>; 3],
+    waiting: [Vec<(Arc<Slot>, usize, u64)>; NODES_MAX],
     visitors: u64,
     implicit: u64,
+    /// Whether it has yet to reach [`Feature::WholeRates`].
+    is_upgrading: bool,
 }
 
 #[derive(Clone, Default)]
@@ -74,6 +88,10 @@ struct CrowdCaller {
     is_changing: bool,
     /// The admissions since then.
     admits_us: Vec<u64>,
+    /// The amounts that it has had, each with the time at which a later one was acknowledged.
+    earlier: Vec<(Rate, u64)>,
+    /// All admissions of this consumer under this limit; `None` until both are acknowledged.
+    history_us: Option<Vec<u64>>,
 }
 
 const fn rate(tokens: u64, burst: u64) -> Rate {
@@ -105,10 +123,22 @@ fn limit(edition: u8) -> Change {
 
 impl CrowdRun {
     fn new(seed: u64) -> Self {
-        let mut trio = Trio::new(seed, Feature::Crowds.level() - u32::from(seed.is_multiple_of(4)), START_MS);
+        let level = match seed % 8 {
+            0 => Feature::Crowds.level() - 1,
+            1 => Feature::Crowds.level(),
+            _ => Feature::WholeRates.level(),
+        };
+        let mut trio = Trio::new(seed, level, START_MS);
         (trio.delay_us, trio.lossy_us) = (30_000, if seed % 2 == 1 { u64::MAX } else { 0 });
         trio.apply((0..CONSUMERS).map(|caller| consumer(caller, 0)).chain([limit(1)]).collect());
-        Self { trio, callers: Default::default(), waiting: Default::default(), visitors: 0, implicit: 0 }
+        Self {
+            trio,
+            callers: Default::default(),
+            waiting: Default::default(),
+            visitors: 0,
+            implicit: 0,
+            is_upgrading: !Feature::WholeRates.is_at(level),
+        }
     }
 
     /// Returns the number of requests that used implicit shares.
@@ -117,6 +147,10 @@ impl CrowdRun {
             if self.trio.now_us == 5 * SECOND_US && !self.trio.state.registry.has(Feature::Crowds) {
                 assert!(self.implicit == 0 && self.trio.state.buckets.divisions.is_empty());
                 self.trio.write(Command::RaiseFeatureLevel { level: Feature::Crowds.level() });
+            }
+            if self.trio.now_us == 30 * SECOND_US && self.is_upgrading {
+                self.trio.write(Command::RaiseFeatureLevel { level: Feature::WholeRates.level() });
+                self.is_upgrading = false;
             }
             self.step(true);
             self.operate();
@@ -130,7 +164,7 @@ impl CrowdRun {
 
     fn step(&mut self, has_consumers: bool) {
         self.trio.now_us += STEP_US;
-        for node in 0..3 {
+        for node in 0..self.trio.nodes.len() {
             self.trio.nodes[node].tokens.set_crowd_settings(SETTINGS);
             self.trio.enforce_late(node);
             self.trio.exchange(node);
@@ -154,13 +188,22 @@ impl CrowdRun {
     /// Acknowledges the writes, and sometimes makes another or replaces a process.
     fn operate(&mut self) {
         if self.trio.is_enforced() {
-            self.callers.iter_mut().for_each(|caller| caller.is_changing = false);
+            // The first caller tries its new amount at once.
+            let changed = self.callers.iter().position(|caller| caller.is_changing).filter(|caller| *caller == 0);
+            for caller in &mut self.callers {
+                caller.is_changing = false;
+                caller.earlier.iter_mut().for_each(|(_, until_us)| *until_us = self.trio.now_us.min(*until_us));
+                if !self.is_upgrading {
+                    caller.history_us.get_or_insert_default();
+                }
+            }
+            changed.into_iter().for_each(|caller| (0..60).for_each(|_| self.request(0, &id(caller), caller)));
         }
         if !self.trio.random.chance(8) {
             return;
         }
         let mut draw = |last: usize| usize::try_from(self.trio.random.between(0, last as u64)).unwrap();
-        let (kind, caller, other) = (draw(12), draw(CONSUMERS - 1), draw(2));
+        let (kind, caller, other) = (draw(13), draw(2 * CONSUMERS - 1).saturating_sub(CONSUMERS), draw(2));
         match kind {
             0 => self.waiting[self.trio.crash()].clear(),
             1 => {
@@ -173,16 +216,17 @@ impl CrowdRun {
             2 => self.trio.apply(vec![limit(u8::try_from(other).unwrap())]),
             3..=5 => self.set_override(caller, [None, Some(rate(1, 2)), Some(rate(20, 70))][other]),
             6 => self.set_override(caller, None),
+            13 if self.trio.nodes.len() < NODES_MAX => self.trio.grow(),
             12 => self.create_the_limit_again(other == 0),
             _ => {
                 if kind == 7 {
                     self.set_override(caller, None);
                     self.trio.apply(vec![Change::DeleteConsumer { name: name(&format!("c{caller}")) }]);
+                    self.callers[caller].history_us = None;
                 }
                 self.trio.apply(vec![consumer(caller, other)]);
-                let overridden = self.callers[caller].overridden;
-                self.callers[caller] =
-                    CrowdCaller { plan: other, overridden, is_changing: true, admits_us: Vec::new() };
+                self.callers[caller].begin_change();
+                self.callers[caller].plan = other;
             }
         }
     }
@@ -203,8 +247,8 @@ impl CrowdRun {
     fn set_override(&mut self, caller: usize, overridden: Option<Rate>) {
         let set = |rate| AdjustmentAction::Override { rule: Rule::Rate(rate), text: String::new(), lasts_ms: None };
         self.trio.adjust(id(caller), None, overridden.map_or(AdjustmentAction::RemoveOverride, set));
-        let plan = self.callers[caller].plan;
-        self.callers[caller] = CrowdCaller { plan, overridden, is_changing: true, admits_us: Vec::new() };
+        self.callers[caller].begin_change();
+        self.callers[caller].overridden = overridden;
     }
 
     /// Spends a consumer's implicit share on one node, and returns its tokens.
@@ -244,22 +288,49 @@ impl CrowdRun {
     }
 
     fn admitted(&mut self, caller: usize) {
-        if let Some(caller) = self.callers.get_mut(caller).filter(|caller| !caller.is_changing) {
-            caller.admits_us.push(self.trio.now_us);
+        if let Some(caller) = self.callers.get_mut(caller) {
+            caller.admits_us.extend((!caller.is_changing).then_some(self.trio.now_us));
+            caller.history_us.iter_mut().for_each(|history| history.push(self.trio.now_us));
         }
     }
 }
 
 impl CrowdCaller {
+    fn rate(&self) -> Rate {
+        self.overridden.unwrap_or(PLANS[self.plan].1)
+    }
+
+    fn begin_change(&mut self) {
+        self.earlier.push((self.rate(), u64::MAX));
+        self.is_changing = true;
+        self.admits_us.clear();
+    }
+
+    /// G1: every interval that ends now is within the largest burst and the fastest rate that it has had.
+    fn check_across_changes(&self, number: usize, now_us: u64) -> Result<(), String> {
+        let history = self.history_us.iter().filter(|history| history.last() == Some(&now_us)).flatten();
+        for (count, from_us) in (1..).zip(history.rev()) {
+            let rates = self.earlier.iter().filter(|(_, until_us)| until_us >= from_us).map(|(rate, _)| *rate);
+            let Rate { tokens, burst, .. } =
+                rates.fold(self.rate(), |most, it| rate(most.tokens.max(it.tokens), most.burst.max(it.burst)));
+            if count * SECOND_US > burst * SECOND_US + tokens * (now_us - from_us) {
+                return Err(format!(
+                    "G1 across changes: c{number} got {count} of {burst} + {tokens}/s from {from_us} to {now_us} µs"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// G1: every interval that ends now is within the acknowledged amount.
     fn check(&self, number: usize, now_us: u64) -> Result<(), String> {
-        let Rate { tokens, burst, .. } = self.overridden.unwrap_or(PLANS[self.plan].1);
+        let Rate { tokens, burst, .. } = self.rate();
         let has_news = self.admits_us.last() == Some(&now_us);
         for (count, from_us) in (1..).zip(self.admits_us.iter().rev().take_while(|_| has_news)) {
             if count * SECOND_US > burst * SECOND_US + tokens * (now_us - from_us) {
                 return Err(format!("G1: c{number} got {count} of {burst} + {tokens}/s from {from_us} to {now_us} µs"));
             }
         }
-        Ok(())
+        self.check_across_changes(number, now_us)
     }
 }

@@ -10,3 +10,4 @@ mod local_use;
 mod plans;
 mod seeds;
 mod trio;
+mod whole_rate;

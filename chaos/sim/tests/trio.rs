@@ -52,6 +52,8 @@ pub(crate) struct Trio {
     /// For injected bugs: whether nodes follow changes of subjects, and which reports they omit.
     pub(crate) retires: bool,
     pub(crate) omits: fn(BucketReport) -> bool,
+    /// Another bug: seats know of no plans.
+    pub(crate) hides_plans: bool,
     /// Whether a write leaves the review of accounts to later entries, as it does with many subjects.
     pub(crate) is_crowded: bool,
     pub(crate) entries: u64,
@@ -90,6 +92,7 @@ impl Trio {
             lossy_us: 0,
             retires: true,
             omits: |_| false,
+            hides_plans: false,
             is_crowded: false,
             entries: 0,
             review: DenialReview::new(TERMS.ttl_us),
@@ -109,6 +112,15 @@ impl Trio {
         }
         self.nodes = (founder..founder + 3).map(|id| TrioNode::new(id, id)).collect();
         self.review = DenialReview::new(TERMS.ttl_us);
+    }
+
+    /// Admits a further member to a cluster that has never lost one.
+    pub(crate) fn grow(&mut self) {
+        let number = u8::try_from(self.nodes.len() + 1).unwrap();
+        self.write(Command::CreateJoinToken(token(number, self.at().wall)));
+        let (token, spec, public_key) = ([number; 32], member(number), vec![number]);
+        self.propose(Actor::Node(1), Command::AdmitMember { token, spec, public_key, learner: false });
+        self.nodes.push(TrioNode::new(number.into(), number.into()));
     }
 
     /// The steps of `quorate recover` on one node, whose copy of the state this is. Two new nodes then join.
@@ -235,8 +247,11 @@ impl Trio {
             node.tokens.limit_changed(limit, new.get(limit), now_us);
         }
         node.tokens.enforce_level(registry.feature_level, new, tenancy, now_us);
-        node.tokens.enforce_crowds(&self.state, now_us);
         node.enforced = self.state.clone();
+        if self.hides_plans {
+            node.enforced.registry.limit_plans.clear();
+        }
+        node.tokens.enforce_crowds(&node.enforced, now_us);
     }
 
     /// Moves a node's requests to the leader, and its mail to the node. Returns what the leader has replied.

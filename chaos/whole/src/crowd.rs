@@ -31,6 +31,7 @@ const SETTINGS: CrowdSettings = CrowdSettings {
     lasts_us: 6_000_000,
     subjects_max: 10_000,
     named_max: 1,
+    drain_max_us: u64::MAX,
 };
 
 /// The limit's rule. Each number of `seconds` gives the same rate, as a new generation.

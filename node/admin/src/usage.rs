@@ -97,6 +97,7 @@ impl Admin {
             used: usage.quota.map(|quota| quota.used.saturating_add(confirmed)),
             unconfirmed: usage.quota.map(|quota| quota.unconfirmed),
             carried: usage.quota.map(|quota| quota.carried),
+            divided_by: usage.divided_by,
             ..amount
         })
     }

@@ -178,6 +178,8 @@ metrics! {
             "Standing shares that this node was granted.";
         LIMIT_SHARES_RECALLED_TOTAL: "quorate_limit_shares_recalled_total", [],
             "Requests from the leader to this node to return a standing share, including repeats.";
+        LIMIT_DIVIDED: "quorate_limit_divided", ["limit"],
+            "1 while the rate is divided for a [crowd](rules/limits.md#crowds), and 0 afterwards.";
         LIMIT_PLACES_HELD: "quorate_limit_places_held", [],
             "Places of cluster-wide [limits on requests in flight](in-flight.md) that this node holds, in use or idle.";
         LIMIT_PLACES_IN_USE: "quorate_limit_places_in_use", ["limit", "scope"],

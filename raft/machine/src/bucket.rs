@@ -22,7 +22,7 @@ mod tally;
 
 pub use allowances::AllowanceList;
 pub use billing::BucketBilling;
-pub use meter::{Meter, MeterLevel};
+pub use meter::{LoweredRate, Meter, MeterLevel};
 pub(crate) use report::TAGGED_VALUE_MAX;
 pub use report::{AllowanceUse, BucketReport, CrowdReport, PlaceReport, QuotaReport, UNCOVERED_TOKENS_MAX, UseReport};
 pub use shares::{Share, Shares, WHOLE_RATE};

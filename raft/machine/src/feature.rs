@@ -245,6 +245,8 @@ features! {
     OAuthScopes: 27, "[Scopes of keys](policies.md#scopes) with characters such as `:` and `/`";
     DetailedAudit: 27, "The [audit log](audit.md) has a new operator's role, and the settings that changed",
         "It has the operator's name, or `settings`.";
+    WholeRates: 27, "A raised burst [returns only what was taken](rules/limits.md#edits-of-a-limit), and a [crowd](rules/limits.md#crowds) keeps its shares through a raise or a join",
+        "Switching plans can exceed a rate. After an edit or a join, a crowd uses the log for up to a minute.";
 }
 
 impl Feature {

@@ -133,6 +133,14 @@ pub struct Rate {
     pub burst: u64,
 }
 
+impl Rate {
+    /// Whether it refills faster than `other`.
+    #[must_use]
+    pub const fn is_faster_than(&self, other: &Self) -> bool {
+        self.tokens as u128 * other.period_us as u128 > other.tokens as u128 * self.period_us as u128
+    }
+}
+
 /// An amount per calendar window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {

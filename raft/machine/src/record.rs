@@ -248,6 +248,8 @@ pub enum Record {
     NameMark(barred::NameMark),
     /// See [`crate::Registry::operator_subjects`].
     OperatorOfSubject(Option<Name>),
+    /// A division with the promise of each seat's holder, under [`RecordKey::Division`].
+    ShrunkDivision(Arc<Division>, Vec<u32>),
 }
 
 /// The scalars of the state.
@@ -539,7 +541,12 @@ fn places((id, bucket): (&BucketId, &Arc<PlaceBucket>)) -> (RecordKey, Record) {
 }
 
 fn division((name, division): (&Name, &Arc<Division>)) -> (RecordKey, Record) {
-    (RecordKey::Division(name.clone()), Record::Division(Arc::clone(division)))
+    let promises = division.seats.iter().map(|seat| seat.shrunk_to);
+    let record = match promises.clone().all(|one_of| one_of == 0) {
+        true => Record::Division(Arc::clone(division)),
+        false => Record::ShrunkDivision(Arc::clone(division), promises.collect()),
+    };
+    (RecordKey::Division(name.clone()), record)
 }
 
 fn limit((name, limit): (&Name, &Limit)) -> (RecordKey, Record) {

@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use machine::{
     At, Name, Tick, Wall,
     allowance::{Acquire, BucketId, Buckets, Part, Want},
-    bucket::{AllowanceUse, BucketReport, Limit, Terms},
+    bucket::{AllowanceUse, BucketReport, Limit, Meter, Terms, WHOLE_RATE},
     limit::{Quota, Rate, Rule, Window},
 };
 use proptest::prelude::*;
@@ -168,6 +168,37 @@ impl Leak {
 }
 
 proptest! {
+    /// Whatever the changes, each interval is within its largest burst and its fastest rate. A meter that has rested for
+    /// as long as any of its rules takes to fill is full, and so can be forgotten.
+    #[test]
+    fn an_increase_returns_only_what_a_decrease_took(steps in prop::collection::vec(step(300_000), 1..150)) {
+        let mut rule = rate(9, 40);
+        let mut meter = Meter::full(Rule::Rate(rule), At::default());
+        // For each step so far: the largest rule since then, and what it has admitted.
+        let mut intervals: Vec<(Rate, u64, u64)> = Vec::new();
+        let mut now_us = 0;
+        for step in steps {
+            intervals.push((rule, now_us, 0));
+            let mut taken = 0;
+            match step {
+                Step::Wait(us) => now_us += us,
+                Step::Change { tokens, burst } => rule = rate(tokens, burst),
+                Step::Report { node, .. } => rule = rate(9, [2, 20, 40][usize::try_from(node - 1).unwrap()]),
+                Step::Spend { tokens, .. } | Step::Ask { waiting: tokens, .. } => taken = tokens.min(meter.available()),
+            }
+            meter.take(taken);
+            meter.credit(Tick(now_us), 0, WHOLE_RATE);
+            meter.change_rate(rule, 0);
+            for (most, from_us, admitted) in &mut intervals {
+                *most = rate(most.tokens.max(rule.tokens), most.burst.max(rule.burst));
+                *admitted += taken;
+                prop_assert!(*admitted * 1_000_000 <= most.burst * 1_000_000 + most.tokens * (now_us - *from_us));
+            }
+        }
+        meter.credit(Tick(now_us + 80_000_000), 0, WHOLE_RATE);
+        prop_assert!(meter.is_full());
+    }
+
     /// The largest rate and burst so far are never exceeded. Once all allowances from older rules have expired, the
     /// current rule alone holds. A raised burst starts with a full bucket: full buckets are not stored, so such a
     /// bucket is at once full under the new rule, and its earlier admissions are forgotten.

@@ -34,7 +34,11 @@ impl Crowded {
     }
 
     fn new() -> Self {
-        let mut cluster = Self::at_level(Feature::Crowds.level());
+        Self::seated(Feature::Crowds.level())
+    }
+
+    fn seated(level: u32) -> Self {
+        let mut cluster = Self::at_level(level);
         cluster.join(1);
         cluster.join(2);
         cluster
@@ -244,6 +248,45 @@ fn a_new_member_makes_the_others_return_their_seats() {
     [1, 2].into_iter().for_each(|node| cluster.give_up(node, 0, &[]));
     cluster.join(3);
     assert_eq!((cluster.holders(), cluster.division().share_burst()), (vec![Some(3), None, None], 7));
+}
+
+#[test]
+fn a_new_member_gets_a_seat_once_all_others_have_shrunk_theirs() {
+    let mut cluster = Crowded::seated(Feature::WholeRates.level());
+    let token = TokenSpec { public_key: [3; 32], ..first().join_token };
+    cluster.write(Actor::Operator(name("root")), Command::CreateJoinToken(token));
+    cluster.admit("n3", [3; 32]);
+    let promises =
+        [1, 2].map(|node| CrowdReport::Shrunk { seat: cluster.division().seat_of(node).unwrap().0, one_of: 4 });
+    cluster.send(1, &promises.map(|promise| ("", promise.into())), &[]);
+    cluster.join(3);
+    assert_eq!((cluster.holders(), cluster.division().is_outgrown), (vec![Some(1), Some(2)], false));
+    cluster.send(2, &[("", promises[1].into())], &[]);
+    cluster.join(3);
+    assert_eq!((cluster.holders(), cluster.division().share_burst()), (vec![Some(1), Some(2), Some(3)], 7));
+}
+
+#[test]
+fn a_raise_keeps_the_seats_and_what_the_floors_lack() {
+    let mut cluster = Crowded::seated(Feature::WholeRates.level());
+    cluster.give_up(2, 4, &[]);
+    cluster.put_limit(2, 60);
+    cluster.enter(Vec::new());
+    assert!(cluster.division().fits(cluster.state.registry.limits[&name("rate")].generation));
+    assert_eq!((cluster.holders(), cluster.division().share_burst()), (vec![Some(1), None], 20));
+    assert_eq!(cluster.drain("anna"), 36);
+}
+
+#[test]
+fn a_raise_returns_nothing_that_was_spent_from_seats_before_a_decrease() {
+    let mut cluster = Crowded::seated(Feature::WholeRates.level());
+    cluster.put_limit(1, 6);
+    assert_eq!(cluster.drain("anna"), 0);
+    for node in [1, 2] {
+        cluster.send(node, &[("anna", cluster.close(node, "anna", 10))], &[]);
+    }
+    cluster.put_limit(1, 30);
+    assert_eq!(cluster.drain("anna"), 10);
 }
 
 #[test]

@@ -157,6 +157,7 @@ fn encodings_match_the_frozen_files() {
             suspensions::records(),
             vec![crowds::record()],
             barred::records(),
+            vec![crowds::shrunk_record()],
         ]
         .concat(),
     );
@@ -185,6 +186,8 @@ fn encodings_match_the_frozen_files() {
     frozen.check("recall", &values::recall());
     frozen.check("place_reports", &places::reports());
     frozen.check("crowd_reports", &crowds::reports());
+    frozen.check("shrunk_report", &crowds::shrunk_report());
+    frozen.check("lowered_meter", &crowds::lowered_meter());
     frozen.check("place_grants", &places::grants());
     frozen.check("place_recall", &places::recall());
     for entry in fs::read_dir(&frozen.folder).unwrap() {

@@ -163,8 +163,8 @@ impl CompiledLimit {
         let named = claim.and_then(Value::as_str).or(number.as_deref());
         let found = (1..).zip(&plans.listed).find(|(_, plan)| Some(plan.name.as_str()) == named);
         let (rank, id) = found.map_or((0, 0), |(rank, plan)| (rank, plan.id));
-        // Tokens are dated in seconds. Within a second the larger plan wins, or a caller with two tokens could switch
-        // plans with every request, and collect the larger burst each time.
+        // Tokens are dated in seconds. Within a second the larger plan wins, or a caller with two tokens would switch
+        // plans with every request, and each switch is a log entry.
         Some(TokenPlan { id, issued: token.issued_at.unwrap_or(token.expires).plus_ms(rank) })
     }
 

@@ -4,6 +4,9 @@
 //! There is one seat for each member. Each has `1 / (seats + 1)` of the rate and of the burst. The last part stays with
 //! the cluster, so that a request that finds its node's share dry needs no reply from another node.
 //!
+//! A division outlasts an edit that does not lower the burst. For a new member, the holders of all seats *shrink* their
+//! shares, and the part that this frees becomes a further seat. Neither interrupts the spending.
+//!
 //! This file has the record and its arithmetic. `seats` changes it, and creates the buckets of its subjects.
 
 use crate::{
@@ -20,13 +23,13 @@ use serde::{Deserialize, Serialize};
 /// How a rate is divided among the nodes for all subjects without a bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Division {
-    /// The limit's generation when it was divided. Nodes return their seats when they enforce another.
+    /// The generation of the limit that it fits. Nodes return their seats when they enforce another.
     pub generation: u64,
     /// The slowest rate and the smallest burst of the limit and its plans. A change of plan therefore concerns no seat.
     pub rate: Rate,
     /// When nodes return their seats, unless one of them reports a crowd again.
     pub until: Tick,
-    /// Whether a member has found no seat. The others then return theirs, and the rate is divided again.
+    /// Whether a member has found no seat below [`crate::Feature::WholeRates`]. The others then return theirs.
     pub is_outgrown: bool,
     /// The seats.
     pub seats: Vec<DivisionSeat>,
@@ -39,6 +42,10 @@ pub struct DivisionSeat {
     pub holder: Option<(NodeId, AllowanceId)>,
     /// The *floor*: when the share is full for every subject that its holder does not remember.
     pub full_at: Tick,
+    /// The holder's [promise](crate::bucket::CrowdReport::Shrunk), or 0. Serialized separately, so that a division
+    /// without one keeps its original encoding.
+    #[serde(skip)]
+    pub shrunk_to: u32,
 }
 
 impl Division {
@@ -51,8 +58,7 @@ impl Division {
         let plans = limits.plans(name);
         for rule in plans.into_iter().flat_map(|plans| plans.rules.values()) {
             let (Rule::Rate(of_plan), Some(_)) = (*rule, &plans?.plan_attribute) else { return None };
-            let speed = |one: Rate, other: Rate| u128::from(one.tokens) * u128::from(other.period_us);
-            let slower = if speed(of_plan, rate) < speed(rate, of_plan) { of_plan } else { rate };
+            let slower = if rate.is_faster_than(&of_plan) { of_plan } else { rate };
             rate = Rate { burst: rate.burst.min(of_plan.burst), ..slower };
         }
         let seats = vec![DivisionSeat::default(); members.clamp(1, MEMBERS_MAX)];
@@ -115,7 +121,7 @@ impl Division {
     pub(super) fn vacate(&mut self, node: NodeId, missing: u64, now: Tick) {
         let full_at = self.floor(missing, now);
         for seat in self.seats.iter_mut().filter(|seat| seat.holder.is_some_and(|(holder, _)| holder == node)) {
-            *seat = DivisionSeat { holder: None, full_at };
+            *seat = DivisionSeat { full_at, ..DivisionSeat::default() };
         }
     }
 
@@ -124,9 +130,48 @@ impl Division {
     pub(super) fn succeeding(mut self, earlier: &Self, now: Tick) -> Option<Self> {
         let missing = earlier.missing_in_vacant(now).div_ceil(self.seats.len().max(1) as u64);
         let full_at = self.floor(missing, now);
-        self.seats.fill(DivisionSeat { holder: None, full_at });
+        self.seats.fill(DivisionSeat { full_at, ..DivisionSeat::default() });
         self.until = earlier.until;
         (earlier.is_vacant() && missing <= self.share_fractions()).then_some(self)
+    }
+
+    /// The same seats under the limit's present rules. `None` if the burst was lowered, or cannot be divided any more.
+    pub(super) fn renewed(&self, limits: &impl LimitSource, name: &Name, now: Tick) -> Option<Self> {
+        let new = Self::of(limits, name, self.seats.len()).filter(|new| new.rate.burst >= self.rate.burst)?;
+        let carried =
+            |seat: &DivisionSeat| DivisionSeat { full_at: new.floor(self.missing(seat.full_at, now), now), ..*seat };
+        Some(Self {
+            generation: new.generation,
+            rate: new.rate,
+            seats: self.seats.iter().map(carried).collect(),
+            ..*self
+        })
+    }
+
+    /// Adds seats for up to `members`, as far as the holders of all seats have shrunk their shares.
+    pub(super) fn add_seats(&mut self, members: usize) {
+        let promised = self.seats.iter().map(|seat| seat.shrunk_to).min().unwrap_or(0);
+        let count = members.min(promised.saturating_sub(1) as usize);
+        if count <= self.seats.len() {
+            return;
+        }
+        let mut larger = self.clone();
+        larger.seats.resize(count, DivisionSeat::default());
+        let one_of = larger.one_of();
+        for seat in &mut larger.seats {
+            // A holder promises only after its floor has passed.
+            seat.full_at = Tick(0);
+            seat.shrunk_to = if seat.shrunk_to > one_of { seat.shrunk_to } else { 0 };
+        }
+        if larger.is_divisible() {
+            *self = larger;
+        }
+    }
+
+    /// Attaches the promises that were read with the division's record. `None` unless there is one for each seat.
+    pub(crate) fn with_promises(mut self, promises: &[u32]) -> Option<Self> {
+        self.seats.iter_mut().zip(promises).for_each(|(seat, one_of)| seat.shrunk_to = *one_of);
+        (self.seats.len() == promises.len()).then_some(self)
     }
 
     /// Whether the division has ended, and an absent bucket is full again.
@@ -142,6 +187,7 @@ impl Division {
             && self.is_divisible()
             && self.until.0 <= now.0.saturating_add(DIVISION_LASTS_MAX_US)
             && self.seats.iter().all(|seat| seat.full_at <= self.floor(u64::MAX, now))
+            && self.seats.iter().all(|seat| seat.holder.is_some() || seat.shrunk_to == 0)
             && holders().all(|(node, id)| id < next && holders().filter(|(other, _)| *other == node).count() == 1)
     }
 

@@ -6,7 +6,8 @@
 
 use super::{Acquire, BucketId, Buckets, Division, insert_shared, tenancy::Tenant};
 use crate::{
-    bucket::{AllowanceId, Bucket, BucketReport, CrowdReport, Share, Shares, TOKEN_FRACTIONS},
+    Feature,
+    bucket::{AllowanceId, Bucket, BucketReport, CrowdReport, Limit, Share, Shares, TOKEN_FRACTIONS},
     cap::{BUCKETS_MAX, DIVISION_LASTS_MAX_US, DIVISIONS_MAX, REPORTS_PER_ACQUIRE_MAX, WANTS_PER_ACQUIRE_MAX},
     limit::Rule,
     member::NodeId,
@@ -37,7 +38,7 @@ impl Buckets {
         shares.collect()
     }
 
-    /// Removes the divisions that have ended, and those of deleted limits.
+    /// Removes the divisions that have ended, and those of deleted limits. Renews those whose limit was edited.
     pub fn sweep_divisions(&mut self, limits: &impl LimitSource, now: Tick) {
         let over = self.divisions.iter().filter(|(name, division)| {
             division.is_over(now)
@@ -47,6 +48,14 @@ impl Buckets {
         for name in over.map(|(name, _)| name.clone()).collect::<Vec<Name>>() {
             self.divisions.remove(&name);
         }
+        if !limits.level().has(Feature::WholeRates) {
+            return;
+        }
+        let edited = self.divisions.iter().filter(|(name, division)| {
+            limits.rules().get(*name).is_some_and(|limit| limit.generation != division.generation)
+        });
+        let renewed = edited.filter_map(|(name, it)| Some((name.clone(), Arc::new(it.renewed(limits, name, now)?))));
+        self.divisions.extend(renewed.collect::<Vec<_>>());
     }
 
     /// Vacates the seats of a node whose tenancy has ended. Its process may have spent all of every share.
@@ -67,14 +76,19 @@ impl Buckets {
         acquires: &[Acquire],
         tenants: &mut [Tenant],
     ) {
-        // An older request may be from before the process returned its seat, or took the one that it has now.
-        for (acquire, tenant) in acquires.iter().zip(tenants.iter_mut()).filter(|(_, tenant)| tenant.may_disown) {
+        let can_grow = limits.level().has(Feature::WholeRates);
+        for (acquire, tenant) in acquires.iter().zip(tenants.iter_mut()).filter(|(_, tenant)| tenant.holds) {
             for (id, report) in crowd_reports(acquire) {
                 match report {
+                    CrowdReport::Shrunk { seat, one_of } if can_grow => {
+                        self.shrink(&id.limit, (acquire.node, seat), one_of)
+                    }
+                    // An older request may be from before the process returned its seat, or took the one that it has now.
+                    _ if !tenant.may_disown => {}
                     CrowdReport::Join { generation, lasts_us } => {
                         let wanted = Division::of(limits, &id.limit, members as usize);
                         if let Some(wanted) = wanted.filter(|wanted| wanted.generation == generation) {
-                            self.join((&id.limit, wanted), acquire.node, lasts_us, at.tick);
+                            self.join((&id.limit, wanted), acquire.node, lasts_us, at.tick, can_grow);
                         }
                     }
                     CrowdReport::Return { seat, missing } => {
@@ -82,7 +96,7 @@ impl Buckets {
                             tenant.last_named = self.next_allowance.checked_sub(1);
                         }
                     }
-                    CrowdReport::Close { .. } | CrowdReport::Named { .. } => {}
+                    CrowdReport::Close { .. } | CrowdReport::Named { .. } | CrowdReport::Shrunk { .. } => {}
                 }
             }
         }
@@ -96,7 +110,7 @@ impl Buckets {
     }
 
     /// Gives a node a seat, and extends the division to `lasts_us` from now. `wanted` is how the rate would be divided now.
-    fn join(&mut self, (name, wanted): (&Name, Division), node: NodeId, lasts_us: u64, now: Tick) {
+    fn join(&mut self, (name, wanted): (&Name, Division), node: NodeId, lasts_us: u64, now: Tick, can_grow: bool) {
         let members = wanted.seats.len();
         let division = match self.divisions.get(name) {
             Some(division) if division.fits(wanted.generation) => Some(Division::clone(division)),
@@ -109,15 +123,24 @@ impl Buckets {
             return;
         }
         if division.seat_of(node).is_none() {
+            division.add_seats(members);
             match division.seats.iter_mut().filter(|seat| seat.holder.is_none()).min_by_key(|seat| seat.full_at) {
                 Some(seat) => {
                     seat.holder = Some((node, self.next_allowance));
                     self.next_allowance = self.next_allowance.saturating_add(1);
                 }
-                None => division.is_outgrown = members > division.seats.len(),
+                None => division.is_outgrown = !can_grow && members > division.seats.len(),
             }
         }
         self.divisions.insert(name.clone(), Arc::new(division));
+    }
+
+    /// Records the promise of a seat's holder.
+    fn shrink(&mut self, name: &Name, holder: (NodeId, AllowanceId), one_of: u64) {
+        let Some(division) = self.divisions.get_mut(name).map(Arc::make_mut) else { return };
+        for seat in division.seats.iter_mut().filter(|seat| seat.holder == Some(holder)) {
+            seat.shrunk_to = seat.shrunk_to.max(u32::try_from(one_of).unwrap_or(0));
+        }
     }
 
     /// Creates the buckets of the subjects that a request names, and vacates its seat. Returns whether it held the seat.
@@ -177,10 +200,14 @@ impl Buckets {
             one_of: division.one_of(),
         };
         let shares: Shares = holders.enumerate().map(share).collect();
+        let missing = division.missing_in_vacant(at.tick).div_ceil(TOKEN_FRACTIONS);
         // A bucket keeps its level when its burst is lowered, so what it lacks comes out of the difference first.
         let lowered_by = division.rate.burst.saturating_sub(subject.limit.rule.burst());
-        let missing = division.missing_in_vacant(at.tick).div_ceil(TOKEN_FRACTIONS).saturating_sub(lowered_by);
-        Some(Bucket::divided(&subject.limit, at, shares, missing))
+        if lowered_by > 0 && limits.level().has(Feature::WholeRates) {
+            let divided = Limit { rule: Rule::Rate(division.rate), ..subject.limit };
+            return Some(Bucket::divided(&divided, at, shares, missing).lowered_to(subject.limit.rule));
+        }
+        Some(Bucket::divided(&subject.limit, at, shares, missing.saturating_sub(lowered_by)))
     }
 }
 

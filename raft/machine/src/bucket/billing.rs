@@ -4,7 +4,7 @@
 //! INVARIANT: a change of plan, override or billing day keeps a quota's count and the end of its current window
 //! (`tests/plans.rs`). A new billing day takes effect when the next window begins.
 
-use super::{AllowanceId, AllowanceUse, Bucket, Incarnation, Meter};
+use super::{AllowanceId, AllowanceUse, Bucket, Incarnation, Limit, Meter};
 use crate::{
     Feature,
     allowance::Tenancies,
@@ -136,6 +136,10 @@ impl Bucket {
             }
         }
         let raised = match (subject.level.has(Feature::Plans), old, new) {
+            (_, Rule::Rate(old), Rule::Rate(new)) if subject.level.has(Feature::WholeRates) => {
+                self.change_rate(old, new, &subject.limit, at);
+                0
+            }
             (true, Rule::Rate(old), Rule::Rate(new)) => self.follow_rate(old, new, subject, at),
             _ => 0,
         };
@@ -191,13 +195,24 @@ impl Bucket {
         self.edit_billing(|own| own.reported = own.reported.saturating_add(tokens));
     }
 
-    /// Switches to a subject's new rate, and returns the tokens that a larger burst adds. The time of the change is
-    /// unknown, so the time since the last refill counts at the faster rate. Nothing was granted in that time.
+    /// Switches to a subject's new rate. Nothing was granted since the last refill, so that time counts at the faster
+    /// rate. Only an edit that slows the limit down counts from when it was made.
+    fn change_rate(&mut self, old: Rate, new: Rate, limit: &Limit, at: At) {
+        let is_edited = std::mem::replace(&mut self.generation, limit.generation) != limit.generation;
+        if old != new {
+            if !new.is_faster_than(&old) {
+                let until = if is_edited { limit.changed.min(at.tick) } else { at.tick };
+                self.meter.credit(until, self.held(), self.shares.rate_left());
+            }
+            self.meter.change_rate(new, self.held());
+        }
+    }
+
+    /// The same below [`Feature::WholeRates`]. Returns the tokens that a larger burst adds.
     fn follow_rate(&mut self, old: Rate, new: Rate, subject: &SubjectLimit, at: At) -> u64 {
         let is_same_limit = self.generation == subject.limit.generation;
         if is_same_limit && old != new {
-            let speed = |one: Rate, other: Rate| u128::from(one.tokens) * u128::from(other.period_us);
-            if speed(old, new) > speed(new, old) {
+            if old.is_faster_than(&new) {
                 self.meter.credit(at.tick, self.held(), self.shares.rate_left());
             }
             self.meter.take_over(Rule::Rate(new), Tick(0), at, self.held());

@@ -6,6 +6,7 @@
 
 use super::{AllowanceId, Bucket, Limit, Share, Shares, TOKEN_FRACTIONS};
 use crate::{
+    limit::Rule,
     member::NodeId,
     time::{At, Tick},
 };
@@ -28,6 +29,14 @@ impl Bucket {
         let mut bucket = Self::full(limit, at).with_shares(shares);
         bucket.meter.take(bucket.held().saturating_add(missing));
         bucket
+    }
+
+    /// The same bucket for a subject whose own burst is below the division's.
+    pub(crate) fn lowered_to(mut self, rule: Rule) -> Self {
+        if let Rule::Rate(rate) = rule {
+            self.meter.change_rate(rate, self.held());
+        }
+        self
     }
 
     /// Step 3, for a node's implicit share that lacks `missing` fractions of a token. It must have one of the `ids`.

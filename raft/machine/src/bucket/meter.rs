@@ -2,6 +2,10 @@
 //! meter does not know whether nodes have spent what they were granted. The gateway also uses it, for limits with
 //! `scope: node`.
 
+mod lowered;
+
+pub use lowered::LoweredRate;
+
 use super::{TOKEN_FRACTIONS, shares::WHOLE_RATE};
 use crate::{
     cap::LIMIT_TOKENS_MAX,
@@ -33,6 +37,8 @@ pub enum Meter {
         /// The end of the current window.
         window_end: Wall,
     },
+    /// A token bucket that lacked tokens when its burst was lowered. Only [`Meter::change_rate`] makes one.
+    Lowered(Box<LoweredRate>),
 }
 
 /// A `u128` that is aligned like a `u64`, which makes every bucket 32 bytes smaller in memory.
@@ -73,13 +79,23 @@ impl Meter {
         match self {
             Self::Rate { rule, .. } => Rule::Rate(*rule),
             Self::Quota { rule, .. } => Rule::Quota(*rule),
+            Self::Lowered(it) => Rule::Rate(it.rule),
+        }
+    }
+
+    /// A rate's rule, its level, and the time up to which it has been refilled.
+    const fn token_bucket(&self) -> Option<(Rate, u128, Tick)> {
+        match self {
+            Self::Rate { rule, level, updated } => Some((*rule, level.get(), *updated)),
+            Self::Lowered(it) => Some((it.rule, it.level.get(), it.updated)),
+            Self::Quota { .. } => None,
         }
     }
 
     /// The end of a quota's current window. A rate has no window, so it never ends.
     pub const fn window_end(&self) -> Wall {
         match self {
-            Self::Rate { .. } => Wall(u64::MAX),
+            Self::Rate { .. } | Self::Lowered(_) => Wall(u64::MAX),
             Self::Quota { window_end, .. } => *window_end,
         }
     }
@@ -89,6 +105,7 @@ impl Meter {
         match self {
             Self::Rate { rule, level, .. } => u64::try_from(level.get() / part(rule)).unwrap_or(u64::MAX),
             Self::Quota { rule, used, .. } => rule.amount.saturating_sub(*used),
+            Self::Lowered(it) => u64::try_from(it.level.get() / part(&it.rule)).unwrap_or(u64::MAX),
         }
     }
 
@@ -96,26 +113,29 @@ impl Meter {
     pub fn has(&self, tokens: u64) -> bool {
         match self {
             Self::Rate { rule, level, .. } => parts(tokens, rule) <= level.get(),
-            Self::Quota { .. } => tokens <= self.available(),
+            Self::Quota { .. } | Self::Lowered(_) => tokens <= self.available(),
         }
     }
 
-    /// Whether the whole burst or amount is available.
+    /// Whether the whole burst or amount is available, and would be after any increase.
     pub fn is_full(&self) -> bool {
         match self {
             Self::Rate { rule, level, .. } => level.get() == parts(rule.burst, rule),
             Self::Quota { used, .. } => *used == 0,
+            Self::Lowered(_) => false,
         }
     }
 
     /// Whether the meter is consistent with `outstanding`, the tokens that nodes hold, and `returnable`, which adds the
     /// tokens that expired allowances may still return.
     pub(super) fn check(&self, outstanding: u128, returnable: u128, at: At) -> bool {
+        let has_room = |(rule, level, updated): (Rate, u128, Tick)| {
+            let room = u128::from(rule.burst).saturating_sub(outstanding);
+            updated <= at.tick && level <= room.saturating_mul(part(&rule))
+        };
         let fits = match self {
-            Self::Rate { rule, level, updated } => {
-                let room = u128::from(rule.burst).saturating_sub(outstanding);
-                *updated <= at.tick && level.get() <= room.saturating_mul(part(rule))
-            }
+            Self::Rate { .. } => self.token_bucket().is_some_and(has_room),
+            Self::Lowered(it) => self.token_bucket().is_some_and(has_room) && it.check(),
             Self::Quota { rule, used, window_end } => {
                 let is_counted = returnable <= u128::from(*used) && *used <= LIMIT_TOKENS_MAX;
                 is_counted && *window_end <= rule.window.end(at.wall)
@@ -127,19 +147,38 @@ impl Meter {
     /// Refills up to the time `until`, at the fraction `rate` of [`WHOLE_RATE`]. The level is capped at the burst minus
     /// the `held` tokens.
     pub fn credit(&mut self, until: Tick, held: u64, rate: u64) {
-        let Self::Rate { rule, level, updated } = self else { return };
+        let (rule, updated) = match self {
+            Self::Rate { rule, updated, .. } => (&*rule, updated),
+            Self::Lowered(it) => {
+                it.recover(until);
+                (&it.rule, &mut it.updated)
+            }
+            Self::Quota { .. } => return,
+        };
         let elapsed_us = until.0.saturating_sub(updated.0);
         *updated = until.max(*updated);
         let refill = u128::from(elapsed_us) * u128::from(rule.tokens);
         let refill = if rate == WHOLE_RATE { refill } else { refill * u128::from(rate) / u128::from(WHOLE_RATE) };
-        level.0 = level.get().saturating_add(refill).min(room(rule, held));
+        self.add(|_| refill, held);
+    }
+
+    /// Raises a rate's level by some units, up to the burst minus the `held` tokens.
+    #[inline]
+    fn add(&mut self, units: impl FnOnce(&Rate) -> u128, held: u64) {
+        match self {
+            Self::Rate { rule, level, .. } => level.0 = level.get().saturating_add(units(rule)).min(room(rule, held)),
+            Self::Lowered(it) => {
+                if let Some(plain) = it.add(units(&it.rule), held) {
+                    *self = plain;
+                }
+            }
+            Self::Quota { .. } => {}
+        }
     }
 
     /// Caps the level at the burst minus the `held` tokens.
     pub(super) fn make_room(&mut self, held: u64) {
-        if let Self::Rate { rule, level, .. } = self {
-            level.0 = room(rule, held).min(level.get());
-        }
+        self.add(|_| 0, held);
     }
 
     /// Switches to a rule that took effect at `changed`. This never grants more than the larger of the two rules would.
@@ -147,21 +186,21 @@ impl Meter {
     /// count as granted under the new one. Returns whether the kind of window changed.
     pub(super) fn take_over(&mut self, rule: Rule, changed: Tick, at: At, outstanding: u64) -> bool {
         let gone = self.gone().max(outstanding);
-        let (next, is_other_window) = match (&*self, rule) {
-            (Self::Rate { rule: old, level, updated }, Rule::Rate(rule)) => {
+        let (next, is_other_window) = match (self.token_bucket(), &*self, rule) {
+            (Some((old, level, updated)), _, Rule::Rate(rule)) => {
                 // Rescale to the new period, keeping any fraction of a token.
-                let level = level.get().saturating_mul(part(&rule)) / part(old);
+                let level = level.saturating_mul(part(&rule)) / part(&old);
                 let level = MeterLevel(level.min(room(&rule, outstanding)));
-                (Self::Rate { rule, level, updated: changed.max(*updated) }, false)
+                (Self::Rate { rule, level, updated: changed.max(updated) }, false)
             }
-            (Self::Quota { rule: old, used, window_end }, Rule::Quota(rule)) if old.window == rule.window => {
+            (_, Self::Quota { rule: old, used, window_end }, Rule::Quota(rule)) if old.window == rule.window => {
                 (Self::Quota { rule, used: *used, window_end: *window_end }, false)
             }
-            (_, Rule::Rate(rule)) => {
+            (.., Rule::Rate(rule)) => {
                 (Self::Rate { rule, level: MeterLevel(room(&rule, gone)), updated: changed }, true)
             }
-            (_, Rule::Quota(rule)) => (Self::Quota { rule, used: gone, window_end: rule.window.end(at.wall) }, true),
-            (_, Rule::InFlight(_)) => (Self::WITHOUT_TOKENS, true),
+            (.., Rule::Quota(rule)) => (Self::Quota { rule, used: gone, window_end: rule.window.end(at.wall) }, true),
+            (.., Rule::InFlight(_)) => (Self::WITHOUT_TOKENS, true),
         };
         *self = next;
         is_other_window
@@ -177,7 +216,7 @@ impl Meter {
     /// Tokens missing from a full bucket, rounded up.
     pub(super) fn gone(&self) -> u64 {
         match self {
-            Self::Rate { rule, .. } => rule.burst.saturating_sub(self.available()),
+            Self::Rate { .. } | Self::Lowered(_) => self.rule().burst().saturating_sub(self.available()),
             Self::Quota { used, .. } => *used,
         }
     }
@@ -187,6 +226,7 @@ impl Meter {
         match self {
             Self::Rate { rule, level, .. } => level.0 = level.get().saturating_sub(parts(tokens, rule)),
             Self::Quota { used, .. } => *used = used.saturating_add(tokens),
+            Self::Lowered(it) => it.level.0 = it.level.get().saturating_sub(parts(tokens, &it.rule)),
         }
     }
 
@@ -194,21 +234,14 @@ impl Meter {
     /// grant, not all of them may fit.
     pub fn give_back(&mut self, tokens: u64, outstanding: u64) {
         match self {
-            Self::Rate { rule, level, .. } => {
-                level.0 = level.get().saturating_add(parts(tokens, rule)).min(room(rule, outstanding));
-            }
+            Self::Rate { .. } | Self::Lowered(_) => self.add(|rule| parts(tokens, rule), outstanding),
             Self::Quota { used, .. } => *used = used.saturating_sub(tokens),
         }
     }
 
     /// Like [`Meter::give_back`], for a fraction of a rate's token.
     pub(super) fn give_back_fraction(&mut self, fraction: u64, outstanding: u64) {
-        if let Self::Rate { rule, level, .. } = self {
-            level.0 = level
-                .get()
-                .saturating_add(parts(fraction, rule) / u128::from(TOKEN_FRACTIONS))
-                .min(room(rule, outstanding));
-        }
+        self.add(|rule| parts(fraction, rule) / u128::from(TOKEN_FRACTIONS), outstanding);
     }
 
     /// Starts the window that contains `at`. The `held` tokens, which nodes may still spend, count as used in it.
@@ -222,8 +255,8 @@ impl Meter {
     /// Microseconds until refill alone makes `tokens` available; `None` for a quota, which does not refill within its
     /// window.
     pub fn missing_us(&self, tokens: u64) -> Option<u64> {
-        let Self::Rate { rule, level, .. } = self else { return None };
-        let missing = parts(tokens, rule).saturating_sub(level.get());
+        let (rule, level, _) = self.token_bucket()?;
+        let missing = parts(tokens, &rule).saturating_sub(level);
         Some(u64::try_from(missing.div_ceil(u128::from(rule.tokens.max(1)))).unwrap_or(u64::MAX))
     }
 }

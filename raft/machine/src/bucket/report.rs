@@ -32,6 +32,7 @@ const RETURNS_SEAT: u64 = 5;
 const CLOSES_IMPLICIT: u64 = 6;
 const UNCOVERED_AT: u64 = 7;
 const NAMED: u64 = 8;
+const SHRUNK: u64 = 9;
 /// The time of [`UseReport::UncoveredAt`] has its low bits beside the number, and the others in the place of the minute.
 const TIME_LOW_BITS: u32 = 16;
 const NUMBER_BITS: u32 = TAG_SHIFT - TIME_LOW_BITS;
@@ -144,6 +145,14 @@ pub enum CrowdReport {
         share: AllowanceId,
         /// What the share lacks.
         missing: u64,
+    },
+    /// A promise for the rest of a seat's life: each of its shares takes at most `1 / one_of` of the burst and the rate,
+    /// and already lacks no more than that. Ignored without [`crate::Feature::WholeRates`].
+    Shrunk {
+        /// The seat's id.
+        seat: AllowanceId,
+        /// The divisor.
+        one_of: u64,
     },
 }
 
@@ -295,6 +304,7 @@ impl From<Spent> for BucketReport {
             (true, JOINS) => Self::Crowd(CrowdReport::Join { generation: value, lasts_us: spent }),
             (true, RETURNS_SEAT) => Self::Crowd(CrowdReport::Return { seat: value, missing: spent }),
             (true, NAMED) => Self::Crowd(CrowdReport::Named { seat: value, missing: spent }),
+            (true, SHRUNK) => Self::Crowd(CrowdReport::Shrunk { seat: value, one_of: spent }),
             (true, CLOSES_IMPLICIT) => Self::Crowd(CrowdReport::Close { share: value, missing: spent }),
             (true, UNCOVERED_AT) => {
                 let at = Wall(((spent >> MINUTE_SHIFT) << TIME_LOW_BITS) | (value >> NUMBER_BITS));
@@ -360,6 +370,7 @@ impl From<BucketReport> for Spent {
                     CrowdReport::Return { seat, missing } => (RETURNS_SEAT, seat, missing),
                     CrowdReport::Named { seat, missing } => (NAMED, seat, missing),
                     CrowdReport::Close { share, missing } => (CLOSES_IMPLICIT, share, missing),
+                    CrowdReport::Shrunk { seat, one_of } => (SHRUNK, seat, one_of),
                 };
                 Self { close: true, ..tagged(tag, value, spent) }
             }
@@ -444,6 +455,7 @@ mod tests {
                 BucketReport::Crowd(CrowdReport::Return { seat: id, missing: tokens }),
                 BucketReport::Crowd(CrowdReport::Named { seat: id, missing: tokens }),
                 BucketReport::Crowd(CrowdReport::Close { share: id, missing: tokens }),
+                BucketReport::Crowd(CrowdReport::Shrunk { seat: id, one_of: tokens }),
             ] {
                 prop_assert_eq!(report.as_decoded(), report);
             }

@@ -151,6 +151,10 @@ impl State {
                 }
                 (RecordKey::Places(id), Record::Places(it)) => state.buckets.places.buckets.insert(id, it).is_none(),
                 (RecordKey::Division(name), Record::Division(it)) => state.buckets.divisions.insert(name, it).is_none(),
+                (RecordKey::Division(name), Record::ShrunkDivision(it, promises)) => {
+                    let division = Arc::unwrap_or_clone(it).with_promises(&promises).ok_or(MISFILED)?;
+                    state.buckets.divisions.insert(name, Arc::new(division)).is_none()
+                }
                 (RecordKey::PlaceUpkeep, Record::PlaceUpkeep(it)) if it != PlaceUpkeep::default() => {
                     std::mem::replace(&mut state.buckets.places.upkeep, it) == PlaceUpkeep::default()
                 }

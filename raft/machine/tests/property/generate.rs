@@ -146,6 +146,7 @@ fn acquires() -> impl Strategy<Value = Acquire> {
         4 => (0..12_u64, amount()).prop_map(|(generation, lasts_us)| CrowdReport::Join { generation, lasts_us }),
         1 => (0..8_u64, amount()).prop_map(|(seat, missing)| CrowdReport::Return { seat, missing }),
         1 => (0..8_u64, amount()).prop_map(|(seat, missing)| CrowdReport::Named { seat, missing }),
+        1 => (0..8_u64, select(vec![0, 3, 4, u64::MAX])).prop_map(|(seat, one_of)| CrowdReport::Shrunk { seat, one_of }),
         1 => (0..20_u64, amount()).prop_map(|(share, missing)| CrowdReport::Close { share, missing }),
     ];
     let spent = prop_oneof![spent, of_quota.prop_map(BucketReport::from), of_crowd.prop_map(BucketReport::from)];

@@ -5,17 +5,20 @@
 //! - it spends from a seat only while that state has the seat, and no bucket of the subject;
 //! - it closes each implicit share that a new bucket lists for it, and repeats the close until it is acknowledged;
 //! - it stops spending before it returns a seat, and asks for another only once that state no longer has the first.
+//!
+//! A returned seat leaves one floor for all subjects, which charges each for what others have used. So a node that keeps
+//! running first *drains* the seat: it spends nothing, and waits until all shares are full.
 
 use super::{
     AcquireBuilder, LocalTokens, bytes_of,
-    implicit::{ImplicitShares, SHARDS, SeatTable, SeatView},
+    implicit::{ImplicitShares, SHARDS, SeatTable, SeatTerms, SeatView, ShareLevel},
 };
 use crate::lease::Lease;
 use machine::{
-    Feature, Name, Registry, State, Tick,
+    At, Feature, Name, Registry, State,
     allowance::{BucketId, Buckets, Division},
     bucket::{AllowanceId, BucketReport, CrowdReport},
-    cap::DIVISIONS_MAX,
+    cap::{DIVISION_FILL_MAX_US, DIVISIONS_MAX},
     member::NodeId,
 };
 use std::{
@@ -45,10 +48,12 @@ pub struct CrowdSettings {
     pub busy_takes: u16,
     /// A division lasts for at most this long after the last crowd, and for at least half as long.
     pub lasts_us: u64,
-    /// The most subjects that a node remembers in all its seats. Each takes about 80 bytes. Further ones get buckets.
+    /// The most subjects that a node remembers in all its seats. Each takes about 100 bytes. Further ones get buckets.
     pub subjects_max: usize,
     /// The most subjects that are named when a seat is returned. Each gets a bucket.
     pub named_max: usize,
+    /// The longest time for which a seat drains. Its shares are full well before the default.
+    pub drain_max_us: u64,
 }
 
 impl Default for CrowdSettings {
@@ -61,6 +66,7 @@ impl Default for CrowdSettings {
             lasts_us: 240_000_000,
             subjects_max: 1 << 20,
             named_max: 1_024,
+            drain_max_us: 2 * DIVISION_FILL_MAX_US,
         }
     }
 }
@@ -76,7 +82,7 @@ pub(super) struct Crowds {
     /// The rates that have had new subjects recently.
     newcomers: BTreeMap<Name, Newcomers>,
     seats: BTreeMap<Name, HeldSeat>,
-    /// Each is a [`CrowdReport::Join`].
+    /// Each is a [`CrowdReport::Join`] or a [`CrowdReport::Shrunk`].
     joins: BTreeMap<Name, CrowdReport>,
     /// By the id of the implicit share.
     closes: BTreeMap<AllowanceId, ImplicitClose>,
@@ -89,10 +95,12 @@ pub(super) struct Crowds {
 /// What matters here of the state that the node enforces.
 #[derive(Debug, Default)]
 struct EnforcedDivisions {
-    registry: Registry,
+    registry: Arc<Registry>,
+    /// Those that are not leaving.
+    members: usize,
     buckets: Buckets,
     /// The state's time, and the local time at which it was enforced.
-    at: (Tick, u64),
+    at: (At, u64),
     tenancy: u32,
     /// Whether the tenancy is free or this process's.
     may_join: bool,
@@ -114,11 +122,19 @@ struct Newcomers {
 struct HeldSeat {
     table: Arc<SeatTable>,
     phase: SeatPhase,
+    /// The divisor of its shares. It never falls, and exceeds the division's while a member lacks a seat.
+    one_of: u32,
+    /// When all shares that were taken under a smaller divisor are full, once that is known.
+    shrunk_us: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SeatPhase {
     Spending,
+    /// It is spent again if the division is extended or renewed before this time.
+    Draining {
+        until_us: u64,
+    },
     Returning,
     /// The return is acknowledged. The table stays for the buckets that the node has not seen yet.
     Returned,
@@ -127,8 +143,8 @@ enum SeatPhase {
 #[derive(Debug)]
 struct ImplicitClose {
     bucket: BucketId,
-    /// The share's seat, and when the share is full. Without one, it is closed as empty.
-    share: Option<(Arc<SeatTable>, u64)>,
+    /// Without a level, the share is closed as empty.
+    level: Option<ShareLevel>,
 }
 
 impl LocalTokens {
@@ -161,8 +177,11 @@ impl LocalTokens {
         let enforced = &mut crowds.enforced;
         let earlier = std::mem::replace(&mut enforced.buckets, state.buckets.clone());
         let is_edited = enforced.registry.revision != state.registry.revision;
-        let before = is_edited.then(|| std::mem::replace(&mut enforced.registry, state.registry.clone()));
-        enforced.at = (state.at.tick, now_us);
+        let before = is_edited.then(|| std::mem::replace(&mut enforced.registry, state.registry.clone().into()));
+        if is_edited {
+            enforced.members = state.registry.members.values().filter(|member| !member.is_leaving()).count();
+        }
+        enforced.at = (state.at, now_us);
         enforced.may_join = tenancy.process.is_none_or(|process| process == self.incarnation);
         if std::mem::replace(&mut enforced.tenancy, tenancy.number) != tenancy.number {
             crowds.closes.clear();
@@ -173,11 +192,12 @@ impl LocalTokens {
         let tenant = (tenancy.process == Some(self.incarnation)).then_some(self.node);
         let gone = crowds.follow_seats(tenant, now_us);
         crowds.publish();
+        crowds.read_tables(now_us);
         if let Some(before) = before {
             crowds.forget_namesakes(&before, &gone);
         }
         if let Some(node) = tenant.filter(|_| !(gone.is_empty() && crowds.seats.is_empty())) {
-            crowds.close_new_shares(node, &earlier, &gone);
+            crowds.close_new_shares(node, &earlier, &gone, now_us);
         }
         state.buckets.divisions.keys().for_each(|limit| crowds.plan_join(limit, now_us));
         if crowds.next_report_us().is_some() || !crowds.seats.is_empty() && crowds.check_due_us <= now_us {
@@ -229,12 +249,13 @@ impl Crowds {
         for (limit, added) in tables.filter(|(_, added)| *added > 0).collect::<Vec<_>>() {
             self.count(&limit, added, None, now_us);
         }
-        if self.stop_outdated(now_us) {
+        if self.follow_divisions(now_us) {
             self.publish();
         }
+        self.read_tables(now_us);
         self.newcomers.retain(|_, it| now_us < it.since_us.saturating_add(window_us.saturating_mul(3)));
         let crowded = self.newcomers.iter().filter(|(_, it)| now_us < it.crowded_us).map(|(limit, _)| limit);
-        for limit in crowded.chain(self.joins.keys()).cloned().collect::<Vec<Name>>() {
+        for limit in crowded.chain(self.joins.keys()).chain(self.seats.keys()).cloned().collect::<Vec<Name>>() {
             self.plan_join(&limit, now_us);
         }
     }
@@ -244,18 +265,17 @@ impl Crowds {
         let mut reports: Vec<(BucketId, CrowdReport)> = Vec::new();
         let of_limit = |limit: &Name, subject| BucketId { limit: limit.clone(), subject };
         for (share, close) in self.closes.iter().take(CROWD_REPORTS_MAX) {
-            let missing = close.share.as_ref().map_or(u64::MAX, |(table, full_at)| table.missing(*full_at, now_us));
+            let missing = close.level.map_or(u64::MAX, |level| level.missing(now_us));
             reports.push((close.bucket.clone(), CrowdReport::Close { share: *share, missing }));
         }
         let closes = reports.len();
-        for (limit, HeldSeat { table, phase }) in &self.seats {
+        for (limit, HeldSeat { table, phase, .. }) in &self.seats {
             if *phase == SeatPhase::Returning && reports.len() - closes < CROWD_REPORTS_MAX {
-                let ((named, floor), seat) = (table.lowest(self.settings.named_max.min(CROWD_REPORTS_MAX)), table.id);
-                let missing = |full_at| table.missing(full_at, now_us);
-                reports.push((of_limit(limit, Arc::default()), CrowdReport::Return { seat, missing: missing(floor) }));
-                reports.extend(named.into_iter().map(|(full_at, subject)| {
-                    (of_limit(limit, subject), CrowdReport::Named { seat, missing: missing(full_at) })
-                }));
+                let seat = table.id;
+                let (named, missing) = table.lowest(self.settings.named_max.min(CROWD_REPORTS_MAX), now_us);
+                reports.push((of_limit(limit, Arc::default()), CrowdReport::Return { seat, missing }));
+                let name = |(missing, subject)| (of_limit(limit, subject), CrowdReport::Named { seat, missing });
+                reports.extend(named.into_iter().map(name));
             }
         }
         if !self.joins.is_empty() && self.joins_due_us <= now_us {
@@ -286,7 +306,7 @@ impl Crowds {
     pub(super) fn stop(&mut self) {
         self.is_stopping = true;
         self.joins.clear();
-        if self.stop_outdated(0) {
+        if self.follow_divisions(0) {
             self.publish();
         }
     }
@@ -312,27 +332,35 @@ impl Crowds {
     }
 
     fn plan_join(&mut self, limit: &Name, now_us: u64) {
-        match self.join(limit, now_us) {
+        match self.promise(limit, now_us).or_else(|| self.join(limit, now_us)) {
             Some(join) => self.joins.insert(limit.clone(), join),
             None => self.joins.remove(limit),
         };
     }
 
+    /// Tells the cluster that a seat's shares leave room for further seats, until the state shows it.
+    fn promise(&self, limit: &Name, now_us: u64) -> Option<CrowdReport> {
+        let held = self.seats.get(limit).filter(|it| it.is_kept() && it.shrunk_us.is_some_and(|us| us <= now_us))?;
+        let division = self.enforced.buckets.divisions.get(limit)?;
+        let seat = division.seats.iter().find(|seat| seat.holder.is_some_and(|(_, id)| id == held.table.id))?;
+        let is_news = held.one_of > division.one_of().max(seat.shrunk_to);
+        is_news.then_some(CrowdReport::Shrunk { seat: held.table.id, one_of: held.one_of.into() })
+    }
+
     /// A node asks for a seat if it has new subjects, and it or another node has a crowd. Only a crowd extends a division.
     fn join(&self, limit: &Name, now_us: u64) -> Option<CrowdReport> {
-        let EnforcedDivisions { registry, buckets, may_join, .. } = &self.enforced;
+        let EnforcedDivisions { registry, members, buckets, may_join, .. } = &self.enforced;
         let newcomers = self.newcomers.get(limit).filter(|_| *may_join && !self.is_stopping)?;
         let (generation, division) = (registry.limits.get(limit)?.generation, buckets.divisions.get(limit));
         let lasts_us = if now_us < newcomers.crowded_us { self.settings.lasts_us } else { 0 };
         let left_us = division.map_or(0, |division| self.enforced.left_us(division, now_us));
         let is_due = match self.seats.get(limit) {
-            Some(seat) => seat.phase == SeatPhase::Spending && left_us < lasts_us / 2,
+            Some(seat) => seat.is_kept() && division.is_some_and(|it| it.fits(generation)) && left_us < lasts_us / 2,
             None if lasts_us == 0 && left_us == 0 => false,
             None => {
                 let has_room = buckets.divisions.len() < DIVISIONS_MAX;
-                let members = registry.members.values().filter(|member| !member.is_leaving()).count();
                 division.map_or(has_room, |division| division.fits(generation) || division.is_vacant())
-                    && Division::of(registry, limit, members)
+                    && Division::of(&**registry, limit, *members)
                         .is_some_and(|it| newcomers.cost <= it.share_burst().into())
             }
         };
@@ -341,7 +369,7 @@ impl Crowds {
 
     /// Adopts the seats that the enforced state has for the `tenant`. Returns those that it no longer has.
     fn follow_seats(&mut self, tenant: Option<NodeId>, now_us: u64) -> BTreeMap<Name, HeldSeat> {
-        let EnforcedDivisions { buckets: Buckets { divisions, .. }, at: (tick, _), .. } = &self.enforced;
+        let EnforcedDivisions { buckets: Buckets { divisions, .. }, at: (at, _), .. } = &self.enforced;
         let id_of = |limit: &Name| Some(divisions.get(limit)?.seat_of(tenant?)?.0);
         let seats = std::mem::take(&mut self.seats).into_iter();
         let (kept, gone) = seats.partition(|(limit, seat)| id_of(limit) == Some(seat.table.id));
@@ -349,40 +377,67 @@ impl Crowds {
         for (limit, division) in divisions {
             let Some((id, floor)) = tenant.and_then(|node| division.seat_of(node)) else { continue };
             self.seats.entry(limit.clone()).or_insert_with(|| {
-                let missing = division.missing(floor, *tick);
-                let table = SeatTable::new(id, (limit, division), missing, self.settings.busy_takes, now_us);
-                HeldSeat { table: Arc::new(table), phase: SeatPhase::Spending }
+                let floor = ShareLevel::of_floor(division, division.missing(floor, at.tick), now_us);
+                let table = Arc::new(SeatTable::new(id, limit.clone(), floor, self.settings.busy_takes));
+                HeldSeat { table, phase: SeatPhase::Spending, one_of: division.one_of(), shrunk_us: None }
             });
         }
-        self.stop_outdated(now_us);
+        self.follow_divisions(now_us);
         gone
     }
 
-    /// Marks the seats that must be returned. Returns whether there are new ones: [`Crowds::publish`] must then follow.
-    fn stop_outdated(&mut self, now_us: u64) -> bool {
+    /// Decides which seats are spent, and the size of their shares. After a change, [`Crowds::publish`] must follow.
+    fn follow_divisions(&mut self, now_us: u64) -> bool {
         let (enforced, mut is_changed) = (&self.enforced, false);
-        for (name, seat) in self.seats.iter_mut().filter(|(_, seat)| seat.phase == SeatPhase::Spending) {
-            let divided = enforced.registry.limits.get(name).zip(enforced.buckets.divisions.get(name));
-            let is_valid =
-                divided.is_some_and(|(limit, it)| it.fits(limit.generation) && enforced.left_us(it, now_us) > 0);
-            if self.is_stopping || !is_valid {
-                (seat.phase, is_changed) = (SeatPhase::Returning, true);
-                self.joins.remove(name);
+        for (name, seat) in self.seats.iter_mut().filter(|(_, seat)| seat.is_kept()) {
+            let generation = enforced.registry.limits.get(name).map(|limit| limit.generation);
+            let valid = enforced.buckets.divisions.get(name).filter(|division| {
+                generation.is_some_and(|it| division.fits(it)) && enforced.left_us(division, now_us) > 0
+            });
+            let phase = match seat.phase {
+                _ if self.is_stopping => SeatPhase::Returning,
+                _ if valid.is_some() => SeatPhase::Spending,
+                SeatPhase::Spending => {
+                    SeatPhase::Draining { until_us: now_us.saturating_add(self.settings.drain_max_us) }
+                }
+                phase => phase,
+            };
+            is_changed |= std::mem::replace(&mut seat.phase, phase) != phase;
+            if let Some(one_of) = valid.and_then(|it| enforced.wanted_one_of(name, it)).filter(|it| *it > seat.one_of) {
+                (seat.one_of, seat.shrunk_us, is_changed) = (one_of, None, true);
             }
         }
         is_changed
     }
 
+    /// Notes when shrunk seats fit, and begins the return of drained ones. Call it after [`Crowds::publish`], when no
+    /// worker can take from a table under its earlier terms.
+    fn read_tables(&mut self, now_us: u64) {
+        for seat in self.seats.values_mut() {
+            seat.shrunk_us.get_or_insert_with(|| seat.table.full_us());
+            if matches!(seat.phase, SeatPhase::Draining { until_us } if until_us.min(seat.table.full_us()) <= now_us) {
+                seat.phase = SeatPhase::Returning;
+            }
+        }
+    }
+
     fn publish(&self) {
-        let spending = self.seats.values().filter(|seat| seat.phase == SeatPhase::Spending);
-        let tables: Vec<Arc<SeatTable>> = spending.map(|seat| Arc::clone(&seat.table)).collect();
-        let room = (self.settings.subjects_max / SHARDS / tables.len().max(1)).max(1);
-        tables.iter().for_each(|table| table.room.store(room, Ordering::Relaxed));
         let EnforcedDivisions { registry, buckets, .. } = &self.enforced;
-        if !tables.is_empty() {
-            let (buckets, adjustments) = (buckets.clone(), registry.adjustments.clone());
-            self.shares.view.store(Arc::new(SeatView { tables, buckets, adjustments }));
-        } else if !self.shares.view.load().tables.is_empty() {
+        let spending = self.seats.iter().filter(|(_, seat)| seat.phase == SeatPhase::Spending);
+        let with_terms = |(limit, seat): (&Name, &HeldSeat)| {
+            let terms = SeatTerms::new(registry, limit, buckets.divisions.get(limit)?, seat.one_of);
+            Some((Arc::clone(&seat.table), terms))
+        };
+        let seats: Vec<_> = spending.filter_map(with_terms).collect();
+        let room = (self.settings.subjects_max / SHARDS / seats.len().max(1)).max(1);
+        seats.iter().for_each(|(table, _)| table.room.store(room, Ordering::Relaxed));
+        if !seats.is_empty() {
+            self.shares.view.store(Arc::new(SeatView {
+                seats,
+                buckets: buckets.clone(),
+                registry: Arc::clone(registry),
+            }));
+        } else if !self.shares.view.load().seats.is_empty() {
             self.shares.view.store(Arc::default());
         }
     }
@@ -399,20 +454,36 @@ impl Crowds {
     }
 
     /// Queues the closes of the shares that buckets have listed since `earlier`. Call it after [`Crowds::publish`].
-    fn close_new_shares(&mut self, node: NodeId, earlier: &Buckets, gone: &BTreeMap<Name, HeldSeat>) {
-        for (bucket, share) in self.enforced.buckets.implicit_shares_since(earlier, node) {
+    fn close_new_shares(&mut self, node: NodeId, earlier: &Buckets, gone: &BTreeMap<Name, HeldSeat>, now_us: u64) {
+        let EnforcedDivisions { registry, buckets, at: (at, _), .. } = &self.enforced;
+        for (bucket, share) in buckets.implicit_shares_since(earlier, node) {
             let mut seats = [&self.seats, gone].into_iter().filter_map(|seats| seats.get(&bucket.limit));
-            let table = seats.find(|seat| seat.table.id < share.id).map(|seat| &seat.table);
-            let level = table.map(|table| (Arc::clone(table), table.remove(&bucket.subject)));
-            self.closes.insert(share.id, ImplicitClose { bucket, share: level });
+            let level = seats.find(|seat| seat.table.id < share.id).and_then(|seat| {
+                let level = seat.table.remove(&bucket.subject)?;
+                Some(level.at_own_pace(registry, &bucket, seat.one_of, at.wall, now_us))
+            });
+            self.closes.insert(share.id, ImplicitClose { bucket, level });
         }
     }
 }
 
+impl HeldSeat {
+    /// Whether its return has not begun.
+    const fn is_kept(&self) -> bool {
+        matches!(self.phase, SeatPhase::Spending | SeatPhase::Draining { .. })
+    }
+}
+
 impl EnforcedDivisions {
+    /// The divisor that would give every member a seat. `None` if all have one, or such shares would be too small.
+    fn wanted_one_of(&self, limit: &Name, division: &Division) -> Option<u32> {
+        let lacks_seats = self.members > division.seats.len() && self.registry.has(Feature::WholeRates);
+        lacks_seats.then(|| Division::of(&*self.registry, limit, self.members))?.map(|wanted| wanted.one_of())
+    }
+
     /// How long a division lasts by the local clock. No entry may follow that shows its end.
     fn left_us(&self, division: &Division, now_us: u64) -> u64 {
-        division.until.0.saturating_sub(self.at.0.0).saturating_sub(now_us.saturating_sub(self.at.1))
+        division.until.0.saturating_sub(self.at.0.tick.0).saturating_sub(now_us.saturating_sub(self.at.1))
     }
 }
 

@@ -1,18 +1,21 @@
 //! The workers' view of a node's seats. A seat gives the node a standing share of every subject of a rate that has no
-//! bucket (see [`Division`]). For each subject, the node remembers only when its share is full again, and forgets the
-//! subject then.
+//! bucket (see [`machine::allowance::Division`]). For each subject, the node remembers only when its share is full again, and forgets the
+//! subject then. All shares of a seat have one size, but each refills at its part of its subject's own rate.
 //!
 //! INVARIANT: a worker reads the clock, the lease and the [`SeatView`] while it holds the subject's lock. The refresher
 //! publishes a view before it takes that lock to read a share. So nothing is spent from a share after its level was
 //! read (`closing_under_concurrent_spending_conserves_tokens`), and a paused worker never spends at an outdated time.
 
-use super::share::{REFILL_PERCENT, UNITS_PER_US};
+mod level;
+
+pub(super) use level::{SeatTerms, ShareLevel};
+
 use crate::lease::Lease;
 use arc_swap::{ArcSwap, Guard};
+use level::units;
 use machine::{
-    Name,
-    adjustment::Adjustments,
-    allowance::{BucketId, Buckets, Division},
+    Name, Registry,
+    allowance::{BucketId, Buckets},
     bucket::{AllowanceId, TOKEN_FRACTIONS},
 };
 use std::{
@@ -26,7 +29,7 @@ use std::{
 /// The parts of a table, each with its own lock. A sweep blocks one of them at a time.
 pub(super) const SHARDS: usize = 16;
 
-/// When a share is full, and its subject.
+/// What a share lacks, in fractions of a token, and its subject.
 type LowShare = (u64, Arc<[u8]>);
 
 /// The implicit shares of a node, shared with its workers.
@@ -39,23 +42,21 @@ pub struct ImplicitShares {
 /// The seats that may be spent, and the subjects that they exclude in the state that the node enforces.
 #[derive(Debug, Default)]
 pub(super) struct SeatView {
-    pub(super) tables: Vec<Arc<SeatTable>>,
+    pub(super) seats: Vec<(Arc<SeatTable>, SeatTerms)>,
     pub(super) buckets: Buckets,
-    /// An override may be smaller than a share.
-    pub(super) adjustments: Adjustments,
+    /// For plans and overrides. An override may be smaller than a share.
+    pub(super) registry: Arc<Registry>,
 }
 
-/// The shares of one seat. Times are local, in [`UNITS_PER_US`], and a token is worth the time that it takes to refill.
+/// The shares of one seat. Times are in the units of a [`ShareLevel`].
 #[derive(Debug)]
 pub(super) struct SeatTable {
     pub(super) id: AllowanceId,
     limit: Name,
-    token: u64,
-    capacity: u64,
     /// See [`super::CrowdSettings::busy_takes`].
     busy_takes: u16,
-    /// When the share of a subject that is not in the table is full.
-    pub(super) floor: u64,
+    /// The share of a subject that is not in the table.
+    floor: ShareLevel,
     /// The most subjects in one shard.
     pub(super) room: AtomicUsize,
     shards: [Mutex<SeatShard>; SHARDS],
@@ -69,13 +70,15 @@ struct SeatShard {
     added: u64,
     /// The time of the latest take.
     taken_at: u64,
+    /// A time at which all its shares are full.
+    full_at: u64,
     /// How often subjects were forgotten before their share was full.
     removals: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct UsedShare {
-    full_at: u64,
+    level: ShareLevel,
     /// The takes since the last sweep, and between the two sweeps before.
     takes: u16,
     earlier_takes: u16,
@@ -87,8 +90,9 @@ pub struct ImplicitTokens {
     view: Guard<Arc<SeatView>>,
     place: usize,
     subject: Arc<[u8]>,
-    /// The time that they take to refill.
+    /// The time that they take to refill, and that of one token.
     worth: u64,
+    token: u64,
     removals: u64,
     /// The local time of admission.
     pub at_us: u64,
@@ -120,30 +124,30 @@ impl ImplicitShares {
         let at_us = clock();
         // The lease first: one that follows the end of a tenancy takes effect only once the seat is gone.
         let view = self.lease.is_valid(at_us).then(|| self.view.load())?;
-        let is_held = view.tables.iter().any(|held| Arc::ptr_eq(held, table));
-        if !is_held || view.buckets.buckets.contains_key(&id) || view.adjustments.get(limit, subject).is_some() {
+        let (_, terms) = view.seats.iter().find(|(held, _)| Arc::ptr_eq(held, table))?;
+        if view.buckets.buckets.contains_key(&id) || view.registry.adjustments.get(limit, subject).is_some() {
             return None;
         }
-        let (now, has_room) = (units(at_us), shard.shares.len() < table.room.load(Ordering::Relaxed));
+        let has_room = shard.shares.len() < table.room.load(Ordering::Relaxed);
         let known = shard.shares.get_mut(subject);
-        let before = known.as_deref().map_or(table.floor, |share| share.full_at);
-        let worth = cost.checked_mul(table.token)?;
-        let full_at = before.max(now).checked_add(worth)?;
-        let lacking = Some(full_at - now).filter(|lacking| *lacking <= table.capacity)?;
+        let before = known.as_deref().map_or(table.floor, |share| share.level);
+        let token = terms.token(&view.registry, &id);
+        let (level, used) = before.at_pace(token, at_us).take(cost, terms.capacity(), at_us)?;
         match known {
             Some(share) if share.takes.min(share.earlier_takes) > table.busy_takes => return None,
-            Some(share) => (share.full_at, share.takes) = (full_at, share.takes.saturating_add(1)),
+            Some(share) => (share.level, share.takes) = (level, share.takes.saturating_add(1)),
             None if has_room => {
-                shard.shares.insert(Arc::clone(&id.subject), UsedShare { full_at, takes: 1, earlier_takes: 0 });
+                shard.shares.insert(Arc::clone(&id.subject), UsedShare { level, takes: 1, earlier_takes: 0 });
                 shard.added += 1;
             }
             None => return None,
         }
-        shard.taken_at = now;
+        shard.taken_at = units(at_us);
+        shard.full_at = shard.full_at.max(level.full_at());
         let removals = shard.removals;
         drop(shard);
-        let (used, seat) = (lacking.div_ceil(table.token), table.id);
-        Some(ImplicitTokens { view: first, place, subject: id.subject, worth, removals, at_us, used, seat })
+        let (worth, seat) = (cost.saturating_mul(token), table.id);
+        Some(ImplicitTokens { view: first, place, subject: id.subject, worth, token, removals, at_us, used, seat })
     }
 
     /// The tokens that a subject's share lacks, rounded up; `None` without a seat.
@@ -151,14 +155,14 @@ impl ImplicitShares {
     pub fn used(&self, limit: &Name, subject: &[u8], now_us: u64) -> Option<u64> {
         let view = self.view.load();
         let (_, table) = view.find(limit)?;
-        let full_at = table.shard(subject)?.shares.get(subject).map_or(table.floor, |share| share.full_at);
-        Some(table.missing(full_at, now_us).div_ceil(TOKEN_FRACTIONS))
+        let level = table.shard(subject)?.shares.get(subject).map_or(table.floor, |share| share.level);
+        Some(level.missing(now_us).div_ceil(TOKEN_FRACTIONS))
     }
 
     /// The number of subjects that the node remembers.
     #[cfg(test)]
     fn remembered(&self) -> usize {
-        self.view.load().tables.iter().flat_map(|table| &table.shards).map(|shard| lock(shard).shares.len()).sum()
+        self.view.load().seats.iter().flat_map(|(table, _)| &table.shards).map(|shard| lock(shard).shares.len()).sum()
     }
 }
 
@@ -166,11 +170,11 @@ impl ImplicitTokens {
     /// Puts the tokens back, because another limit had none for the request. Without them, the share might have been full
     /// until the latest take, so the refill of that time is not returned.
     pub fn put_back(self) {
-        let shard = self.view.tables.get(self.place).and_then(|table| table.shard(&self.subject));
+        let shard = self.view.seats.get(self.place).and_then(|(table, _)| table.shard(&self.subject));
         if let Some(mut shard) = shard.filter(|shard| shard.removals == self.removals) {
             let returned = self.worth.saturating_sub(shard.taken_at.saturating_sub(units(self.at_us)));
             if let Some(share) = shard.shares.get_mut(&self.subject) {
-                share.full_at = share.full_at.saturating_sub(returned);
+                share.level.put_back(returned, self.token);
             }
         }
     }
@@ -178,47 +182,26 @@ impl ImplicitTokens {
 
 impl SeatView {
     fn find(&self, limit: &Name) -> Option<(usize, &Arc<SeatTable>)> {
-        self.tables.iter().enumerate().find(|(_, table)| table.limit == *limit)
+        self.seats.iter().map(|(table, _)| table).enumerate().find(|(_, table)| table.limit == *limit)
     }
 }
 
 impl SeatTable {
-    /// A seat whose shares all lack `missing` fractions of a token at `now_us`.
-    pub(super) fn new(
-        id: AllowanceId,
-        (limit, division): (&Name, &Division),
-        missing: u64,
-        busy_takes: u16,
-        now_us: u64,
-    ) -> Self {
-        let period = u128::from(division.rate.period_us) * u128::from(division.one_of()) * u128::from(UNITS_PER_US);
-        // Rounded up, so that a share refills slightly too slowly rather than too fast.
-        let token = (period * 100).div_ceil(u128::from(division.rate.tokens.max(1)) * REFILL_PERCENT);
-        let token = u64::try_from(token).unwrap_or(u64::MAX).max(1);
-        let lacking = (u128::from(missing) * u128::from(token)).div_ceil(TOKEN_FRACTIONS.into());
-        Self {
-            id,
-            limit: limit.clone(),
-            token,
-            capacity: token.saturating_mul(division.share_burst().into()),
-            busy_takes,
-            floor: units(now_us).saturating_add(u64::try_from(lacking).unwrap_or(u64::MAX)),
-            room: AtomicUsize::new(0),
-            shards: Default::default(),
-        }
+    pub(super) fn new(id: AllowanceId, limit: Name, floor: ShareLevel, busy_takes: u16) -> Self {
+        Self { id, limit, busy_takes, floor, room: AtomicUsize::new(0), shards: Default::default() }
     }
 
-    /// What a share lacks at `now_us`, in fractions of a token, rounded up.
-    pub(super) fn missing(&self, full_at: u64, now_us: u64) -> u64 {
-        let lacking = u128::from(full_at.saturating_sub(units(now_us))) * u128::from(TOKEN_FRACTIONS);
-        u64::try_from(lacking.div_ceil(self.token.into())).unwrap_or(u64::MAX)
+    /// A local time at which every share is full, unless more is taken.
+    pub(super) fn full_us(&self) -> u64 {
+        let latest = self.shards.iter().map(|shard| lock(shard).full_at).fold(self.floor.full_at(), u64::max);
+        latest.div_ceil(units(1))
     }
 
-    /// Forgets a subject that has a bucket in the published view, and returns when its share is full.
-    pub(super) fn remove(&self, subject: &[u8]) -> u64 {
-        let Some(mut shard) = self.shard(subject) else { return u64::MAX };
+    /// Forgets a subject that has a bucket in the published view, and returns its share.
+    pub(super) fn remove(&self, subject: &[u8]) -> Option<ShareLevel> {
+        let mut shard = self.shard(subject)?;
         shard.removals += 1;
-        shard.shares.remove(subject).map_or(self.floor, |share| share.full_at)
+        Some(shard.shares.remove(subject).map_or(self.floor, |share| share.level))
     }
 
     /// Forgets the selected subjects, whatever they have spent.
@@ -235,26 +218,26 @@ impl SeatTable {
         let Some(mut shard) = self.shards.get(turn % SHARDS).map(lock) else { return 0 };
         shard.shares.retain(|_, share| {
             share.earlier_takes = std::mem::take(&mut share.takes);
-            share.earlier_takes > 0 || share.full_at > units(now_us)
+            share.earlier_takes > 0 || share.level.full_at() > units(now_us)
         });
         let needed = shard.shares.len().saturating_mul(2);
         shard.shares.shrink_to(needed);
         std::mem::take(&mut shard.added)
     }
 
-    /// For a seat that is no longer published: the `most` subjects whose shares are full last, and when all others are.
-    pub(super) fn lowest(&self, most: usize) -> (Vec<LowShare>, u64) {
+    /// For a seat that is no longer published: the `most` subjects whose shares lack the most, and what all others lack.
+    pub(super) fn lowest(&self, most: usize, now_us: u64) -> (Vec<LowShare>, u64) {
         let mut all = Vec::new();
-        for shard in &self.shards {
-            all.extend(lock(shard).shares.iter().map(|(subject, share)| (share.full_at, Arc::clone(subject))));
+        for shard in self.shards.iter().map(lock) {
+            all.extend(shard.shares.iter().map(|(subject, it)| (it.level.missing(now_us), Arc::clone(subject))));
         }
         let next = (all.len() > most).then(|| all.select_nth_unstable_by(most, |one, other| other.cmp(one)).1.0);
-        let floor = next.map_or(self.floor, |next| next.max(self.floor));
+        let floor = self.floor.missing(now_us).max(next.unwrap_or(0));
         all.truncate(most);
         // A name costs a bucket, so it must save at least a token.
         let (named, unnamed): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|(full_at, _)| *full_at > floor.saturating_add(self.token));
-        (named, unnamed.iter().map(|(full_at, _)| *full_at).fold(floor, u64::max))
+            all.into_iter().partition(|(missing, _)| *missing > floor.saturating_add(TOKEN_FRACTIONS));
+        (named, unnamed.iter().map(|(missing, _)| *missing).fold(floor, u64::max))
     }
 
     /// Locks a subject's shard. The choice is not keyed, so that a simulation repeats. A full shard is only slower.
@@ -264,10 +247,6 @@ impl SeatTable {
     }
 }
 
-const fn units(us: u64) -> u64 {
-    us.saturating_mul(UNITS_PER_US)
-}
-
 fn lock(shard: &Mutex<SeatShard>) -> MutexGuard<'_, SeatShard> {
     shard.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -275,7 +254,11 @@ fn lock(shard: &Mutex<SeatShard>) -> MutexGuard<'_, SeatShard> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use machine::{Tick, allowance::DivisionSeat, limit::Rate};
+    use machine::{
+        Tick,
+        allowance::{Division, DivisionSeat},
+        limit::Rate,
+    };
 
     const SECOND_US: u64 = 1_000_000;
 
@@ -284,10 +267,11 @@ mod tests {
         let (name, rate) = (Name::new("l").unwrap(), Rate { tokens: 1, period_us: SECOND_US, burst: 2 * tokens });
         let seats = vec![DivisionSeat::default()];
         let division = Division { generation: 1, rate, until: Tick(0), is_outgrown: false, seats };
-        let table = Arc::new(SeatTable::new(7, (&name, &division), 0, 2, 0));
+        let table = Arc::new(SeatTable::new(7, name.clone(), ShareLevel::of_floor(&division, 0, 0), 2));
+        let terms = SeatTerms::new(&Registry::default(), &name, &division, division.one_of());
         table.room.store(room, Ordering::Relaxed);
         let shares = ImplicitShares::new(Arc::new(Lease::until(100 * SECOND_US)));
-        shares.view.store(Arc::new(SeatView { tables: vec![Arc::clone(&table)], ..SeatView::default() }));
+        shares.view.store(Arc::new(SeatView { seats: vec![(Arc::clone(&table), terms)], ..SeatView::default() }));
         (shares, table, name)
     }
 
@@ -352,8 +336,8 @@ mod tests {
             shares.take(&name, subject, cost, || 0).unwrap();
         }
         let lowest = |most| {
-            let (named, floor) = table.lowest(most);
-            (named.len(), table.missing(floor, 0) / TOKEN_FRACTIONS)
+            let (named, floor) = table.lowest(most, 0);
+            (named.len(), floor / TOKEN_FRACTIONS)
         };
         assert_eq!([0, 1, 2, 3, 9].map(lowest), [(0, 9), (1, 4), (1, 4), (3, 1), (3, 1)]);
     }
@@ -368,7 +352,7 @@ mod tests {
                     std::thread::yield_now();
                 }
                 shares.view.store(Arc::default());
-                let missing = table.missing(table.remove(b"anna"), 0);
+                let missing = table.remove(b"anna").unwrap().missing(0);
                 assert_eq!(worker.join().unwrap() as u64 * TOKEN_FRACTIONS, missing);
             });
         }
