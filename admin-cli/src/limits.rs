@@ -362,7 +362,7 @@ fn key_id(written: &str) -> Result<String, Failure> {
 fn example(per: &[String]) -> String {
     let parts: Vec<String> = per
         .iter()
-        .map(|per| match per.strip_prefix("header:").or_else(|| per.strip_prefix("attribute:")) {
+        .map(|per| match ["header:", "attribute:", "param:", "query:"].iter().find_map(|kind| per.strip_prefix(kind)) {
             Some(header) => format!("VALUE-OF-{}", header.to_uppercase()),
             None if per == "key" => "KEY-ID".to_owned(),
             None => per.to_uppercase(),

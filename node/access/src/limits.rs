@@ -12,10 +12,9 @@ use resources::{
     compile::{CompiledLimit, CompiledRoute},
     document::Per,
 };
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
-/// One of the sets of limits that a route can apply. The gateway prepares every set when it compiles the route, so that
-/// selecting one allocates nothing.
+/// One of the sets of limits that a route can apply. The gateway keeps each set, so that selecting one allocates nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitSelection(u16);
 
@@ -23,6 +22,9 @@ pub struct LimitSelection(u16);
 const ANONYMOUS: u16 = 1;
 /// The bit that stands for the limits that protect an authorization service by which other limits count.
 const BEFORE_SERVICE: u16 = 2;
+/// The bit that stands for an exemption from the caller's first limit. Those of the other limits follow.
+const EXEMPT: u16 = 4;
+const _: () = assert!(machine::cap::PARTS_PER_WANT_MAX <= EXEMPT.leading_zeros() as usize);
 
 /// Selects the limits of a request.
 #[inline]
@@ -69,7 +71,7 @@ fn own_consumer<'a>(caller: &'a Identity, registry: &'a Registry) -> Option<&'a 
 }
 
 impl LimitSelection {
-    /// Every selection that a request on a route can have, ordered by [`Self::index`].
+    /// Every selection without exemptions that a request on a route can have, ordered by [`Self::index`].
     pub fn all(route: &CompiledRoute) -> impl Iterator<Item = Self> {
         let last = match [Self(0), Self(ANONYMOUS)].iter().any(|one| one.follows_service(route)) {
             true => BEFORE_SERVICE | ANONYMOUS,
@@ -90,16 +92,35 @@ impl LimitSelection {
         Self(self.0 | BEFORE_SERVICE)
     }
 
-    /// The position in [`Self::all`].
+    /// The same without the limits that exempt this address.
+    #[must_use]
+    pub fn exempting(self, route: &CompiledRoute, client: IpAddr) -> Self {
+        let client = client.to_canonical();
+        let exempts = |limit: &CompiledLimit| limit.exempt_networks.iter().any(|network| network.contains(&client));
+        let exempting = self.of_caller(route).iter().enumerate().filter(|(_, limit)| exempts(limit));
+        Self(exempting.fold(self.0, |bits, (place, _)| bits | (EXEMPT << place)))
+    }
+
+    /// An upper bound for [`Self::index`] on a route, with any exemptions.
+    #[must_use]
+    pub fn count(route: &CompiledRoute) -> usize {
+        usize::from(EXEMPT) << route.limits.len().max(route.anonymous_limits.as_ref().map_or(0, Vec::len))
+    }
+
+    /// The position in [`Self::all`]. That of a selection with exemptions lies beyond.
     #[inline]
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
     }
 
-    /// All limits of the caller, in the route's order.
-    #[must_use]
-    pub fn of_caller(self, route: &CompiledRoute) -> &[Arc<CompiledLimit>] {
+    /// All limits that count the request, in the route's order.
+    pub fn of_request(self, route: &CompiledRoute) -> impl Iterator<Item = &Arc<CompiledLimit>> {
+        let all = self.of_caller(route).iter().enumerate();
+        all.filter(move |(place, _)| self.0 & (EXEMPT << place) == 0).map(|(_, limit)| limit)
+    }
+
+    fn of_caller(self, route: &CompiledRoute) -> &[Arc<CompiledLimit>] {
         route.anonymous_limits.as_ref().filter(|_| self.0 & ANONYMOUS != 0).unwrap_or(&route.limits)
     }
 
@@ -112,7 +133,7 @@ impl LimitSelection {
             let is_plain = limit.is_enforced && is_rate && route.metered_costs().of(&limit.name).is_none();
             is_split && is_plain && !counts_by_service(limit)
         };
-        self.of_caller(route).iter().filter(move |limit| precedes(limit) == (self.0 & BEFORE_SERVICE != 0))
+        self.of_request(route).filter(move |limit| precedes(limit) == (self.0 & BEFORE_SERVICE != 0))
     }
 }
 

@@ -49,7 +49,11 @@ pub(crate) async fn charge(
                 record.limited.amounts =
                     CallerAmounts::of(worker, access.limits, registry, access.identity.as_ref(), &traits);
             }
-            limit::limit(worker, facts, record, access, &traits).await?
+            match access.limits.delays {
+                // Boxed so that the future stays small for other routes.
+                true => Box::pin(limit::limit_delaying(worker, facts, record, access, &traits)).await?,
+                false => limit::limit(worker, facts, record, access, &traits).await?,
+            }
         }
     };
     record.admit(worker);

@@ -86,7 +86,7 @@ reasons! {
         NoMatch: "no-match", "404", Line(OtherRoute, "hosts: [HOST]` or `paths: [PATH]"),
             "No route matches the request.", "Check the URL, and the route's `match`.";
         AmbiguousMatch: "ambiguous-match", "400", NoSetting,
-            "A header or query parameter that a route tests is [repeated or spelled differently](routes.md#ambiguous-values).",
+            "A header or query parameter that a route tests or counts by is [repeated or spelled differently](routes.md#ambiguous-values).",
             "Send it once, under its exact name.";
         OtherMethods: "other-methods", "405", Line(OtherRoute, "methods: [METHOD]"),
             "The path has routes only for other methods.", "Use a method from `Allow`.";

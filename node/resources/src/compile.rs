@@ -144,7 +144,9 @@ impl Compiled {
     /// Whether it is certain that `registry` has the documents that this was compiled from, each in the same team.
     #[must_use]
     pub fn has_documents_of(&self, registry: &Registry) -> bool {
-        self.index.documents.ptr_eq(&registry.documents) && self.index.teams.has_document_owners_of(registry)
+        self.index.documents.ptr_eq(&registry.documents)
+            && self.index.teams.has_document_owners_of(registry)
+            && self.index.inherited.moved_routes(registry).next().is_none()
     }
 
     /// These resources with the consumers of `registry`, which must [have the same documents](Self::has_documents_of).
@@ -153,6 +155,7 @@ impl Compiled {
         let mut next = self.clone();
         next.index.certificates.follow(registry);
         next.index.teams.follow(registry);
+        next.index.inherited.follow(registry);
         next.follow_index(registry);
         next
     }

@@ -63,7 +63,7 @@ pub fn checked_rules(text: &str) -> Result<ComplianceRules, Vec<PolicyTextError>
 #[must_use]
 pub fn audited(registry: &Registry, now: Wall) -> (Vec<AuditedResource>, Vec<String>) {
     let (mut all, mut unreadable) = (Vec::new(), Vec::new());
-    for ((kind, name), resource) in &ResourceSet::of(registry).documents {
+    for ((kind, name), resource) in &ResourceSet::as_enforced(registry).documents {
         match resource {
             Ok(resource) => all.extend(document(name, resource)),
             Err(reason) => unreadable.push(format!("{kind} {name}: {reason}")),

@@ -179,6 +179,7 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
         route::headers::variables_level(&json),
         read::header::removed_level(&json),
         route::cors::patterns_level(&json),
+        route::default_limits::level(&json),
         route::errors::keys_level(&json),
         route::mcp::scopes_level(&json),
         route::conditions::patterns_level(&json),

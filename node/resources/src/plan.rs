@@ -187,6 +187,7 @@ fn plan_with(
             }
         }
     }
+    resource_set.inherit_limits(|route| owners.after(ResourceKind::Document(Kind::Route), route));
     let conflicts = owners.conflicts(&draft.listing);
     if !conflicts.is_empty() {
         return Err(PlanError::Owned(conflicts));

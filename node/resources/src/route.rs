@@ -10,6 +10,7 @@ pub mod conditions;
 pub(crate) mod cors;
 pub(crate) mod cost;
 pub(crate) mod credential_place;
+pub(crate) mod default_limits;
 pub(crate) mod deprecated;
 pub(crate) mod destination;
 pub(crate) mod errors;
@@ -68,16 +69,13 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use ::cache::CacheRules;
-use machine::{Feature, Name, cap};
+use machine::{Feature, Name};
 use masking::MaskRules;
 use policy::{RoutePolicies, StatementGroup};
 use serde::Serialize;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use strict_http::path::ambiguity::Ambiguities;
 use units::Span;
-
-/// Maximum limits per route. All or none of them admit a request, in one log entry.
-const ROUTE_LIMITS_MAX: usize = cap::PARTS_PER_WANT_MAX;
 
 pub(crate) const ROUTE: FieldTable = FieldTable::new(
     "route",
@@ -200,7 +198,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         FieldSpec::new("response_timeout", Is::Duration, "Overrides the upstream's setting for this route.")
             .or("the upstream's")
             .upstream_only(),
-        FieldSpec::new("limits", Is::List(&Is::Name), "At most 8 limits, all of which must admit a request."),
+        default_limits::OF_ROUTE,
         anonymous::LIMITS,
         FieldSpec::new(
             "cost",
@@ -335,6 +333,9 @@ pub struct Route {
     /// The route's limits. All of them must admit a request.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub limits: Vec<Name>,
+    /// Where `limits` come from.
+    #[serde(rename = "limits", skip_serializing_if = "default_limits::LimitOrigin::is_unwritten")]
+    pub limit_origin: default_limits::LimitOrigin,
     /// The limits of anonymous callers, if they differ.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "anonymous::serialize")]
     pub anonymous_limits: Option<Vec<Name>>,
@@ -421,6 +422,7 @@ impl DocumentReader<'_> {
         let cors = self.field(&fields, path, "cors", |reader, node, path| {
             reader.cors(node, path, methods.as_deref().unwrap_or_default())
         });
+        let (limits, limit_origin) = self.own_limits(&fields, path);
         let route = Route {
             conditions: self
                 .field(&fields, path, "match", |reader, node, path| reader.conditions(node, path, places.1)),
@@ -440,7 +442,8 @@ impl DocumentReader<'_> {
             forward_auth: self.field(&fields, path, "forward_auth", Self::forward_auth),
             policies: self.field(&fields, path, "policies", Self::policy_mode).unwrap_or_default(),
             attributes: self.field(&fields, path, "attributes", Self::attributes).unwrap_or_default(),
-            limits: self.field(&fields, path, "limits", Self::route_limits).unwrap_or_default(),
+            limits,
+            limit_origin,
             anonymous_limits: self.field(&fields, path, "anonymous_limits", Self::route_limits),
             cost: self.field(&fields, path, "cost", Self::cost).unwrap_or_default(),
             limit_headers: self.field(&fields, path, "limit_headers", Self::limit_headers).unwrap_or_default(),
@@ -516,16 +519,6 @@ impl DocumentReader<'_> {
                 None
             }
         }
-    }
-
-    fn route_limits(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<Name>> {
-        let limits = self.limit_names(node, path)?;
-        self.reject_duplicates(node, path, &limits, |name| format!("the limit {name:?}"));
-        if limits.len() > ROUTE_LIMITS_MAX {
-            let count = limits.len();
-            self.wrong(node.position, path, format!("too many limits: {count} (maximum {ROUTE_LIMITS_MAX})"));
-        }
-        Some(limits)
     }
 }
 

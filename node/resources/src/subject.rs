@@ -5,13 +5,16 @@
 //! The parts follow the order of `per`, separated by a byte that no part contains. A key is encoded as its id, a
 //! consumer or route as its name, and a token as its issuer and subject (`corp/alice`). An address is its canonical
 //! text; for IPv6 that of its network (`2001:db8::/64`, because every IPv6 client has a /64, see [`client_network`]). A
-//! header or claim is a hexadecimal prefix of the SHA-256 of its value, because the value may be a secret and operators
+//! header, parameter or claim is a hexadecimal prefix of the SHA-256 of its value, because the value may be a secret and operators
 //! can see buckets. An issuer is its name, and an attribute is its [`attribute_part`]. A missing value, such as an
 //! absent header, is the empty part. A subject longer than the core accepts is replaced by its SHA-256.
 
+mod parameters;
 mod written;
 
 pub use crate::kind::limit::plans::consumer_part;
+pub(crate) use parameters::ParameterValue;
+pub use parameters::{AmbiguousParameter, CountedParameters};
 pub(crate) use written::value_part;
 pub use written::{Named, WrongSubject, read, read_any};
 
@@ -62,6 +65,8 @@ pub struct SubjectInputs<'a> {
     pub headers: &'a HeaderMap,
     /// The headers that the authorization service supplied, once it has admitted the request.
     pub supplied: Option<&'a HeaderMap>,
+    /// The parameters of the path and the query.
+    pub parameters: &'a CountedParameters,
 }
 
 /// One part of a subject.
@@ -75,7 +80,7 @@ pub enum SubjectPart<'a> {
     Name(&'a Name),
     /// The client's address.
     Ip(IpAddr),
-    /// The value of a header.
+    /// The value of a header or a parameter.
     Header(&'a [u8]),
     /// The issuer and subject of a token, `corp/alice`.
     Subject(&'a str),
@@ -102,6 +107,7 @@ impl<'a> SubjectInputs<'a> {
             Per::Ip => SubjectPart::Ip(self.client),
             Per::Header(name) => header(self.headers, name),
             Per::Service(name) => self.supplied.map_or(SubjectPart::Absent, |headers| header(headers, name)),
+            Per::Param(_) | Per::Query(_) => self.parameters.get(per).map_or(SubjectPart::Absent, SubjectPart::Header),
             Per::Claim(path) => {
                 self.token.and_then(|token| token.claim(path)).map_or(SubjectPart::Absent, SubjectPart::Claim)
             }
@@ -255,6 +261,7 @@ mod tests {
         headers.extend(tenant.map(|value| (HeaderName::from_static("x-tenant"), HeaderValue::from_static(value))));
         let traits = SubjectInputs {
             supplied: None,
+            parameters: &Default::default(),
             key: Some(KeyId([0xff; 10])),
             consumer: Some(&consumer),
             subject: None,
@@ -316,6 +323,7 @@ mod tests {
         let (consumer, route) = (name(&"c".repeat(Name::BYTES_MAX)), name(&"r".repeat(Name::BYTES_MAX)));
         let traits = SubjectInputs {
             supplied: None,
+            parameters: &Default::default(),
             key: None,
             consumer: Some(&consumer),
             subject: None,

@@ -403,6 +403,7 @@ mod tests {
             log: Default::default(),
             method_override: false,
             exact_paths: false,
+            limit_origin: crate::document::LimitOrigin::Own,
             anonymous_limits: None,
             forward_auth: None,
             rewrite: None,

@@ -162,6 +162,8 @@ fn newer_fields_need_their_feature_level() {
         (Kind::Defaults, json!({ "isolated_max": "1h" }), Feature::Isolation.level()),
         (Kind::Route, json!({ "isolated_max": "1h" }), Feature::Isolation.level()),
         (Kind::Limit, json!({ "when_unavailable": "local" }), Feature::Isolation.level()),
+        (Kind::Limit, json!({ "per": ["ip", "query:a"] }), Feature::LimitOptions.level()),
+        (Kind::Route, json!({ "limits": "off" }), Feature::LimitOptions.level()),
         (Kind::Limit, json!({ "in_flight": 4 }), Feature::InFlight.level()),
         (Kind::Limit, json!({ "overage": 5 }), Feature::UsageLedger.level()),
         (Kind::Limit, json!({ "plans": { "a": { "overage": 0 } } }), Feature::UsageLedger.level()),

@@ -247,6 +247,7 @@ features! {
         "It has the operator's name, or `settings`.";
     WholeRates: 27, "A raised burst [returns only what was taken](rules/limits.md#edits-of-a-limit), and a [crowd](rules/limits.md#crowds) keeps its shares through a raise or a join",
         "Switching plans can exceed a rate. After an edit or a join, a crowd uses the log for up to a minute.";
+    LimitOptions: 27, "[Limits](rules/limits.md) by `param:` or `query:`, `exempt_networks`, `delay_max`, and `limits` in `defaults`";
 }
 
 impl Feature {

@@ -76,7 +76,9 @@ impl LimitTerms {
         Self {
             unit: text("unit").and_then(|unit| Name::new(unit).ok()),
             is_anonymous: consumer_part.is_none()
-                && per.iter().any(|part| *part == "ip" || part.starts_with("header:")),
+                && per
+                    .iter()
+                    .any(|part| *part == "ip" || ["header:", "param:", "query:"].iter().any(|it| part.starts_with(it))),
             consumer_part,
             is_shadow: text("mode") == Some("shadow"),
             is_per_node: text("scope") == Some("node"),

@@ -8,6 +8,15 @@
   passes: { key: $good }
   stopped: [{ after: 4, status: [429] }]
 
+- name: a default limit with an exempt network
+  proves: [defaults.limits, limit.exempt_networks]
+  resources:
+    defaults: { limits: [floor-$id] }
+    limits: { floor-$id: { rate: 1/day, burst: 4, per: ip, max_subjects: 1000, exempt_networks: [192.0.2.0/24] } }
+    routes: { admin: {} }
+  passes: { key: $good }
+  stopped: [{ after: 4, status: [429] }]
+
 - name: a quota with plans
   proves: [limit.quota, limit.plans, limit.plan_by, plan.quota, route.cost]
   resources:

@@ -83,7 +83,9 @@ pub(super) fn counted(
             bucket: bucket.filter(|_| limit.scope == Scope::Cluster),
         })
     };
-    select_limits(compiled, caller).of_caller(compiled).iter().filter_map(|limit| counts(limit)).collect()
+    let selection = select_limits(compiled, caller);
+    let selection = client.map_or(selection, |client| selection.exempting(compiled, client));
+    selection.of_request(compiled).filter_map(|limit| counts(limit)).collect()
 }
 
 /// The settings of a route and its limits that give up a guarantee during an outage.
@@ -92,8 +94,8 @@ pub(super) fn opt_outs(route: &CompiledRoute, caller: Option<&Identity>) -> Vec<
         Some(max) => format!("when_isolated: serve (isolated_max: {}s)", max.as_secs_f64()),
         None => "when_isolated: serve".to_owned(),
     });
-    let limits = select_limits(route, caller).of_caller(route);
-    let local = limits.iter().filter(|limit| limit.admits_locally && limit.is_enforced);
+    let limits = select_limits(route, caller).of_request(route);
+    let local = limits.filter(|limit| limit.admits_locally && limit.is_enforced);
     serves.into_iter().chain(local.map(|limit| format!("when_unavailable: local (limit {})", limit.name))).collect()
 }
 
@@ -120,7 +122,7 @@ fn part<'a>(
         Per::All => Some(SubjectPart::ALL),
         Per::Claim(path) => caller.and_then(|caller| caller.token()?.token.claim(path)).map(SubjectPart::Claim),
         Per::Ip => client.map(SubjectPart::Ip),
-        Per::Header(_) | Per::Service(_) => None,
+        Per::Header(_) | Per::Service(_) | Per::Param(_) | Per::Query(_) => None,
         Per::Issuer => caller.map(|caller| {
             caller.token().and_then(|known| known.counted_issuer()).map_or(SubjectPart::Absent, SubjectPart::Name)
         }),

@@ -185,6 +185,7 @@ fn uncompared(before: &CompiledRoute, after: &CompiledRoute) -> Vec<&'static str
         log: _,
         // They decide how much, how long and in which form, and not who reaches what.
         limits: _,
+        limit_origin: _,
         anonymous_limits: _,
         cost: _,
         limit_headers: _,

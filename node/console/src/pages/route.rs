@@ -27,6 +27,8 @@ const POLICY_CHARS_MAX: usize = 400;
 const CHANGES_MAX: usize = 3;
 /// Maximum resources whose revisions the graphs mark: those that were changed last.
 const MARKED_MAX: usize = 10;
+/// The owner of the routes from Kubernetes, which inherit no limits.
+const CONTROLLER_OWNER: &str = "kubernetes";
 
 /// A route's document.
 pub(super) struct RouteSpec(Value);
@@ -40,7 +42,8 @@ struct LatestChange {
 
 pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFailure> {
     let info = resource::get(visit, ReadAt::Here, "route", name).await?;
-    let route = RouteSpec::of(&info);
+    let mut route = RouteSpec::of(&info);
+    route.resolve_limits(visit, &info.owner).await;
     let names = route.all_upstreams();
     let (upstreams, limits, issuers, targets, policies, failures) = futures::join!(
         each(visit, "upstream", names.clone()),
@@ -122,6 +125,21 @@ impl RouteSpec {
         let accepted = self.methods().filter_map(|method| method.strip_prefix("token:"));
         let own = ["/exchange/issuer", "/key_set"].map(|pointer| self.0.pointer(pointer).and_then(Value::as_str));
         accepted.chain(own.into_iter().flatten()).collect()
+    }
+
+    /// Replaces `limits` by those that apply: none for `off`, and those of the defaults if the route lists none.
+    async fn resolve_limits(&mut self, visit: &Visit, owner: &str) {
+        let limits = match self.0.get("limits") {
+            Some(Value::Array(_)) => return,
+            None if owner != CONTROLLER_OWNER => {
+                let defaults = resource::get(visit, ReadAt::Here, "defaults", "defaults").await;
+                defaults.ok().and_then(|defaults| Self::of(&defaults).0.get("limits").cloned())
+            }
+            _ => None,
+        };
+        if let Some(fields) = self.0.as_object_mut() {
+            fields.insert("limits".to_owned(), limits.unwrap_or_default());
+        }
     }
 
     /// The strings in a field, at any depth.

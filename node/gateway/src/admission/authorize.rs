@@ -17,7 +17,11 @@ use access::{
 use http::HeaderMap;
 use machine::{Registry, suspension::Suspended};
 use reasons::Reason;
-use resources::{compile::CompiledRoute, document::Destination, subject::SubjectInputs};
+use resources::{
+    compile::CompiledRoute,
+    document::Destination,
+    subject::{CountedParameters, SubjectInputs},
+};
 use std::sync::Arc;
 
 /// The rejection for a route that this release cannot serve.
@@ -35,6 +39,8 @@ pub(crate) struct AuthorizedRequest<'s> {
     pub(crate) credential: CredentialLocation<'s>,
     /// The other paths that an upstream may read the request's as.
     pub(crate) other_paths: Box<[String]>,
+    /// The parameters that its limits count by.
+    parameters: CountedParameters,
     /// The client's headers, if a later stage changes some that a decision or a credential's removal reads.
     pub(crate) arrived: Option<Box<HeaderMap>>,
     /// Cancels the request when it loses its access, if the route enables that.
@@ -81,12 +87,16 @@ pub(crate) fn authorize<'s>(
         note_caller(worker, facts, record);
     }
     record.selected_limits = Some(access::select_limits(route, identity.as_ref()));
-    let (Some(state), Some(limits)) = (
+    let (Some(state), Some(mut limits)) = (
         snapshot.plan.route_states.get(route.index),
         snapshot.plan.selected_limits(record.route, record.selected_limits),
     ) else {
         return Err(UNREADABLE.into());
     };
+    let mut parameters = CountedParameters::default();
+    if limits.reads_request {
+        (limits, parameters) = select_by_request(worker, facts, record, (route, state), target, &other_paths)?;
+    }
     if facts.asked.is_some() {
         asked::check_counted(&state.caller_headers.counted, headers)?;
     }
@@ -118,11 +128,34 @@ pub(crate) fn authorize<'s>(
         identity,
         credential,
         other_paths,
+        parameters,
         arrived: None,
         guard,
         supplied: None,
         registry: &snapshot.view.registry,
     })
+}
+
+/// Leaves out the limits that exempt the client, and reads the parameters that the others count by.
+#[inline(never)]
+fn select_by_request<'s>(
+    worker: &Worker,
+    facts: &AdmissionFacts,
+    record: &mut AccessRecord,
+    (route, state): (&CompiledRoute, &'s RouteState),
+    target: &RequestTarget<'_>,
+    other_paths: &[String],
+) -> Result<(&'s RouteLimits, CountedParameters), Rejection> {
+    let mut selection = record.selected_limits.ok_or(UNREADABLE)?;
+    // A proxy's address stands for all clients behind it.
+    if !facts.is_proxy && !worker.trusts(facts.client) {
+        selection = selection.exempting(route, facts.client);
+    }
+    record.selected_limits = Some(selection);
+    let paths = std::iter::once(&*target.path).chain(other_paths.iter().map(String::as_str));
+    let parameters = CountedParameters::read(route, selection.of_request(route).map(Arc::as_ref), &paths, target.query)
+        .map_err(|error| Rejection::new(ProblemType::BadRequest, Reason::AmbiguousMatch).telling(error.to_string()))?;
+    Ok((state.limits.get(route, selection).ok_or(UNREADABLE)?, parameters))
 }
 
 /// Whether the lease, the credential, the policies and the suspensions of `record`'s view permit a request. This decides
@@ -222,6 +255,7 @@ impl AuthorizedRequest<'_> {
             client: facts.client,
             headers,
             supplied: self.supplied.as_deref(),
+            parameters: &self.parameters,
         }
     }
 }

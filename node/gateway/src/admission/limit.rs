@@ -5,13 +5,14 @@
 //! are charged together by [`allowances::admit`], from allowances that the node holds. A warm request (its worker has
 //! cached its slots, and they hold tokens) does not wait and shares no lock with another thread, because the slots are
 //! in a per-worker map (`state/limit/slots.rs`). If the node holds no tokens, the request waits for them ([`waiting`]).
-//! The light callers of a crowd need no slot ([`implicit`]).
+//! The light callers of a crowd need no slot ([`implicit`]). A rate can [`delay`] a request instead of rejecting it.
 //! Limits on requests in flight have [`places`] instead. Shadow limits are counted afterwards and never reject.
 //!
 //! [`resources::compile`] compiles the limits of a route, [`resources::subject`] determines the subject that they
 //! count, and [`allowances::Allowances`] obtains tokens for the node.
 
 mod amounts;
+mod delay;
 mod implicit;
 mod messages;
 mod metered;
@@ -22,6 +23,7 @@ mod shadow;
 mod waiting;
 
 pub(crate) use amounts::{CallerAmounts, amount_of};
+pub(crate) use delay::limit_delaying;
 pub(crate) use messages::MessageLimits;
 pub(crate) use metered::HeldCost;
 pub(crate) use quotas::{HeldRates, QuotaCharges};
@@ -80,6 +82,8 @@ pub(crate) struct LimitState {
     stopped_by: Option<usize>,
     /// That limit and the subject, for the record of failed requests.
     pub(crate) rejection: Option<Box<LimitRejection>>,
+    /// Set if that limit may delay the request instead.
+    delay: Option<delay::NeededDelay>,
     /// The shadow limits that would have rejected the request, one bit for each.
     shadowed: u64,
     /// How long the request waited for an allowance, in microseconds, or 0 if it did not wait.
@@ -205,7 +209,10 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
             (place, rejected::mark_spent_quota(attempt, place, None, rejection))
         }
         ChargeResult::UsedUp { place, .. } => {
-            limits.meter(place, |meter| &meter.refused);
+            match retry_us.filter(|_| limits.enforced.get(place).is_some_and(|limit| limit.node.delays.is_some())) {
+                Some(wait_us) => limited.delay = Some(delay::NeededDelay { place, wait_us }),
+                None => limits.meter(place, |meter| &meter.refused),
+            }
             let rejection = rejected::used_up(attempt, place, retry_us);
             (place, rejected::mark_spent_quota(attempt, place, retry_us, rejection))
         }
@@ -365,8 +372,9 @@ impl<'a> Attempt<'a> {
         for place in &limits.locals {
             let Some((limit, locals)) = limits.local(*place) else { continue };
             subject::encode(&limit.compiled.per, self.traits, subject);
-            let (rule, now) = (self.amounts.at(*place, &limit.compiled), now(self.worker, Some(limit.compiled.rule)));
-            let taken = locals.reserve(rule, subject, limits.cost, now, without_retry);
+            let amount = self.amounts.at(*place, &limit.compiled);
+            let now = now(self.worker, Some(amount.rule));
+            let taken = locals.reserve(amount.rule, subject, limits.cost, now, without_retry);
             let (left, seconds) = match &taken {
                 Ok(reserved) => (reserved.left.tokens, reserved.left.more_us),
                 Err(used_up) => (used_up.left.tokens, used_up.retry_us),
@@ -479,7 +487,7 @@ impl Drop for Attempt<'_> {
 }
 
 impl LimitState {
-    /// Forgets a set of rates that has admitted the request, before the next set is charged.
+    /// Forgets the last charge, before the request is charged again or to its next set of limits.
     pub(crate) fn restart(&mut self) {
         *self = Self { waited_us: self.waited_us, ..Self::default() };
     }

@@ -98,7 +98,7 @@ pub(super) async fn check_first(
 ) -> Result<Option<Box<Response<ResponseBody>>>, Rejection> {
     let (state, later) = (routed.access.state, (routed.access.limits, context.record.selected_limits));
     let (service, selection) = state.auth_service.as_ref().zip(later.1).ok_or(UNREADABLE)?;
-    routed.access.limits = state.limits.get(selection.before_service().index()).ok_or(UNREADABLE)?;
+    routed.access.limits = state.limits.get(routed.access.route, selection.before_service()).ok_or(UNREADABLE)?;
     context.record.selected_limits = Some(selection.before_service());
     let RequestContext { connection, facts, record, .. } = &mut *context;
     let passed = admission::charge(&connection.worker, facts, record, &routed.access, &parts.headers).await?;

@@ -90,7 +90,7 @@ impl VaryInput {
                 }
                 Per::Ip | Per::Service(_) => always.push(Self::Hidden),
                 Per::Header(name) => always.push(Self::Header(name.clone())),
-                Per::Route | Per::All => {}
+                Per::Route | Per::All | Per::Param(_) | Per::Query(_) => {}
             }
         }
         for mask in route.mask_settings().iter().filter(|_| !route.authenticate.is_open()) {

@@ -222,8 +222,7 @@ pub(crate) struct RouteState {
     pub(crate) latencies: Arc<RouteLatencies>,
     /// `None` if the route has no cache.
     pub(crate) cache_meter: Option<CacheMeter>,
-    /// Indexed by [`LimitSelection`].
-    pub(crate) limits: Box<[RouteLimits]>,
+    pub(crate) limits: super::limit::sets::RouteLimitSets,
     pub(crate) filters: RouteFilters,
 }
 
@@ -371,6 +370,8 @@ impl RoutingPlan {
         route: Option<usize>,
         selection: Option<LimitSelection>,
     ) -> Option<&RouteLimits> {
-        self.route_states.get(route?)?.limits.get(selection?.index())
+        let (route, selection) = route.zip(selection)?;
+        let sets = &self.route_states.get(route)?.limits;
+        sets.usual.get(selection.index()).or_else(|| sets.get(self.compiled.routes.get(route)?, selection))
     }
 }

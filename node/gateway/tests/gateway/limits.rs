@@ -1,6 +1,8 @@
 //! Limits on the request path: which requests are admitted, what the client is told, and what is logged. The cluster's
 //! side is [`crate::bank`].
 
+mod options;
+
 use crate::{
     bank::{Bank, Refresher},
     harness::*,

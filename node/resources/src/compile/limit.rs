@@ -6,6 +6,7 @@ use crate::{
     kind::limit::{in_flight, plans::UNLIMITED},
     resource_set,
 };
+use ipnet::IpNet;
 use machine::{
     Name, Registry, Wall,
     adjustment::Adjustment,
@@ -15,8 +16,9 @@ use machine::{
     resource::Kind,
 };
 use serde_json::Value;
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokens::{ClaimPath, VerifiedToken};
+use units::Span;
 
 /// A limit, ready to count.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,6 +37,10 @@ pub struct CompiledLimit {
     pub is_enforced: bool,
     /// Maximum subjects with their own bucket, for limits where clients choose their subject.
     pub subjects_max: Option<u32>,
+    /// The networks whose requests the limit neither counts nor rejects.
+    pub exempt_networks: Vec<IpNet>,
+    /// How long a rate may delay a request instead of rejecting it.
+    pub delay_max: Option<Duration>,
     /// The unit that is counted, or `None` for requests.
     pub unit: Option<Name>,
     /// Whether a node admits its part of the limit while it cannot reach the cluster.
@@ -200,6 +206,8 @@ impl CompiledLimit {
             scope: limit.scope,
             is_enforced: limit.mode == LimitMode::Enforce,
             subjects_max: limit.max_subjects,
+            exempt_networks: limit.exempt_networks,
+            delay_max: limit.delay_max.map(Span::duration),
             unit: if limit.rule.is_in_flight() { Name::new(in_flight::UNIT).ok() } else { limit.unit },
             admits_locally: limit.when_unavailable == WhenUnavailable::Local,
         }

@@ -50,6 +50,7 @@ const OPTIONS: &[&str] = &[
     "authenticate: [token]",
     "limits: [l0, l1], cost: 5",
     "limits: [l2]",
+    "limits: off",
     "cache: {ttl: 1s}",
     "policies: off",
     "limits: [l0], headers: {request: {set: {X-T: {from: consumer}}}}",
@@ -87,6 +88,7 @@ const OTHERS: &[&str] = &[
     "schemas: {s0: {type: object}}",
     "defaults: {when_isolated: serve}",
     "defaults: {key_headers: [X-Other]}",
+    "defaults: {limits: [l#]}",
     "issuers: {i0: {issuer: 'https://id.test', audiences: [api]}}",
     "suspensions: {l#: {after: 10/min, of: [forbidden], for: 10min, per: ip, except: {routes: [r1]}}}",
     "suspensions: {s#: {after: 10/min, statuses: [401], routes: [r#], for: 10min, per: key, mode: shadow}}",
@@ -148,6 +150,10 @@ fn step_with_teams() -> impl Strategy<Value = SequenceStep> {
     ];
     let owner = prop::option::weighted(0.8, (0..2).prop_map(|number| format!("t{number}")));
     prop_oneof![
+        1 => (0..3, any::<bool>()).prop_map(|(number, is_owned)| {
+            let route = Ownable::Document(Kind::Route, Name::new(&format!("r{number}")).unwrap());
+            SequenceStep::Own(route, is_owned.then(|| "kubernetes".to_owned()))
+        }),
         10 => step(),
         6 => (resource, owner).prop_map(|(resource, owner)| SequenceStep::Own(resource, owner)),
         3 => (0..2_u8, select(TEAMS)).prop_map(|(number, text)| SequenceStep::Apply(text.replace('#', &number.to_string()))),

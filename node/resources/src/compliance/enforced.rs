@@ -3,11 +3,12 @@
 //! never judged at all.
 
 use super::{AuditedKey, AuditedResource, ComplianceRules, consumer, document, keys_in_use, texts};
-use crate::resource_set;
+use crate::{document::Resource, lost_requests::admission::stored_defaults, resource_set};
 use machine::{
     Command, Name, Registry, Wall,
     consumer::{ConsumerEdit, ConsumerSpec},
     key::KeyId,
+    owner::Ownable,
     resource::{Change, Document, Kind},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -42,11 +43,30 @@ impl WrittenResource {
     /// The resources that these changes write.
     #[must_use]
     pub fn of_changes(registry: &Registry, changes: &[Change], now: Wall) -> Vec<Self> {
+        let inherited = stored_defaults(registry).limits;
+        let inherited_after = default_limits_after(changes);
+        let inherited_after = inherited_after.as_ref().unwrap_or(&inherited);
+        let new_owners = BTreeMap::from_iter(changes.iter().filter_map(|change| match change {
+            Change::SetOwner { resource, owner } => Some((resource, owner.as_ref())),
+            _ => None,
+        }));
         let written = changes.iter().filter_map(|change| match change {
             Change::PutDocument { kind: kind @ (Kind::Route | Kind::Upstream | Kind::Issuer), name, bytes } => {
-                let read = |one: &Document| document(name, &resource_set::stored(*kind, name, one).ok()?);
-                let after = read(&Document { bytes: Arc::clone(bytes), revision: 0 })?;
-                Some(Self { before: registry.document(*kind, name).and_then(read), after })
+                let read = |one: &Document, limits: &[Name], owner: Option<&Name>| {
+                    let mut resource = resource_set::stored(*kind, name, one).ok()?;
+                    if let Resource::Route(route) = &mut resource {
+                        route.inherit_limits(limits, owner);
+                    }
+                    document(name, &resource)
+                };
+                let id = Ownable::Document(*kind, name.clone());
+                let owner = registry.owners.get(&id);
+                let owner_after = new_owners.get(&id).copied().unwrap_or(owner);
+                let after = read(&Document { bytes: Arc::clone(bytes), revision: 0 }, inherited_after, owner_after)?;
+                Some(Self {
+                    before: registry.document(*kind, name).and_then(|one| read(one, &inherited, owner)),
+                    after,
+                })
             }
             Change::PutConsumer { name, spec } => Some(Self::of_consumer(registry, name, spec, now)),
             _ => None,
@@ -180,4 +200,18 @@ fn edited(registry: &Registry, name: &Name, edit: &ConsumerEdit) -> Option<Consu
         }
         _ => None,
     }
+}
+
+/// The default limits after these changes. `None` if they leave the defaults alone.
+fn default_limits_after(changes: &[Change]) -> Option<Vec<Name>> {
+    changes.iter().find_map(|change| match change {
+        Change::PutDocument { kind: Kind::Defaults, name, bytes } => {
+            match resource_set::stored(Kind::Defaults, name, &Document { bytes: Arc::clone(bytes), revision: 0 }) {
+                Ok(Resource::Defaults(defaults)) => Some(defaults.limits),
+                _ => None,
+            }
+        }
+        Change::DeleteDocument { kind: Kind::Defaults, .. } => Some(Vec::new()),
+        _ => None,
+    })
 }

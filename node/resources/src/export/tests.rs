@@ -303,6 +303,11 @@ fn route(index: usize, upstream: Name, limits: Vec<Name>) -> impl Strategy<Value
             policies: if bits[2] { PolicyMode::Off } else { PolicyMode::On },
             attributes,
             limits: limits.clone(),
+            limit_origin: if limits.is_empty() && bits[3] {
+                crate::document::LimitOrigin::Off
+            } else {
+                crate::document::LimitOrigin::Own
+            },
             cost: cost(body_bytes_max.unwrap_or(0), &limits),
             translate: (bits[1] && bits[0]).then_some(if bits[2] { BodyForm::Form } else { BodyForm::Json }),
             limit_headers: if limits.is_empty() { Vec::new() } else { vec![LimitHeaders::Draft12] },
@@ -408,6 +413,8 @@ fn limit() -> impl Strategy<Value = LimitDocument> {
                 scope,
                 mode: if bits[1] { LimitMode::Enforce } else { LimitMode::Shadow },
                 max_subjects: if needed { Some(most.unwrap_or(1)) } else { most.filter(|_| unbounded) },
+                exempt_networks: Vec::new(),
+                delay_max: None,
                 unit: bits[0].then(|| Name::new("tokens").unwrap()),
                 when_unavailable: if needed { WhenUnavailable::Local } else { WhenUnavailable::Deny },
                 plans: crate::document::PlanSettings::default(),

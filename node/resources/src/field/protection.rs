@@ -18,7 +18,7 @@ classify! {
         other: schema upstreams certificates owners;
     }
     defaults {
-        protecting: when_isolated isolated_max on_revoke key_headers body_bytes_max;
+        protecting: when_isolated isolated_max on_revoke key_headers body_bytes_max limits;
         other: response_timeout allowance_wait unusual_callers errors;
     }
     errors { other: status content_type body headers; }
@@ -68,8 +68,9 @@ classify! {
     cost { protecting: limit preset default_max_tokens reserve prices model on_overrun; other: settle on_disconnect; }
     consumer { protecting: roles certificates; }
     limit {
-        protecting: rate burst quota in_flight overage per scope mode max_subjects when_unavailable plans plan_by;
-        other: unit window_start notify_at keep_windows;
+        protecting: rate burst quota in_flight overage per scope mode max_subjects when_unavailable plans plan_by
+            exempt_networks;
+        other: delay_max unit window_start notify_at keep_windows;
     }
     plan { protecting: rate burst quota in_flight overage; }
     issuer {

@@ -7,7 +7,7 @@ use crate::{
     read::{DocumentReader, Fields, Path},
     tree::YamlNode,
 };
-use machine::Feature;
+use machine::{Feature, Name};
 use serde::Serialize;
 use units::Span;
 
@@ -59,6 +59,7 @@ pub(crate) const DEFAULTS: FieldTable = FieldTable::new(
         BODY_BYTES,
         FieldSpec::new("response_timeout", Is::Duration, "How long an upstream may take to start its response.")
             .or("the upstream's"),
+        crate::route::default_limits::OF_DEFAULTS,
         FieldSpec::new(
             "allowance_wait",
             Is::Duration,
@@ -95,6 +96,9 @@ pub struct Defaults {
     /// The headers that may carry an API key. Empty means [`KeyHeader::defaults`].
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub key_headers: Vec<KeyHeader>,
+    /// The limits of routes that list none.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
+    pub limits: Vec<Name>,
     /// How long a request may wait for an allowance of a limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allowance_wait: Option<Span>,
@@ -137,6 +141,7 @@ impl DocumentReader<'_> {
             on_revoke: self.on_revoke(&fields, path),
             body_bytes_max: self.field(&fields, path, "body_bytes_max", Self::bytes),
             response_timeout: self.field(&fields, path, "response_timeout", Self::timeout),
+            limits: self.field(&fields, path, "limits", Self::route_limits).unwrap_or_default(),
             allowance_wait: self.field(&fields, path, "allowance_wait", |reader, node, path| {
                 reader.span(node, path, Span::default(), ALLOWANCE_WAIT_MAX)
             }),

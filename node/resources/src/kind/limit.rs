@@ -1,10 +1,12 @@
 //! Rate limits, quotas and limits on requests in flight.
 
 pub(crate) mod in_flight;
+mod leniency;
 pub(crate) mod overage;
 pub(crate) mod plans;
 
 use crate::{
+    document::RequestVariable,
     field::{FieldShape as Is, FieldSpec, FieldTable},
     kind::{consumer::is_consumer_field, issuer::claim_path},
     read::{DocumentReader, Fields, Path},
@@ -12,6 +14,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::HeaderName;
+use ipnet::IpNet;
 use machine::{
     Feature, Name,
     cap::LIMIT_TOKENS_MAX,
@@ -23,13 +26,14 @@ use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::fmt;
 use tokens::ClaimPath;
+use units::Span;
 
 /// Maximum parts in a subject. More would be unreadable.
 const PARTS_MAX: usize = 8;
 /// Upper bound for `max_subjects`. With more, one limit could use up the cluster's buckets.
 const SUBJECTS_MAX: i64 = 1_000_000;
-const WHAT_PER: &str =
-    "key, consumer, route, all, ip, issuer, attribute:NAME, header:NAME, claim:NAME or forward_auth:NAME";
+const WHAT_PER: &str = "key, consumer, route, all, ip, issuer, attribute:NAME, header:NAME, param:NAME, query:NAME, \
+    claim:NAME or forward_auth:NAME";
 /// What `split_by` and `balance` share with `per`.
 const WHAT_PART: &str = "key, consumer, route, ip, header:NAME or claim:NAME";
 const ISSUER: &str = "issuer";
@@ -37,6 +41,8 @@ const ISSUER: &str = "issuer";
 pub(crate) const ALL: &str = "all";
 const ATTRIBUTE_PREFIX: &str = "attribute:";
 const SERVICE_PREFIX: &str = "forward_auth:";
+const PARAM_PREFIX: &str = "param:";
+const QUERY_PREFIX: &str = "query:";
 
 pub(crate) const LIMIT: FieldTable = FieldTable::new(
     "limit",
@@ -79,8 +85,8 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
                 Is::List(&Is::Suggested(&["key", "consumer", "route", "ip", ISSUER])),
             ]),
             "What to count by: `key`, `consumer`, `route`, `ip`, `issuer`, `attribute:NAME`, `header:NAME`, \
-         `claim:NAME` or `forward_auth:NAME`. With a list, each combination is counted separately. `all` is one count for \
-         all routes with the limit.",
+         `param:NAME`, `query:NAME`, `claim:NAME` or `forward_auth:NAME`. With a list, each combination is counted \
+         separately. `all` is one count for all routes with the limit.",
         )
         .required(),
         FieldSpec::new("scope", Is::Choice(&["cluster", "node"]), "One count across all nodes, or one on each node.")
@@ -90,9 +96,11 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
         FieldSpec::new(
             "max_subjects",
             Is::Integer(1, SUBJECTS_MAX.unsigned_abs()),
-            "How many subjects get their own bucket. Required for `ip` and `header:` at `scope: cluster`, where \
-         it counts for each consumer if `per` names one.",
+            "How many subjects get their own bucket. Required for `ip`, `header:`, `param:` and `query:` at \
+         `scope: cluster`, where it counts for each consumer if `per` names one.",
         ),
+        leniency::EXEMPT_NETWORKS,
+        leniency::DELAY_MAX,
         FieldSpec::new(
             "unit",
             Is::Name,
@@ -152,6 +160,10 @@ pub struct LimitDocument {
     pub mode: LimitMode,
     /// Maximum subjects with their own bucket. All further subjects share one.
     pub max_subjects: Option<u32>,
+    /// The networks whose requests the limit neither counts nor rejects.
+    pub exempt_networks: Vec<IpNet>,
+    /// How long a rate may delay a request instead of rejecting it.
+    pub delay_max: Option<Span>,
     /// The unit that is counted, such as `tokens`. `None` means requests.
     pub unit: Option<Name>,
     /// What a node does when it cannot get tokens from the cluster.
@@ -194,6 +206,10 @@ pub enum Per {
     Service(HeaderName),
     /// Nothing: all requests share one bucket.
     All,
+    /// A parameter of the route's paths.
+    Param(String),
+    /// A parameter of the query.
+    Query(String),
 }
 
 /// Where a limit counts.
@@ -238,6 +254,13 @@ impl Serialize for LimitDocument {
         if let Some(max_subjects) = self.max_subjects {
             map.serialize_entry("max_subjects", &max_subjects)?;
         }
+        if !self.exempt_networks.is_empty() {
+            let networks = Vec::from_iter(self.exempt_networks.iter().map(ToString::to_string));
+            map.serialize_entry("exempt_networks", &FlowSeq(networks))?;
+        }
+        if let Some(delay_max) = &self.delay_max {
+            map.serialize_entry("delay_max", delay_max)?;
+        }
         if let Some(unit) = &self.unit {
             map.serialize_entry("unit", unit)?;
         }
@@ -278,6 +301,9 @@ impl LimitDocument {
                 .get("per")
                 .is_some_and(|per| per.as_array().map_or_else(|| is_part(per), |all| all.iter().any(is_part)))
         };
+        if has_part(|text| text.starts_with(PARAM_PREFIX) || text.starts_with(QUERY_PREFIX)) {
+            return Feature::LimitOptions.level();
+        }
         if has_part(|text| text == ALL) {
             return Feature::InFlight.level();
         }
@@ -320,7 +346,7 @@ impl Per {
 
     /// Whether clients choose the value, so that the number of distinct values is unbounded.
     pub const fn is_unbounded(&self) -> bool {
-        matches!(self, Self::Ip | Self::Header(_))
+        matches!(self, Self::Ip | Self::Header(_) | Self::Param(_) | Self::Query(_))
     }
 }
 
@@ -333,6 +359,8 @@ impl fmt::Display for Per {
             Self::Ip => f.write_str("ip"),
             Self::Header(name) => write!(f, "header:{name}"),
             Self::Claim(path) => write!(f, "claim:{path}"),
+            Self::Param(name) => write!(f, "{PARAM_PREFIX}{name}"),
+            Self::Query(name) => write!(f, "{QUERY_PREFIX}{name}"),
             Self::All => f.write_str(ALL),
             Self::Issuer => f.write_str(ISSUER),
             Self::Attribute(name) => write!(f, "{ATTRIBUTE_PREFIX}{name}"),
@@ -365,6 +393,8 @@ impl DocumentReader<'_> {
             }
             number
         });
+        let exempt_networks = self.exempt_networks(&fields, path, rule);
+        let delay_max = self.delay_max(&fields, path, rule, mode);
         let unit = self.field(&fields, path, "unit", Self::name);
         let when_unavailable = self.field(&fields, path, "when_unavailable", |reader, node, path| {
             if scope == Some(Scope::Node) {
@@ -379,7 +409,18 @@ impl DocumentReader<'_> {
             return None;
         }
         let (scope, mode) = (scope.unwrap_or_default(), mode.unwrap_or_default());
-        let limit = LimitDocument { rule: rule?, per: per?, scope, mode, max_subjects, unit, when_unavailable, plans };
+        let limit = LimitDocument {
+            rule: rule?,
+            per: per?,
+            scope,
+            mode,
+            max_subjects,
+            exempt_networks,
+            delay_max,
+            unit,
+            when_unavailable,
+            plans,
+        };
         self.check_subjects(&limit, &fields, node, path);
         self.check_plan_settings(&limit, &fields, path);
         self.check_in_flight_settings(&limit, &fields, path);
@@ -466,8 +507,8 @@ impl DocumentReader<'_> {
             }
             (None, Some(_), Scope::Cluster) => {
                 let position = fields.get("max_subjects").map_or(node.position, |node| node.position);
-                let message = "applies only to ip and header: other subjects are bounded by what you or your trusted \
-                    issuers create";
+                let message = "applies only to ip, header, param and query: other subjects are bounded by what you or \
+                    your trusted issuers create";
                 self.wrong(position, &path, message);
             }
             _ => {}
@@ -480,6 +521,13 @@ fn limit_part(text: &str) -> Result<Per, String> {
     if let Some(name) = text.strip_prefix(SERVICE_PREFIX) {
         let header = name.parse().ok().filter(|_| !name.contains('*')).map(Per::Service);
         return header.ok_or_else(|| format!("{name:?} is not a valid header name: write forward_auth:X-User"));
+    }
+    if text.starts_with(PARAM_PREFIX) || text.starts_with(QUERY_PREFIX) {
+        return match RequestVariable::parse(text) {
+            Ok(RequestVariable::PathParameter(name)) => Ok(Per::Param(name)),
+            Ok(RequestVariable::QueryParameter(name)) => Ok(Per::Query(name)),
+            _ => Err(format!("{text:?} does not name a parameter: write param:id or query:tenant")),
+        };
     }
     match text.strip_prefix(ATTRIBUTE_PREFIX).map(Name::new) {
         Some(Ok(name)) if is_consumer_field(&name) => Err(format!("{name} is a field of a consumer, not an attribute")),

@@ -4,7 +4,7 @@
 use super::touched::recompiled;
 use crate::{
     compile::{Compiled, CompiledRoute},
-    document::{Defaults, Method, Resource},
+    document::{Defaults, LimitOrigin, Method, Resource},
     resource_set,
 };
 use machine::{
@@ -55,13 +55,13 @@ pub fn lost_admissions(
     // Every field is named, so that a new one does not compile until it is decided whether it restricts a route.
     #[rustfmt::skip]
     let Defaults {
-        body_bytes_max, response_timeout, isolated_max, allowance_wait,
+        body_bytes_max, response_timeout, isolated_max, allowance_wait, limits,
         // Compared on the compiled routes.
         key_headers: _, when_isolated: _, on_revoke: _,
         // These reject no request.
         unusual_callers: _, errors: _,
-    } = defaults(after);
-    let was = defaults(before);
+    } = stored_defaults(after);
+    let was = stored_defaults(before);
     let owner =
         |registry: &Registry, kind, name: &Name| registry.owners.get(&Ownable::Document(kind, name.clone())).cloned();
     let of_defaults =
@@ -97,6 +97,11 @@ pub fn lost_admissions(
         if document.response_timeout.is_none() && may_shrink(was.response_timeout, response_timeout) {
             let most = response_timeout.map_or("the upstream's timeout".to_owned(), |most| most.to_string());
             lose(Some("response_timeout"), format!("requests whose response takes more than {most}"));
+        }
+        for limit in limits.iter().filter(|limit| !was.limits.contains(limit) && !old_document.limits.contains(limit)) {
+            if document.limit_origin == LimitOrigin::Defaults {
+                lose(Some("limits"), format!("requests above the limit {limit}"));
+            }
         }
         if let Some(most) = allowance_wait.filter(|_| may_shrink(was.allowance_wait, allowance_wait))
             && document.charged_limits().next().is_some()
@@ -189,7 +194,8 @@ fn reads_key_headers(route: &CompiledRoute) -> bool {
     route.authenticate.methods().iter().flat_map(Method::each).any(|method| *method == Method::ApiKey)
 }
 
-fn defaults(registry: &Registry) -> Defaults {
+/// The registry's defaults. Empty if it has none that this release can read.
+pub(crate) fn stored_defaults(registry: &Registry) -> Defaults {
     let stored = registry.documents_of(Kind::Defaults).next();
     match stored.map(|(name, document)| resource_set::stored(Kind::Defaults, name, document)) {
         Some(Ok(Resource::Defaults(defaults))) => defaults,

@@ -290,7 +290,7 @@ impl TeamResource<'_> {
                 false => self.fault(&format!("hosts[{index}]"), format!("{host} is outside {territory}")),
             }
         }
-        for (field, kind, name) in route.references() {
+        for (field, kind, name) in route.references().into_iter().filter(|(field, ..)| !route.inherits(field)) {
             self.refers_to(&field, kind, name);
         }
         if let Destination::Exchange(exchange) = &route.destination {

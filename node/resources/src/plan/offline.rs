@@ -4,7 +4,7 @@ use super::{CheckScope, PlanBuilder, PlannedCallers, Removal};
 use crate::{
     Diagnostic, ResourceFile, ResourceKind, budget::WorkBudget, parse::OFFSETS_MAX, resource_set::ResourceSet,
 };
-use machine::Registry;
+use machine::{Registry, resource::Kind};
 use std::cell::OnceCell;
 
 impl ResourceFile {
@@ -23,6 +23,7 @@ impl ResourceFile {
                 set.put(kind, name.clone(), resource.clone());
             }
         }
+        set.inherit_limits(|route| self.owners.get(&(ResourceKind::Document(Kind::Route), route.clone())));
         let callers = PlannedCallers {
             registry,
             file: self,

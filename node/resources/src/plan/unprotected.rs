@@ -18,7 +18,7 @@ impl ResourceSet {
     /// documents and visits all consumers, so run it as a job.
     #[must_use]
     pub fn unprotected(registry: &Registry) -> Vec<Finding> {
-        let set = Self::of(registry);
+        let set = Self::as_enforced(registry);
         let readable = set.documents.iter().filter_map(|((kind, name), resource)| {
             Some(((ResourceKind::Document(*kind), name.clone()), resource.as_ref().ok()?.clone()))
         });

@@ -21,10 +21,7 @@ struct OptOut {
 
 impl ResourceSet {
     pub(super) fn check_in_flight(&self, callers: &impl Callers, findings: &mut Findings) {
-        let defaults = self.of_kind(Kind::Defaults).find_map(|(name, resource)| match resource {
-            Ok(Resource::Defaults(defaults)) => Some((name, defaults)),
-            _ => None,
-        });
+        let defaults = self.defaults();
         let written_defaults = defaults.map(|(name, _)| name).filter(|name| callers.names(Kind::Defaults, name));
         for (name, route) in self.routes() {
             let limits: Vec<_> =

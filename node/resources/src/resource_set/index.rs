@@ -5,6 +5,7 @@
 //! the numbers of its routes. `any_sequence_of_changes_compiles_like_a_fresh_start` checks this.
 
 mod certificates;
+mod inherited;
 mod policies;
 mod teams;
 
@@ -22,6 +23,7 @@ use crate::{
     tree::{self, Value},
 };
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
+use inherited::InheritedLimits;
 use machine::{
     Name, Registry,
     resource::{Document, Kind},
@@ -38,6 +40,7 @@ pub struct ResourceIndex {
     pub(crate) certificates: CertificateOwners,
     pub(crate) policies: PolicyIndex,
     pub(crate) teams: TeamIndex,
+    pub(crate) inherited: InheritedLimits,
     pub(crate) costs: CostLedger,
     /// By number. A route keeps its number until it is deleted.
     pub(crate) routes: SharedList<IndexedRoute>,
@@ -89,6 +92,13 @@ impl ResourceIndex {
         let mut moved = self.teams.follow(registry);
         let before = std::mem::replace(&mut self.documents, registry.documents.clone());
         let (mut changes, mut policies) = (IndexChanges::default(), Vec::new());
+        for name in self.inherited.follow(registry) {
+            let key = (Kind::Route, name);
+            // A changed document is read below.
+            if let Some(document) = registry.documents.get(&key).filter(|it| before.get(&key) == Some(it)) {
+                changes.routes.extend(self.set_route(&key.1, Some(document)));
+            }
+        }
         for difference in before.diff(&registry.documents) {
             let (key @ (kind, name), document) = match difference {
                 DiffItem::Add(key, document) | DiffItem::Update { new: (key, document), .. } => (key, Some(document)),
@@ -172,7 +182,10 @@ impl ResourceIndex {
 
     fn read_route(&mut self, name: &Name, document: &Document) -> Option<IndexedRoute> {
         let (route, refusal) = match stored(Kind::Route, name, document) {
-            Ok(Resource::Route(route)) => (Arc::from(route), None),
+            Ok(Resource::Route(mut route)) => {
+                self.inherited.add_to(name, &mut route);
+                (Arc::from(route), None)
+            }
             Ok(_) => return None,
             Err(reason) => {
                 self.unreadable_routes.insert(name.clone(), reason.clone());

@@ -3,12 +3,14 @@
 use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceKind,
-    document::{LimitDocument, LimitMode, MeteredCost, Per, Resource, Route, Scope},
+    document::{CredentialPlace, Defaults, LimitDocument, LimitMode, MeteredCost, Per, Resource, Route, Scope},
+    owner::owner_of,
     parse::ResourceFile,
+    route::conditions::is_alike,
     rule,
 };
 use machine::{
-    Name,
+    Name, Registry,
     consumer::ConsumerSpec,
     limit::{Rate, Rule},
     plan::parse_day,
@@ -21,6 +23,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const BURST_COVERS_US: u128 = 20_000;
 /// What a long prompt to a language model reserves. A default burst below it is probably an oversight.
 const LARGE_RESERVATION: u64 = 200_000;
+
+/// The end of a message about a limit that the route does not list.
+const INHERITED: &str =
+    "; this limit comes from `defaults`: to do without it, give the route its own `limits`, or `limits: off`";
 
 /// The limits that a route charges or reports, each with the field that names it.
 pub(crate) fn named_by(route: &Route) -> impl Iterator<Item = (String, &Name)> {
@@ -86,6 +92,30 @@ impl<'l> PlanAttributes<'l> {
 }
 
 impl ResourceSet {
+    /// Like [`ResourceSet::of`], but routes have the limits that they inherit.
+    pub(crate) fn as_enforced(registry: &Registry) -> Self {
+        let mut set = Self::of(registry);
+        set.inherit_limits(|route| owner_of(registry, ResourceKind::Document(Kind::Route), route));
+        set
+    }
+
+    /// Gives the routes the limits of the defaults. `owner` names the owner of a route.
+    pub(crate) fn inherit_limits<'o>(&mut self, owner: impl Fn(&Name) -> Option<&'o Name>) {
+        let limits = self.defaults().map(|(_, defaults)| defaults.limits.clone()).unwrap_or_default();
+        for ((_, name), resource) in self.documents.iter_mut().take_while(|_| !limits.is_empty()) {
+            if let Ok(Resource::Route(route)) = resource {
+                route.inherit_limits(&limits, owner(name));
+            }
+        }
+    }
+
+    pub(super) fn defaults(&self) -> Option<(&Name, &Defaults)> {
+        self.of_kind(Kind::Defaults).find_map(|(name, resource)| match resource {
+            Ok(Resource::Defaults(defaults)) => Some((name, defaults)),
+            _ => None,
+        })
+    }
+
     /// Adds the [`plan_warnings`] of the consumers that a file defines.
     pub(crate) fn check_consumer_plans(&self, file: &ResourceFile, findings: &mut Findings) {
         let limits = self.of_kind(Kind::Limit).filter_map(|(_, resource)| match resource {
@@ -107,6 +137,12 @@ impl ResourceSet {
 
     pub(super) fn check_limits(&self, findings: &mut Findings) {
         let mut used: BTreeSet<&Name> = BTreeSet::new();
+        if let Some((name, defaults)) = self.defaults() {
+            used.extend(&defaults.limits);
+            for (index, limit) in defaults.limits.iter().enumerate().filter(|(_, it)| !self.has(Kind::Limit, it)) {
+                findings.missing(Kind::Defaults, name, &format!("limits[{index}]"), format!("unknown limit {limit:?}"));
+            }
+        }
         for (name, route) in self.routes() {
             used.extend(route.charged_limits());
             self.check_limits_of(name, route, findings);
@@ -124,12 +160,14 @@ impl ResourceSet {
 
     fn check_limits_of(&self, name: &Name, route: &Route, findings: &mut Findings) {
         for (field, limit_name) in named_by(route) {
+            let origin = if route.inherits(&field) { INHERITED } else { "" };
             let about = |message: String| Finding {
                 other: Some((ResourceKind::Document(Kind::Limit), limit_name.clone())),
-                ..finding(Kind::Route, name, &field, message)
+                ..finding(Kind::Route, name, &field, message + origin)
             };
             let Some(limit) = self.documents.get(&(Kind::Limit, limit_name.clone())) else {
-                findings.unresolved.push(about(format!("unknown limit {limit_name:?}")));
+                // The defaults have this error once for all routes.
+                findings.unresolved.extend(origin.is_empty().then(|| about(format!("unknown limit {limit_name:?}"))));
                 continue;
             };
             let mut wrong = |message: String| findings.errors.push(about(message));
@@ -139,6 +177,7 @@ impl ResourceSet {
                 unreportable(limit_name, limit, route).into_iter().for_each(wrong);
                 continue;
             }
+            misfit(limit_name, limit, route).into_iter().for_each(&mut wrong);
             if limit.rule.is_in_flight() {
                 continue;
             }
@@ -171,6 +210,16 @@ fn uncountable(name: &Name, limit: &LimitDocument, route: &Route, field: &str) -
             Per::Service(header) if !route.forward_auth.as_ref().is_some_and(|service| service.copies(header)) => {
                 format!("which the route does not get: add {header} to the `copy_headers` of its `forward_auth`")
             }
+            Per::Param(_) | Per::Query(_) if field.starts_with("usage") => {
+                "which belongs to the requests of other routes: remove it here".to_owned()
+            }
+            Per::Param(wanted) => {
+                let lacking = route.paths.iter().find(|path| path.parameters().all(|name| name != wanted))?;
+                format!("but the path {lacking} has no {{{wanted}}}: add it, or give that path a route of its own")
+            }
+            Per::Query(wanted) if authenticate.places().any(|place| is_in_query(place, wanted)) => {
+                "which carries the route's credential: count by key or consumer".to_owned()
+            }
             _ if part.needs_caller() && authenticate.admits_anonymous() && !has_own_list => {
                 let remedy = match field {
                     _ if field.starts_with("limits") && authenticate.identifies() => {
@@ -192,6 +241,23 @@ fn uncountable(name: &Name, limit: &LimitDocument, route: &Route, field: &str) -
         };
         Some(format!("the limit {name:?} counts by {part}, {problem}"))
     })
+}
+
+fn is_in_query(place: &CredentialPlace, name: &str) -> bool {
+    matches!(place, CredentialPlace::Query(own) if is_alike(own.as_bytes(), name.as_bytes()))
+}
+
+/// Says why a setting of a limit cannot work on a route.
+fn misfit(name: &Name, limit: &LimitDocument, route: &Route) -> Option<String> {
+    if limit.delay_max.is_some() && route.limit_messages {
+        Some(format!("the limit {name:?} has delay_max, but messages are never delayed: remove it or `limit_messages`"))
+    } else if !limit.exempt_networks.is_empty() && route.cost.of(name).is_some() {
+        Some(format!(
+            "the limit {name:?} has exempt_networks, whose requests would skip the checks of `cost`: meter another limit"
+        ))
+    } else {
+        None
+    }
 }
 
 /// The most that the limit admits at once for a caller without a plan or credit.

@@ -76,7 +76,7 @@ impl<'r> OptionNeed<'r> {
         match per {
             Per::Key | Per::Consumer | Per::Attribute(_) => Some(Self::Caller),
             Per::Claim(_) | Per::Issuer => Some(Self::Token),
-            Per::Ip | Per::Header(_) | Per::Service(_) | Per::Route | Per::All => None,
+            Per::Ip | Per::Header(_) | Per::Service(_) | Per::Route | Per::All | Per::Param(_) | Per::Query(_) => None,
         }
     }
 }
@@ -132,6 +132,7 @@ fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
         conditions: _,
         // Compared with the limits' own settings in `limit.rs`.
         limits: _,
+        limit_origin: _,
         cost: _,
         // These have an effect on every route, if only through a client certificate or a `forbid` without a team.
         listeners: _,

@@ -85,6 +85,10 @@ impl ResourceSet {
             let accepted = route.accept_teams.iter().position(|team| kind == Kind::Team && team == name);
             found.extend(accepted.map(|index| (Kind::Route, needs, format!("accept_teams[{index}]"))));
         }
+        if let Some((needs, defaults)) = self.defaults().filter(|_| kind == Kind::Limit) {
+            let named = defaults.limits.iter().position(|limit| limit == name);
+            found.extend(named.map(|index| (Kind::Defaults, needs, format!("limits[{index}]"))));
+        }
         for (needs, resource) in self.of_kind(Kind::Upstream).filter(|_| kind == Kind::Issuer) {
             if matches!(resource, Ok(Resource::Upstream(upstream)) if upstream.identity_token.as_ref() == Some(name)) {
                 found.push((Kind::Upstream, needs, "identity_token".to_owned()));

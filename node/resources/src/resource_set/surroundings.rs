@@ -29,7 +29,12 @@ impl ResourceSet {
         if written.clone().any(|(kind, ..)| kind == Kind::Issuer) || !index.policies.unreadable.is_empty() {
             return Self::of(registry);
         }
-        if may_fall_back(file, index) || may_mix_providers(file, registry) {
+        let changes_limits =
+            |it: &Resource| matches!(it, Resource::Defaults(new) if new.limits != index.inherited.names);
+        if file.resources.values().any(changes_limits)
+            || may_fall_back(file, index)
+            || may_mix_providers(file, registry)
+        {
             return Self::of(registry);
         }
         let mut selection = DocumentSelection {
@@ -62,6 +67,7 @@ impl ResourceSet {
             keys.extend(registry.documents_of(Kind::Suspension).map(|(name, _)| (Kind::Suspension, name.clone())));
         }
         if !keys.is_empty() {
+            keys.extend(index.inherited.names.iter().map(|name| (Kind::Limit, name.clone())));
             for kind in [Kind::Issuer, Kind::Defaults] {
                 keys.extend(registry.documents_of(kind).map(|(name, _)| (kind, name.clone())));
             }

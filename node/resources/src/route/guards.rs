@@ -111,6 +111,7 @@ impl CompiledRoute {
             isolated_max: _,
             on_revoke: _,
             body_bytes_max: _,
+            limit_origin: _,
             anonymous_limits: _,
             // Checked for each reading by the crate `access`.
             listeners: _,

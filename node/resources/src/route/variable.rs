@@ -191,7 +191,7 @@ impl RequestVariable {
         }
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let is_name = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic());
         let named = match text.split_once(':') {
             Some(("header", name)) => name.parse().ok().map(Self::Header),

@@ -128,17 +128,28 @@ impl SubjectReader<'_> {
             Per::Route => self.document("route", Kind::Route, text),
             // Empty text means requests without the header, claim or token. An empty header value is a different
             // subject, which clients do not send.
-            Per::Header(_) | Per::Service(_) | Per::Claim(_) | Per::Issuer | Per::Attribute(_) if text.is_empty() => {
+            Per::Header(_)
+            | Per::Service(_)
+            | Per::Claim(_)
+            | Per::Issuer
+            | Per::Attribute(_)
+            | Per::Param(_)
+            | Per::Query(_)
+                if text.is_empty() =>
+            {
                 Ok(ParsedPart::Absent)
             }
             Per::Issuer => self.document("issuer", Kind::Issuer, text),
             Per::Attribute(attribute) => self.attribute(attribute, text),
+            Per::Ip if text.parse::<ipnet::IpNet>().is_ok() && !text.ends_with("/64") => Err(WrongSubject::Part(
+                "a subject is one address: to exempt a network, add it to the limit's exempt_networks".to_owned(),
+            )),
             Per::Ip => {
                 let wrong = || WrongSubject::Part("invalid IP address: write 192.0.2.1 or 2001:db8::1".to_owned());
                 // Accept any address in the network, and also the network as it is displayed.
                 text.strip_suffix("/64").unwrap_or(text).parse().map(ParsedPart::Ip).map_err(|_| wrong())
             }
-            Per::Header(_) | Per::Service(_) | Per::Claim(_) => {
+            Per::Header(_) | Per::Service(_) | Per::Claim(_) | Per::Param(_) | Per::Query(_) => {
                 let is_hash = |hash: &&str| is_hex(hash, HASH_BYTES);
                 Ok(text.strip_prefix("hash:").filter(is_hash).map_or(ParsedPart::Header(text), ParsedPart::Subject))
             }
@@ -271,6 +282,7 @@ mod tests {
         let client = IpAddr::from([192, 0, 2, 7]);
         let traits = SubjectInputs {
             supplied: None,
+            parameters: &Default::default(),
             key: None,
             consumer: Some(&acme),
             subject: None,

@@ -110,6 +110,10 @@ fn add_shared(seen: &mut Registry, registry: &Registry, team: &Name) {
     for (name, _) in registry.documents_of(Kind::Defaults) {
         add_document(seen, registry, Kind::Defaults, name);
     }
+    // The team's routes inherit these.
+    for limit in crate::lost_requests::admission::stored_defaults(registry).limits {
+        add_document(seen, registry, Kind::Limit, &limit);
+    }
     for item in super::territory(registry, team).uses {
         match item {
             SharedItem::Document(kind, name) => add_document(seen, registry, kind, &name),

@@ -42,7 +42,8 @@ impl LimitSubject {
     pub(in crate::pages) fn listed(limit: &str, per: &str, scope: &str, canonical: &str) -> Self {
         let count = per.split(',').count();
         let parts = per.split(',').zip(canonical.splitn(count, ',')).map(|(per, part)| {
-            let is_hash = (per.starts_with("header:") || per.starts_with("claim:")) && part.len() == HASH_DIGITS;
+            let is_hashed = ["header:", "claim:", "param:", "query:"].iter().any(|kind| per.starts_with(kind));
+            let is_hash = is_hashed && part.len() == HASH_DIGITS;
             if is_hash { format!("hash:{part}") } else { part.to_owned() }
         });
         // A long subject is known only by its hash, and `<ip>` stands for a part that only a real request has.

@@ -133,7 +133,7 @@ impl MessageLimits {
                 let is_admitted = if limit.node.compiled.per != *per {
                     false
                 } else if let Some(locals) = &limit.node.locals {
-                    let taken = locals.reserve(amount, subject, cost, now, is_single).ok();
+                    let taken = locals.reserve(amount.rule, subject, cost, now, is_single).ok();
                     *reserved = taken.filter(|_| !is_single).map(|taken| ReservedTokens {
                         buckets: Arc::clone(locals),
                         rule,

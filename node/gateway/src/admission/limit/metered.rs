@@ -180,7 +180,7 @@ fn reserve_each(
         };
         let amount = limited.amounts.at(place, &limit.node.compiled);
         let now = kept::now(worker, Some(amount.rule));
-        let (left, seconds, taken) = match locals.reserve(amount, &subject, tokens, now, false) {
+        let (left, seconds, taken) = match locals.reserve(amount.rule, &subject, tokens, now, false) {
             Ok(taken) => (taken.left.tokens, taken.left.more_us, Some(taken.is_overflow)),
             Err(used_up) => (used_up.left.tokens, used_up.retry_us, None),
         };

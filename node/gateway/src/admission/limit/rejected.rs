@@ -94,7 +94,7 @@ pub(super) fn describe(
     let written = |per: &Per| {
         subject::encode(slice::from_ref(per), attempt.traits, &mut encoded);
         match per {
-            Per::Header(_) | Per::Service(_) | Per::Claim(_) if !encoded.is_empty() => {
+            Per::Header(_) | Per::Service(_) | Per::Claim(_) | Per::Param(_) | Per::Query(_) if !encoded.is_empty() => {
                 format!("hash:{}", subject::text(&encoded))
             }
             _ => subject::text(&encoded),

@@ -48,7 +48,7 @@ impl ShadowCharge<'_> {
     pub(super) fn spend(&self, worker: &Worker) -> bool {
         if let Some(locals) = &self.limit.node.locals {
             return locals
-                .reserve(self.amount, self.subject, self.tokens, now(worker, Some(self.amount.rule)), true)
+                .reserve(self.amount.rule, self.subject, self.tokens, now(worker, Some(self.amount.rule)), true)
                 .is_err();
         }
         let Self { limit, subject, tokens, .. } = *self;
@@ -65,7 +65,7 @@ impl ShadowCharge<'_> {
     pub(super) fn reserve(&self, worker: &Worker, keep: impl FnOnce(HeldCost)) -> bool {
         let Self { limit, subject, amount, tokens, .. } = *self;
         if let Some(locals) = &limit.node.locals {
-            let Ok(taken) = locals.reserve(amount, subject, tokens, now(worker, Some(amount.rule)), false) else {
+            let Ok(taken) = locals.reserve(amount.rule, subject, tokens, now(worker, Some(amount.rule)), false) else {
                 return true;
             };
             keep(NodeReservation::held(limit, subject, taken.is_overflow, tokens));

@@ -226,6 +226,8 @@ mod tests {
             scope,
             is_enforced: true,
             subjects_max: None,
+            exempt_networks: Vec::new(),
+            delay_max: None,
             unit: None,
             admits_locally: false,
             plans: None,

@@ -2,6 +2,7 @@
 //! are made in `admission/limit.rs`.
 
 use super::{
+    delays::DelayQueues,
     fields::RateLimitFields,
     local::Now,
     locals::LocalBuckets,
@@ -44,6 +45,8 @@ pub(crate) struct NodeLimit {
     /// The requests in flight that the node counts by itself. They outlast every edit of the limit.
     pub(crate) places: Option<Arc<LocalPlaces>>,
     pub(crate) open_calls: Arc<OpenCalls>,
+    /// The delayed requests, if the limit has `delay_max`.
+    pub(crate) delays: Option<Arc<DelayQueues>>,
     pub(crate) meter: LimitMeter,
 }
 
@@ -106,6 +109,10 @@ pub(crate) struct RouteLimits {
     pub(crate) follows_service: bool,
     /// Whether any of the limits has plans.
     pub(crate) has_plans: bool,
+    /// Whether any of the enforced limits has `delay_max`.
+    pub(crate) delays: bool,
+    /// Whether any of the caller's limits exempts networks or counts by a parameter.
+    pub(crate) reads_request: bool,
 }
 
 impl WorkerLimit {
@@ -192,7 +199,8 @@ impl NodeLimits {
             };
             let meter = LimitMeter::new(limit.name.as_str(), limit.is_enforced);
             let open_calls = known.map_or_else(Arc::default, |known| Arc::clone(&known.open_calls));
-            Arc::new(NodeLimit { compiled: Arc::clone(limit), locals, subjects, places, open_calls, meter })
+            let delays = limit.delay_max.map(|_| known.and_then(|known| known.delays.clone()).unwrap_or_default());
+            Arc::new(NodeLimit { compiled: Arc::clone(limit), locals, subjects, places, open_calls, delays, meter })
         };
         Self(limits.iter().map(|limit| (limit.name.clone(), share(limit))).collect())
     }
@@ -261,10 +269,14 @@ impl RouteLimits {
         self.enforced.is_empty() && self.shadow.is_empty()
     }
 
-    pub(crate) fn of(route: &CompiledRoute, selection: LimitSelection, limits: &WorkerLimits) -> Self {
+    pub(crate) fn of<'l>(
+        route: &CompiledRoute,
+        selection: LimitSelection,
+        find: impl Fn(&Name) -> Option<&'l Arc<WorkerLimit>>,
+    ) -> Self {
         let (enforced, shadow): (Vec<_>, Vec<_>) = selection
             .limits(route)
-            .filter_map(|limit| limits.0.get(&limit.name).cloned())
+            .filter_map(|limit| find(&limit.name).cloned())
             .partition(|limit| limit.node.compiled.is_enforced);
         let compiled = |index: &usize| enforced.get(*index).map(|limit| &*limit.node.compiled);
         let (mut places, with_tokens): (Vec<_>, Vec<_>) =
@@ -283,7 +295,13 @@ impl RouteLimits {
         let admit_locally = !has_cluster_places && shared.iter().filter_map(compiled).all(|limit| limit.admits_locally);
         let has_plans = enforced.iter().chain(&shadow).any(|limit| limit.node.compiled.plans.is_some());
         let has_cluster_quota = enforced.iter().any(|limit| limit.is_cluster_quota());
+        let reads_request = |limit: &Arc<CompiledLimit>| {
+            !limit.exempt_networks.is_empty()
+                || limit.per.iter().any(|per| matches!(per, Per::Param(_) | Per::Query(_)))
+        };
         Self {
+            delays: enforced.iter().any(|limit| limit.node.delays.is_some()),
+            reads_request: selection.of_request(route).any(reads_request),
             has_cluster_quota,
             holds_rates: route.requires_log,
             follows_service: selection.follows_service(route),
@@ -366,6 +384,8 @@ mod tests {
             scope: Scope::Node,
             is_enforced: true,
             subjects_max: None,
+            exempt_networks: Vec::new(),
+            delay_max: None,
             unit: None,
             admits_locally: false,
             plans: None,

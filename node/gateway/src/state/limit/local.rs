@@ -1,8 +1,8 @@
 //! One bucket of a limit with `scope: node`: this node's count for one subject. It is a plain value, and the time is
 //! passed in. [`super::locals`] stores the buckets.
 //!
-//! The arithmetic is that of cluster limits: [`Meter`]. This file adds reservations and debts. Only a change of rule is
-//! handled differently: a new rate keeps whole tokens only, and a new kind of rule or window starts full.
+//! The arithmetic is that of cluster limits: [`Meter`]. This file adds reservations and debts. Only a change to
+//! another kind of rule or window is handled differently: the bucket starts full.
 //!
 //! INVARIANT: for a rate, `available + reserved <= burst` at all times, so that any interval of length d admits at most
 //! `burst + rate·d` (watched by `no_interval_admits_more_than_burst_plus_rate` below). Tokens are reserved until it is
@@ -38,8 +38,6 @@ pub(crate) struct LocalBucket {
     reserved: u64,
     /// Unpaid tokens that calls have used beyond their reservations.
     owed: u64,
-    /// The largest burst for which the bucket has received tokens.
-    largest_burst: u64,
 }
 
 /// The remaining tokens, and the microseconds until more are available.
@@ -52,17 +50,7 @@ pub(crate) struct RemainingTokens {
 impl LocalBucket {
     /// Creates a full bucket, which is equivalent to an absent one.
     pub(crate) fn full(rule: Rule, now: Now) -> Self {
-        Self { meter: Meter::full(rule, now.at()), reserved: 0, owed: 0, largest_burst: rule.burst() }
-    }
-
-    /// Switches to a subject's larger rate, and adds the difference of the bursts. Each burst counts once, so switching
-    /// back and forth gains nothing.
-    pub(crate) fn upgrade(&mut self, rule: Rule, now: Now) {
-        if matches!(rule, Rule::Rate(rate) if rate.burst > self.largest_burst) {
-            self.apply_rule(rule, now);
-            self.meter.give_back(rule.burst() - self.largest_burst, self.reserved);
-            self.largest_burst = rule.burst();
-        }
+        Self { meter: Meter::full(rule, now.at()), reserved: 0, owed: 0 }
     }
 
     /// Reserves tokens for a request that is not decided yet. [`Self::settle`] must follow. The rule may have changed
@@ -143,19 +131,13 @@ impl LocalBucket {
         self.pay();
     }
 
-    /// Advances the bucket under its old rule, then switches to `rule` and carries the level over. This never grants
-    /// more than the larger of the two rules would have.
+    /// Advances the bucket under its old rule, then switches to `rule` and carries the level over. See
+    /// [`Meter::change_rate`].
     fn apply_rule(&mut self, rule: Rule, now: Now) {
         self.advance(now);
         match (&mut self.meter, rule) {
-            (Meter::Rate { rule: old, updated, .. }, Rule::Rate(new)) => {
-                if *old != new {
-                    let at = At { tick: *updated, wall: now.wall };
-                    let tokens = self.meter.available();
-                    self.meter = Meter::spent(rule, at);
-                    self.meter.give_back(tokens, self.reserved);
-                }
-            }
+            (Meter::Rate { rule: old, .. }, Rule::Rate(new)) if *old == new => {}
+            (Meter::Rate { .. } | Meter::Lowered(_), Rule::Rate(new)) => self.meter.change_rate(new, self.reserved),
             (Meter::Quota { rule: old, .. }, Rule::Quota(new)) if old.window.calendar() == new.window.calendar() => {
                 *old = new
             }
@@ -236,23 +218,21 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_adds_its_burst_once() {
+    fn an_increase_returns_only_what_the_decrease_took() {
         let (free, pro) = (rate(1, 60_000_000, 2), rate(1, 60_000_000, 5));
         let mut bucket = LocalBucket::full(free, at(0));
         spend(&mut bucket, free, 2, at(0)).unwrap();
-        bucket.upgrade(pro, at(0));
         assert_eq!(spend(&mut bucket, pro, 3, at(0)), Ok(()));
         assert!(spend(&mut bucket, free, 1, at(0)).is_err());
-        bucket.upgrade(pro, at(0));
         assert!(spend(&mut bucket, pro, 1, at(0)).is_err());
     }
 
     #[test]
-    fn a_changed_rule_keeps_the_token_level() {
+    fn a_changed_rule_keeps_what_was_used() {
         let (slow, fast) = (rate(1, 1_000_000, 10), rate(1_000, 1_000_000, 100));
         let mut bucket = LocalBucket::full(slow, at(0));
         spend(&mut bucket, slow, 6, at(0)).unwrap();
-        assert_eq!(spend(&mut bucket, fast, 5, at(0)), Err(1_000), "four are there, of whatever rule");
+        assert_eq!(spend(&mut bucket, fast, 95, at(0)), Err(1_000), "six are used, of whatever rule");
         assert_eq!(spend(&mut bucket, fast, 5, at(1_000)), Ok(()));
         assert_eq!(spend(&mut bucket, rate(1, 1_000_000, 1), 1, at(90_000)), Ok(()));
         assert!(spend(&mut bucket, rate(1, 1_000_000, 1), 1, at(90_000)).is_err());

@@ -3,9 +3,8 @@
 //! refilled is dropped, because an absent bucket counts as full.
 
 use super::local::{LocalBucket, Now, RemainingTokens};
-use machine::{limit::Rule, plan::AmountSource};
+use machine::limit::Rule;
 use parking_lot::Mutex;
-use resources::compile::CallerAmount;
 use std::{
     collections::{HashMap, hash_map::RandomState},
     hash::BuildHasher,
@@ -34,26 +33,6 @@ struct BucketShard {
     buckets: HashMap<Box<[u8]>, LocalBucket>,
     /// The earliest time at which a request may sweep this shard to make room.
     sweep_from_us: u64,
-}
-
-/// The rule under which a request is counted.
-#[derive(Clone, Copy)]
-pub(crate) struct LocalAmount {
-    rule: Rule,
-    /// Whether it comes from the subject's plan or override.
-    is_own: bool,
-}
-
-impl From<Rule> for LocalAmount {
-    fn from(rule: Rule) -> Self {
-        Self { rule, is_own: false }
-    }
-}
-
-impl From<CallerAmount> for LocalAmount {
-    fn from(amount: CallerAmount) -> Self {
-        Self { rule: amount.rule, is_own: amount.source != AmountSource::Default }
-    }
 }
 
 /// A successful reservation, with the remaining tokens.
@@ -86,17 +65,13 @@ impl LocalBuckets {
     /// Spends tokens if `without_retry` is set, otherwise reserves them until [`Self::settle`].
     pub(crate) fn reserve(
         &self,
-        amount: impl Into<LocalAmount>,
+        rule: Rule,
         subject: &[u8],
         cost: u64,
         now: Now,
         without_retry: bool,
     ) -> Result<Reserved, UsedUp> {
-        let LocalAmount { rule, is_own } = amount.into();
         let take = |bucket: &mut LocalBucket, is_overflow: bool| {
-            if is_own && !is_overflow {
-                bucket.upgrade(rule, now);
-            }
             let reserved = bucket.reserve(rule, cost, now);
             if reserved.is_ok() && without_retry {
                 bucket.settle(cost, cost, now);

@@ -9,13 +9,13 @@ use crate::{
         filters::RouteFilters,
         forward_auth::AuthService,
         header_rules::CallerHeaders,
-        limit::kept::{RouteLimits, WorkerLimits},
+        limit::{kept::WorkerLimits, sets::RouteLimitSets},
         meter::{CacheMeter, RouteMeter},
         mirror::Mirror,
         splits::SplitMeter,
     },
 };
-use access::{DecisionCache, LimitSelection};
+use access::DecisionCache;
 use machine::Name;
 use resources::compile::CompiledRoute;
 use std::sync::{Arc, Once};
@@ -82,8 +82,7 @@ impl RoutingPlan {
         worker: usize,
     ) -> RouteState {
         let pool = |upstream: &Name| self.pool_of(upstream).cloned();
-        let limits: Box<[RouteLimits]> =
-            LimitSelection::all(route).map(|selection| RouteLimits::of(route, selection, &self.limits)).collect();
+        let limits = RouteLimitSets::of(route, &self.limits);
         let old = old.filter(|old| old.compiled.routes.get(route.index).is_some_and(|was| was.name == route.name));
         let known_meter = old.and_then(|old| old.route_states.get(route.index)?.split_meter.as_ref());
         let service = route.forward_auth().and_then(|service| self.pool_of(&service.upstream));
@@ -108,7 +107,7 @@ impl RoutingPlan {
             filters: RouteFilters::of(
                 route,
                 published.firewall.as_ref(),
-                limits.iter().filter_map(|set| set.told.as_deref()).find(|costs| costs.reads_answer()),
+                limits.usual.iter().filter_map(|set| set.told.as_deref()).find(|costs| costs.reads_answer()),
             ),
             limits,
         }

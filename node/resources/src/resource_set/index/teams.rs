@@ -119,7 +119,7 @@ impl TeamIndex {
 }
 
 /// The resources whose owners differ.
-fn changed<'o>(
+pub(super) fn changed<'o>(
     before: &'o OrdMap<Ownable, Name>,
     after: &'o OrdMap<Ownable, Name>,
 ) -> impl Iterator<Item = &'o Ownable> {

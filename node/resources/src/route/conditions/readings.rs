@@ -1,6 +1,7 @@
 //! The ways in which upstreams may read the query and the headers of a request. Each part is parsed when a condition
 //! first needs it, and then serves all routes that the lookup tries.
 
+use crate::subject::ParameterValue;
 use http::{HeaderMap, HeaderName, header};
 use percent_encoding::percent_decode;
 use std::{
@@ -48,6 +49,15 @@ impl RequestReadings {
     /// Whether the conditions that were tested have used up the request's steps.
     pub fn is_exhausted(&self) -> bool {
         self.0.get().is_some_and(|parts| parts.steps.get() > STEPS_MAX)
+    }
+
+    /// The value of a query parameter, if all upstreams read the same.
+    pub(crate) fn only_value(&self, query: &str, name: &str) -> ParameterValue {
+        match self.parts().of_query(query, name) {
+            ([], _) => ParameterValue::Absent,
+            ([value], false) => ParameterValue::One(value.clone()),
+            _ => ParameterValue::Ambiguous,
+        }
     }
 
     pub(super) fn parts(&self) -> &ParsedParts {

@@ -1,0 +1,138 @@
+//! Rates with `delay_max`. A request that such a rate would reject waits in its subject's queue, and is then charged
+//! again from the start. So it holds no token and no place while it waits, and no rate admits more because of a delay.
+
+use super::{Attempt, ChargeResult, LimitsPassed, limit, refuse};
+use crate::{
+    admission::{
+        authorize::AuthorizedRequest, facts::AdmissionFacts, record::AccessRecord, standing::WaitingRequest,
+        timing::Awaited,
+    },
+    client::in_flight::unless_cancelled,
+    state::{
+        limit::{
+            delays::DelayTicket,
+            fields::{self, RateLimitStatus},
+            kept::RouteLimits,
+        },
+        worker::Worker,
+    },
+};
+use access::{Stage, problem::Rejection};
+use http::header::HOST;
+use machine::limit::Rule;
+use resources::subject::{self, SubjectInputs};
+use std::{pin::pin, time::Duration};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// The wait that a rate with `delay_max` asks of a request.
+#[derive(Clone, Copy)]
+pub(super) struct NeededDelay {
+    /// The index of the enforced limit.
+    pub(super) place: usize,
+    pub(super) wait_us: u64,
+}
+
+/// A request on a route with such a rate.
+struct DelayedRequest<'a> {
+    worker: &'a Worker,
+    limits: &'a RouteLimits,
+    traits: &'a SubjectInputs<'a>,
+    arrived: Instant,
+    /// Its entry in the queue of one limit. With two, requests could wait for each other.
+    ticket: Option<(usize, DelayTicket<'a>)>,
+}
+
+/// Like [`limit`], for a route with a rate that delays requests.
+///
+/// # Errors
+/// If a limit rejects the request, its delay would be too long, or its caller loses access meanwhile.
+pub(crate) async fn limit_delaying(
+    worker: &Worker,
+    facts: &AdmissionFacts,
+    record: &mut AccessRecord,
+    access: &AuthorizedRequest<'_>,
+    traits: &SubjectInputs<'_>,
+) -> Result<LimitsPassed, Rejection> {
+    let (limits, headers, clock) = (access.limits, traits.headers, &worker.shared.clock);
+    let mut request = DelayedRequest { worker, limits, traits, arrived: Instant::now(), ticket: None };
+    let mut overtaking = request.reject_overtaking(record);
+    loop {
+        let is_behind = overtaking.is_some();
+        let rejection = match overtaking.take() {
+            Some(rejection) => rejection,
+            None => match limit(worker, facts, record, access, traits).await {
+                Ok(passed) => return Ok(passed),
+                Err(rejection) => rejection,
+            },
+        };
+        let Some(needed) = record.limited.delay.take() else { return Err(rejection) };
+        let mut is_due = false;
+        if let Some(until) = request.enqueue(record, needed) {
+            record.timing.begin_wait(Awaited::Limit, clock.boot_us());
+            let waiting = timeout_at(until, request.wait(if is_behind { 0 } else { needed.wait_us }));
+            let waited = unless_cancelled(access.guard.as_ref(), pin!(waiting)).await;
+            record.limited.waited_us += record.timing.end_wait(clock.boot_us()).max(1);
+            is_due = waited.inspect_err(|_| record.limited.restart())?.is_ok();
+        }
+        if !is_due {
+            limits.meter(needed.place, |meter| &meter.refused);
+            return Err(rejection);
+        }
+        let amounts = record.limited.amounts.clone();
+        record.limited.restart();
+        record.limited.amounts = amounts;
+        let waiting = WaitingRequest { access, host: headers.get(HOST), headers, are_headers_changed: false };
+        waiting.confirm(worker, facts, record).await?;
+    }
+}
+
+impl DelayedRequest<'_> {
+    /// Treats a limit as used up while it delays earlier requests of the subject, which would otherwise lose their tokens.
+    fn reject_overtaking(&self, record: &mut AccessRecord) -> Option<Rejection> {
+        let Self { worker, limits, traits, .. } = *self;
+        let waits = limits.enforced.iter().enumerate().filter_map(|(place, limit)| {
+            let queues = limit.node.delays.as_ref().filter(|queues| !queues.is_empty())?;
+            let mut subject = worker.scratch.lock();
+            subject::encode(&limit.node.compiled.per, traits, &mut subject);
+            Some((queues.wait_us(&subject, worker.shared.clock.boot_us())?, place))
+        });
+        let (retry_us, place) = waits.max()?;
+        record.stage = Stage::Limit;
+        let limited = &mut record.limited;
+        let status = RateLimitStatus { left: 0, seconds: fields::seconds(retry_us) };
+        limited.statuses.resize(limits.enforced.len(), status);
+        let mut attempt = Attempt::new(worker, limits, traits, limited);
+        Some(refuse(&mut attempt, ChargeResult::UsedUp { place, retry_us: retry_us.max(1) }, limited))
+    }
+
+    /// Joins the limit's queue, unless the request is in it. Returns when its delay must end, or `None` if it cannot wait.
+    fn enqueue(&mut self, record: &AccessRecord, NeededDelay { place, wait_us }: NeededDelay) -> Option<Instant> {
+        let limits = self.limits;
+        let limit = &limits.enforced.get(place)?.node;
+        let until = self.arrived + limit.compiled.delay_max?;
+        let Rule::Rate(rate) = record.limited.amounts.at(place, &limit.compiled).rule else { return None };
+        let cost = record.call.as_ref().and_then(|call| call.reserved(place)).unwrap_or(limits.cost);
+        if cost > rate.burst || Duration::from_micros(wait_us) > until.saturating_duration_since(Instant::now()) {
+            return None;
+        }
+        if self.ticket.as_ref().is_none_or(|(queued, _)| *queued != place) {
+            let mut subject = self.worker.scratch.lock();
+            subject::encode(&limit.compiled.per, self.traits, &mut subject);
+            let refill_us = cost.saturating_mul(rate.period_us).checked_div(rate.tokens)?;
+            self.ticket = Some((place, limit.delays.as_ref()?.join(&subject, refill_us)?));
+        }
+        Some(until)
+    }
+
+    /// Waits until the request is the first of its queue, and at least for `wait_us`.
+    async fn wait(&mut self, wait_us: u64) {
+        let Some((_, ticket)) = &mut self.ticket else { return };
+        let due = Instant::now() + Duration::from_micros(wait_us);
+        let due_us = self.worker.shared.clock.boot_us().saturating_add(wait_us);
+        ticket.become_first().await;
+        if wait_us > 0 {
+            ticket.set_due(due_us);
+            sleep_until(due).await;
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Limits by a parameter, exempt networks, limits in the defaults, and rates that delay.
+
+use super::*;
+use futures::future::join_all;
+use machine::{Command, Name, owner::Ownable};
+use std::time::Duration;
+
+impl Scene {
+    /// The statuses of these requests, which are sent one after the other.
+    async fn statuses(&self, paths: &[&str]) -> Vec<u16> {
+        let (mut client, mut statuses) = (self.client().await, Vec::new());
+        for path in paths {
+            statuses.push(client.get(path, &self.key.text()).await.status.as_u16());
+        }
+        statuses
+    }
+}
+
+#[tokio::test]
+async fn all_spellings_of_a_parameter_share_a_bucket_and_two_values_are_rejected() {
+    let limits = "
+  by-id: { rate: 2/day, burst: 2, per: 'param:id', max_subjects: 9 }
+  by-tenant: { rate: 2/day, burst: 2, per: 'query:tenant', scope: node }
+  watched: { rate: 2/day, per: 'query:tenant', scope: node, mode: shadow }";
+    let routes = "
+  a: { paths: ['/a/{id}'], upstream: u, policies: off, limits: [by-id] }
+  b: { paths: [/b], upstream: u, policies: off, limits: [by-tenant] }
+  c: { paths: [/c], upstream: u, policies: off, limits: [watched] }";
+    let scene = Scene::new(limits, routes).await;
+    assert_eq!(scene.statuses(&["/a/x@y", "/a/x%40y", "/a/%78@y", "/a/z"]).await, [200, 200, 429, 200]);
+    let spellings = ["/b?tenant=a+b", "/b?x=1&ten%61nt=a%20b", "/b?tenant=%61+b", "/b?tenant=c"];
+    assert_eq!(scene.statuses(&spellings).await, [200, 200, 429, 200]);
+    assert_eq!(scene.statuses(&["/b", "/b?x=1", "/b?x=2"]).await, [200, 200, 429]);
+    let ambiguous = ["/b?tenant=d&tenant=e", "/b?tenant=d&Tenant=e", "/b?tenant[]=d", "/b?x=1;tenant=d"];
+    assert_eq!(scene.statuses(&ambiguous).await, [400; 4]);
+    assert_eq!(scene.statuses(&["/c?tenant=d&tenant=e"]).await, [200]);
+}
+
+#[tokio::test]
+async fn a_network_is_exempt_from_one_limit_and_a_proxy_from_none() {
+    let limits = "
+  tight: { rate: 1/day, burst: 1, per: ip, scope: node, exempt_networks: [10.20.0.0/16, 127.0.0.0/8] }
+  loose: { rate: 1/day, burst: 3, per: ip, max_subjects: 9 }";
+    let routes = "  a: { paths: [/a], upstream: u, authenticate: [none], limits: [loose, tight] }";
+    let trust = |settings: &mut GatewayOptions| settings.trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
+    let scene = Scene::with(limits, routes, "", trust).await;
+    let mut client = scene.client().await;
+    for (address, expected) in [(Some("10.20.3.4"), 3), (Some("192.0.2.1"), 1), (None, 1), (Some("127.0.0.9"), 1)] {
+        let mut admitted = 0;
+        for _ in 0..5 {
+            let mut request = get("/a", "");
+            if let Some(address) = address {
+                request.headers_mut().insert("x-forwarded-for", address.parse().unwrap());
+            }
+            let reply = client.ask(request).await;
+            assert_eq!(text(&reply, "ratelimit-policy").contains("tight"), expected == 1);
+            admitted += usize::from(admits(&reply));
+        }
+        assert_eq!(admitted, expected, "{address:?}");
+    }
+}
+
+#[tokio::test]
+async fn routes_without_limits_get_those_of_the_defaults() {
+    let limits = "
+  floor: { rate: 1/day, burst: 1, per: route }
+  own: { rate: 1/day, burst: 2, per: route }";
+    let routes = "
+  a: { paths: [/a], upstream: u, policies: off }
+  b: { paths: [/b], upstream: u, policies: off, limits: [own] }
+  c: { paths: [/c], upstream: u, policies: off, limits: off }";
+    let mut scene = Scene::with(limits, routes, "allowance_wait: 10s, limits: [floor]", |_| {}).await;
+    assert_eq!([scene.ask(4, "/a").await, scene.ask(4, "/b").await, scene.ask(4, "/c").await], [1, 2, 4]);
+    for (owner, admitted) in [("kubernetes", 4), ("shop", 0)] {
+        let resource = Ownable::Document(Kind::Route, Name::new("a").unwrap());
+        let changes = vec![Change::SetOwner { resource, owner: Name::new(owner).ok() }];
+        let validated_against = scene.cluster.state.registry.plan_revision();
+        scene.cluster.command(Command::ApplyResources { validated_against, changes }).await;
+        assert_eq!(scene.ask(4, "/a").await, admitted, "{owner}");
+    }
+    assert_eq!(scene.ask(4, "/free").await, 1);
+    scene.apply("defaults: { allowance_wait: 10s }").await;
+    assert_eq!(scene.ask(4, "/free").await, 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rate_delays_what_it_can_admit_in_time_and_rejects_the_rest_at_once() {
+    for scope in ["node", "cluster"] {
+        let limits = format!(
+            "
+  paced: {{ rate: 1/s, burst: 1, per: consumer, scope: {scope}, delay_max: 2700ms }}
+  places: {{ in_flight: 1, per: consumer, scope: node }}"
+        );
+        let routes = "
+  a: { paths: [/a], upstream: u, policies: off, limits: [paced] }
+  b: { paths: [/b], upstream: u, policies: off, limits: [places, paced] }
+  c: { paths: [/c], upstream: u, policies: off, limits: [places] }";
+        let scene = Scene::new(&limits, routes).await;
+        let began = Instant::now();
+        assert_eq!(scene.ask(1, "/a").await, 1);
+        let timed = async |path, after_ms| {
+            tokio::time::sleep(Duration::from_millis(after_ms)).await;
+            (scene.ask(1, path).await, began.elapsed().as_millis())
+        };
+        let results = join_all([timed("/b", 0), timed("/a", 100), timed("/a", 200), timed("/c", 300)]).await;
+        let [(1, first), (1, second), (0, rejected), (1, other)] = results[..] else { panic!("{scope}: {results:?}") };
+        assert!(first >= 990 && second >= 1_990 && rejected.max(other) < first, "{scope}: {results:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delayed_request_is_decided_again() {
+    let limits = "  paced: { rate: 30/min, burst: 1, per: consumer, scope: node, delay_max: 10s }";
+    let mut scene =
+        Scene::new(limits, "  a: { paths: [/a], upstream: u, policies: off, limits: [paced], on_revoke: finish }")
+            .await;
+    assert_eq!(scene.ask(1, "/a").await, 1);
+    let (mut client, key) = (scene.client().await, scene.key.text().to_string());
+    let delayed = tokio::spawn(async move { client.get("/a", &key).await });
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    scene.apply("policies: { closed: 'forbid(principal, action, resource);' }").await;
+    assert_eq!(soon("the delayed request", delayed).await.unwrap().status, 403);
+    assert_eq!(scene.arrived.load(Ordering::SeqCst), 1);
+}
