@@ -208,6 +208,26 @@ fn an_expression_without_its_tilde_is_a_literal_path_in_kong_3() {
 }
 
 #[test]
+fn what_nginx_delays_is_delayed() {
+    let import = |rate: &str, options: &str| {
+        let zone = format!("limit_req_zone $binary_remote_addr zone=z:1m rate={rate};");
+        nginx(&zone, &format!("limit_req zone=z {options};"), "")
+    };
+    for (rate, options, burst, delay_max) in [
+        ("10r/s", "burst=20", 1, json!("2090ms")),
+        ("10r/s", "burst=20 delay=8", 9, json!("1274ms")),
+        ("1000r/s", "burst=100", 51, json!("52ms")),
+        ("10r/s", "burst=20 nodelay", 21, Value::Null),
+        ("10r/s", "", 1, Value::Null),
+    ] {
+        let imported = import(rate, options).whole();
+        let limit = &imported.1["limits"]["z"];
+        assert_eq!((&limit["burst"], &limit["delay_max"]), (&json!(burst), &delay_max), "{rate} {options}");
+    }
+    assert!(import("1r/m", "burst=5").says(Changed, "at most a minute"));
+}
+
+#[test]
 fn the_largest_burst_of_a_zone_bounds_all_of_its_routes() {
     let import = |other: &str| {
         let other = format!("location /b {{ limit_req zone=z burst=20 nodelay; {other} proxy_pass http://a.test; }}");

@@ -17,6 +17,10 @@ use serde_json::{Map, Value, json};
 pub const DIRECTIVES: [&str; 2] = ["limit_req", "limit_conn"];
 /// nginx's default status for both.
 const LIMITED: u16 = 503;
+/// The longest `delay_max` that the gateway accepts.
+const DELAY_MS_MAX: u64 = 60_000;
+/// Requests that nginx delayed for less than this pass at once. Timers are too coarse to pace them.
+const UNDELAYED_MS: u64 = 50;
 
 /// Adds the limits that apply to a location. Returns the status of their rejections, and the blocks that set it.
 pub fn apply<'s, 'a>(
@@ -109,16 +113,15 @@ fn put(
         return None;
     };
     let per = route.guard.subject_instead_of(&per).map_or(per, str::to_owned);
-    let waits = parameter(used, "burst=").is_some() && !used.words.iter().any(|word| word == "nodelay");
-    let message = "limit_req without nodelay: requests within the burst now pass immediately instead of being delayed: \
-                   lower `burst` if the upstream needs it";
-    if waits && draft.is_news(message) {
+    if is_rate && !is_dry && !used.words.iter().any(|word| word == "nodelay") && !delay(zone, used, &mut fields) {
+        let message = "limit_req: a request is delayed for at most a minute, and the rest of `burst` is rejected";
         route.remarks.push(remark(RemarkKind::Changed, used, message));
     }
     fields.insert("per".to_owned(), json!(per));
     fields.insert("scope".to_owned(), json!("node"));
     fields.extend(is_dry.then(|| ("mode".to_owned(), json!("shadow"))));
-    let own = source.shared.zone_uses.put(draft, name, used, if is_rate { "burst" } else { "in_flight" }, fields);
+    let amount = if is_rate { number(used, "burst=") } else { used.word(1).parse().unwrap_or_default() };
+    let own = source.shared.zone_uses.put(draft, name, used, amount, fields);
     report_key(draft, zone, &label, &own, &per);
     Some((own, per))
 }
@@ -144,25 +147,45 @@ fn report_key(draft: &mut Draft, zone: &Directive, label: &str, limit: &str, per
 
 /// The rate and the burst of a `limit_req`.
 fn bucket(zone: &Directive, used: &Directive) -> Option<Map<String, Value>> {
-    let rate = parameter(zone, "rate=").and_then(rate)?;
-    let burst: u64 = parameter(used, "burst=").and_then(|text| text.parse().ok()).unwrap_or_default();
+    let (tokens, unit, _) = parameter(zone, "rate=").and_then(rate)?;
+    let rate = format!("{tokens}/{unit}");
+    let burst = number(used, "burst=");
     // nginx's `burst` counts requests in addition to the first.
     Some(Map::from_iter([("rate".to_owned(), json!(rate)), ("burst".to_owned(), json!(burst.saturating_add(1)))]))
+}
+
+/// Turns the part of the burst that nginx delayed into `delay_max`. Returns whether all of it fits.
+fn delay(zone: &Directive, used: &Directive, fields: &mut Map<String, Value>) -> bool {
+    let Some((tokens, _, period_ms)) = parameter(zone, "rate=").and_then(rate) else { return true };
+    let at_once = number(used, "delay=").max(tokens.saturating_mul(UNDELAYED_MS) / period_ms);
+    let delayed = number(used, "burst=").saturating_sub(at_once);
+    if delayed == 0 {
+        return true;
+    }
+    // Half a token and 2 % more, because each request wakes a little late.
+    let delay_ms = delayed.saturating_mul(102).saturating_add(50).saturating_mul(period_ms / 100).div_ceil(tokens);
+    fields.insert("burst".to_owned(), json!(at_once + 1));
+    fields.insert("delay_max".to_owned(), json!(format!("{}ms", delay_ms.min(DELAY_MS_MAX))));
+    delayed.saturating_mul(period_ms) / tokens < DELAY_MS_MAX
+}
+
+fn number(directive: &Directive, prefix: &str) -> u64 {
+    parameter(directive, prefix).and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
 fn parameter<'d>(directive: &'d Directive, prefix: &str) -> Option<&'d str> {
     directive.words.iter().find_map(|word| word.strip_prefix(prefix))
 }
 
-/// Converts `10r/s` to `10/s`.
-fn rate(text: &str) -> Option<String> {
+/// Reads `10r/s`: the tokens, the gateway's name for the period, and its milliseconds.
+fn rate(text: &str) -> Option<(u64, &'static str, u64)> {
     let (number, unit) = text.split_once("r/")?;
-    let unit = match unit {
-        "s" => "s",
-        "m" => "min",
-        _ => return None,
-    };
-    Some(format!("{}/{unit}", number.parse::<u64>().ok().filter(|number| *number > 0)?))
+    let tokens = number.parse().ok().filter(|number| *number > 0)?;
+    match unit {
+        "s" => Some((tokens, "s", 1_000)),
+        "m" => Some((tokens, "min", 60_000)),
+        _ => None,
+    }
 }
 
 /// A zone's key, with `${name}` spelled as `$name`.

@@ -19,6 +19,8 @@ pub struct ZoneUses(RefCell<BTreeMap<String, BTreeMap<String, ZoneLimit>>>);
 
 struct ZoneLimit {
     amount: u64,
+    /// The requests that pass without a delay.
+    burst: Option<u64>,
     /// Its fields without the amount.
     counting: Map<String, Value>,
     /// The position of its first use, with the directive's name as the message.
@@ -26,18 +28,19 @@ struct ZoneLimit {
 }
 
 impl ZoneUses {
-    /// Adds the limit for one use of a zone, and returns its name. `amount` is the field in which uses may differ.
+    /// Adds the limit for one use of a zone, and returns its name. `amount` is nginx's, in which uses may differ.
     pub fn put(
         &self,
         draft: &mut Draft,
         zone: &str,
         used: &Directive,
-        amount: &str,
+        amount: u64,
         mut fields: Map<String, Value>,
     ) -> String {
         let name = draft.limit_for(zone, zone, fields.clone());
-        let amount = fields.remove(amount).and_then(|amount| amount.as_u64()).unwrap_or_default();
-        let limit = ZoneLimit { amount, counting: fields, place: remark(RemarkKind::Changed, used, &used.name) };
+        let burst = fields.get("burst").and_then(Value::as_u64);
+        fields.retain(|field, _| !matches!(field.as_str(), "burst" | "delay_max" | "in_flight"));
+        let limit = ZoneLimit { amount, burst, counting: fields, place: remark(RemarkKind::Changed, used, &used.name) };
         self.0.borrow_mut().entry(zone.to_owned()).or_default().entry(name.clone()).or_insert(limit);
         name
     }
@@ -47,9 +50,10 @@ impl ZoneUses {
         for (zone, limits) in self.0.into_inner() {
             let Some((largest, widest)) = limits.iter().max_by_key(|(_, limit)| limit.amount) else { continue };
             for (name, limit) in limits.iter().filter(|(name, _)| *name != largest) {
-                // A count for each route bounds no sum.
-                let is_alike =
-                    limit.counting == widest.counting && limit.counting.get("per").is_some_and(|per| per != "route");
+                // A count for each route bounds no sum, and a smaller burst would delay requests that nginx did not.
+                let is_alike = limit.burst <= widest.burst
+                    && limit.counting == widest.counting
+                    && limit.counting.get("per").is_some_and(|per| per != "route");
                 let (kind, consequence) = if is_alike && add_beside(draft, name, largest) {
                     let text = format!(
                         "so the limit {largest} bounds the whole zone, and {name} counts only its own routes: \
