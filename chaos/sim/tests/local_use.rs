@@ -14,7 +14,7 @@ use machine::{
     operator::{Operator, Role},
     resource::Change,
 };
-use session::local_use::{LocalDenial, LocalLedger, LocalTokens, SavedLocalUse};
+use session::local_use::{LocalDenial, LocalLedger, OutageTokens, SavedLocalUse};
 use sim::{levels::RunLevels, random::Random};
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ struct LoneNode {
     is_cut_off: bool,
     has_crashed: bool,
     /// Reservations, each with the cost at which it will settle.
-    calls: Vec<(LocalTokens, u64)>,
+    calls: Vec<(OutageTokens, u64)>,
     of_quota: u64,
     /// The time and cost of each admission under the rate.
     of_rate: Vec<(u64, u64)>,
@@ -122,7 +122,7 @@ fn reserve(
     state: &State,
     (limit, cost): (&str, u64),
     wall: Wall,
-) -> Result<LocalTokens, LocalDenial> {
+) -> Result<OutageTokens, LocalDenial> {
     let id = bucket(limit);
     let taken = ledger.reserve(state, [(&id, cost)], wall, 0).or_else(|_| {
         ledger.saved(ledger.to_save().0);

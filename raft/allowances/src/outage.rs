@@ -4,7 +4,7 @@
 
 use crate::{Clock, Lease, Slot};
 use machine::{State, Wall, member::NodeId};
-use session::local_use::LocalTokens;
+use session::local_use::OutageTokens;
 pub use session::local_use::{LocalBooking, LocalDenial, LocalLedger, SavedLocalUse};
 use std::{
     sync::{
@@ -44,7 +44,7 @@ pub struct OutageState {
 #[derive(Debug)]
 pub struct LocalReservation {
     outage: Arc<OutageState>,
-    tokens: Option<LocalTokens>,
+    tokens: Option<OutageTokens>,
 }
 
 impl OutageState {

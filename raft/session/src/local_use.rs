@@ -73,7 +73,7 @@ pub struct LocalBooking {
 
 /// Tokens that one request has reserved from one local bucket, until [`LocalLedger::settle`].
 #[derive(Debug)]
-pub struct LocalTokens {
+pub struct OutageTokens {
     bucket: BucketId,
     /// `None` for a rate.
     window_end: Option<Wall>,
@@ -141,7 +141,7 @@ impl LocalLedger {
         parts: impl IntoIterator<Item = (&'a BucketId, u64)>,
         wall: Wall,
         now_us: u64,
-    ) -> Result<Vec<LocalTokens>, LocalDenial> {
+    ) -> Result<Vec<OutageTokens>, LocalDenial> {
         let members = members(state);
         let mut taken = Vec::new();
         for (part, (id, cost)) in parts.into_iter().enumerate() {
@@ -165,8 +165,8 @@ impl LocalLedger {
     }
 
     /// Ends a reservation at its final `cost`, which is 0 if the request was not admitted.
-    pub fn settle(&mut self, reserved: LocalTokens, cost: u64, now_us: u64) {
-        let LocalTokens { bucket, window_end, tokens, .. } = reserved;
+    pub fn settle(&mut self, reserved: OutageTokens, cost: u64, now_us: u64) {
+        let OutageTokens { bucket, window_end, tokens, .. } = reserved;
         let Some(window_end) = window_end else {
             if let Some(bucket) = self.rates.get_mut(&bucket) {
                 bucket.settle(tokens, cost, now_us);
@@ -182,7 +182,7 @@ impl LocalLedger {
     }
 
     /// Like [`Self::settle`], for a call that reported no cost. A booking has no estimates, so it is unconfirmed.
-    pub fn settle_estimate(&mut self, reserved: LocalTokens, cost: u64, now_us: u64) {
+    pub fn settle_estimate(&mut self, reserved: OutageTokens, cost: u64, now_us: u64) {
         let key = reserved.window_end.map(|end| (reserved.bucket.clone(), end));
         self.settle(reserved, cost, now_us);
         if let Some(quota) = key.and_then(|key| self.quotas.get_mut(&key)) {
@@ -298,7 +298,7 @@ impl LocalLedger {
         cost: u64,
         rule: RatePart,
         now_us: u64,
-    ) -> Result<LocalTokens, LocalDenial> {
+    ) -> Result<OutageTokens, LocalDenial> {
         if self.is_crowded() && !self.rates.contains_key(id) {
             return Err(LocalDenial::Unavailable);
         }
@@ -314,7 +314,7 @@ impl LocalLedger {
             if self.emptied.contains(&id.limit) { (0, self.started_us) } else { (rule.rate.burst, now_us) };
         let bucket = self.rates.entry(id.clone()).or_insert_with(|| RatePartBucket::new(rule, tokens, at_us));
         let left = bucket.reserve(rule, cost, now_us).map_err(|retry_us| LocalDenial::UsedUp { part, retry_us })?;
-        Ok(LocalTokens { bucket: id.clone(), window_end: None, tokens: cost, left })
+        Ok(OutageTokens { bucket: id.clone(), window_end: None, tokens: cost, left })
     }
 
     /// `most` is the node's part of the remainder.
@@ -325,7 +325,7 @@ impl LocalLedger {
         cost: u64,
         most: u64,
         now_us: u64,
-    ) -> Result<LocalTokens, LocalDenial> {
+    ) -> Result<OutageTokens, LocalDenial> {
         let known = self.quotas.get(&key);
         let room = most.saturating_sub(known.map_or(0, QuotaPart::gone));
         if room < cost {
@@ -352,7 +352,7 @@ impl LocalLedger {
         quota.credit = quota.credit.checked_sub(cost).ok_or(LocalDenial::Unsaved)?;
         quota.reserved = quota.reserved.saturating_add(cost);
         quota.demand = quota.demand.saturating_add(cost);
-        Ok(LocalTokens { bucket: key.0, window_end: Some(key.1), tokens: cost, left: room - cost })
+        Ok(OutageTokens { bucket: key.0, window_end: Some(key.1), tokens: cost, left: room - cost })
     }
 
     fn is_crowded(&self) -> bool {
