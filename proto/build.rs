@@ -47,6 +47,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "admin/v1/lists.proto",
         "admin/v1/secrets.proto",
         "admin/v1/cache.proto",
+        "admin/v1/addresses.proto",
         "admin/v1/suspensions.proto",
         "admin/v1/audit.proto",
         "admin/v1/upstreams.proto",

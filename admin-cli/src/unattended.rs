@@ -39,6 +39,11 @@ impl UnattendedSession {
         modified(&self.session.context.path) != self.modified
     }
 
+    /// The operator's name. Empty if the context does not say.
+    pub fn operator(&self) -> &str {
+        &self.session.context.operator
+    }
+
     /// Performs a read-only call.
     pub async fn read<T>(&self, call: impl AsyncFn(Channel) -> Result<Response<T>, Status>) -> Result<T, Failure> {
         self.session.client.restart();

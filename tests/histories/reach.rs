@@ -28,6 +28,7 @@ const OMITTED: &[(&str, &str)] = &[
     ),
     ("logins/begin logins/finish operators/release console/sign-in", "it needs an identity provider or a browser"),
     ("revocations/revoke-certificate", "the node has no HTTPS listener"),
+    ("addresses/report", "it makes no revision, and `tests/traffic/addresses.rs` has its cases"),
     ("consumers/release", "it changes no resource, and `tests/admin/leaving` has its cases"),
     ("cache/purge", "no route has a cache"),
     ("usage/correct cluster/finalize-upgrade", "the stories of `accounts` make it"),

@@ -44,7 +44,7 @@ macro_rules! write_replies {
 write_replies! {
     AcceptDateReply, AddSuspensionReply, ApplyReply, CaRotateReply, ConsumerReply, CreateJoinTokenReply, CreateKeyReply,
     CreateOperatorReply, EraseConsumerReply, FinalizeUpgradeReply, FinishRotationReply, ImportKeysReply,
-    RenewOperatorReply, RevokeTokensReply
+    RenewOperatorReply, ReportAddressesReply, RevokeTokensReply
 }
 
 /// Runs a command. Also returns a failure if one of its writes is not known to be in force on every node.

@@ -59,6 +59,7 @@ pub const fn method(method: Method) -> Option<Row> {
         Method::OperatorsRenew => Row::Always("the operator's certificate renews as the calendar moves"),
         Method::ClusterProveMembership => Row::Always("quoratectl calls it before a command"),
         Method::LoginsBegin | Method::LoginsFinish | Method::OperatorsRelease => Row::Omitted(NO_PROVIDER),
+        Method::AddressesReport => Row::Omitted("only the Gateway API controller calls it"),
         Method::ConsumersRelease => Row::Omitted("no token of the run names a deleted customer"),
 
         // Reads, and the protocol between nodes.

@@ -108,6 +108,7 @@ fn treatment(method: Method) -> Option<Treatment> {
         }
         Method::OperatorsRevoke | Method::ClusterRevokeJoinToken => Destroys("the access that it names"),
         Method::CachePurge => Destroys("cached responses"),
+        Method::AddressesReport => NotRun("only the Gateway API controller calls it"),
         Method::ResourcesResetLimit => Destroys("the count that it names; records keep the use"),
         Method::SecretsSet | Method::SecretsDelete => Destroys("the value of the secret that it names"),
         Method::CaFinish => Destroys("the trust in the previous CA, once nothing depends on it"),

@@ -3,6 +3,7 @@
 //! proposes it, and reports the outcome. The cluster port has already authenticated the caller and checked its role.
 //! The replicated state checks the role again.
 
+mod addresses;
 mod audit;
 mod busy_routes;
 mod ca;
@@ -63,12 +64,12 @@ use jobs::Jobs;
 use machine::{Name, Registry, View, Wall, operator::Role};
 use pki::{enrol::Registrar, problem::Problem};
 use proto::admin::{
-    audit_server::AuditServer, ca_server::CaServer, cache_server::CacheServer, cluster_server::ClusterServer,
-    consumers_server::ConsumersServer, dates_server::DatesServer, history_server::HistoryServer,
-    keys_server::KeysServer, limits_server::LimitsServer, lists_server::ListsServer, members_server::MembersServer,
-    operators_server::OperatorsServer, resources_server::ResourcesServer, revocations_server::RevocationsServer,
-    secrets_server::SecretsServer, snapshots_server::SnapshotsServer, suspensions_server::SuspensionsServer,
-    usage_server::UsageServer,
+    addresses_server::AddressesServer, audit_server::AuditServer, ca_server::CaServer, cache_server::CacheServer,
+    cluster_server::ClusterServer, consumers_server::ConsumersServer, dates_server::DatesServer,
+    history_server::HistoryServer, keys_server::KeysServer, limits_server::LimitsServer, lists_server::ListsServer,
+    members_server::MembersServer, operators_server::OperatorsServer, resources_server::ResourcesServer,
+    revocations_server::RevocationsServer, secrets_server::SecretsServer, snapshots_server::SnapshotsServer,
+    suspensions_server::SuspensionsServer, usage_server::UsageServer,
 };
 use std::{ops::Deref, sync::Arc};
 use tonic::{Code, Request, service::Routes};
@@ -260,6 +261,7 @@ fn add(
         .add_service(LimitsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(UsageServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(ListsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(AddressesServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(CacheServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SuspensionsServer::new(admin.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(AuditServer::new(admin).max_decoding_message_size(FILES_REQUEST_BYTES_MAX))

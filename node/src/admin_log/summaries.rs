@@ -16,7 +16,7 @@ const HANDSHAKE_LINES_MAX: u64 = 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Summarizing {
     Never,
-    /// An operator's read that a program repeats. It is counted by connection, so that each command has a line.
+    /// An operator's read or report that a program repeats. It is counted by connection, so that each command has a line.
     Polling,
     /// The caller has proved no identity. It is counted by IP address.
     Unauthenticated,

@@ -147,6 +147,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::SecretsSet
         | Method::SecretsDelete
         | Method::CachePurge
+        | Method::AddressesReport
         | Method::LimitsOverride
         | Method::LimitsGrant
         | Method::LimitsTakeBack

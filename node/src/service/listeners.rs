@@ -25,7 +25,7 @@ impl Listeners for LocalGateway {
         let view = self.registrar.raft().view();
         let listeners = view.registry.documents_of(Kind::Listener).map(|(name, document)| {
             match resource_set::stored(Kind::Listener, name, document) {
-                Ok(Resource::Listener(listener)) => status(name, listener, &reports),
+                Ok(Resource::Listener(listener)) => status(name, &listener, &reports),
                 _ => ListenerStatus { name: name.to_string(), ..ListenerStatus::default() },
             }
         });
@@ -57,7 +57,7 @@ pub(super) fn faults(gateway: &GatewayHandle) -> Vec<String> {
 
 fn status(
     name: &Name,
-    listener: ListenerDocument,
+    listener: &ListenerDocument,
     reports: &[(Arc<Member>, Option<ListenersReport>)],
 ) -> ListenerStatus {
     let (port, tls) = (u32::from(listener.port), listener.tls);

@@ -6,7 +6,7 @@ mod transaction;
 pub(crate) use transaction::{Effect, ExtraStep};
 
 use crate::{
-    Feature, adjustment,
+    Feature, address_set, adjustment,
     allowance::{self, Acquire, BucketId, Served, Sharing},
     authority,
     bucket::{BucketReport, CrowdReport, PlaceReport, QuotaReport, Terms},
@@ -220,6 +220,7 @@ fn dispatch(transaction: &mut Transaction<'_>) -> Result<Effect, ProposalRejecti
         }
         Command::ForgetNotices(numbers) => unaudited(state.forget_notices(numbers)),
         Command::RecordKeyUses(uses) => unaudited(last_use::report(state, uses)),
+        Command::ReportAddresses(report) => unaudited(address_set::report(&mut state.registry, now, actor, report)),
         Command::ClosePeriods => unaudited(state.close_periods()),
     }
 }

@@ -111,6 +111,14 @@ pub const HISTORY_MAX: usize = 50_000;
 pub const HISTORY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Bytes of history for one change; bounds a record. A change that replaces more restarts the history.
 pub const HISTORY_CHANGE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// How long an operator's addresses are used after its last report. Another server may get one of them meanwhile.
+pub const ADDRESS_TERM_MS: u64 = 15_000;
+/// Reported addresses of one upstream. Each node uses at most 256 of them.
+pub const ADDRESSES_PER_SET_MAX: usize = 1_024;
+/// Addresses in one report, where an empty set counts as one; bounds an entry.
+pub const ADDRESSES_PER_REPORT_MAX: usize = 8_192;
+/// Reported addresses of all upstreams: more than Kubernetes has pods.
+pub const ADDRESSES_MAX: usize = 262_144;
 /// How long a request id is remembered. An older one is rejected.
 pub const REQUEST_AGE_MAX_MS: u64 = 24 * 60 * 60 * 1000;
 /// How far ahead of the cluster's clock a request id may be. Node clocks agree more closely than this.

@@ -33,7 +33,7 @@ pub(crate) fn initialize(registry: &mut Registry, now: Wall, first: &Initialize)
 pub(crate) fn restore(registry: &mut Registry, now: Wall, restore: &Restore) -> Result<Effect, ProposalRejection> {
     let first = &restore.first;
     first.settings.check()?;
-    (registry.members, registry.authorities, registry.join_tokens) = Default::default();
+    (registry.members, registry.authorities, registry.join_tokens, registry.addresses) = Default::default();
     registry.takeover.former_voters.clear();
     operator::subjects::forget(registry, &first.operator);
     if restore.quotas_are_spent {

@@ -554,6 +554,8 @@ pub enum Command {
         /// The operator.
         name: Name,
     },
+    /// Stores the addresses of upstreams. Only with [`crate::Feature::AddressSets`].
+    ReportAddresses(crate::address_set::AddressReport),
 }
 
 /// The initial state of a cluster.

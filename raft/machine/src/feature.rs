@@ -248,6 +248,8 @@ features! {
     WholeRates: 27, "A raised burst [returns only what was taken](rules/limits.md#edits-of-a-limit), and a [crowd](rules/limits.md#crowds) keeps its shares through a raise or a join",
         "Switching plans can exceed a rate. After an edit or a join, a crowd uses the log for up to a minute.";
     LimitOptions: 27, "[Limits](rules/limits.md) by `param:` or `query:`, `exempt_networks`, `delay_max`, and `limits` in `defaults`";
+    AddressSets: 27, "[Reported addresses](upstreams.md#reported-addresses) of upstreams", "The Gateway API controller sends requests to Services, not to pods.";
+    GatewayFields: 27, "A listener's `client_ca` and `hosts`, an upstream's `request_headers` and `subject_alt_names`, `match.path`, several mirrors, and [further fields](fields.md) of `cors`, `mirror` and `redirect`";
 }
 
 impl Feature {

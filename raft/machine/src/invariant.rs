@@ -72,6 +72,7 @@ pub(crate) fn find_broken_record(state: &State) -> Result<(), BrokenInvariant> {
     limits(registry)?;
     state.broken_billing_rule().map_or(Ok(()), |broken| rule(broken, false, &""))?;
     key_sets(registry)?;
+    address_sets(registry)?;
     revocations(registry)?;
     secrets(registry)?;
     purges(registry)?;
@@ -314,6 +315,13 @@ fn key_sets(registry: &Registry) -> Result<(), BrokenInvariant> {
         revision(registry, keys.revision, name)?;
         let fits = keys.keys.len() <= KEY_SET_BYTES_MAX && keys.source.len() <= KEY_SET_SOURCE_BYTES_MAX;
         rule("the keys of an issuer are not too long", fits, name)
+    })
+}
+
+fn address_sets(registry: &Registry) -> Result<(), BrokenInvariant> {
+    registry.addresses.sets.iter().try_for_each(|(name, set)| {
+        rule("addresses belong to an upstream that is there", registry.document(Kind::Upstream, name).is_some(), name)?;
+        rule("addresses have a term", registry.addresses.terms.contains_key(&set.operator), name)
     })
 }
 

@@ -8,6 +8,7 @@
 //! A failure caused by the command (a name already taken, a stale revision) is an [`Outcome`]. Failures specific to one
 //! machine cannot occur here.
 
+pub mod address_set;
 pub mod adjustment;
 pub mod allowance;
 mod apply;

@@ -254,6 +254,8 @@ pub enum ObjectKind {
     Note,
     /// The mark of a deleted consumer.
     BarredName,
+    /// An operator's last report of addresses.
+    AddressReport,
 }
 
 /// A field that can be out of bounds.
@@ -311,6 +313,8 @@ pub enum Field {
     LeaderZones,
     /// The number of callers that a rule may suspend at a time.
     SuspendedMax,
+    /// The number of reported addresses: of an upstream, in a report, or in all.
+    Addresses,
 }
 
 impl std::fmt::Display for ObjectKind {
@@ -331,6 +335,7 @@ impl std::fmt::Display for ObjectKind {
             Self::Suspension => "suspension",
             Self::Note => "note",
             Self::BarredName => "barred name",
+            Self::AddressReport => "last report of addresses",
         })
     }
 }
@@ -361,6 +366,7 @@ impl std::fmt::Display for Field {
             Self::SecretBytes => "the size of a sealed secret in bytes",
             Self::SuspensionMs => "the length of a suspension in milliseconds (at least 1)",
             Self::SuspendedMax => "the number of callers that a rule may suspend (at least 1)",
+            Self::Addresses => "the number of reported addresses",
             Self::NoteBytes => "the size of a note in bytes",
             Self::LeaderZones => "the number of leader zones",
             Self::VoterTimeout => "the voter timeout in milliseconds (0, or at least 30000)",

@@ -141,6 +141,10 @@ pub enum RecordKey {
     BarredName(barred::NameDigest, Option<Name>),
     /// A user from single sign-on.
     OperatorSubject(subjects::LoginSubject),
+    /// The reported addresses of an upstream.
+    AddressSet(Name),
+    /// An operator's last report of addresses.
+    AddressTerm(Name),
 }
 
 /// A record. Indexes are not stored; they are rebuilt from the records.
@@ -250,6 +254,10 @@ pub enum Record {
     OperatorOfSubject(Option<Name>),
     /// A division with the promise of each seat's holder, under [`RecordKey::Division`].
     ShrunkDivision(Arc<Division>, Vec<u32>),
+    /// The reported addresses of an upstream.
+    AddressSet(Arc<crate::address_set::AddressSet>),
+    /// An operator's last report of addresses.
+    AddressTerm(crate::address_set::AddressTerm),
 }
 
 /// The scalars of the state.
@@ -344,6 +352,7 @@ impl State {
             .chain(registry.suspensions.iter().filter(|((_, rule), _)| rule.is_some()).map(suspension))
             .chain(registry.barred_names.records())
             .chain(registry.operator_subjects.iter().map(subjects::record))
+            .chain(registry.addresses.records())
     }
 
     /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
@@ -421,6 +430,7 @@ impl State {
         add_differences(each, &earlier.buckets.divisions, &self.buckets.divisions, division);
         now.barred_names.changes_since(&then.barred_names, each);
         add_differences(each, &then.operator_subjects, &now.operator_subjects, subjects::record);
+        now.addresses.changes_since(&then.addresses, each);
     }
 
     /// Adds an operator. Returns whether its name was new.

@@ -87,6 +87,8 @@ pub struct Registry {
     pub authorities: OrdMap<[u8; 32], Arc<Authority>>,
     /// The keys of each existing issuer, by the name of its document.
     pub key_sets: OrdMap<Name, Arc<StoredKeySet>>,
+    /// The reported addresses of upstreams. They change without a new revision.
+    pub addresses: crate::address_set::AddressSets,
     /// Revoked third-party tokens and client certificates.
     pub revocations: OrdMap<Revoked, Revocation>,
     /// The revocations, indexed by when they can be dropped.

@@ -59,6 +59,8 @@ impl State {
     pub(crate) fn remember(&mut self, index: u64, proposal: &Proposal, outcome: &Outcome) {
         let is_worth_it = match (&proposal.command, outcome) {
             (Command::Nothing, _) => false,
+            // Several arrive each second, and each names its predecessor.
+            (Command::ReportAddresses(_), _) => false,
             // Any client that reaches the cluster port can present join tokens, and must not be able to fill memory. An
             // unknown, used or expired token stays so, and the other rejections leave the token unused.
             (Command::AdmitMember { .. }, Outcome::Refused(_)) => false,

@@ -480,7 +480,8 @@ fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), Propos
         // The private key must not outlive its certificate.
         Kind::Certificate => secret::forget_certificate(registry, name),
         Kind::Team => crate::team::deletion::forget(registry, name),
-        Kind::Defaults | Kind::Upstream | Kind::Policy | Kind::Schema | Kind::Api | Kind::Listener => {}
+        Kind::Upstream => registry.addresses.drop_set(name),
+        Kind::Defaults | Kind::Policy | Kind::Schema | Kind::Api | Kind::Listener => {}
     }
     Ok(())
 }

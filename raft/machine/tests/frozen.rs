@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod accounts;
+mod addresses;
 mod barred;
 mod billing;
 mod crowds;
@@ -21,6 +22,7 @@ mod values;
 mod zones;
 
 use bincode::config::standard;
+use machine::outcome::{Field, ObjectKind};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, fmt::Debug, fs, path::PathBuf};
 
@@ -91,6 +93,7 @@ fn encodings_match_the_frozen_files() {
             accounts::commands(),
             vec![zones::command()],
             barred::commands(),
+            addresses::commands(),
         ]
         .concat(),
     );
@@ -112,10 +115,11 @@ fn encodings_match_the_frozen_files() {
         "refusal",
         &[values::refusals(), vec![billing::rejections().remove(0).into()], teams::rejections()].concat(),
     );
-    frozen.check_variants("object", &[values::nouns(), vec![machine::outcome::ObjectKind::BarredName]].concat());
+    frozen
+        .check_variants("object", &[values::nouns(), vec![ObjectKind::BarredName, ObjectKind::AddressReport]].concat());
     frozen.check_variants(
         "field",
-        &[values::fields(), upkeep::fields(), vec![zones::FIELD, suspensions::FIELD]].concat(),
+        &[values::fields(), upkeep::fields(), vec![zones::FIELD, suspensions::FIELD, Field::Addresses]].concat(),
     );
     frozen.check_variants(
         "kind",
@@ -141,6 +145,7 @@ fn encodings_match_the_frozen_files() {
             vec![crowds::record_key()],
             vec![suspensions::rule_record_key()],
             barred::record_keys(),
+            addresses::record_keys(),
         ]
         .concat(),
     );
@@ -158,6 +163,7 @@ fn encodings_match_the_frozen_files() {
             vec![crowds::record()],
             barred::records(),
             vec![crowds::shrunk_record()],
+            addresses::records(),
         ]
         .concat(),
     );

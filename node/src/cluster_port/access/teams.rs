@@ -95,6 +95,8 @@ pub const fn team_scope(method: Method) -> TeamScope {
         Method::RevocationsRevokeCertificate => TeamScope::Denied,
         // A name can have the marks of several teams.
         Method::ConsumersRelease => TeamScope::Denied,
+        // A team's upstream cannot have `addresses`.
+        Method::AddressesReport => TeamScope::Denied,
         // These administer the whole cluster.
         Method::ClusterClock
         | Method::ClusterGetSettings

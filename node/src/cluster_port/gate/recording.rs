@@ -43,7 +43,8 @@ pub(in crate::cluster_port) fn discloses_secrets(method: Method) -> bool {
 const fn is_polled(method: Method) -> bool {
     matches!(
         method,
-        Method::ClusterStatus
+        Method::AddressesReport
+            | Method::ClusterStatus
             | Method::ClusterHealth
             | Method::ClusterWriteProgress
             | Method::ResourcesWatch

@@ -147,6 +147,7 @@ impl Comparison<'_> {
             authorities: _,
             // They give no access. The new nodes start with empty caches.
             purges: _,
+            addresses: _,
             shadow_suspensions: _,
             notes: _,
             canary: _,

@@ -21,6 +21,7 @@ impl Command {
             | Self::SetSecret { .. }
             | Self::DeleteSecret { .. }
             | Self::PurgeCache { .. }
+            | Self::ReportAddresses(_)
             | Self::LiftSuspension { .. }
             | Self::ForgiveUnconfirmed { .. }
             | Self::ForgiveSubjects { .. }
@@ -234,6 +235,7 @@ impl Command {
             Self::EraseConsumer { .. } => "consumer.erase",
             Self::Suspend(_) => "suspension.add",
             Self::RecordKeyUses(_) => "key.used",
+            Self::ReportAddresses(_) => "upstream.addresses",
             Self::ReturnSplit { .. } => "split.return",
             Self::IssueCanary { .. } => "canary.issue",
             Self::RevokeCanary { .. } => "canary.revoke",

@@ -56,6 +56,12 @@ impl State {
                 (RecordKey::OperatorSubject(subject), Record::OperatorOfSubject(it)) => {
                     state.registry.operator_subjects.insert(subject, it).is_none()
                 }
+                (RecordKey::AddressSet(name), Record::AddressSet(it)) => {
+                    state.registry.addresses.sets.insert(name, it).is_none()
+                }
+                (RecordKey::AddressTerm(name), Record::AddressTerm(it)) => {
+                    state.registry.addresses.terms.insert(name, it).is_none()
+                }
                 (RecordKey::BarredName(digest, team), Record::NameMark(it)) => {
                     state.registry.barred_names.file((digest, team), it)
                 }

@@ -128,6 +128,7 @@ pub(crate) fn concerned(before: &Registry, state: &State, proposal: &Proposal, c
         | Command::CreateOperator { .. }
         | Command::LogInOperator { .. }
         | Command::ReleaseConsumer { .. }
+        | Command::ReportAddresses(_)
         | Command::CreateProvisioner { .. }
         | Command::AllowRoles { .. }
         | Command::CreateJoinToken(_)

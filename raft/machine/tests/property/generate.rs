@@ -342,6 +342,13 @@ fn team_commands() -> impl Strategy<Value = Command> {
         prop_oneof![
             names().prop_map(|name| Command::ReleaseOperator { name }),
             names().prop_map(|name| Command::ReleaseConsumer { name }),
+            (1..4_u64, 0..4_u64, proptest::collection::vec((names(), 0..3_u16), 0..3)).prop_map(
+                |(id, follows, sets)| {
+                    let set = |(name, count)| (name, (0..count).map(|port| ([10, 0, 0, 1], port).into()).collect());
+                    let sets = sets.into_iter().map(set).collect();
+                    Command::ReportAddresses(machine::address_set::AddressReport { id, follows, sets })
+                }
+            ),
         ],
         (names(), roles(), option::of(names()), preconditions())
             .prop_map(|(name, role, team, precondition)| Command::MoveOperator { name, role, team, precondition }),
