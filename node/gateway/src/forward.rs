@@ -17,6 +17,7 @@ pub(crate) mod meter;
 pub(crate) mod pinned;
 pub(crate) mod pool;
 pub(crate) mod proxy_protocol;
+pub(crate) mod reported;
 pub(crate) mod retry;
 pub(crate) mod throttle;
 pub(crate) mod upstream_body;

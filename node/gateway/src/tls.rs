@@ -6,6 +6,7 @@ mod certificate;
 mod certificates;
 mod client;
 mod failure;
+mod own_authorities;
 mod revocation;
 mod shown;
 mod verified;
@@ -87,9 +88,9 @@ impl WorkerTls {
         Ok(Self { config: Arc::new(config), chosen, verifier, verifiers })
     }
 
-    /// Whether this configuration presents these certificates.
-    fn shows(&self, chosen: &CertificatesByName) -> bool {
-        self.chosen.is_same(chosen)
+    /// Whether this configuration presents these certificates, and has this verifier.
+    fn has(&self, chosen: &CertificatesByName, verifier: Option<&Arc<ClientVerifier>>) -> bool {
+        self.chosen.is_same(chosen) && self.verifier.as_ref().map(Arc::as_ptr) == verifier.map(Arc::as_ptr)
     }
 
     /// Records the certificate presented for this server name, and the client's identity.

@@ -24,7 +24,7 @@ mod suspension;
 mod teams;
 mod token_cookies;
 mod upstream;
-pub use crate::route::{CompiledRoute, CorsPolicy, DeprecationHeaders};
+pub use crate::route::{CompiledRoute, CorsPolicy, DeprecationHeaders, mirror::MIRRORED_ALL};
 pub use client_identity::ClientIdentity;
 pub use handshake_failure::HandshakeFailure;
 pub use introspection::{ClaimSource, CompiledIntrospection, IntrospectionServer};
@@ -36,7 +36,9 @@ pub use schema::{
 };
 pub use suspension::{CompiledSuspension, Suspensions, suspended_address};
 pub use teams::TargetBoundary;
-pub use upstream::{CompiledHealthCheck, CompiledName, CompiledProbe, CompiledTarget, CompiledUpstream};
+pub use upstream::{
+    CompiledAddresses, CompiledHealthCheck, CompiledName, CompiledProbe, CompiledTarget, CompiledUpstream,
+};
 
 use crate::{
     document::{CertificateDocument, Defaults, ListenerDocument, Resource},

@@ -4,7 +4,7 @@
 pub mod enforced;
 
 use crate::{
-    document::{CredentialPlace, PolicyMode, Resource, Route, RouteLog, Target, Upstream},
+    document::{CredentialPlace, Destination, PolicyMode, Resource, Route, RouteLog, Target, Upstream},
     resource_set::ResourceSet,
 };
 use machine::{
@@ -84,14 +84,20 @@ fn audited_as(kind: &'static str, name: &str, attributes: Value) -> AuditedResou
     AuditedResource { kind, name: name.to_owned(), attributes }
 }
 
-/// `None` for a kind that rules do not see.
+/// `None` for what rules do not see. That includes a route that only refuses: rejecting it would hand its requests to a
+/// wider route.
 fn document(name: &Name, resource: &Resource) -> Option<AuditedResource> {
     Some(match resource {
+        Resource::Route(one) if only_refuses(one) => return None,
         Resource::Route(one) => audited_as("Route", name.as_str(), route(one)),
         Resource::Upstream(one) => audited_as("Upstream", name.as_str(), upstream(one)),
         Resource::Issuer(one) => audited_as("Issuer", name.as_str(), json!({ "plain": one.has_plain_key_source() })),
         _ => return None,
     })
+}
+
+fn only_refuses(route: &Route) -> bool {
+    matches!(&route.destination, Destination::Respond(response) if response.status.as_u16() >= 400)
 }
 
 fn consumer(name: &Name, spec: &ConsumerSpec, enabled: bool, keys: usize) -> AuditedResource {

@@ -182,6 +182,7 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
         route::default_limits::level(&json),
         route::errors::keys_level(&json),
         route::mcp::scopes_level(&json),
+        route::mirror::level(&json),
         route::conditions::patterns_level(&json),
         document::Authenticate::level(&json),
         document::Balance::level(&json),

@@ -139,8 +139,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             .since(Feature::Plans),
         destination::decide_only::FIELD,
         destination::decide_only::EXACT_PATHS,
-        FieldSpec::new("mirror", Is::Table(&mirror::MIRROR), "A second upstream that gets copies of requests.")
-            .upstream_only(),
+        mirror::FIELD,
         FieldSpec::new(
             "rewrite",
             Is::Table(&rewrite::REWRITE),
@@ -273,9 +272,9 @@ pub struct Route {
     /// The conditions under which all requests fall back to one upstream of the split.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub split_return: Option<SplitReturn>,
-    /// Another upstream that gets copies of requests.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mirror: Option<MirrorTo>,
+    /// Further upstreams that get copies of requests.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "mirror::serialize")]
+    pub mirror: Vec<MirrorTo>,
     /// How requests are rewritten for the upstream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewrite: Option<Rewrite>,
@@ -463,7 +462,7 @@ impl DocumentReader<'_> {
                 .unwrap_or_default(),
             split_by: self.split_by(&fields, path),
             split_return: self.split_return(&fields, path, destination.as_ref()),
-            mirror: self.field(&fields, path, "mirror", Self::mirror),
+            mirror: self.field(&fields, path, "mirror", Self::mirrors).unwrap_or_default(),
             rewrite,
             headers: self.field(&fields, path, "headers", Self::header_rules).unwrap_or_default(),
             mask: self.field(&fields, path, "mask", Self::masks).unwrap_or_default(),
@@ -579,8 +578,8 @@ pub struct CompiledRoute {
     pub upstream: RouteUpstream,
     /// The upstreams of a split, with their weights. Empty if there is only one upstream.
     pub split: Vec<(Arc<CompiledUpstream>, u32)>,
-    /// The upstream that gets copies of requests, and the percentage that is copied.
-    pub mirror: Option<(Arc<CompiledUpstream>, u32)>,
+    /// The upstreams that get copies of requests, each with its share out of [`mirror::MIRRORED_ALL`].
+    pub mirror: Vec<(Arc<CompiledUpstream>, u32)>,
     /// The rules for masking responses, or `None` if nothing is masked.
     pub masks: Option<Arc<MaskRules>>,
     /// For each mask, the policies that can permit a caller to see the unmasked values, if it has any.
@@ -671,7 +670,7 @@ pub(crate) fn compile_route(
         limits: Vec::new(),
         anonymous_limits: None,
         split: Vec::new(),
-        mirror: None,
+        mirror: Vec::new(),
         validation: None,
         masks: (!route.mask.is_empty()).then(|| Arc::new(route.mask_rules(&route.mask))),
         mask_policies,

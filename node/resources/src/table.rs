@@ -397,7 +397,7 @@ mod tests {
             mcp: None,
             destination: Destination::Upstream(Name::new("u").unwrap()),
             split_by: None,
-            mirror: None,
+            mirror: Vec::new(),
             forward_key: false,
             keep_request_id: false,
             log: Default::default(),

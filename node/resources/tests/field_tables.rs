@@ -135,7 +135,7 @@ fn an_unknown_field_gets_a_suggestion_or_the_list() {
         messages(&route("upstream: u, upstrem: u, mirror: { upstream: v, zzz: 1 }")),
         [
             "routes.r.upstrem: unknown field `upstrem`; did you mean `upstream`?",
-            "routes.r.mirror.zzz: unknown field `zzz`; expected one of: upstream, percent"
+            "routes.r.mirror.zzz: unknown field `zzz`; expected one of: upstream, percent, fraction"
         ]
     );
 }

@@ -217,7 +217,7 @@ fn uncompared(before: &CompiledRoute, after: &CompiledRoute) -> Vec<&'static str
         ("firewall", old.firewall.is_some() && *firewall != old.firewall),
         ("cors", cors.is_some() && *cors != old.cors),
         ("cache", cache.is_some() && *cache != old.cache),
-        ("mirror", mirror.is_some() && *mirror != old.mirror),
+        ("mirror", !mirror.is_empty() && *mirror != old.mirror),
         ("translate", *translate != old.translate),
         ("listeners", is_group && *listeners != old.listeners),
         ("hosts", is_group && *hosts != old.hosts),

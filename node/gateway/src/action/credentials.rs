@@ -206,8 +206,9 @@ impl ForwardedKey {
             CredentialLocation::Elsewhere(name) => name.clone(),
             CredentialLocation::Nowhere => return None,
         };
-        let rules = &route.headers().request;
-        let has_rule = rules.displaces(&name) || rules.0.iter().any(|(listed, _)| *listed == name);
+        let has_rule = [&route.headers().request, &upstream.request_headers]
+            .iter()
+            .any(|rules| rules.displaces(&name) || rules.0.iter().any(|(listed, _)| *listed == name));
         let copied = route.forward_auth().into_iter().flat_map(|service| &service.copy_headers);
         let own = upstream.credentials.as_ref().map(Credentials::header);
         if has_rule || copied.chain(&upstream.remove_headers).chain(&own).any(|other| covers(other.as_str(), &name)) {

@@ -48,6 +48,9 @@ pub(crate) fn change_request(
     if !rules.is_empty() {
         apply(rules, context, routed, headers, (context.facts.path(), routed.spelled(context)), copied_by_name)?;
     }
+    if !upstream.request_headers.is_empty() {
+        apply(&upstream.request_headers, context, routed, headers, ("", ""), copied_by_name)?;
+    }
     // After the rules, which may copy the name into a header of their own.
     if route.withholds_caller(routed.access.registry) && !upstream.asks_for_caller {
         headers::remove_where(headers, |name| CALLER_HEADERS.contains(name));

@@ -15,6 +15,7 @@ use crate::{
 use access::CDN_LOOP;
 use http::{HeaderMap, Method, Request, Uri, Version};
 use http_body_util::BodyExt;
+use resources::compile::MIRRORED_ALL;
 use std::{
     net::IpAddr,
     sync::{
@@ -32,6 +33,8 @@ const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) struct MirroredRequest {
     mirror: Arc<Mirror>,
     headers: HeaderMap,
+    /// The copy for the route's next mirror.
+    next: Option<Box<Self>>,
 }
 
 /// Counts a copy while it is in flight.
@@ -43,16 +46,23 @@ impl Drop for MirrorPermit {
     }
 }
 
+/// Prepares the copies of a request. `fields` are the headers for an upstream, before the changes specific to the primary
+/// upstream. `None` if this request is not mirrored.
+pub(crate) fn copies(
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    fields: &HeaderMap,
+) -> Option<Box<MirroredRequest>> {
+    routed.access.state.mirrors.iter().fold(None, |next, mirror| match mirror.copy(context, routed, fields) {
+        Some(headers) => Some(Box::new(MirroredRequest { mirror: Arc::clone(mirror), headers, next })),
+        None => next,
+    })
+}
+
 impl Mirror {
-    /// Prepares the copy of a request. `fields` are the headers for an upstream, before the changes specific to the
-    /// primary upstream. `None` if this request is not mirrored.
-    pub(crate) fn copy(
-        self: &Arc<Self>,
-        context: &RequestContext,
-        routed: &RoutedRequest<'_>,
-        fields: &HeaderMap,
-    ) -> Option<Box<MirroredRequest>> {
-        if context.connection.worker.random.next() % 100 >= u64::from(self.percent) {
+    /// The headers of this mirror's copy, if it gets one.
+    fn copy(&self, context: &RequestContext, routed: &RoutedRequest<'_>, fields: &HeaderMap) -> Option<HeaderMap> {
+        if context.connection.worker.random.next() % u64::from(MIRRORED_ALL) >= u64::from(self.share) {
             return None;
         }
         let upstream = self.pool.upstream();
@@ -63,19 +73,27 @@ impl Mirror {
             credential.write(&mut fields).ok()?;
         }
         caller_token::write(context, &self.pool, routed.access.identity.as_ref(), &mut fields).ok()?;
-        Some(Box::new(MirroredRequest { mirror: Arc::clone(self), headers: fields }))
+        Some(fields)
     }
 }
 
 impl MirroredRequest {
-    /// Sends the copy, if the whole body has arrived.
+    /// Sends the copies, if the whole body has arrived.
     pub(crate) fn send(self, _: Clearance, context: &RequestContext, method: &Method, uri: &Uri, body: &UploadBody) {
+        let mut next = Some(self);
+        while let Some(mut copy) = next {
+            next = copy.next.take().map(|next| *next);
+            copy.send_one(context, method, uri, body);
+        }
+    }
+
+    fn send_one(self, context: &RequestContext, method: &Method, uri: &Uri, body: &UploadBody) {
         let worker = Arc::clone(&context.connection.worker);
         let counted = MirrorPermit(Arc::clone(&worker.mirrored));
         let others = worker.mirrored.fetch_add(1, Relaxed);
         let body = if others < COPIES_MAX { body.copy() } else { None };
         let Some(body) = body else { return self.mirror.left_out.increment(1) };
-        let Self { mirror, mut headers } = self;
+        let Self { mirror, mut headers, .. } = self;
         headers::frame_body(&mut headers, method, body.is_empty());
         if let Some(name) = &context.record.snapshot.plan.compiled.cdn_name {
             headers.append(CDN_LOOP, name.clone());

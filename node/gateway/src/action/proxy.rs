@@ -49,7 +49,7 @@ pub(crate) struct UpstreamRequest<'r> {
     pub(crate) response_timeout: Duration,
     /// Whether the caller's own deadline has shortened `response_timeout`.
     pub(crate) is_timeout_shortened: bool,
-    /// The copy to send to a mirror upstream.
+    /// The copies to send to mirror upstreams.
     pub(crate) mirrored: Option<Box<MirroredRequest>>,
     /// The client's request, which is decided again after each wait. `None` if the caller does that afterwards.
     pub(crate) routed: Option<&'r RoutedRequest<'r>>,
@@ -112,7 +112,7 @@ pub(crate) async fn forward(
             PoolCheckout::Idle(pooled) if forwarding.retry.may_repeat() => pooled,
             other => match forwarding.make_ready(context, other, request.response_timeout).await {
                 Ok(Some(pooled)) => pooled,
-                Ok(None) if pool.upstream().names.is_empty() || successor.get().is_some() => continue,
+                Ok(None) if !pool.upstream().discovers_servers() || successor.get().is_some() => continue,
                 Ok(None) => {
                     let before = Arc::clone(&context.record.snapshot);
                     if let Some(next) = Box::pin(forwarding.next_pool(before, context.record.route)).await {

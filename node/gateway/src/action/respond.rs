@@ -86,5 +86,9 @@ pub(crate) fn redirect(
     let mut response = Response::new(ResponseBody::text(Bytes::new()));
     *response.status_mut() = redirect.status;
     response.headers_mut().insert(header::LOCATION, location);
+    if redirect.any_host {
+        // A cache that ignores `Host` would send everyone to the host that one client has named.
+        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("private"));
+    }
     Ok(response)
 }

@@ -10,6 +10,7 @@ thread_local! {
 
 /// Proof that a request has not waited since it was decided. It is not `Send`, and the futures of requests must be, so
 /// keeping it across an `await` does not compile.
+#[derive(Clone, Copy)]
 pub(crate) struct Clearance(PhantomData<*const ()>);
 
 /// A time in which no request of this worker began to wait. A request stays on its worker's thread.

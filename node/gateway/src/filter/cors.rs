@@ -133,7 +133,7 @@ pub(crate) fn write(context: &RequestContext, parts: &Parts, seen: FieldsSeen, a
         None => None,
     };
     let Some(cors) = found else { return };
-    let allowed = if cors.allows_any() {
+    let allowed = if cors.allows_any() && !cors.has_credentials {
         // Also sent to requests without an `Origin`, because a cache may serve the same response to a browser.
         Some(HeaderValue::from_static("*"))
     } else {
@@ -143,7 +143,9 @@ pub(crate) fn write(context: &RequestContext, parts: &Parts, seen: FieldsSeen, a
     };
     let Some(allowed) = allowed else { return };
     answer.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
-    answer.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, cors.exposed_headers.clone());
+    if let Some(exposed) = &cors.exposed_headers {
+        answer.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed.clone());
+    }
     if cors.has_credentials {
         answer.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
     }

@@ -13,7 +13,7 @@ use std::{collections::HashSet, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::timeout};
 
 /// Maximum servers per upstream, including those in its document. This is the capacity of a target set.
-const TARGETS_MAX: usize = 256;
+pub(super) const TARGETS_MAX: usize = 256;
 
 /// How this node finds the servers of upstreams.
 pub(crate) struct Discovery {

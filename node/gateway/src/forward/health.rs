@@ -14,11 +14,12 @@ pub(crate) use probe::check;
 use super::{
     connect_cause::ConnectCause,
     credential::{UpstreamCertificate, UpstreamCredential},
-    discovery::{Discovery, UpstreamHosts},
+    discovery::{Discovery, TARGETS_MAX, UpstreamHosts},
+    reported::{self, ReportedAddresses},
     throttle::{Throttle, UpstreamLoad},
 };
 use crate::io::secret::SecretSource;
-use machine::Registry;
+use machine::{Registry, address_set::AddressSet};
 use metrics::gauge;
 use parking_lot::Mutex;
 use reasons::Reason;
@@ -56,16 +57,18 @@ const PASSING: u8 = 1;
 const HELD_BACK: u8 = 2;
 const FAILING: u8 = 3;
 
-/// The targets of all upstreams, in the order of the compiled resources.
+/// The targets of all upstreams, in the order of the compiled resources, and the reports that they were built from.
 #[derive(Default)]
-pub(crate) struct NodeTargets(Vec<Arc<UpstreamTargets>>);
+pub(crate) struct NodeTargets(Vec<Arc<UpstreamTargets>>, ReportedAddresses);
 
 /// The targets of one upstream.
 pub(crate) struct UpstreamTargets {
     /// The upstream as its document defines it.
     document: Arc<CompiledUpstream>,
-    /// The upstream including the servers discovered through DNS.
+    /// The upstream including the servers that were discovered or reported.
     pub(crate) upstream: Arc<CompiledUpstream>,
+    /// The reported servers, if they replace the document's.
+    set: Option<Arc<AddressSet>>,
     credential: Option<Arc<UpstreamCredential>>,
     pub(super) certificate: Option<Arc<UpstreamCertificate>>,
     /// `None` if the upstream has no concurrency limit.
@@ -129,39 +132,56 @@ pub struct TargetStatus {
 impl NodeTargets {
     /// Builds the targets of these upstreams. A target keeps its health state when its upstream's document is edited,
     /// unless a health check is added, removed or moved to another port.
-    pub(crate) fn of(upstreams: &[Arc<CompiledUpstream>], before: &Self, discovery: &Discovery) -> Self {
+    pub(crate) fn of(
+        upstreams: &[Arc<CompiledUpstream>],
+        addresses: ReportedAddresses,
+        before: &Self,
+        discovery: &Discovery,
+    ) -> Self {
         let known = |name: &str| {
             before.0.binary_search_by(|of| of.upstream.name.as_str().cmp(name)).ok().and_then(|at| before.0.get(at))
         };
-        let all: Vec<Arc<UpstreamTargets>> = upstreams
-            .iter()
-            .map(|upstream| {
-                // Asked before the servers are read: a lookup that ends in between must not look as if it had found none.
-                let awaits_lookup = discovery.awaits_lookup(upstream);
-                let complete = discovery.complete(upstream);
-                match known(upstream.name.as_str()) {
-                    Some(of) if of.is_of(upstream, complete.as_ref()) && of.awaits_lookup == awaits_lookup => {
-                        Arc::clone(of)
-                    }
-                    of => {
-                        let (document, before) = (Arc::clone(upstream), of.map(|of| &**of));
-                        Arc::new(UpstreamTargets::new(document, complete, awaits_lookup, before, discovery))
-                    }
-                }
-            })
-            .collect();
-        all.iter().for_each(|of| of.count());
+        let build = |upstream: &Arc<CompiledUpstream>| {
+            let (set, known) = (addresses.set_of(upstream), known(upstream.name.as_str()));
+            let same = known.filter(|of| Arc::ptr_eq(&of.document, upstream) && of.set.as_ref() == set);
+            if let Some(same) = same.filter(|of| of.upstream.names.is_empty()) {
+                return Arc::clone(same);
+            }
+            // Asked before the servers are read: a lookup that ends in between must not look as if it had found none.
+            let awaits_lookup = set.is_none() && discovery.awaits_lookup(upstream);
+            let complete = match set {
+                Some(set) => Some(reported::complete(upstream, set, TARGETS_MAX)),
+                None => discovery.complete(upstream),
+            };
+            if let Some(same) =
+                same.filter(|of| of.has_servers_of(complete.as_ref()) && of.awaits_lookup == awaits_lookup)
+            {
+                return Arc::clone(same);
+            }
+            let (document, before) = (Arc::clone(upstream), known.map(|of| &**of));
+            let new = UpstreamTargets::new(document, complete, awaits_lookup, before, discovery);
+            new.count();
+            Arc::new(UpstreamTargets { set: set.cloned(), ..new })
+        };
+        let all = upstreams.iter().map(build).collect();
         let gone = before.0.iter().filter(|of| {
             let name = of.upstream.name.as_str();
             upstreams.binary_search_by(|upstream| upstream.name.as_str().cmp(name)).is_err()
         });
         gone.for_each(|of| of.set_gauges(0, 0));
-        Self(all)
+        Self(all, addresses)
+    }
+
+    /// The reports that this was built from.
+    pub(crate) const fn addresses(&self) -> &ReportedAddresses {
+        &self.1
     }
 
     /// Whether nothing has changed.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        self.0.len() == other.0.len() && self.0.iter().zip(&other.0).all(|(one, other)| Arc::ptr_eq(one, other))
+        self.1.is_same(&other.1)
+            && self.0.len() == other.0.len()
+            && self.0.iter().zip(&other.0).all(|(one, other)| Arc::ptr_eq(one, other))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<UpstreamTargets>> {
@@ -256,16 +276,26 @@ impl UpstreamTargets {
         };
         let throttle = Throttle::of(&upstream, before.and_then(Self::throttle));
         let hosts = discovery.hosts(&upstream);
-        Self { hosts, awaits_lookup, holds_back_new, document, upstream, credential, certificate, throttle, targets }
+        Self {
+            hosts,
+            set: None,
+            awaits_lookup,
+            holds_back_new,
+            document,
+            upstream,
+            credential,
+            certificate,
+            throttle,
+            targets,
+        }
     }
 
-    /// Whether this was built from this document, with these servers.
-    fn is_of(&self, document: &Arc<CompiledUpstream>, complete: Option<&CompiledUpstream>) -> bool {
+    /// Whether this has these servers.
+    fn has_servers_of(&self, complete: Option<&CompiledUpstream>) -> bool {
         let texts = |of: &CompiledUpstream| -> Vec<(Arc<str>, u32, usize)> {
             of.targets.iter().map(|target| (Arc::clone(&target.text), target.weight, target.tier)).collect()
         };
-        Arc::ptr_eq(&self.document, document)
-            && complete.is_none_or(|complete| texts(complete) == texts(&self.upstream))
+        complete.is_none_or(|complete| texts(complete) == texts(&self.upstream))
     }
 
     /// The upstream as its document defines it.

@@ -201,6 +201,7 @@ fn describe(
     }
     headers::remove_listed(headers, &pool.upstream().remove_headers);
     header_rules::apply(&settings.headers, context, routed, headers, (path, spelled), &[])?;
+    header_rules::apply(&pool.upstream().request_headers, context, routed, headers, (path, spelled), &[])?;
     if let Some(credential) = pool.targets().credential() {
         credential.write(headers)?;
     }

@@ -2,7 +2,10 @@
 
 use crate::{
     action::{
-        caller_token, credentials, header_rules, mirror::MirroredRequest, proxy::UpstreamRequest, routed::RoutedRequest,
+        caller_token, credentials, header_rules,
+        mirror::{self, MirroredRequest},
+        proxy::UpstreamRequest,
+        routed::RoutedRequest,
     },
     admission::limit::LimitsPassed,
     forward::{
@@ -47,8 +50,8 @@ pub(crate) fn write_head(
     if let Some(public_url) = &routed.public_url {
         public_url.write_prefix(&mut parts.headers);
     }
-    let mirror = routed.access.state.mirror.as_ref().filter(|_| !wants_websocket);
-    let mirrored = mirror.and_then(|mirror| mirror.copy(context, routed, &parts.headers));
+    let is_mirrored = !routed.access.state.mirrors.is_empty() && !wants_websocket;
+    let mirrored = if is_mirrored { mirror::copies(context, routed, &parts.headers) } else { None };
     header_rules::change_request(context, routed, pool.upstream(), &mut parts.headers)?;
     routed.access.state.filters.ask(context.record.masks, &mut parts.headers);
     if let Some(costs) = &routed.access.limits.told {
@@ -148,11 +151,12 @@ fn can_write_raw_lines(context: &RequestContext, routed: &RoutedRequest<'_>, poo
     let is_changed = !routed.access.route.headers().request.is_empty()
         || routed.access.supplied.is_some()
         || !upstream.remove_headers.is_empty()
+        || !upstream.request_headers.is_empty()
         || routed.access.route.metered_costs().has_preset()
         || upstream.title_case_headers
         || pool.targets().credential().is_some();
     let is_read =
-        routed.access.state.mirror.is_some() || routed.cache_target.is_some() || context.record.trace.is_some();
+        !routed.access.state.mirrors.is_empty() || routed.cache_target.is_some() || context.record.trace.is_some();
     !pool.can_share() && !is_changed && !is_read
 }
 

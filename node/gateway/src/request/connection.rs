@@ -21,7 +21,10 @@ use std::{
     net::{IpAddr, SocketAddr},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+        atomic::{
+            AtomicBool, AtomicU32, AtomicU64,
+            Ordering::{Acquire, Relaxed},
+        },
     },
     task::Waker,
 };
@@ -122,6 +125,12 @@ impl Connection {
     #[inline]
     pub(crate) fn draining(&self) -> &Draining {
         self.named.as_ref().map_or(&self.worker.shared.draining, |named| &named.draining)
+    }
+
+    /// Whether its listener now requires a certificate that this client was not asked for.
+    #[inline]
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.named.as_ref().is_some_and(|named| named.is_superseded.load(Acquire))
     }
 
     /// Records that bytes were received (`came`) or sent.

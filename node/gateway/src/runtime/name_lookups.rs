@@ -1,19 +1,30 @@
-//! The task that publishes the targets that the lookups of `dns://` and `srv://` names have found.
+//! The task that publishes the targets that the lookups of `dns://` and `srv://` names have found, and those that
+//! operators have reported.
 
 use crate::{
-    forward::health::NodeTargets,
+    forward::{health::NodeTargets, reported::ReportedAddresses},
     state::worker::{Published, Shared},
 };
-use std::sync::Arc;
+use machine::View;
+use std::{sync::Arc, time::Duration};
+
+/// How often the terms of reported addresses are checked. Without a majority, no view arrives that would end them.
+const TERM_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until the worker that runs it stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut changes = resolver::changes();
     loop {
-        if shared.published.load().compiled.upstreams.iter().any(|upstream| !upstream.names.is_empty()) {
+        let published = shared.published.load_full();
+        let addresses = shared.reported_addresses(&published.view);
+        if !addresses.is_same(published.targets.addresses())
+            || published.targets.iter().any(|of| !of.upstream.names.is_empty())
+        {
             publish(&shared);
         }
+        drop(published);
         tokio::select! {
+            () = tokio::time::sleep(TERM_CHECK_INTERVAL), if addresses.has_terms() => {}
             _ = changes.changed() => {}
             // A result may have arrived while targets without it were being published.
             () = shared.discovery.names.notified() => {}
@@ -21,11 +32,19 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
+impl Shared {
+    /// The reported addresses that may be used now.
+    pub(super) fn reported_addresses(&self, view: &View) -> ReportedAddresses {
+        ReportedAddresses::of(&view.registry, self.clock.presumed())
+    }
+}
+
 /// Publishes the current targets to the workers, if they have changed.
 fn publish(shared: &Shared) {
     let mut has_changed = false;
     shared.published.rcu(|published| {
-        let targets = NodeTargets::of(&published.compiled.upstreams, &published.targets, &shared.discovery);
+        let addresses = shared.reported_addresses(&published.view);
+        let targets = NodeTargets::of(&published.compiled.upstreams, addresses, &published.targets, &shared.discovery);
         has_changed = !targets.is_same(&published.targets);
         if !has_changed {
             return Arc::clone(published);

@@ -18,7 +18,7 @@ use resources::document::ListenerDocument;
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
 };
 use tokio::{runtime::Handle, sync::watch};
@@ -108,7 +108,7 @@ impl ListenerPorts {
         }
         let status = |(name, listener): &(Name, ListenerDocument)| PortStatus {
             name: name.clone(),
-            listener: *listener,
+            listener: listener.clone(),
             problem: table.problems.get(name).cloned(),
         };
         table.wanted.iter().map(status).collect()
@@ -139,7 +139,7 @@ impl ListenerPorts {
                 Some(accepting) if accepting < self.workers.len() => {
                     Err("a worker cannot accept connections".to_owned())
                 }
-                _ => self.take_port(options, (name, *document), &mut before, &mut retired),
+                _ => self.take_port(options, (name, document), &mut before, &mut retired),
             };
             match opened {
                 Ok(port) => drop(table.open.insert(document.port, port)),
@@ -171,7 +171,7 @@ impl ListenerPorts {
     fn take_port(
         &self,
         options: &ListenerOptions,
-        (name, document): (&Name, ListenerDocument),
+        (name, document): (&Name, &ListenerDocument),
         before: &mut BTreeMap<u16, OpenPort>,
         retired: &mut Vec<Arc<NamedListener>>,
     ) -> Result<OpenPort, String> {
@@ -184,12 +184,15 @@ impl ListenerPorts {
         if !is_kept && self.shared.draining.stage() > DrainStage::Serving {
             return Err("the node is stopping".to_owned());
         }
-        let listener =
-            || Arc::new(NamedListener { name: name.clone(), tls: tls.clone(), draining: Draining::default() });
+        let listener = || {
+            let (name, tls) = (name.clone(), tls.clone());
+            Arc::new(NamedListener { name, tls, draining: Draining::default(), is_superseded: false.into() })
+        };
         let Some(mut port) = before.remove(&document.port) else {
             return self.bind(options, document.port, listener());
         };
         if !is_kept {
+            port.listener.is_superseded.store(document.client_ca.is_some(), Ordering::Release);
             retired.push(std::mem::replace(&mut port.listener, listener()));
             port.holder.send_replace(Some(Arc::clone(&port.listener)));
         }

@@ -18,6 +18,7 @@ use crate::{
         UpstreamLoad,
         discovery::Discovery,
         health::{NodeTargets, TargetStatus},
+        reported::ReportedAddresses,
     },
     io::held::HeldBodies,
     listen::{self, Listener, ListenerAddresses, deferral::AcceptDeferral},
@@ -158,7 +159,8 @@ pub fn start(
     splits::export_returns_metric(&first.registry);
     let limits = Arc::new(NodeLimits::of(&compiled.limits, &NodeLimits::default()));
     let discovery = Discovery::new(settings.dns_servers.clone());
-    let targets = Arc::new(NodeTargets::of(&compiled.upstreams, &NodeTargets::default(), &discovery));
+    let reported = ReportedAddresses::of(&first.registry, clock.presumed());
+    let targets = Arc::new(NodeTargets::of(&compiled.upstreams, reported, &NodeTargets::default(), &discovery));
     let challenges = AcmeChallenges::of(&first.registry);
     let shared = Arc::new(Shared {
         node,
@@ -303,7 +305,7 @@ impl GatewayHandle {
             } else {
                 follow_consumers(Arc::clone(&view), Arc::clone(&before.compiled)).await
             };
-            let (limits, targets) = running.node_state(&before, &compiled);
+            let (limits, targets) = running.node_state(&before, &view, &compiled);
             if !has_same_rules || !registry.secrets.ptr_eq(&of_before.secrets) {
                 running.find_credentials(&view, &compiled, &targets).await;
             }
@@ -587,14 +589,17 @@ impl RunningGateway {
 
     /// The node's state for the limits and upstreams of `compiled`. Keeps all of it if they have not changed, by which
     /// workers know that they can keep theirs.
-    fn node_state(&self, before: &Published, compiled: &Compiled) -> (Arc<NodeLimits>, Arc<NodeTargets>) {
+    fn node_state(&self, before: &Published, view: &View, compiled: &Compiled) -> (Arc<NodeLimits>, Arc<NodeTargets>) {
         let limits = match Arc::ptr_eq(&compiled.limits, &before.compiled.limits) {
             true => Arc::clone(&before.limits),
             false => Arc::new(NodeLimits::of(&compiled.limits, &before.limits)),
         };
+        let reported = || self.shared.reported_addresses(view);
         let targets = match Arc::ptr_eq(&compiled.upstreams, &before.compiled.upstreams) {
             true => Arc::clone(&before.targets),
-            false => Arc::new(NodeTargets::of(&compiled.upstreams, &before.targets, &self.shared.discovery)),
+            false => {
+                Arc::new(NodeTargets::of(&compiled.upstreams, reported(), &before.targets, &self.shared.discovery))
+            }
         };
         (limits, targets)
     }
@@ -608,7 +613,7 @@ impl RunningGateway {
         }
         let view = Arc::clone(&before.view);
         let compiled = compile(&self.shared, Arc::clone(&view), Arc::clone(&before.compiled)).await;
-        let (limits, targets) = self.node_state(&before, &compiled);
+        let (limits, targets) = self.node_state(&before, &view, &compiled);
         self.find_credentials(&view, &compiled, &targets).await;
         let firewall = before.firewall.clone();
         self.shared.published.store(Arc::new(Published { view, compiled, limits, targets, firewall }));

@@ -37,6 +37,7 @@ impl CallerHeaders {
         let mut protected: Vec<HeaderName> = copied().chain(&checked).cloned().collect();
         for upstream in route.upstream.iter().flatten().chain(route.split.iter().map(|(upstream, _)| upstream)) {
             protected.extend(upstream.remove_headers.iter().cloned());
+            protected.extend(upstream.request_headers.0.iter().map(|(name, _)| name.clone()));
             protected.extend(upstream.credentials.as_ref().map(Credentials::header));
         }
         // Every upstream gets the request id anyway, and a key that contained it would never be found again.

@@ -4,7 +4,7 @@ use super::draining::Draining;
 use crate::tls::WorkerTls;
 use arc_swap::ArcSwap;
 use machine::Name;
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 
 /// One listener, for as long as its port and its `tls` stay the same.
 pub(crate) struct NamedListener {
@@ -13,4 +13,6 @@ pub(crate) struct NamedListener {
     pub(crate) tls: Option<Arc<ArcSwap<WorkerTls>>>,
     /// Follows the node's stages, and reaches the last one by itself if the listener is changed or deleted.
     pub(crate) draining: Draining,
+    /// Whether its port now requires a certificate that its connections were not asked for.
+    pub(crate) is_superseded: AtomicBool,
 }

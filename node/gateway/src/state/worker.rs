@@ -210,8 +210,8 @@ pub(crate) struct RouteState {
     split: Vec<(Arc<UpstreamPool>, u32)>,
     /// The request counts of the parts, if the split can be rolled back.
     pub(crate) split_meter: Option<Arc<SplitMeter>>,
-    /// The destination of request copies, if the route is mirrored.
-    pub(crate) mirror: Option<Arc<Mirror>>,
+    /// The destinations of request copies.
+    pub(crate) mirrors: Box<[Arc<Mirror>]>,
     /// `None` if the route has no `forward_auth`.
     pub(crate) auth_service: Option<Box<AuthService>>,
     /// Whether the route's own options need `pipeline/arrival.rs`.
@@ -250,7 +250,7 @@ impl RouteState {
     pub(crate) fn pools(&self) -> impl Iterator<Item = &Arc<UpstreamPool>> {
         let split = self.split.iter().map(|(pool, _)| pool);
         let service = self.auth_service.iter().flat_map(|service| &service.pool);
-        self.pool.iter().chain(split).chain(self.mirror.iter().map(|mirror| mirror.pool())).chain(service)
+        self.pool.iter().chain(split).chain(self.mirrors.iter().map(|mirror| mirror.pool())).chain(service)
     }
 
     /// A `choice` with which [`Self::pool`] selects the first wanted part of a split, of those with any weight.

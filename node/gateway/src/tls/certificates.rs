@@ -2,7 +2,8 @@
 //! ordered certificates. `shown.rs` selects the one to present to a client.
 
 use super::{
-    ClientVerifier, Expiry, ServerCertificate, WorkerTls, shown::CertificatesByName, verified::VerifierUpdates,
+    ClientVerifier, Expiry, ServerCertificate, WorkerTls, own_authorities::ListenerAuthorities,
+    shown::CertificatesByName, verified::VerifierUpdates,
 };
 use crate::{
     io::secret::SecretSource,
@@ -16,7 +17,7 @@ use parking_lot::Mutex;
 use resources::{
     acme::IssuedCertificate,
     compile::Compiled,
-    document::{CertificateDocument, ListenerList, ListenerName, SecretReference},
+    document::{CertificateDocument, ListenerHost, ListenerList, ListenerName, SecretReference},
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::{
@@ -43,6 +44,10 @@ struct Sources {
     verifiers: VerifierUpdates,
     /// The cluster's certificates, by document name.
     kept: BTreeMap<Name, LastGoodCertificate>,
+    /// The `client_ca` of the listeners that have one.
+    authorities: BTreeMap<Name, ListenerAuthorities>,
+    /// The `hosts` of the listeners with TLS.
+    hosts: BTreeMap<Name, BTreeMap<ListenerHost, Vec<Name>>>,
 }
 
 /// The last working version of a certificate stored in the cluster.
@@ -68,7 +73,14 @@ impl ListenerCertificates {
         let files = files.unwrap_or(Certificates { shown: Vec::new(), clients: None });
         let verifier = files.clients.as_ref().map(ClientVerifier::new).transpose()?;
         let (sender, verifiers) = watch::channel(verifier.clone());
-        let sources = Sources { files, verifier, verifiers, kept: BTreeMap::new() };
+        let sources = Sources {
+            files,
+            verifier,
+            verifiers,
+            kept: BTreeMap::new(),
+            authorities: BTreeMap::new(),
+            hosts: BTreeMap::new(),
+        };
         let of_settings = has_tls.then(|| sources.new_tls(ListenerName::of_settings(), Wall(0))).transpose()?;
         let certificates =
             Self { of_settings, further: ArcSwap::default(), sources: Mutex::new(sources), verifier: sender };
@@ -105,6 +117,9 @@ impl ListenerCertificates {
             files.clients.as_ref().map(ClientVerifier::new).transpose()?
         };
         let before = (std::mem::replace(&mut sources.files, files), std::mem::replace(&mut sources.verifier, verifier));
+        if !is_same {
+            sources.authorities.values().for_each(|own| own.rebuild(sources.files.clients.as_ref()));
+        }
         let taken = self.show(&sources, now, true);
         if taken.is_err() {
             (sources.files, sources.verifier) = before;
@@ -147,8 +162,17 @@ impl ListenerCertificates {
         let unusable = sources.kept.values().filter(|kept| kept.problem.is_some()).count();
         gauge!(metric_names::CLUSTER_CERTIFICATES_UNUSABLE).set(u32::try_from(unusable).unwrap_or(u32::MAX));
         let (known, mut further) = (self.further.load_full(), BTreeMap::new());
-        for (name, _) in compiled.listeners.iter().filter(|(_, listener)| listener.tls) {
-            match known.get(name).cloned().map_or_else(|| sources.new_tls(&ListenerName::new(name.clone()), now), Ok) {
+        let mut authorities = std::mem::take(&mut sources.authorities);
+        sources.hosts.clear();
+        for (name, listener) in compiled.listeners.iter().filter(|(_, listener)| listener.tls) {
+            sources.hosts.insert(name.clone(), listener.hosts.clone());
+            let own = authorities.remove(name);
+            // With a new configuration, the listener ends the connections that were accepted under the other rule.
+            let known = known.get(name).filter(|_| own.is_some() == listener.client_ca.is_some()).cloned();
+            let tls = sources
+                .keep_authorities(name, listener.client_ca.as_deref(), own)
+                .and_then(|()| known.map_or_else(|| sources.new_tls(&ListenerName::new(name.clone()), now), Ok));
+            match tls {
                 Ok(tls) => drop(further.insert(name.clone(), tls)),
                 Err(error) => tracing::error!(listener = %name, %error, "cannot set up TLS for a listener"),
             }
@@ -199,11 +223,10 @@ impl ListenerCertificates {
         let mut updates = Vec::new();
         for (listener, tls) in self.of_settings.iter().map(|tls| (ListenerName::default(), tls)).chain(further) {
             let (before, chosen) = (tls.load_full(), sources.chosen(&listener, now));
-            if has_new_files || !before.shows(&chosen) {
-                updates.push((
-                    tls,
-                    WorkerTls::new(chosen, sources.verifier.clone(), sources.verifiers.clone(), Some(&before))?,
-                ));
+            // If its own CAs are unusable, a listener rejects each client after the handshake.
+            let Some((verifier, verifiers)) = sources.verifier_of(&listener) else { continue };
+            if has_new_files || !before.has(&chosen, verifier.as_ref()) {
+                updates.push((tls, WorkerTls::new(chosen, verifier, verifiers, Some(&before))?));
             }
         }
         updates.into_iter().for_each(|(tls, new)| tls.store(Arc::new(new)));
@@ -214,8 +237,31 @@ impl ListenerCertificates {
 impl Sources {
     /// Each listener has its own keys for session tickets, so a session resumes only where it began.
     fn new_tls(&self, listener: &ListenerName, now: Wall) -> Result<Arc<ArcSwap<WorkerTls>>, CertificateError> {
-        let tls = WorkerTls::new(self.chosen(listener, now), self.verifier.clone(), self.verifiers.clone(), None)?;
-        Ok(Arc::new(ArcSwap::from_pointee(tls)))
+        let (verifier, verifiers) =
+            self.verifier_of(listener).ok_or_else(|| super::unusable(&"client_ca is invalid"))?;
+        Ok(Arc::new(ArcSwap::from_pointee(WorkerTls::new(self.chosen(listener, now), verifier, verifiers, None)?)))
+    }
+
+    /// The listener's own verifier, or else the node's. `None` if its own CAs are unusable.
+    fn verifier_of(&self, listener: &ListenerName) -> Option<(Option<Arc<ClientVerifier>>, VerifierUpdates)> {
+        match listener.document().and_then(|name| self.authorities.get(name)) {
+            Some(own) => own.current().map(|(verifier, verifiers)| (Some(verifier), verifiers)),
+            None => Some((self.verifier.clone(), self.verifiers.clone())),
+        }
+    }
+
+    /// Gives a listener the CAs of its document. `before` are its previous ones, which its open connections follow.
+    fn keep_authorities(
+        &mut self,
+        listener: &Name,
+        pem: Option<&str>,
+        before: Option<ListenerAuthorities>,
+    ) -> Result<(), CertificateError> {
+        let (Some(pem), of_node) = (pem, self.files.clients.as_ref()) else { return Ok(()) };
+        let mut own = before.map_or_else(|| ListenerAuthorities::new(pem, of_node), Ok)?;
+        own.follow(pem, of_node);
+        self.authorities.insert(listener.clone(), own);
+        Ok(())
     }
 
     /// Orders a listener's certificates: the cluster's come before the node's own, unless they have expired. The default
@@ -231,7 +277,13 @@ impl Sources {
         let of_teams = || bound().filter(|kept| kept.is_of_team).flat_map(|kept| &kept.certificate);
         let first_general = || entries.iter().position(|entry| !of_teams().any(|other| Arc::ptr_eq(entry, other)));
         let otherwise = first_file.or_else(first_general).unwrap_or(entries.len());
-        CertificatesByName::new(entries, otherwise).preferring(valid)
+        let index_of = |name: &Name| {
+            let own = self.kept.get(name)?.certificate.as_ref()?;
+            entries.iter().take(valid).position(|entry| Arc::ptr_eq(entry, own))
+        };
+        let hosts = listener.document().and_then(|name| self.hosts.get(name)).into_iter().flatten();
+        let hosts = hosts.map(|(host, own)| (host.clone(), own.iter().filter_map(index_of).collect())).collect();
+        CertificatesByName::new(entries, otherwise).preferring(valid).separating(hosts)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{Expiry, ServerCertificate};
 use access::ClientCertificate;
+use resources::document::ListenerHost;
 use rustls::{
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
@@ -27,6 +28,8 @@ pub(super) struct CertificatesByName {
     by_domain: HashMap<String, usize>,
     /// The index of the default certificate, for unmatched names and clients without SNI.
     otherwise: usize,
+    /// The listener's `hosts`, each with the indexes of its own certificates.
+    hosts: Vec<(ListenerHost, Vec<usize>)>,
 }
 
 impl PresentedCertificate {
@@ -44,14 +47,16 @@ impl PresentedCertificate {
         }
     }
 
-    /// Whether a request for this host belongs on another connection: the presented certificate does not cover the
-    /// host, and another one does.
+    /// Whether a request for this host belongs on another connection: it is another of the listener's `hosts` than the
+    /// server name, or the presented certificate does not cover it and another one does.
     pub(crate) fn is_misdirected(&self, host: &str) -> bool {
         if self.name.as_deref() == Some(host) {
             return false;
         }
-        !self.certificates.entries.get(self.index).is_some_and(|entry| entry.covers(host))
-            && self.certificates.find(host).is_some()
+        let all = &self.certificates;
+        let named = self.name.as_deref().and_then(|name| all.host_of(name));
+        named.is_some_and(|named| all.host_of(host).is_some_and(|own| own.0 != named.0))
+            || (!all.entries.get(self.index).is_some_and(|entry| entry.covers(host)) && all.find(host).is_some())
     }
 }
 
@@ -68,7 +73,12 @@ impl CertificatesByName {
                 names.entry(name.to_owned()).or_insert(index);
             }
         }
-        Self { entries, by_name, by_domain, otherwise }
+        Self { entries, by_name, by_domain, otherwise, hosts: Vec::new() }
+    }
+
+    /// Keeps these hosts apart. Each gets one of its own certificates, if that covers the name.
+    pub(super) fn separating(self, hosts: Vec<(ListenerHost, Vec<usize>)>) -> Self {
+        Self { hosts, ..self }
     }
 
     /// Lets a wildcard among the first `valid` entries take the names of the later ones.
@@ -82,6 +92,7 @@ impl CertificatesByName {
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.otherwise == other.otherwise
             && self.by_name == other.by_name
+            && self.hosts == other.hosts
             && self.entries.len() == other.entries.len()
             && self.entries.iter().zip(&other.entries).all(|(one, another)| Arc::ptr_eq(one, another))
     }
@@ -96,7 +107,18 @@ impl CertificatesByName {
     }
 
     fn index(&self, name: Option<&str>) -> usize {
-        name.and_then(|name| self.find(name)).unwrap_or(self.otherwise)
+        name.and_then(|name| self.own(name).or_else(|| self.find(name))).unwrap_or(self.otherwise)
+    }
+
+    fn host_of(&self, name: &str) -> Option<&(ListenerHost, Vec<usize>)> {
+        let matching = self.hosts.iter().filter_map(|host| Some((host.0.specificity(name)?, host)));
+        matching.max_by_key(|(specificity, _)| *specificity).map(|(_, host)| host)
+    }
+
+    /// The index of a certificate that the name's host prefers.
+    fn own(&self, name: &str) -> Option<usize> {
+        let mut own = self.host_of(name)?.1.iter().copied();
+        own.find(|index| self.entries.get(*index).is_some_and(|entry| entry.covers(name)))
     }
 
     /// The index of the matching certificate. An exact name takes precedence over a wildcard.

@@ -31,33 +31,55 @@ pub struct ClientVerifier {
     constrained: ConstrainedAuthorities,
     lists: Vec<RevocationList>,
     is_required: bool,
+    /// Whether the CAs are a listener's own. They need no revocation list, and other listeners have other roots.
+    is_of_listener: bool,
+    /// For a listener's own CAs, the node's verifier if the node requires a certificate. A client must pass both.
+    of_node: Option<Arc<Self>>,
     algorithms: WebPkiSupportedAlgorithms,
     pub(super) rechecks: Semaphore,
 }
 
 impl ClientVerifier {
     pub(super) fn new(clients: &ClientAuthorities) -> Result<Arc<Self>, CertificateError> {
+        Self::build(clients).map(Arc::new)
+    }
+
+    /// For a listener's `client_ca`. Whatever the node's own settings reject stays rejected.
+    pub(super) fn of_listener(
+        authorities: Vec<CertificateDer<'static>>,
+        of_node: Option<&ClientAuthorities>,
+    ) -> Result<Arc<Self>, CertificateError> {
+        let revoked = of_node.map(|node| node.revoked.clone()).unwrap_or_default();
+        let own = Self::build(&ClientAuthorities { authorities, revoked, required: true })?;
+        let of_node = of_node.filter(|node| node.required).map(Self::new).transpose()?;
+        Ok(Arc::new(Self { is_of_listener: true, of_node, ..own }))
+    }
+
+    fn build(clients: &ClientAuthorities) -> Result<Self, CertificateError> {
         let mut trusted = RootCertStore::empty();
         for authority in &clients.authorities {
             trusted.add(authority.clone()).map_err(|error| unusable(&error))?;
         }
         let lists: Vec<_> = clients.revoked.iter().map(RevocationList::new).collect::<Result<_, _>>()?;
-        Ok(Arc::new(Self {
+        Ok(Self {
             positions: clients.positions(&lists)?,
             subjects: trusted.subjects(),
             constrained: ConstrainedAuthorities::new(&clients.authorities),
             trusted,
             lists,
             is_required: clients.required,
+            is_of_listener: false,
+            of_node: None,
             algorithms: aws_lc_rs::default_provider().signature_verification_algorithms,
             rechecks: Semaphore::new(RECHECKS_MAX),
-        }))
+        })
     }
 
     /// Whether the CAs have more than one root, so that a consumer must list each name under its CA.
     #[must_use]
     pub fn has_several_roots(&self) -> bool {
-        self.positions.windows(2).any(|pair| matches!(pair, [one, next] if one.root_key != next.root_key))
+        self.is_of_listener
+            || self.positions.windows(2).any(|pair| matches!(pair, [one, next] if one.root_key != next.root_key))
     }
 
     /// Verifies a chain at the time that a handshake would use, and returns the identity of its first certificate.
@@ -82,6 +104,9 @@ impl ClientVerifier {
         above: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<Vec<[u8; 32]>, Error> {
+        if let Some(of_node) = &self.of_node {
+            of_node.verify(own, above, now)?;
+        }
         let leaf = EndEntityCert::try_from(own).map_err(refusal)?;
         let (roots, usage) = (&self.trusted.roots, webpki::KeyUsage::client_auth());
         let unrevoked = |path: &VerifiedPath<'_>| self.check_revocation(path);
@@ -93,7 +118,7 @@ impl ClientVerifier {
         let (whole, partial): (Vec<_>, Vec<_>) = (self.lists.iter().filter(|list| list.is_of(leaf.issuer(), &key)))
             .map(|list| &list.parsed)
             .partition(|list| list.issuing_distribution_point().is_none());
-        if whole.is_empty() && !self.lists.is_empty() {
+        if whole.is_empty() && !self.lists.is_empty() && !self.is_of_listener {
             let lists = RevocationOptionsBuilder::new(&partial).map_err(|_| Refusal::UnknownRevocationStatus)?;
             let lists = lists.with_depth(RevocationCheckDepth::EndEntity).build();
             leaf.verify_for_usage(self.algorithms.all, roots, above, now, usage, Some(lists), None).map_err(refusal)?;

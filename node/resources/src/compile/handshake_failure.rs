@@ -2,7 +2,7 @@
 //! seconds, and names no issuer. Names come from a certificate that was not accepted, so they are cut and escaped.
 
 use rustls::{AlertDescription as Alert, CertificateError, Error, InvalidMessage, OtherError};
-use rustls_pki_types::{ServerName, UnixTime};
+use rustls_pki_types::UnixTime;
 use std::{fmt, io, net::IpAddr, sync::Arc};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -70,7 +70,7 @@ impl HandshakeFailure {
     }
 
     /// Replaces a verifier's error by one that [`Self::of`] can describe. `own` is the server's certificate.
-    pub(super) fn explain(error: Error, own: &[u8], wanted: &ServerName<'_>, has_own_ca: bool) -> Error {
+    pub(super) fn explain(error: Error, own: &[u8], wanted: &str, has_own_ca: bool) -> Error {
         let (Error::InvalidCertificate(cause), Ok((_, own))) = (&error, X509Certificate::from_der(own)) else {
             return error;
         };
@@ -90,7 +90,7 @@ impl HandshakeFailure {
                 let mut names = alternative_names(&own);
                 let further = names.len().saturating_sub(NAMES_MAX);
                 names.truncate(NAMES_MAX);
-                Self::OtherName { wanted: shown(&wanted.to_str()), names, further }
+                Self::OtherName { wanted: shown(wanted), names, further }
             }
             // A bad signature means that a trusted CA has the issuer's name, but another key.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {

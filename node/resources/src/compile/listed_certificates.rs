@@ -16,12 +16,14 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
-use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate, X509Version};
 
 #[derive(Debug)]
 pub(super) struct ListedCertificates {
     listed: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
+    /// The upstream's `subject_alt_names`. If there are any, the server name does not count.
+    alt_names: Vec<String>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -36,7 +38,12 @@ impl ListedCertificates {
     }
 
     pub(super) fn of_system(roots: Arc<RootCertStore>) -> Self {
-        Self { listed: Vec::new(), roots, algorithms: aws_lc_rs::default_provider().signature_verification_algorithms }
+        let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+        Self { listed: Vec::new(), roots, alt_names: Vec::new(), algorithms }
+    }
+
+    pub(super) fn requiring(self, alt_names: &[String]) -> Self {
+        Self { alt_names: alt_names.to_vec(), ..self }
     }
 
     fn verify(
@@ -49,7 +56,7 @@ impl ListedCertificates {
         if self.listed.iter().any(|listed| listed.as_ref() == own.as_ref()) {
             let (_, fields) = X509Certificate::from_der(own).map_err(|_| CertificateError::BadEncoding)?;
             check_dates_and_purpose(&fields, now)?;
-            if is_named_by_subject(&fields, name) {
+            if self.alt_names.is_empty() && is_named_by_subject(&fields, name) {
                 return Ok(ServerCertVerified::assertion());
             }
             if fields.version() == X509Version::V1 {
@@ -59,7 +66,19 @@ impl ListedCertificates {
             let parsed = ParsedCertificate::try_from(own)?;
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, above, now, self.algorithms.all)?;
         }
-        verify_server_name(&ParsedCertificate::try_from(own)?, name).map(|()| ServerCertVerified::assertion())
+        let parsed = ParsedCertificate::try_from(own)?;
+        if self.alt_names.is_empty() {
+            return verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion());
+        }
+        let has = |wanted: &String| match ServerName::try_from(wanted.as_str()) {
+            Ok(name) => verify_server_name(&parsed, &name).is_ok(),
+            Err(_) => has_uri(own, wanted),
+        };
+        self.alt_names
+            .iter()
+            .any(has)
+            .then(ServerCertVerified::assertion)
+            .ok_or(CertificateError::NotValidForName.into())
     }
 }
 
@@ -73,7 +92,9 @@ impl ServerCertVerifier for ListedCertificates {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let has_own_ca = !self.listed.is_empty();
-        self.verify(own, above, name, now).map_err(|error| HandshakeFailure::explain(error, own, name, has_own_ca))
+        let wanted =
+            || if self.alt_names.is_empty() { name.to_str().into_owned() } else { self.alt_names.join(" or ") };
+        self.verify(own, above, name, now).map_err(|error| HandshakeFailure::explain(error, own, &wanted(), has_own_ca))
     }
 
     fn verify_tls12_signature(
@@ -112,6 +133,14 @@ impl ServerCertVerifier for ListedCertificates {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }
+}
+
+fn has_uri(certificate: &CertificateDer<'_>, wanted: &str) -> bool {
+    let Ok((_, fields)) = X509Certificate::from_der(certificate) else { return false };
+    let names = fields.subject_alternative_name().ok().flatten();
+    names.is_some_and(|names| {
+        names.value.general_names.iter().any(|name| matches!(name, GeneralName::URI(uri) if *uri == wanted))
+    })
 }
 
 fn of_version_1<'c>(certificate: &'c CertificateDer<'_>) -> Option<X509Certificate<'c>> {

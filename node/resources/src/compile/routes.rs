@@ -154,7 +154,7 @@ impl Compiled {
             Ok(validation) => (upstream, validation),
             Err(reason) => (upstream.and(Err(reason)), None),
         };
-        let mirror = mirror::upstream(route, &upstreams);
+        let mirror = mirror::upstreams(route, &upstreams);
         if let Some(known) = known {
             return CompiledRoute { upstream, split, mirror, limits, anonymous_limits, validation, ..known.clone() };
         }

@@ -2,8 +2,8 @@
 
 use super::{ClientIdentity, CompiledRoute, TargetBoundary, listed_certificates::ListedCertificates};
 use crate::document::{
-    Balance, Credentials, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target, TargetLookup, Upstream,
-    UpstreamProtocol, UpstreamTarget,
+    AddressSource, Balance, Credentials, HeaderChanges, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target,
+    TargetLookup, Upstream, UpstreamProtocol, UpstreamTarget,
 };
 use crate::{header_pattern::CALLER_HEADERS, team::TeamTargets};
 use http::{HeaderName, HeaderValue, Uri};
@@ -12,7 +12,7 @@ use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs, version};
 use rustls_pki_types::ServerName;
 use std::{
     collections::BTreeSet,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::{Arc, LazyLock},
     time::Duration,
 };
@@ -48,6 +48,8 @@ pub struct CompiledUpstream {
     pub targets: Vec<CompiledTarget>,
     /// DNS names that resolve to servers.
     pub names: Vec<CompiledName>,
+    /// How reported addresses become servers, if the upstream takes any.
+    pub addresses: Option<Arc<CompiledAddresses>>,
     /// The load balancing strategy.
     pub balance: Balance,
     /// The domain whose hosts share the cookie of [`Balance::Cookie`].
@@ -100,6 +102,17 @@ pub struct CompiledUpstream {
     pub title_case_headers: bool,
     /// Request headers that are not forwarded, with underscores normalized to hyphens.
     pub remove_headers: Vec<HeaderName>,
+    /// Changes to requests, after those of their route.
+    pub request_headers: HeaderChanges,
+}
+
+/// The `addresses` of an upstream.
+#[derive(Debug)]
+pub struct CompiledAddresses {
+    /// Who reports them.
+    pub source: AddressSource,
+    /// The target whose place they take.
+    target: CompiledName,
 }
 
 /// The settings of an active health check.
@@ -193,7 +206,12 @@ impl CompiledUpstream {
         let client_identity =
             upstream.client_certificate.clone().map(|reference| Arc::new(ClientIdentity::new(reference)));
         let configs = if upstream.all_targets().any(|one| one.target.tls) {
-            Some(client_configs(upstream.ca.as_deref(), upstream.protocol, client_identity.clone())?)
+            Some(client_configs(
+                upstream.ca.as_deref(),
+                &upstream.subject_alt_names,
+                upstream.protocol,
+                client_identity.clone(),
+            )?)
         } else {
             None
         };
@@ -202,26 +220,31 @@ impl CompiledUpstream {
             HostHeader::Fixed { fixed } => Some(HeaderValue::from_str(fixed).map_err(|_| "host: is not a valid host")?),
             HostHeader::Preserve | HostHeader::Target => None,
         };
+        let boundary_of = |target: &Target| team.map(|targets| Arc::new(TargetBoundary::new(targets, &target.host)));
+        let name_of = |target: &Target, lookup: TargetLookup, weight: u32| CompiledName {
+            name: target.host.clone(),
+            lookup,
+            port: target.port,
+            weight,
+            server_name: server_name.map(str::to_owned),
+            fixed_host: fixed_host.clone(),
+            tls: configs.clone().filter(|_| target.tls),
+            boundary: boundary_of(target),
+        };
+        let addresses = upstream.addresses.clone().zip(upstream.targets.first()).map(|(source, first)| {
+            Arc::new(CompiledAddresses { source, target: name_of(&first.target, TargetLookup::Addresses, 1) })
+        });
         let (mut targets, mut names) = (Vec::new(), Vec::new());
         for (index, UpstreamTarget { target, lookup, weight }) in upstream.all_targets().enumerate() {
             let tier = if index < upstream.targets.len() { 0 } else { BACKUP_TIER };
-            let boundary = team.map(|targets| Arc::new(TargetBoundary::new(targets, &target.host)));
             match lookup {
                 None => {
+                    let boundary = boundary_of(target);
                     let target = CompiledTarget::new(target, *weight, server_name, configs.as_ref())?;
                     let authority = fixed_host.clone().unwrap_or(target.authority);
                     targets.push(CompiledTarget { authority, tier, boundary, ..target });
                 }
-                Some(lookup) => names.push(CompiledName {
-                    name: target.host.clone(),
-                    lookup: *lookup,
-                    port: target.port,
-                    weight: *weight,
-                    server_name: server_name.map(str::to_owned),
-                    fixed_host: fixed_host.clone(),
-                    tls: configs.clone().filter(|_| target.tls),
-                    boundary,
-                }),
+                Some(lookup) => names.push(name_of(target, *lookup, *weight)),
             }
         }
         let or = |span: Option<Span>, otherwise| span.map_or(otherwise, Span::duration);
@@ -243,6 +266,7 @@ impl CompiledUpstream {
             revision,
             targets,
             names,
+            addresses,
             balance: upstream.balance.clone(),
             cookie_domain: upstream.cookie_domain.clone(),
             protocol: upstream.protocol,
@@ -277,6 +301,7 @@ impl CompiledUpstream {
                 .cloned()
                 .chain(CALLER_HEADERS.into_iter().filter(|_| upstream.forward_caller == Some(false)))
                 .collect(),
+            request_headers: upstream.request_headers.clone(),
         })
     }
 }
@@ -286,7 +311,22 @@ fn server_of(target: &Target) -> (String, u16) {
     (target.without_dot().host, if target.port == 443 { 80 } else { target.port })
 }
 
+impl CompiledAddresses {
+    /// The target for a reported address. `None` if it lies outside the networks, which may have changed since the report.
+    #[must_use]
+    pub fn server(&self, address: SocketAddr) -> Option<CompiledTarget> {
+        let allowed = self.source.allows(address.ip()).then_some(address.ip())?;
+        self.target.server(allowed, &self.target.name, address.port(), 1).ok()
+    }
+}
+
 impl CompiledUpstream {
+    /// Whether its servers can change while its document stays.
+    #[must_use]
+    pub const fn discovers_servers(&self) -> bool {
+        !self.names.is_empty() || self.addresses.is_some()
+    }
+
     /// The maximum age of one connection, in microseconds. It is randomly shortened by up to a quarter, so that
     /// connections opened together do not expire together.
     pub fn connection_age_us(&self, random: u64) -> u64 {
@@ -332,7 +372,7 @@ impl CompiledName {
     pub fn server(&self, address: IpAddr, host: &str, port: u16, weight: u32) -> Result<CompiledTarget, String> {
         let of = |host: String| Target { tls: self.tls.is_some(), host, port };
         let at = of(if address.is_ipv6() { format!("[{address}]") } else { address.to_string() });
-        let named = self.server_name.as_deref().unwrap_or(host);
+        let named = self.server_name.as_deref().unwrap_or_else(|| host.trim_matches(['[', ']']));
         let mut target = CompiledTarget::new(&at, weight, Some(named), self.tls.as_ref())?;
         let own =
             HeaderValue::from_str(&of(host.to_owned()).without_dot().authority()).map_err(|error| error.to_string())?;
@@ -348,7 +388,7 @@ impl CompiledTarget {
     /// # Errors
     /// Which setting is unusable, and why.
     pub fn with_ca(target: &Target, ca: Option<&str>) -> Result<Self, String> {
-        let configs = target.tls.then(|| client_configs(ca, UpstreamProtocol::Http1, None)).transpose()?;
+        let configs = target.tls.then(|| client_configs(ca, &[], UpstreamProtocol::Http1, None)).transpose()?;
         Self::new(target, 1, None, configs.as_ref())
     }
 
@@ -390,12 +430,13 @@ impl CompiledTarget {
 /// Builds two TLS configurations: one for HTTP/1.1 and one for the upstream's own protocol.
 fn client_configs(
     ca: Option<&str>,
+    alt_names: &[String],
     protocol: UpstreamProtocol,
     identity: Option<Arc<ClientIdentity>>,
 ) -> Result<[Arc<ClientConfig>; 2], String> {
     const HTTP1: &[u8] = b"http/1.1";
     const HTTP2: &[u8] = b"h2";
-    let config = client_config(ca, identity)?;
+    let config = client_config(ca, alt_names, identity)?;
     let offering = |protocols: &[&[u8]]| {
         let mut config = config.clone();
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
@@ -410,7 +451,11 @@ fn client_configs(
     Ok([http1, own])
 }
 
-fn client_config(ca: Option<&str>, identity: Option<Arc<ClientIdentity>>) -> Result<ClientConfig, String> {
+fn client_config(
+    ca: Option<&str>,
+    alt_names: &[String],
+    identity: Option<Arc<ClientIdentity>>,
+) -> Result<ClientConfig, String> {
     let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&version::TLS13, &version::TLS12])
         .map_err(|error| error.to_string())?;
@@ -420,7 +465,7 @@ fn client_config(ca: Option<&str>, identity: Option<Arc<ClientIdentity>>) -> Res
             SYSTEM_ROOTS.clone().ok_or("the system has no CA certificates: name them in the upstream's ca")?,
         ),
     };
-    let config = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let config = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier.requiring(alt_names)));
     Ok(match identity {
         Some(identity) => config.with_client_cert_resolver(identity),
         None => config.with_no_client_auth(),

@@ -149,6 +149,9 @@ fn upstream() -> impl Strategy<Value = Upstream> {
                 health,
                 ca: None,
                 server_name,
+                subject_alt_names: Vec::new(),
+                addresses: None,
+                request_headers: HeaderChanges::default(),
                 host: if preserve { HostHeader::Preserve } else { HostHeader::Target },
                 cookie_domain: None,
                 exact_paths: !preserve,
@@ -201,7 +204,10 @@ fn route(index: usize, upstream: Name, limits: Vec<Name>) -> impl Strategy<Value
                 Destination::Split([(upstream.clone(), 95)].into())
             },
             split_by: (!bits[1] && bits[0]).then(|| SplitBy(Per::Consumer)),
-            mirror: bits[0].then(|| MirrorTo { upstream: upstream.clone(), percent: bits[1].then_some(7) }),
+            mirror: vec![
+                MirrorTo { upstream: upstream.clone(), percent: bits[1].then_some(7), fraction: None };
+                usize::from(bits[0]) * (1 + usize::from(bits[2]))
+            ],
             forward_key: bits[2],
             keep_request_id: false,
             log: if bits[3] { crate::document::RouteLog::Required } else { Default::default() },
@@ -260,7 +266,9 @@ fn route(index: usize, upstream: Name, limits: Vec<Name>) -> impl Strategy<Value
                 methods: if bits[0] { vec!["GET".parse().unwrap()] } else { Vec::new() },
                 headers: Vec::new(),
                 expose: vec!["x-total".parse().unwrap()],
+                expose_own: !bits[1],
                 credentials: bits[3],
+                credentials_for_any_origin: !bits[3] && bits[0],
                 max_age: bits[0].then(|| Span::from_ms(5_000)),
             }),
             deprecated: bits[3].then(|| Deprecated {
@@ -359,7 +367,7 @@ fn cost(number: u64, limits: &[Name]) -> Cost {
 fn without_upstream(route: Route, redirects: bool) -> Route {
     let destination = if redirects {
         let to = RedirectTarget::new("https://www.example.com/a?b=c").unwrap();
-        Destination::Redirect(Redirect { to, status: http::StatusCode::FOUND })
+        Destination::Redirect(Redirect { to, status: http::StatusCode::FOUND, any_host: false })
     } else {
         let headers = vec![("x-a".parse().unwrap(), "b: c".parse().unwrap())];
         Destination::Respond(FixedResponse { status: http::StatusCode::GONE, headers, body: "no\n: yes".to_owned() })
@@ -371,7 +379,7 @@ fn without_upstream(route: Route, redirects: bool) -> Route {
         split_by: None,
         split_return: None,
         priority: Priority::Normal,
-        mirror: None,
+        mirror: Vec::new(),
         forward_key: false,
         forward_auth: None,
         rewrite: None,

@@ -22,13 +22,15 @@ classify! {
         other: response_timeout allowance_wait unusual_callers errors;
     }
     errors { other: status content_type body headers; }
-    listener { protecting: tls; other: port; }
+    listener { protecting: tls client_ca hosts; other: port; }
     upstream {
-        protecting: ca server_name exact_paths forward_token forward_caller remove_headers connections_max requests_max;
+        protecting: addresses ca server_name subject_alt_names exact_paths forward_token forward_caller remove_headers
+            request_headers connections_max requests_max;
         other: targets backup_targets balance cookie_domain protocol proxy_protocol retries retry_on health host
             identity_token credentials client_certificate title_case_headers connect_timeout response_timeout
             idle_timeout connection_age_max;
     }
+    addresses { protecting: operator networks; }
     target { other: url weight; }
     health { other: path tcp grpc host port interval timeout; }
     fixed_host { other: fixed; }
@@ -43,14 +45,14 @@ classify! {
         other: upstream split split_by rollback redirect exchange key_set usage mirror rewrite cache compress errors
             deprecated response_timeout limit_headers translate priority;
     }
-    match { protecting: headers query params scheme role plan attributes claims; }
+    match { protecting: headers query params path scheme role plan attributes claims; }
     condition { protecting: regex present; }
     mcp { protecting: tools scopes; other: resource; }
     rollback { other: to errors latency; }
     respond { protecting: status; other: headers body; }
-    redirect { other: to status; }
+    redirect { other: to status any_host; }
     exchange { other: issuer lifetime; }
-    mirror { other: upstream percent; }
+    mirror { other: upstream percent fraction; }
     rewrite { other: path reverse cookies; }
     headers { protecting: request response always; }
     header_changes { protecting: set remove; other: set_if_absent append; }
@@ -58,7 +60,7 @@ classify! {
     mask { protecting: fields find headers with key unless_roles unless_permitted; }
     cache { protecting: shared vary ignore_headers; other: ttl stale_while_revalidate stale_if_error; }
     compress { other: types bytes_min encodings; }
-    cors { protecting: origins methods headers expose credentials; other: max_age; }
+    cors { protecting: origins methods headers expose expose_own credentials credentials_for_any_origin; other: max_age; }
     deprecated { other: since sunset link; }
     validate { protecting: body api mode responses; other: base_path; }
     firewall { protecting: paranoia mode responses exclude; }

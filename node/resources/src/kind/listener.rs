@@ -4,15 +4,18 @@
 use crate::{
     document::as_texts,
     field::{FieldShape as Is, FieldSpec, FieldTable},
+    pattern::HostPattern,
     read::{DocumentReader, Path},
     tree::YamlNode,
 };
 use machine::{Feature, Name};
 use serde::{Serialize, Serializer};
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 /// Maximum listeners of a cluster. Each takes a file descriptor for every worker.
 pub const LISTENERS_MAX: usize = 256;
+/// Maximum `hosts` of a listener, and certificates of each. A request may be compared with all of them.
+const HOSTS_MAX: usize = 64;
 /// Stands for the ports of a node's settings.
 pub(crate) const DEFAULT_NAME: &str = "default";
 
@@ -21,6 +24,19 @@ pub(crate) const LISTENER: FieldTable = FieldTable::new(
     &[
         FieldSpec::new("port", Is::Integer(1, u16::MAX as u64), "The TCP port that every node opens.").required(),
         FieldSpec::new("tls", Is::Switch, "Whether clients connect with TLS.").or("`false`"),
+        FieldSpec::new(
+            "client_ca",
+            Is::Pem,
+            "PEM certificates of CAs. Each client needs a certificate from one of them.",
+        )
+        .or("the node's setting")
+        .since(Feature::GatewayFields),
+        FieldSpec::new(
+            "hosts",
+            Is::Map(&Is::List(&Is::Name)),
+            "At most 64 hosts that [share no connection](listeners.md#separate-hosts), each with its own certificates.",
+        )
+        .since(Feature::GatewayFields),
     ],
 );
 
@@ -33,13 +49,52 @@ pub(crate) const LISTENERS_FIELD: FieldSpec = FieldSpec::new(
 .since(Feature::Listeners);
 
 /// `{ port: 10443, tls: true }`
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ListenerDocument {
     /// The TCP port; never 0.
     pub port: u16,
     /// Whether clients connect with TLS.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
+    /// PEM certificates of the CAs of which each client needs a certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_ca: Option<String>,
+    /// The hosts that share no connection, each with the certificates that it prefers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<ListenerHost, Vec<Name>>,
+}
+
+/// A key of a listener's `hosts`: a pattern, or `*` for all other hosts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ListenerHost(Option<HostPattern>);
+
+impl ListenerHost {
+    /// How specific it is for a name in lower case: the highest wins. `None` if it does not match.
+    #[must_use]
+    pub fn specificity(&self, name: &str) -> Option<usize> {
+        match &self.0 {
+            None => Some(0),
+            Some(HostPattern::Exact(own)) => (own == name).then_some(usize::MAX),
+            Some(HostPattern::Below(domain)) => {
+                name.strip_suffix(domain.as_str())?.ends_with('.').then_some(domain.len())
+            }
+        }
+    }
+}
+
+impl fmt::Display for ListenerHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Some(pattern) => pattern.fmt(f),
+            None => f.write_str("*"),
+        }
+    }
+}
+
+impl Serialize for ListenerHost {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
 }
 
 /// Where a request arrives: on a listener of the resources, or on one of the ports of the node's settings.
@@ -138,7 +193,36 @@ impl DocumentReader<'_> {
             port
         });
         let tls = self.field(&fields, path, "tls", Self::switch).unwrap_or_default();
-        (self.places.len() == before).then_some(ListenerDocument { port: port?, tls })
+        let client_ca = self.field(&fields, path, "client_ca", Self::certificates);
+        let hosts = self.field(&fields, path, "hosts", Self::listener_hosts).unwrap_or_default();
+        for field in ["client_ca", "hosts"].into_iter().filter(|_| !tls) {
+            if let Some(node) = fields.get(field) {
+                self.wrong(node.position, &Path::Key(path, field), "has no effect without `tls: true`");
+            }
+        }
+        (self.places.len() == before).then_some(ListenerDocument { port: port?, tls, client_ca, hosts })
+    }
+
+    fn listener_hosts(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<BTreeMap<ListenerHost, Vec<Name>>> {
+        let (entries, mut hosts) = (self.entries(node, path)?, BTreeMap::new());
+        if entries.len() > HOSTS_MAX {
+            self.wrong(node.position, path, format!("too many hosts: {} (maximum {HOSTS_MAX})", entries.len()));
+            return None;
+        }
+        for entry in entries {
+            let path = Path::Key(path, &entry.key);
+            let certificates = self.list(&entry.value, &path, Self::name).unwrap_or_default();
+            let problem = match (entry.key != "*").then(|| HostPattern::new(&entry.key)).transpose() {
+                Err(problem) => problem,
+                Ok(_) if certificates.len() > HOSTS_MAX => format!("too many certificates (maximum {HOSTS_MAX})"),
+                Ok(pattern) => match hosts.insert(ListenerHost(pattern), certificates) {
+                    Some(_) => "duplicate host".to_owned(),
+                    None => continue,
+                },
+            };
+            self.wrong(entry.key_position, &path, problem);
+        }
+        Some(hosts)
     }
 
     pub(crate) fn listener_list(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<ListenerList> {

@@ -1,10 +1,11 @@
 //! The document of an upstream: its servers, load balancing and health checks.
 
+pub(crate) mod addresses;
 pub(crate) mod credential;
 pub(crate) mod read;
 
 use crate::{
-    document::{CredentialPlace, Credentials, Per, SecretReference, as_texts},
+    document::{AddressSource, CredentialPlace, Credentials, HeaderChanges, Per, SecretReference, as_texts},
     pattern::HostPattern,
 };
 use http::HeaderName;
@@ -24,6 +25,9 @@ pub struct Upstream {
     /// The servers that get requests only while none of `targets` is usable. Guards must use [`Self::all_targets`].
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "in_one_line")]
     pub backup_targets: Vec<UpstreamTarget>,
+    /// Who reports servers that take the place of `targets`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub addresses: Option<AddressSource>,
     /// The load balancing strategy.
     #[serde(skip_serializing_if = "Balance::is_default")]
     pub balance: Balance,
@@ -48,6 +52,9 @@ pub struct Upstream {
     /// The name that the targets' certificates must carry. Defaults to the target's host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
+    /// DNS names and URIs of which a target's certificate must carry one, instead of the server name.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "in_one_line")]
+    pub subject_alt_names: Vec<String>,
     /// Which `Host` the upstream sees.
     #[serde(skip_serializing_if = "HostHeader::is_default")]
     pub host: HostHeader,
@@ -78,6 +85,9 @@ pub struct Upstream {
     /// Request headers that are not forwarded.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub remove_headers: Vec<HeaderName>,
+    /// Changes to requests, after those of their route. The values are literal.
+    #[serde(skip_serializing_if = "HeaderChanges::is_empty")]
+    pub request_headers: HeaderChanges,
     /// How long connecting may take, TLS included.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connect_timeout: Option<Span>,

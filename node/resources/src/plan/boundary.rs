@@ -302,6 +302,12 @@ impl TeamResource<'_> {
         for (field, target) in upstream.target_fields() {
             self.contacts(&field, &target.host);
         }
+        if upstream.addresses.is_some() {
+            self.fault(
+                "addresses",
+                "a team's operators cannot report addresses: use `dns://` or `srv://` targets".to_owned(),
+            );
+        }
         if let Some(issuer) = &upstream.identity_token {
             self.signs_for("identity_token", issuer);
         }

@@ -59,6 +59,7 @@ mod tests {
         let issuer = |field: &str, value: Value| json!({ "issuers": { "a": { "issuer": "https://a.test", "audiences": ["a"], field: value } } });
         match path {
             ".upstreams.a.ca" => json!({ "upstreams": { "a": { "targets": ["https://a.test"], "ca": value } } }),
+            ".listeners.a.client_ca" => json!({ "listeners": { "a": { "port": 1, "tls": true, "client_ca": value } } }),
             ".issuers.a.ca" => issuer("ca", value.clone()),
             ".issuers.a.saml" => issuer("saml", value.clone()),
             ".issuers.a.public_keys[]" => issuer("public_keys", json!([value])),

@@ -173,7 +173,8 @@ fn check_request_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
 
 fn check_response_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
     let rules = &route.headers.response;
-    let allows_credentials = route.cors.as_ref().is_some_and(|cors| cors.credentials);
+    let allows_credentials =
+        route.cors.as_ref().is_some_and(|cors| cors.credentials || cors.credentials_for_any_origin);
     let has_sunset = route.deprecated.as_ref().is_some_and(|deprecated| deprecated.sunset.is_some());
     let has_limits = route.charged_limits().next().is_some();
     let has_older = route.limit_headers.contains(&LimitHeaders::Plain);

@@ -43,6 +43,15 @@ impl ResourceSet {
                 }
             }
         }
+        let presented: BTreeSet<(&Name, &Name)> = (self.certificates())
+            .flat_map(|(name, it)| it.listeners().documents().map(move |(_, listener)| (listener, name)))
+            .collect();
+        for (name, listener) in &listeners {
+            for certificate in listener.hosts.values().flatten().filter(|it| !presented.contains(&(*name, *it))) {
+                let message = format!("no certificate {certificate:?} has `listeners: [{name}]`");
+                findings.missing(Kind::Listener, name, "hosts", message);
+            }
+        }
         for (name, _) in listeners.iter().filter(|(name, it)| it.tls && !with_certificate.contains(**name)) {
             let message = format!(
                 "no certificate has `listeners: [{name}]`, so handshakes fail on nodes without certificate files"

@@ -98,6 +98,11 @@ impl ResourceSet {
             let named = certificate.listeners().documents().find(|(_, listener)| *listener == name);
             found.extend(named.map(|(field, _)| (Kind::Certificate, needs, field)));
         }
+        for (needs, resource) in self.of_kind(Kind::Listener).filter(|_| kind == Kind::Certificate) {
+            if matches!(resource, Ok(Resource::Listener(it)) if it.hosts.values().flatten().any(|own| own == name)) {
+                found.push((Kind::Listener, needs, "hosts".to_owned()));
+            }
+        }
         if kind == Kind::Route {
             for (needs, rule) in self.suspensions() {
                 let named = rule.named_routes().find(|(_, route)| *route == name);

@@ -47,7 +47,7 @@ impl ResourceSet {
         let (mut has_listener, mut has_decision) = (false, false);
         for (kind, name, resource) in written {
             selection.add_written(kind, name, resource);
-            has_listener |= kind == Kind::Listener;
+            has_listener |= matches!(kind, Kind::Listener | Kind::Certificate);
             has_decision |= matches!(resource, Resource::Route(route) if route.destination == Destination::DecideOnly);
             if matches!(resource, Resource::Defaults(defaults) if in_flight::can_warn(defaults)) {
                 selection.add_routes_with_places(registry);
@@ -58,7 +58,7 @@ impl ResourceSet {
             return Self::of(registry);
         }
         let mut keys = selection.keys;
-        // Listeners must not share a port, and those of certificates need TLS.
+        // Listeners must not share a port, and must agree with their certificates.
         for kind in [Kind::Listener, Kind::Certificate].into_iter().filter(|_| has_listener) {
             keys.extend(registry.documents_of(kind).map(|(name, _)| (kind, name.clone())));
         }
@@ -205,11 +205,9 @@ impl DocumentSelection<'_> {
                 let deciding = routes.filter(|route| route.source.1.destination == Destination::DecideOnly);
                 deciding.filter(|route| rule.routes.contains(&route.name)).for_each(|route| self.add_route(route));
             }
-            Resource::Certificate(certificate) => {
-                self.keys.extend(certificate.listeners().documents().map(|(_, name)| (Kind::Listener, name.clone())));
-            }
             // The checks ask only whether these exist, or compare them with what `ResourceSet::surroundings` knows.
             Resource::Defaults(_)
+            | Resource::Certificate(_)
             | Resource::Issuer(_)
             | Resource::Consumer(_)
             | Resource::Schema(_)

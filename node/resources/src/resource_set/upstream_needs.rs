@@ -79,7 +79,8 @@ impl ResourceSet {
 /// The warnings that need only the upstream's own document.
 pub(super) fn check_servers(name: &Name, upstream: &Upstream, findings: &mut Findings) {
     let is_one_server = |targets: &[UpstreamTarget]| matches!(targets, [] | [UpstreamTarget { lookup: None, .. }]);
-    let has_no_choice = is_one_server(&upstream.targets) && is_one_server(&upstream.backup_targets);
+    let has_no_choice =
+        upstream.addresses.is_none() && is_one_server(&upstream.targets) && is_one_server(&upstream.backup_targets);
     let is_alone = has_no_choice && upstream.backup_targets.is_empty();
     let is_plain = upstream.all_targets().all(|one| !one.target.tls);
     let is_weighted = |targets: &[UpstreamTarget]| matches!(targets, [only] if only.weight != 1);
@@ -131,6 +132,7 @@ fn route_needs(upstream: &Upstream) -> impl Iterator<Item = (&'static str, Route
         cookie_domain: _,
         proxy_protocol: _,
         client_certificate: _,
+        subject_alt_names: _,
         title_case_headers: _,
         health: _,
         // Also keeps the token cookies of the host's other routes.
@@ -142,6 +144,8 @@ fn route_needs(upstream: &Upstream) -> impl Iterator<Item = (&'static str, Route
         exact_paths: _,
         credentials: _,
         remove_headers: _,
+        request_headers: _,
+        addresses: _,
         connect_timeout: _,
         idle_timeout: _,
         connections_max: _,

@@ -33,7 +33,7 @@ enum TextRole {
 /// The fields that take names of headers or the like, by their table.
 ///
 /// INVARIANT: no field that takes a header name is missing: `every_field_about_headers_has_a_role`.
-const ROLES: [(&str, &str, TextRole); 33] = [
+const ROLES: [(&str, &str, TextRole); 34] = [
     ("all_of", "all", TextRole::Names),
     ("cache", "ignore_headers", TextRole::Patterns),
     ("cache", "vary", TextRole::Names),
@@ -58,6 +58,7 @@ const ROLES: [(&str, &str, TextRole); 33] = [
     ("match", "claims", TextRole::Conditions),
     ("match", "headers", TextRole::Conditions),
     ("match", "params", TextRole::Conditions),
+    ("match", "path", TextRole::Names),
     ("match", "plan", TextRole::Names),
     ("match", "query", TextRole::Conditions),
     ("match", "role", TextRole::Names),

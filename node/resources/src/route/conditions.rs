@@ -35,6 +35,8 @@ const CONDITIONS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 512;
 
 const PLAN: &str = "plan";
+/// `path` is tested like a parameter of this name, which no pattern can have.
+const WHOLE_PATH: &str = "";
 
 const TEST: Is = Is::Either(&[Is::Text, Is::List(&Is::Text), Is::Table(&CONDITION)]);
 
@@ -44,6 +46,7 @@ pub(crate) const MATCH: FieldTable = FieldTable::new(
         FieldSpec::new("headers", Is::Map(&TEST), "For each header, its value, a list of values or a condition."),
         FieldSpec::new("query", Is::Map(&TEST), "The same for query parameters, after percent-decoding."),
         FieldSpec::new("params", Is::Map(&TEST), "The same for path parameters, after percent-decoding."),
+        FieldSpec::new("path", TEST, "The same for the whole path.").since(Feature::GatewayFields),
         FieldSpec::new(
             "scheme",
             Is::Choice(&["http", "https"]),
@@ -88,7 +91,7 @@ pub enum ConditionSubject {
     Header(HeaderName),
     /// A query parameter.
     Query(String),
-    /// A path parameter.
+    /// A path parameter, or with an empty name the whole path.
     Param(String),
     /// `http` or `https`.
     Scheme,
@@ -231,6 +234,7 @@ impl ConditionSubject {
         match self {
             Self::Header(name) => ("headers", name.as_str()),
             Self::Query(name) => ("query", name),
+            Self::Param(name) if name == WHOLE_PATH => ("path", ""),
             Self::Param(name) => ("params", name),
             Self::Scheme => ("scheme", ""),
             Self::Role => ("role", ""),
@@ -246,6 +250,7 @@ impl fmt::Display for ConditionSubject {
         match self {
             Self::Header(name) => write!(f, "the header {name}"),
             Self::Query(name) => write!(f, "the query parameter {name}"),
+            Self::Param(name) if name == WHOLE_PATH => f.write_str("the path"),
             Self::Param(name) => write!(f, "the path parameter {name}"),
             Self::Scheme => f.write_str("the scheme"),
             Self::Role => f.write_str("a role of the caller"),
@@ -328,6 +333,13 @@ impl DocumentReader<'_> {
         let plan = Name::new(PLAN).ok().map(|name| (PLAN, ConditionSubject::Attribute(name)));
         for (key, subject) in plan.into_iter().chain([("role", ConditionSubject::Role)]) {
             list.extend(self.field(&fields, path, key, Self::value_test).map(|test| RouteCondition { subject, test }));
+        }
+        match self.field(&fields, path, "path", Self::value_test) {
+            Some(ValueTest::Present(_)) => {
+                self.wrong(node.position, &Path::Key(path, "path"), "a path is always present: use a value or `regex`");
+            }
+            test => list
+                .extend(test.map(|test| RouteCondition { subject: ConditionSubject::Param(WHOLE_PATH.into()), test })),
         }
         let scheme = self.field(&fields, path, "scheme", |reader, node, path| {
             reader.one_of(node, path, &[("http", "http"), ("https", "https")])

@@ -9,6 +9,7 @@ use crate::{
     tree::YamlNode,
 };
 use http::{HeaderName, HeaderValue, Method};
+use machine::Feature;
 use serde::Serialize;
 use std::fmt;
 use units::Span;
@@ -43,6 +44,9 @@ pub(crate) const CORS: FieldTable = FieldTable::new(
             "Response headers that pages may read, besides `Retry-After`, `RateLimit`, `RateLimit-Policy`, \
          `X-Request-Id` and those that browsers always expose. `[\"*\"]` exposes all, unless `credentials` is set.",
         ),
+        FieldSpec::new("expose_own", Is::Switch, "Whether pages may read those four without an entry in `expose`.")
+            .or("`true`")
+            .since(Feature::GatewayFields),
         FieldSpec::new(
             "credentials",
             Is::Switch,
@@ -50,6 +54,13 @@ pub(crate) const CORS: FieldTable = FieldTable::new(
          keys and tokens that the page itself puts in a header.",
         )
         .or("`false`"),
+        FieldSpec::new(
+            "credentials_for_any_origin",
+            Is::Switch,
+            "Like `credentials`, for `\"*\"`. Every page can then act for its visitor, and read the responses.",
+        )
+        .or("`false`")
+        .since(Feature::GatewayFields),
         FieldSpec::new(
             "max_age",
             Is::Duration,
@@ -75,9 +86,15 @@ pub struct Cors {
     /// The response headers that pages may read, in addition to the gateway's own.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub expose: Vec<HeaderName>,
+    /// Whether pages may read the gateway's own headers.
+    #[serde(skip_serializing_if = "bool::clone")]
+    pub expose_own: bool,
     /// Whether browsers may send cookies and client certificates.
     #[serde(skip_serializing_if = "is_false")]
     pub credentials: bool,
+    /// The same for [`OriginPattern::Any`].
+    #[serde(skip_serializing_if = "is_false")]
+    pub credentials_for_any_origin: bool,
     /// How long browsers cache a preflight response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_age: Option<Span>,
@@ -203,7 +220,7 @@ pub(crate) fn patterns_level(route: &serde_json::Value) -> u32 {
     };
     let is_new = |origin: &str| origin != "*" && origin.replacen("://*.", "", 1).contains('*');
     if texts("/cors/origins").any(is_new) || texts("/cors/expose").any(|name| name == "*") {
-        machine::Feature::HeaderOptions.level()
+        Feature::HeaderOptions.level()
     } else {
         0
     }
@@ -232,6 +249,7 @@ impl DocumentReader<'_> {
     pub(crate) fn cors(&mut self, node: &YamlNode, path: &Path<'_>, of_route: &[Method]) -> Option<Cors> {
         let fields = self.fields(node, path, &CORS)?;
         let credentials = self.field(&fields, path, "credentials", Self::switch).unwrap_or_default();
+        let for_any = self.field(&fields, path, "credentials_for_any_origin", Self::switch).unwrap_or_default();
         let origins = self.required(&fields, node, path, "origins", |reader, node, path| {
             let origins =
                 reader.list(node, path, |reader, node, path| reader.parsed(node, path, OriginPattern::new))?;
@@ -252,6 +270,8 @@ impl DocumentReader<'_> {
                                    list the origins";
                     reader.wrong(node.position, path, message);
                 }
+            } else if for_any {
+                reader.wrong(node.position, path, "`credentials_for_any_origin` needs [\"*\"]: use `credentials`");
             }
             Some(origins)
         });
@@ -273,13 +293,15 @@ impl DocumentReader<'_> {
                 |reader: &mut Self, node: &YamlNode, path: &Path<'_>| reader.names_of_headers(node, path, allows_star);
             self.field(&fields, path, key, read).unwrap_or_default()
         };
-        let (headers, expose) = (names("headers", false), names("expose", !credentials));
+        let (headers, expose) = (names("headers", false), names("expose", !credentials && !for_any));
         Some(Cors {
             origins: origins?,
             methods: methods.unwrap_or_default(),
             headers,
             expose,
+            expose_own: self.field(&fields, path, "expose_own", Self::switch).unwrap_or(true),
             credentials,
+            credentials_for_any_origin: for_any,
             max_age: self.field(&fields, path, "max_age", |reader, node, path| {
                 reader.span(node, path, Span::default(), TIMEOUT_MAX)
             }),
@@ -310,8 +332,8 @@ pub struct CorsPolicy {
     pub allowed_methods: Option<HeaderValue>,
     /// `Access-Control-Allow-Headers`, or `None` to echo the requested headers.
     pub allowed_headers: Option<HeaderValue>,
-    /// `Access-Control-Expose-Headers`.
-    pub exposed_headers: HeaderValue,
+    /// `Access-Control-Expose-Headers`, unless it would be empty.
+    pub exposed_headers: Option<HeaderValue>,
     /// `Access-Control-Allow-Credentials`.
     pub has_credentials: bool,
     /// `Access-Control-Max-Age`, in seconds.
@@ -322,13 +344,13 @@ impl CorsPolicy {
     /// Builds the header values.
     #[must_use]
     pub fn new(cors: &Cors) -> Self {
-        let exposed = EXPOSED.into_iter().chain(cors.expose.iter().map(HeaderName::as_str));
+        let exposed = EXPOSED.into_iter().filter(|_| cors.expose_own).chain(cors.expose.iter().map(HeaderName::as_str));
         Self {
             origins: cors.origins.clone(),
             allowed_methods: list(&cors.methods),
             allowed_headers: list(&cors.headers),
-            exposed_headers: list(&exposed.collect::<Vec<_>>()).unwrap_or(HeaderValue::from_static("")),
-            has_credentials: cors.credentials,
+            exposed_headers: list(&exposed.collect::<Vec<_>>()),
+            has_credentials: cors.credentials || cors.credentials_for_any_origin,
             max_age: HeaderValue::from(cors.max_age.unwrap_or(MAX_AGE).duration().as_secs()),
         }
     }

@@ -91,7 +91,7 @@ impl Route {
     pub fn upstreams(&self) -> impl Iterator<Item = (&Name, String)> {
         let parts = self.destination.parts().into_iter().map(|(name, _)| (name, self.destination.field(name)));
         let service = self.forward_auth.iter().map(|service| (&service.upstream, "forward_auth.upstream".to_owned()));
-        parts.chain(self.mirror.iter().map(|mirror| (&mirror.upstream, "mirror.upstream".to_owned()))).chain(service)
+        parts.chain(self.mirrored_upstreams()).chain(service)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::{HeaderName, HeaderValue, StatusCode, uri::Authority};
-use machine::Name;
+use machine::{Feature, Name};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, fmt};
 use units::Span;
@@ -31,6 +31,13 @@ pub(crate) const REDIRECT: FieldTable = FieldTable::new(
         FieldSpec::new("to", Is::Text, "A URL or a path, which can use `{host}` and the route's path parameters.")
             .required(),
         FieldSpec::new("status", Is::Integer(301, 308), "301, 302, 303, 307 or 308.").or("307"),
+        FieldSpec::new(
+            "any_host",
+            Is::Switch,
+            "Allows `{host}` on a route without `hosts`. The response is then private.",
+        )
+        .or("`false`")
+        .since(Feature::GatewayFields),
     ],
 );
 
@@ -79,6 +86,8 @@ pub struct Redirect {
     pub to: RedirectTarget,
     /// One of 301, 302, 303, 307 and 308.
     pub status: StatusCode,
+    /// Whether `{host}` may be any host that a client names. A shared cache must then not keep the response.
+    pub any_host: bool,
 }
 
 impl Redirect {
@@ -92,6 +101,9 @@ impl Serialize for Redirect {
         map.serialize_entry("to", &self.to.to_string())?;
         if self.status != Self::STATUS {
             map.serialize_entry("status", &self.status.as_u16())?;
+        }
+        if self.any_host {
+            map.serialize_entry("any_host", &true)?;
         }
         map.end()
     }
@@ -157,7 +169,7 @@ impl RedirectTarget {
 
     /// The URL for a request to `host` (without port) with this query, if there is a value for every parameter.
     pub fn fill<'v>(&self, host: &str, query: Option<&str>, value: impl Fn(&str) -> Option<&'v str>) -> Option<String> {
-        let path = self.path.fill(value)?;
+        let path = self.path.fill(value).filter(|_| !(host.is_empty() && self.names_host()))?;
         let mut url = self.origin.replace(HOST, host);
         if url.is_empty() {
             // Collapse leading slashes: a client would read `//elsewhere` as a host.
@@ -235,13 +247,16 @@ impl DocumentReader<'_> {
         paths: &[PathPattern],
     ) -> Option<Redirect> {
         let fields = self.fields(node, path, &REDIRECT)?;
+        let any_host = self.field(&fields, path, "any_host", Self::switch).unwrap_or_default();
         let to = self.required(&fields, node, path, "to", |reader, node, path| {
             let to = reader.parsed(node, path, RedirectTarget::new)?;
             reader.check_parameters(node, path, to.parameters(), paths);
-            if to.names_host() && hosts.is_empty() {
-                let message = "{host} is chosen by the client: list the route's hosts, or write a fixed host here";
-                reader.wrong(node.position, path, message);
-            }
+            let problem = match (to.names_host() && hosts.is_empty(), any_host) {
+                (true, false) => "{host} is chosen by the client: list the route's hosts, or write a fixed host here",
+                (false, true) => "`any_host` has an effect only with {host}, on a route without `hosts`: remove it",
+                _ => return Some(to),
+            };
+            reader.wrong(node.position, path, problem);
             Some(to)
         });
         let status = self.field(&fields, path, "status", |reader, node, path| {
@@ -252,7 +267,7 @@ impl DocumentReader<'_> {
             }
             StatusCode::from_u16(status?).ok()
         });
-        Some(Redirect { to: to?, status: status.unwrap_or(Redirect::STATUS) })
+        Some(Redirect { to: to?, status: status.unwrap_or(Redirect::STATUS), any_host })
     }
 
     /// `exchange: { issuer: gateway, lifetime: 10min }`

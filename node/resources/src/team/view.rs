@@ -80,6 +80,7 @@ fn scalars_of(registry: &Registry) -> Registry {
         operators_by_certificate: _,
         operator_subjects: _,
         barred_names: _,
+        addresses: _,
         members: _,
         join_tokens: _,
         authorities: _,

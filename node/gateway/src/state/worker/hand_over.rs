@@ -90,10 +90,9 @@ impl RoutingPlan {
             pool: route.upstream.as_ref().ok().and_then(|upstream| pool(&upstream.as_ref()?.name)),
             split: route.split.iter().filter_map(|(upstream, weight)| Some((pool(&upstream.name)?, *weight))).collect(),
             split_meter: SplitMeter::of(route, known_meter),
-            mirror: route
-                .mirror
-                .as_ref()
-                .and_then(|(upstream, percent)| Some(Arc::new(Mirror::new(route, pool(&upstream.name)?, *percent)))),
+            mirrors: (route.mirror.iter())
+                .filter_map(|(upstream, share)| Some(Arc::new(Mirror::new(route, pool(&upstream.name)?, *share))))
+                .collect(),
             auth_service: AuthService::of(route, service.into_iter()),
             changes_on_arrival: route.keeps_request_id()
                 || route.mcp().is_some()

@@ -2,8 +2,8 @@
 
 use crate::{
     document::{
-        AffinityCookies, Balance, CredentialPlace, Credentials, HealthCheck, HealthProbe, HostHeader, Per,
-        ProxyProtocol, RequestsMax, Upstream, UpstreamProtocol, UpstreamTarget,
+        AffinityCookies, Balance, CredentialPlace, Credentials, HeaderChanges, HealthCheck, HealthProbe, HostHeader,
+        Per, ProxyProtocol, RequestsMax, Upstream, UpstreamProtocol, UpstreamTarget,
     },
     field::{FieldShape as Is, FieldSpec, FieldTable},
     kind::limit::part,
@@ -26,6 +26,8 @@ const WEIGHT_MAX: u32 = 100;
 const REQUESTS_MAX: u32 = 65_536;
 /// Maximum bytes of a health check's path. More is a mistake.
 const PATH_BYTES_MAX: usize = 1024;
+/// Each handshake may compare every name with those of the certificate.
+const ALT_NAMES_MAX: usize = 16;
 /// More frequent checks would be a significant load themselves.
 const INTERVAL_MIN: Span = Span::from_ms(100);
 const INTERVAL_MAX: Span = Span::from_ms(3_600_000);
@@ -45,6 +47,12 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             "Servers that get requests [only while no target is usable](upstreams.md#backup-targets).",
         )
         .since(Feature::BackupTargets),
+        FieldSpec::new(
+            "addresses",
+            Is::Table(&super::addresses::ADDRESSES),
+            "Lets an operator [report servers](upstreams.md#reported-addresses) that replace `targets`.",
+        )
+        .since(Feature::AddressSets),
         FieldSpec::new(
             "balance",
             Is::Suggested(&["least-busy", "round-robin", "hash:consumer", "hash:key", "hash:ip"]),
@@ -82,6 +90,12 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             .or("the system's"),
         FieldSpec::new("server_name", Is::Text, "The name that the targets' certificates must carry.")
             .or("the target's host"),
+        FieldSpec::new(
+            "subject_alt_names",
+            Is::List(&Is::Text),
+            "At most 16 DNS names or URIs. A target's certificate must carry one of them, instead of `server_name`.",
+        )
+        .since(Feature::GatewayFields),
         FieldSpec::new(
             "host",
             Is::Either(&[Is::Choice(&["preserve", "target"]), Is::Table(&FIXED_HOST)]),
@@ -121,6 +135,12 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             Is::List(&Is::Text),
             "Request headers to remove. `X-Debug-*` matches by prefix.",
         ),
+        FieldSpec::new(
+            "request_headers",
+            Is::Table(&crate::route::headers::HEADER_CHANGES),
+            "Changes to requests, after those of their route. Values are literal.",
+        )
+        .since(Feature::GatewayFields),
         FieldSpec::new("connect_timeout", Is::Duration, "How long connecting may take, TLS included.").or("2s"),
         FieldSpec::new("response_timeout", Is::Duration, "How long the upstream may take to start its response.")
             .or("30s; 10min with a `preset`"),
@@ -184,6 +204,7 @@ impl DocumentReader<'_> {
         let upstream = Upstream {
             targets,
             backup_targets: backup_targets.unwrap_or_default(),
+            addresses: self.field(&fields, path, "addresses", Self::address_source),
             balance: self
                 .field(&fields, path, "balance", |reader, node, path| reader.parsed(node, path, balance))
                 .unwrap_or_default(),
@@ -212,6 +233,7 @@ impl DocumentReader<'_> {
                         .map_err(|_| format!("{text:?} is not a valid server name"))
                 })
             }),
+            subject_alt_names: self.field(&fields, path, "subject_alt_names", Self::alt_names).unwrap_or_default(),
             host: self.field(&fields, path, "host", Self::host_header).unwrap_or_default(),
             cookie_domain: self
                 .field(&fields, path, "cookie_domain", |reader, node, path| reader.parsed(node, path, cookie_domain)),
@@ -223,6 +245,7 @@ impl DocumentReader<'_> {
             client_certificate: self.field(&fields, path, "client_certificate", Self::secret),
             title_case_headers: self.field(&fields, path, "title_case_headers", Self::switch).unwrap_or_default(),
             remove_headers: self.field(&fields, path, "remove_headers", Self::removed_headers).unwrap_or_default(),
+            request_headers: self.field(&fields, path, "request_headers", Self::literal_changes).unwrap_or_default(),
             connect_timeout: self.field(&fields, path, "connect_timeout", Self::timeout),
             response_timeout: self.field(&fields, path, "response_timeout", Self::timeout),
             idle_timeout: self.field(&fields, path, "idle_timeout", Self::timeout),
@@ -256,11 +279,16 @@ impl DocumentReader<'_> {
             let message = "requires HTTP/1.1, because HTTP/2 shares connections between clients: remove protocol";
             self.wrong(node.position, &Path::Key(path, "proxy_protocol"), message);
         }
-        if let Some(node) = fields.get("client_certificate")
-            && upstream.all_targets().all(|target| !target.target.tls)
-        {
-            let message = "has no effect: no target uses TLS";
-            self.wrong(node.position, &Path::Key(path, "client_certificate"), message);
+        for field in ["client_certificate", "subject_alt_names"] {
+            if let Some(node) = fields.get(field)
+                && upstream.all_targets().all(|target| !target.target.tls)
+            {
+                self.wrong(node.position, &Path::Key(path, field), "has no effect: no target uses TLS");
+            }
+        }
+        if upstream.addresses.is_some() && upstream.targets.len() > 1 {
+            let message = "reported servers take the scheme and the name of one target: keep only one in `targets`";
+            self.wrong(node.position, &Path::Key(path, "addresses"), message);
         }
         if upstream.title_case_headers && upstream.protocol == UpstreamProtocol::Http2 {
             let message = "HTTP/2 header names are always lower case: leave out protocol";
@@ -272,6 +300,23 @@ impl DocumentReader<'_> {
             self.wrong(node.position, &Path::Key(path, "credentials"), message);
         }
         (self.places.len() == before).then_some(upstream)
+    }
+
+    fn alt_names(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<String>> {
+        let before = self.places.len();
+        let names = self.list(node, path, |reader, node, path| reader.parsed(node, path, alt_name))?;
+        if !(1..=ALT_NAMES_MAX).contains(&names.len()) && self.places.len() == before {
+            self.wrong(node.position, path, format!("must list 1 to {ALT_NAMES_MAX} names"));
+        }
+        Some(names)
+    }
+
+    fn literal_changes(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<HeaderChanges> {
+        let changes = self.request_changes(node, path)?;
+        if changes.has_variables() {
+            self.wrong(node.position, path, "an upstream has no variables: move such a rule to the route's `headers`");
+        }
+        Some(changes)
     }
 
     fn retried_statuses(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<u16>> {
@@ -381,6 +426,15 @@ impl DocumentReader<'_> {
         let read = |reader: &mut Self, node: &YamlNode, path: &Path<'_>| reader.parsed(node, path, host_and_port);
         self.required(&fields, node, path, "fixed", read).map(|fixed| HostHeader::Fixed { fixed })
     }
+}
+
+fn alt_name(text: &str) -> Result<String, String> {
+    let is_valid = match text.contains(':') {
+        true => text.len() <= PATH_BYTES_MAX && text.is_ascii() && url::Url::parse(text).is_ok(),
+        false => rustls_pki_types::DnsName::try_from(text).is_ok(),
+    };
+    let wrong = || format!("{text:?} is neither a DNS name nor a URI: write api.internal or spiffe://prod/orders");
+    is_valid.then(|| text.to_owned()).ok_or_else(wrong)
 }
 
 fn host_and_port(text: &str) -> Result<String, String> {

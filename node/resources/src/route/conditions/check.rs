@@ -6,7 +6,7 @@
 //! `readings.rs` finds the readings. A request whose tests take too many steps counts as ambiguous too.
 
 use super::{
-    ConditionSubject, RouteCondition, RouteConditions, ValueTest,
+    ConditionSubject, RouteCondition, RouteConditions, ValueTest, WHOLE_PATH,
     readings::{ParsedParts, RequestReadings},
 };
 use crate::pattern::PathPattern;
@@ -238,7 +238,8 @@ impl ValueTest {
     }
 
     fn of_param(&self, name: &str, pattern: &PathPattern, path: &str) -> bool {
-        self.holds(pattern.value(name, path).map(|value| Cow::from(percent_decode_str(value))).as_deref())
+        let value = if name == WHOLE_PATH { Some(path) } else { pattern.value(name, path) };
+        self.holds(value.map(|value| Cow::from(percent_decode_str(value))).as_deref())
     }
 
     /// The steps of testing a value of this length.

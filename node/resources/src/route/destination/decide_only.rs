@@ -121,7 +121,7 @@ fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)>
     let all = [
         ("split_by", split_by.is_some(), NO_UPSTREAM),
         ("rollback", split_return.is_some(), NO_UPSTREAM),
-        ("mirror", mirror.is_some(), NO_UPSTREAM),
+        ("mirror", !mirror.is_empty(), NO_UPSTREAM),
         ("rewrite", rewrite.is_some(), NO_UPSTREAM),
         ("headers", !only_sets, "a decision cannot remove a header or keep the client's, so use only `request.set`"),
         ("headers", sets_own, "Cache-Control, Date, RateLimit and Content-* describe the decision's own response"),
