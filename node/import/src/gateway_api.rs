@@ -68,6 +68,9 @@ fn manifests(file: &str, text: &str) -> Result<Vec<(u32, Value)>, Vec<Diagnostic
         if document.lines().all(is_blank) {
             continue;
         }
+        if is_unrelated(&document) {
+            continue;
+        }
         let root =
             tree::read(file, &document).map_err(|error| vec![Diagnostic { line: before + error.line, ..error }])?;
         let value = tree::to_json(&root).map_err(|(at, message)| vec![mistake(file, before + at.line, message)])?;
@@ -82,6 +85,15 @@ fn manifests(file: &str, text: &str) -> Result<Vec<(u32, Value)>, Vec<Diagnostic
         }
     }
     Ok(found)
+}
+
+/// Whether a document is only a workload or its rights. Such a one need not be readable.
+fn is_unrelated(document: &str) -> bool {
+    let mut versions = document.lines().filter_map(|line| line.strip_prefix("apiVersion:"));
+    let group = versions.next().and_then(|version| version.trim().trim_start_matches(['"', '\'']).split_once('/'));
+    let groups =
+        ["apps", "batch", "autoscaling", "rbac.authorization.k8s.io", "apiextensions.k8s.io", "discovery.k8s.io"];
+    group.is_some_and(|(group, _)| groups.contains(&group)) && versions.next().is_none()
 }
 
 fn text_at<'v>(value: &'v Value, pointer: &str) -> &'v str {
@@ -120,8 +132,8 @@ impl ManifestSet {
             let message = format!("{label}: the value of {name} looks like a secret, so it is not imported");
             self.say(RemarkKind::Missing, line, &message);
         }
-        // Every class counts as ours.
-        if kind == KubeKind::GatewayClass {
+        // Every class counts as ours, and requests go to Services.
+        if matches!(kind, KubeKind::GatewayClass | KubeKind::EndpointSlice) {
             return;
         }
         let Some(key) = self.objects.insert(kind, &manifest) else {
@@ -152,13 +164,18 @@ impl ManifestSet {
                 continue;
             };
             let kind = if key.kind == KubeKind::Gateway { RemarkKind::Missing } else { RemarkKind::Closed };
-            for part in std::iter::once(*status).chain(list_at(status, "listeners")).chain(list_at(status, "parents")) {
+            let parts = ["listeners", "parents", "ancestors"].into_iter().flat_map(|field| list_at(status, field));
+            for part in std::iter::once(*status).chain(parts) {
                 let listener = part.get("name").map(|name| format!(", listener {name}")).unwrap_or_default();
-                // These two only repeat the others, or describe a cluster.
-                let is_own = |it: &&Value| !["Programmed", "Conflicted"].contains(&text_at(it, "/type"));
-                let messages = list_at(part, "conditions").iter().filter(is_own).map(|it| text_at(it, "/message"));
-                for message in messages.filter(|message| !message.is_empty()) {
-                    self.say(kind, line, &format!("{key}{listener}: {message}"));
+                for condition in list_at(part, "conditions").iter().filter(|it| !text_at(it, "/message").is_empty()) {
+                    let kind = match (text_at(condition, "/type"), text_at(condition, "/reason")) {
+                        (_, "Shadowed") => RemarkKind::Exposed,
+                        (_, "AddressNotUsable") => kind,
+                        // These two only repeat the others, or describe a cluster.
+                        ("Programmed" | "Conflicted", _) => continue,
+                        _ => kind,
+                    };
+                    self.say(kind, line, &format!("{key}{listener}: {}", text_at(condition, "/message")));
                 }
             }
             for port in translation.services.iter().filter(|it| it.gateway == key).flat_map(|it| &it.ports) {

@@ -39,12 +39,12 @@ objects:
           filters: [{ type: RequestRedirect, requestRedirect: { path: { type: ReplaceFullPath, replaceFullPath: /new } } }]
 requests:
   edge+80:
-    GET h/v1: shop.h2+4b40b358d16db9e7 /
-    GET h/v1/a/b: shop.h2+4b40b358d16db9e7 /a/b
+    GET h/v1: shop.h2+eaca2d0b7ccee07b /
+    GET h/v1/a/b: shop.h2+eaca2d0b7ccee07b /a/b
     GET h/v1a: "404"
     GET h/split: "{shop.pods:10000,shop.slices:1,unresolved_httproutes:5000}"
     GET h/nothing: "500"
-    GET h/secure: "500"
+    GET h/secure: 308 https://{host}/secure
     GET h/away: 302 http://example.org/away
     GET h/old/x: 302 /new
   high+8080:

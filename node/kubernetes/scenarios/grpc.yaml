@@ -1,4 +1,4 @@
-# gRPC matches, a guard, and the hosts that an HTTPRoute cannot share with them.
+# gRPC matches, a guard, and an HTTPRoute that shares their host.
 objects:
   - kind: RouteGuard
     metadata: { name: customers }
@@ -36,4 +36,4 @@ requests:
     POST grpc.example.com/shop.Stock/List canary=1: shop.a+grpc
     POST grpc.example.com/shop.Stock/List: "503"
     GET www.example.com/: shop.a
-    GET other.example.com/: "404"
+    GET other.example.com/: shop.a

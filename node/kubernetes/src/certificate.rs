@@ -1,4 +1,4 @@
-//! TLS Secrets, which become certificates. No error quotes a Secret.
+//! TLS Secrets, which become certificates, and ConfigMaps with the certificates of CAs. No error quotes a Secret.
 
 use crate::{
     GatewayTranslation, KubeKind, ObjectKey, TranslationInput,
@@ -153,4 +153,66 @@ pub(crate) fn write(
     out.put("certificates", names::resource(key), &certificate, key);
     out.attribute(format!("secrets.{secret}"), key);
     out.secrets.insert(secret, private_key.clone());
+}
+
+/// The certificate that a Gateway presents to TLS backends.
+#[derive(Clone)]
+pub(crate) struct BackendIdentity {
+    pub source: ObjectKey,
+    /// The name of the secret.
+    pub secret: String,
+    /// The chain and the key.
+    pub value: PrivateKeyPem,
+}
+
+/// Like [`resolve`], for a `clientCertificateRef`.
+pub(crate) fn identity(
+    input: &TranslationInput<'_>,
+    checks: &mut PlannerChecks,
+    gateway: &ObjectKey,
+    reference: &ObjectReference,
+) -> Result<BackendIdentity, StatusFault> {
+    const INVALID: &str = "InvalidClientCertificateRef";
+    let renamed = |it: StatusFault| if it.reason == INVALID_CERTIFICATE { fault(INVALID, it.message) } else { it };
+    let source = resolve(input, checks, gateway, reference).map_err(renamed)?;
+    match input.objects.content(&source) {
+        Some(ObjectContent::Secret(TlsSecret { pair: Ok((chain, key)), .. }))
+            if chain.len() + key.0.len() < SECRET_BYTES_MAX =>
+        {
+            let secret = format!("{}+client+{}", names::resource(&source), names::digest(chain));
+            Ok(BackendIdentity { source, secret, value: PrivateKeyPem(format!("{chain}\n{}", key.0)) })
+        }
+        _ => Err(fault(INVALID, format!("{source}: tls.crt and tls.key together are larger than 8 KiB"))),
+    }
+}
+
+/// The certificates of the valid `caCertificateRefs` of an object, and the first fault of the others. `wrong_kind` is the
+/// reason for a reference to anything but a ConfigMap.
+pub(crate) fn authorities(
+    input: &TranslationInput<'_>,
+    checks: &mut PlannerChecks,
+    (owner, references): (&ObjectKey, &[ObjectReference]),
+    wrong_kind: &'static str,
+) -> (String, Option<StatusFault>) {
+    let mut read = |reference: &ObjectReference| {
+        if !reference.is_to(KubeKind::ConfigMap) {
+            return Err(fault(wrong_kind, format!("the CA {:?} must be a ConfigMap", reference.name)));
+        }
+        let namespace = reference.namespace.as_deref().unwrap_or(&owner.namespace);
+        let key = ObjectKey::new(KubeKind::ConfigMap, namespace, &reference.name);
+        if !input.objects.may_refer(owner, ("", "ConfigMap"), namespace, &key.name) {
+            let message = format!("{key}: no ReferenceGrant in {namespace} allows this reference");
+            return Err(fault("RefNotPermitted", message));
+        }
+        let invalid = |problem: &str| fault("InvalidCACertificateRef", format!("{key}: {problem}"));
+        let Some(ObjectContent::Authorities(text)) = input.objects.content(&key) else {
+            return Err(invalid("there is no such ConfigMap"));
+        };
+        let pem = text.as_deref().and_then(|text| text.get(text.find("-----BEGIN ")?..));
+        let pem = pem.ok_or_else(|| invalid("its ca.crt must have PEM certificates"))?;
+        let piece = json!({ "upstreams": { "u": { "targets": ["https://a"], "ca": pem } } });
+        checks.file(&piece).map(|()| pem).map_err(|problem| invalid(&problem))
+    };
+    let all = Vec::from_iter(references.iter().map(&mut read));
+    (Vec::from_iter(all.iter().flatten().copied()).join("\n"), all.into_iter().find_map(Result::err))
 }

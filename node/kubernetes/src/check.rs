@@ -2,6 +2,7 @@
 //!
 //! A piece has no names of its own object in it, so equal rules of many routes share one check.
 
+use resources::ResourceKind;
 use serde_json::Value;
 use std::{collections::HashMap, fmt::Write};
 
@@ -13,16 +14,32 @@ const PIECE_BYTES_MAX: usize = 64 * 1024;
 pub(crate) struct PlannerChecks {
     used: HashMap<String, Result<(), String>>,
     earlier: HashMap<String, Result<(), String>>,
+    /// The feature level that the results hold for.
+    level: u32,
 }
 
 impl PlannerChecks {
+    /// Begins a translation.
+    pub(crate) fn use_level(&mut self, level: u32) {
+        if self.level != level {
+            *self = Self { level, ..Self::default() };
+        }
+    }
+
     /// Checks a small resource file. An error is the first one, with its field.
     pub(crate) fn file(&mut self, file: &Value) -> Result<(), String> {
+        let level = self.level;
         self.cached(text(file), |text| {
             if text.len() > PIECE_BYTES_MAX {
                 return Err(format!("too large: {} bytes (maximum {PIECE_BYTES_MAX})", text.len()));
             }
-            let errors = resources::parse("", text).map_or_else(|errors| errors, |file| file.offline_errors());
+            let errors = match resources::parse("", text) {
+                Ok(file) if level_of(&file) > level => {
+                    return Err("it needs a later feature level: run `quoratectl cluster finalize-upgrade`".to_owned());
+                }
+                Ok(file) => file.offline_errors(),
+                Err(errors) => errors,
+            };
             let Some(error) = errors.first() else { return Ok(()) };
             // The section and the name are those of the piece.
             Err(match error.field.splitn(3, '.').nth(2) {
@@ -46,6 +63,14 @@ impl PlannerChecks {
     pub(crate) fn forget_unused(&mut self) {
         self.earlier = std::mem::take(&mut self.used);
     }
+}
+
+fn level_of(file: &resources::ResourceFile) -> u32 {
+    let levels = file.resources.iter().map(|((kind, _), resource)| match kind {
+        ResourceKind::Document(kind) => resources::fields_level(*kind, resource.json().as_bytes()),
+        ResourceKind::Consumer => 0,
+    });
+    levels.max().unwrap_or_default()
 }
 
 /// JSON on one line that a YAML parser reads alike. YAML rejects or folds some characters that JSON leaves unescaped.

@@ -1,4 +1,4 @@
-//! `RouteGuard`: the authentication, policies and limits of the rules that name it.
+//! `RouteGuard`: the authentication, policies and limits of the rules that name it, and of its targets.
 //!
 //! Its limits exist whether or not a rule uses them. While the guard is invalid, those of its status stay in the file,
 //! because deleting a limit would reset its counts.
@@ -11,13 +11,13 @@ use crate::{
     GatewayTranslation, KubeKind, ObjectKey, TranslationInput,
     check::PlannerChecks,
     names,
-    object::{OWN_GROUP, ObjectContent},
-    spec::{decode, items},
-    status::{ACCEPTED, ConditionList, PROGRAMMED, RESOLVED_REFS, StatusDraft, fault},
+    object::{GATEWAY_GROUP, KubeObject, OWN_GROUP, ObjectContent},
+    spec::{PolicyTarget, decode, items},
+    status::{ACCEPTED, ConditionList, PROGRAMMED, RESOLVED_REFS, SHADOWED, StatusDraft, StatusFault, fault},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use std::{collections::BTreeMap, rc::Rc};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 /// A route's maximum of limits.
 const LIMITS_MAX: usize = 8;
@@ -35,6 +35,15 @@ pub(crate) struct GuardSpec {
     policies: Vec<String>,
     limits: Vec<GuardLimit>,
     when_isolated: Option<String>,
+    target_refs: Vec<GuardTarget>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GuardTarget {
+    group: Option<String>,
+    kind: String,
+    name: String,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -61,18 +70,32 @@ pub(crate) struct ValidGuard {
     pub policy: Option<PolicyTemplate>,
 }
 
-/// Every guard, or why it is invalid.
-pub(crate) type GuardSet<'a> = BTreeMap<&'a ObjectKey, Result<Rc<ValidGuard>, String>>;
+/// Every guard.
+#[derive(Default)]
+pub(crate) struct GuardSet<'a> {
+    guards: BTreeMap<&'a ObjectKey, GuardState<'a>>,
+    /// The oldest guard of each target.
+    targets: BTreeMap<&'a ObjectKey, &'a ObjectKey>,
+}
 
-/// Checks the guards, and writes their limits and statuses.
+struct GuardState<'a> {
+    object: &'a Arc<KubeObject>,
+    guard: Result<Rc<ValidGuard>, String>,
+    unresolved: Option<StatusFault>,
+    /// Why it does not apply to one of its targets.
+    hidden: Option<String>,
+    limits: Value,
+}
+
+/// Checks the guards, and writes their limits.
 pub(crate) fn read<'a>(
     input: &TranslationInput<'a>,
     checks: &mut PlannerChecks,
     out: &mut GatewayTranslation,
 ) -> GuardSet<'a> {
-    let mut guards = GuardSet::new();
+    let mut set = GuardSet::default();
     for (key, object) in input.objects.by_age(&[KubeKind::RouteGuard]) {
-        let ObjectContent::Guard(spec) = &object.content else { continue };
+        let ObjectContent::Guard { targets, spec } = &object.content else { continue };
         let spec = input.rejection(key).map_or(spec.as_ref().map_err(String::clone), Err);
         let guard = spec.clone().and_then(|spec| spec.check(input, checks, key));
         let kept: Vec<GuardLimit>;
@@ -88,7 +111,6 @@ pub(crate) fn read<'a>(
         for limit in limits.iter().filter(|_| !input.is_left_out(key)) {
             out.put("limits", limit.resource_name(key), &limit.resource(), key);
         }
-        let refusal = guard.as_ref().err().map(|problem| fault("Invalid", problem));
         let others = spec.map(|spec| spec.consumer_namespaces.as_slice()).unwrap_or_default();
         let lacking = others.iter().find(|namespace| policies::consumers_of(input, key, namespace).is_none());
         let lacking = lacking.map(|namespace| {
@@ -97,15 +119,44 @@ pub(crate) fn read<'a>(
                 format!("no ReferenceGrant in {namespace:?} allows its consumers, so they get 403"),
             )
         });
-        let conditions = ConditionList::default()
-            .unless(ACCEPTED, refusal.as_ref())
-            .unless(RESOLVED_REFS, lacking.as_ref())
-            .unless(PROGRAMMED, refusal.as_ref());
+        let absent = targets.iter().find(|target| input.objects.content(&target.key).is_none());
+        let unresolved =
+            lacking.or_else(|| absent.map(|it| fault("TargetNotFound", format!("there is no {}", it.key))));
+        let mut hidden = None;
+        for PolicyTarget { key: target, .. } in targets {
+            let older = *set.targets.entry(target).or_insert(key);
+            hidden = hidden.or_else(|| (older != key).then(|| format!("{target} has the older {older}")));
+        }
         let limits = limits.iter().map(|limit| without_nulls(json!(limit))).collect();
-        out.report(key, object, StatusDraft::Guard { conditions, limits });
-        guards.insert(key, guard.map(Rc::new));
+        set.guards.insert(key, GuardState { object, guard: guard.map(Rc::new), unresolved, hidden, limits });
     }
-    guards
+    set
+}
+
+impl<'a> GuardSet<'a> {
+    /// The guard that has this route or Gateway among its targets.
+    pub(crate) fn of_target(&self, target: &ObjectKey) -> Option<&'a ObjectKey> {
+        self.targets.get(target).copied()
+    }
+
+    pub(crate) fn valid(&self, key: &ObjectKey) -> Result<Rc<ValidGuard>, StatusFault> {
+        let absent = || fault("GuardNotFound", format!("{key} does not exist, so its rules are closed"));
+        let invalid = |problem| fault("InvalidGuard", format!("{key} is invalid, so its rules are closed: {problem}"));
+        self.guards.get(key).ok_or_else(absent)?.guard.clone().map_err(invalid)
+    }
+
+    /// Writes the statuses. `hidden` has the guards with a match that gets no requests, each with the message.
+    pub(crate) fn report(self, hidden: &BTreeMap<ObjectKey, String>, out: &mut GatewayTranslation) {
+        for (key, state) in self.guards {
+            let refusal = state.guard.err().map(|problem| fault("Invalid", problem));
+            let hidden = state.hidden.as_ref().or_else(|| hidden.get(key)).map(|message| fault(SHADOWED, message));
+            let conditions = ConditionList::default()
+                .unless(ACCEPTED, refusal.as_ref())
+                .unless(RESOLVED_REFS, state.unresolved.as_ref())
+                .unless(PROGRAMMED, refusal.or(hidden).as_ref());
+            out.report(key, state.object, StatusDraft::Guard { conditions, limits: state.limits });
+        }
+    }
 }
 
 impl GuardSpec {
@@ -118,6 +169,13 @@ impl GuardSpec {
         let default = ["api_key".to_owned()];
         let methods = self.authenticate.as_deref().unwrap_or(&default).iter().map(|text| method(input, key, text));
         let methods = methods.collect::<Result<Vec<_>, _>>()?;
+        let is_known = |target: &GuardTarget| {
+            ["Gateway", "HTTPRoute", "GRPCRoute"].contains(&target.kind.as_str())
+                && target.group.as_deref().is_none_or(|group| group == GATEWAY_GROUP)
+        };
+        if !self.target_refs.iter().all(is_known) {
+            return Err(format!("targetRefs must name Gateways, HTTPRoutes or GRPCRoutes of {GATEWAY_GROUP}"));
+        }
         if self.limits.len() > LIMITS_MAX {
             return Err(format!("too many limits (maximum {LIMITS_MAX})"));
         }

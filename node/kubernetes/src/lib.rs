@@ -11,6 +11,7 @@
 mod backend;
 mod certificate;
 mod check;
+mod endpoints;
 mod gateway;
 mod guard;
 mod names;
@@ -25,6 +26,9 @@ mod table;
 mod tests;
 
 pub use certificate::PrivateKeyPem;
+pub use endpoints::{BackendPods, EndpointTable};
+pub use gateway::ServicePermissions;
+pub use machine::cap::ADDRESSES_PER_REPORT_MAX;
 pub use object::{KubeKind, KubeObjects, ObjectKey};
 pub use output::GatewayTranslation;
 pub use ports::{GatewayPort, GatewayService, PortLedger};
@@ -40,19 +44,28 @@ pub const GATEWAY_LABEL: &str = "quorate.dev/gateway";
 pub const SECRET_PREFIX: &str = "k8s_";
 
 /// The `supportedFeatures` of a GatewayClass, in the alphabetical order that the standard requires.
-pub const SUPPORTED_FEATURES: [&str; 24] = [
+pub const SUPPORTED_FEATURES: [&str; 37] = [
+    "BackendTLSPolicy",
+    "BackendTLSPolicySANValidation",
     "GRPCRoute",
     "GRPCRouteNamedRouteRule",
     "Gateway",
+    "GatewayAddressEmpty",
+    "GatewayBackendClientCertificate",
+    "GatewayFrontendClientCertificateValidation",
     "GatewayHTTPListenerIsolation",
+    "GatewayHTTPSListenerDetectMisdirectedRequests",
     "GatewayPort8080",
+    "GatewayStaticAddresses",
     "HTTPRoute",
     "HTTPRoute303RedirectStatusCode",
     "HTTPRoute307RedirectStatusCode",
     "HTTPRoute308RedirectStatusCode",
     "HTTPRouteBackendProtocolH2C",
     "HTTPRouteBackendProtocolWebSocket",
+    "HTTPRouteBackendRequestHeaderModification",
     "HTTPRouteBackendTimeout",
+    "HTTPRouteCORS",
     "HTTPRouteDestinationPortMatching",
     "HTTPRouteHostRewrite",
     "HTTPRouteMethodMatching",
@@ -60,10 +73,14 @@ pub const SUPPORTED_FEATURES: [&str; 24] = [
     "HTTPRouteParentRefPort",
     "HTTPRoutePathRedirect",
     "HTTPRoutePathRewrite",
+    "HTTPRoutePortRedirect",
     "HTTPRouteQueryParamMatching",
     "HTTPRouteRequestMirror",
+    "HTTPRouteRequestMultipleMirrors",
+    "HTTPRouteRequestPercentageMirror",
     "HTTPRouteRequestTimeout",
     "HTTPRouteResponseHeaderModification",
+    "HTTPRouteSchemeRedirect",
     "ReferenceGrant",
 ];
 
@@ -78,6 +95,14 @@ pub struct TranslationSettings {
     pub service_namespace: String,
     /// The ports that nodes open for listeners. The last one is kept for the responses of unresolved backends.
     pub pod_ports: RangeInclusive<u16>,
+    /// The cluster's feature level. What needs a later one is not supported yet.
+    pub feature_level: u32,
+    /// The operator who reports the [ready pods](EndpointTable) of backends. Without one, requests go to Services.
+    pub pod_operator: String,
+    /// The networks that pods must lie in.
+    pub pod_networks: Vec<ipnet::IpNet>,
+    /// What a Gateway may ask of its Service.
+    pub services: ServicePermissions,
 }
 
 impl Default for TranslationSettings {
@@ -87,6 +112,10 @@ impl Default for TranslationSettings {
             cluster_domain: "cluster.local".to_owned(),
             service_namespace: "quorate".to_owned(),
             pod_ports: 10_000..=19_999,
+            feature_level: machine::FEATURE_LEVEL_MAX,
+            pod_operator: String::new(),
+            pod_networks: Vec::new(),
+            services: ServicePermissions::default(),
         }
     }
 }
@@ -125,14 +154,16 @@ impl GatewayTranslator {
     /// Translates all objects. It cannot fail: an object's errors go to its status.
     pub fn translate(&mut self, input: &TranslationInput<'_>) -> GatewayTranslation {
         let mut out = GatewayTranslation::new(input);
+        self.checks.use_level(input.settings.feature_level);
         let mut gateways = gateway::read(input, &mut self.checks, &mut out);
         let guards = guard::read(input, &mut self.checks, &mut out);
-        let mut backends = backend::BackendSet::new(input);
+        let mut backends = backend::BackendSet::new(input, &mut self.checks);
         let context = route::RuleContext { input, guards: &guards, backends: &mut backends, checks: &mut self.checks };
         let mut routes = route::read(context, &mut gateways);
-        let limited = table::write(&gateways, &mut routes.matches, &mut out);
+        let findings = table::write(&gateways, &mut routes.matches, &mut out);
         backends.write(&mut out);
-        routes.report(&limited, &mut out);
+        guards.report(&findings.hidden, &mut out);
+        routes.report(&findings, &mut out);
         gateways.report(&mut out);
         self.checks.forget_unused();
         out

@@ -1,10 +1,11 @@
 //! The objects of a Kubernetes cluster, decoded as far as the translation reads them.
 
 use crate::{
+    backend::TlsPolicySpec,
     certificate::TlsSecret,
     guard::GuardSpec,
     names,
-    spec::{self, ClassSpec, GatewaySpec, GrantSpec, KubeRouteSpec, ServiceSpec},
+    spec::{self, ClassSpec, GatewaySpec, GrantSpec, KubeRouteSpec, PolicyTarget, ServiceSpec},
 };
 use serde_json::Value;
 use std::{collections::BTreeMap, fmt, sync::Arc};
@@ -35,11 +36,17 @@ pub enum KubeKind {
     Secret,
     /// Quorate's authentication, policies and limits for a rule.
     RouteGuard,
+    /// Makes the connections to a Service use TLS.
+    BackendTlsPolicy,
+    /// The certificates of CAs.
+    ConfigMap,
+    /// Some of a Service's pods. Only an [`EndpointTable`](crate::EndpointTable) reads it.
+    EndpointSlice,
 }
 
 impl KubeKind {
     /// Every kind.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 12] = [
         Self::GatewayClass,
         Self::Gateway,
         Self::HttpRoute,
@@ -49,6 +56,9 @@ impl KubeKind {
         Self::Service,
         Self::Secret,
         Self::RouteGuard,
+        Self::BackendTlsPolicy,
+        Self::ConfigMap,
+        Self::EndpointSlice,
     ];
 
     const fn names(self) -> (&'static str, &'static str, &'static str, &'static str) {
@@ -63,6 +73,9 @@ impl KubeKind {
             Self::Service => ("", "v1", "Service", "services"),
             Self::Secret => ("", "v1", "Secret", "secrets"),
             Self::RouteGuard => (OWN_GROUP, "v1alpha1", "RouteGuard", "routeguards"),
+            Self::BackendTlsPolicy => (GATEWAY_GROUP, "v1", "BackendTLSPolicy", "backendtlspolicies"),
+            Self::ConfigMap => ("", "v1", "ConfigMap", "configmaps"),
+            Self::EndpointSlice => ("discovery.k8s.io", "v1", "EndpointSlice", "endpointslices"),
         }
     }
 
@@ -152,18 +165,30 @@ pub(crate) struct KubeObject {
 /// An error says why the object cannot be decoded.
 pub(crate) enum ObjectContent {
     Class(ClassSpec),
-    Gateway { class: String, spec: Result<GatewaySpec, String> },
+    Gateway {
+        class: String,
+        spec: Result<GatewaySpec, String>,
+    },
     Route(KubeRouteSpec),
     Grant(GrantSpec),
     Namespace(BTreeMap<String, String>),
     Service(Result<ServiceSpec, String>),
     Secret(TlsSecret),
-    Guard(Result<GuardSpec, String>),
+    Guard {
+        targets: Vec<PolicyTarget>,
+        spec: Result<GuardSpec, String>,
+    },
+    TlsPolicy {
+        targets: Vec<PolicyTarget>,
+        spec: Result<TlsPolicySpec, String>,
+    },
+    /// The `ca.crt` of a ConfigMap.
+    Authorities(Option<String>),
 }
 
 impl KubeObjects {
     /// Adds or replaces an object. One that cannot be decoded is kept as such. Returns `None`, and adds nothing, if the
-    /// object lacks a name that an API server would accept.
+    /// object lacks a name that an API server would accept, or is an EndpointSlice.
     pub fn insert(&mut self, kind: KubeKind, object: &Value) -> Option<ObjectKey> {
         let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
         let namespace = if kind.is_namespaced() { text("/metadata/namespace") } else { "" };
@@ -175,9 +200,9 @@ impl KubeObjects {
         let content = match kind {
             KubeKind::GatewayClass => ObjectContent::Class(spec::decode(body).unwrap_or_default()),
             KubeKind::Gateway => {
-                ObjectContent::Gateway { class: text("/spec/gatewayClassName").to_owned(), spec: spec::decode(body) }
+                ObjectContent::Gateway { class: text("/spec/gatewayClassName").to_owned(), spec: spec::whole(object) }
             }
-            KubeKind::HttpRoute | KubeKind::GrpcRoute => ObjectContent::Route(KubeRouteSpec::new(kind, body)),
+            KubeKind::HttpRoute | KubeKind::GrpcRoute => ObjectContent::Route(KubeRouteSpec::new(kind, object)),
             KubeKind::ReferenceGrant => ObjectContent::Grant(spec::decode(body).unwrap_or_default()),
             KubeKind::Namespace => {
                 let mut labels: BTreeMap<String, String> =
@@ -187,7 +212,16 @@ impl KubeObjects {
             }
             KubeKind::Service => ObjectContent::Service(ServiceSpec::new(object)),
             KubeKind::Secret => ObjectContent::Secret(TlsSecret::new(object)),
-            KubeKind::RouteGuard => ObjectContent::Guard(spec::decode(body)),
+            KubeKind::RouteGuard => {
+                ObjectContent::Guard { targets: PolicyTarget::all(object), spec: spec::whole(object) }
+            }
+            KubeKind::BackendTlsPolicy => {
+                ObjectContent::TlsPolicy { targets: PolicyTarget::all(object), spec: spec::whole(object) }
+            }
+            KubeKind::ConfigMap => {
+                ObjectContent::Authorities(spec::field(object, "/data/ca.crt").as_str().map(str::to_owned))
+            }
+            KubeKind::EndpointSlice => return None,
         };
         let decoded = KubeObject {
             generation: spec::field(object, "/metadata/generation").as_i64().unwrap_or(1),

@@ -1,7 +1,7 @@
 //! The result of a translation.
 
 use crate::{
-    GatewayService, ObjectKey, PortLedger, PrivateKeyPem, TranslationInput, check, object::KubeObject,
+    BackendPods, GatewayService, ObjectKey, PortLedger, PrivateKeyPem, TranslationInput, check, object::KubeObject,
     status::StatusDraft,
 };
 use serde_json::Value;
@@ -15,6 +15,10 @@ pub struct GatewayTranslation {
     pub secrets: BTreeMap<String, PrivateKeyPem>,
     /// The Service of each Gateway.
     pub services: Vec<GatewayService>,
+    /// Whose addresses to report for each upstream.
+    pub pods: BTreeMap<String, BackendPods>,
+    /// The classes of this controller, each with whether a Gateway names it.
+    pub classes: BTreeMap<String, bool>,
     /// The input of the next translation. Store it before the file is applied.
     pub ports: PortLedger,
     /// The object behind each resource, and behind the fields of a route that come from a guard.
@@ -30,6 +34,8 @@ impl GatewayTranslation {
             resources: BTreeMap::new(),
             secrets: BTreeMap::new(),
             services: Vec::new(),
+            pods: BTreeMap::new(),
+            classes: BTreeMap::new(),
             ports: input.ports.clone(),
             sources: BTreeMap::new(),
             drafts: Vec::new(),

@@ -9,7 +9,10 @@ use crate::{
     spec::{ServicePortSpec, ServiceSpec},
 };
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 /// Seconds for which a released pod port stays with its Gateway.
 const RESERVED_SECONDS: i64 = 60 * 60;
@@ -25,8 +28,14 @@ pub struct GatewayService {
     pub name: String,
     /// The Service's labels.
     pub labels: BTreeMap<String, String>,
+    /// The annotations that the Gateway asks for.
+    pub annotations: BTreeMap<String, String>,
+    /// The addresses that the Gateway asks for.
+    pub addresses: Vec<IpAddr>,
     /// Never empty.
     pub ports: Vec<GatewayPort>,
+    /// Whether the Gateway is refused. Its Service must then stay as it is, or absent.
+    pub is_frozen: bool,
 }
 
 /// One port of a [`GatewayService`].

@@ -4,14 +4,17 @@
 //! supported either, a rule that may protect requests closes a wider match, and any other rule is left out.
 
 mod action;
+mod cors;
+mod filters;
 mod matching;
 
 pub(crate) use action::RuleEffect;
-pub(crate) use matching::{CONDITIONS_MAX, METHODS, PathShape, RequestMatch, RequiredValues};
+pub(crate) use matching::{CONDITIONS_MAX, METHODS, PathComparison, PathShape, RequestMatch, RequiredValues};
 
 use crate::{
     GatewayTranslation, KubeKind, ObjectKey, SECRET_PREFIX, TranslationInput,
     backend::BackendSet,
+    certificate::BackendIdentity,
     check::PlannerChecks,
     gateway::{GatewaySet, GatewayState},
     guard::GuardSet,
@@ -19,9 +22,10 @@ use crate::{
     object::{KubeObject, ObjectContent},
     spec::{KubeRouteSpec, ObjectReference, RuleSpec, field, items},
     status::{
-        ACCEPTED, ConditionList, PARTIALLY_INVALID, PROGRAMMED, RESOLVED_REFS, StatusDraft, StatusFault,
+        ACCEPTED, ConditionList, PARTIALLY_INVALID, PROGRAMMED, RESOLVED_REFS, SHADOWED, StatusDraft, StatusFault,
         UNSUPPORTED_VALUE, fault,
     },
+    table::TableFindings,
 };
 use serde_json::Value;
 use std::{
@@ -36,8 +40,6 @@ const ITEMS_MAX: usize = 64;
 const PLACES_MAX: usize = 8_192;
 /// Maximum bytes of the policies that a route's matches copy from their guards.
 const POLICY_BYTES_MAX: usize = 256 * 1024;
-const HOST_NEEDED: &str =
-    "a redirect to another scheme or port needs a hostname in the filter, the route or the listener";
 
 /// What reading a rule needs.
 pub(crate) struct RuleContext<'c, 'a> {
@@ -45,6 +47,13 @@ pub(crate) struct RuleContext<'c, 'a> {
     pub guards: &'c GuardSet<'a>,
     pub backends: &'c mut BackendSet<'a>,
     pub checks: &'c mut PlannerChecks,
+}
+
+/// What a Gateway adds to the rules of its routes.
+#[derive(Clone, Copy)]
+struct GatewayTerms<'c> {
+    guard: Option<&'c ObjectKey>,
+    identity: Option<&'c Result<BackendIdentity, StatusFault>>,
 }
 
 /// The index of a port, and a host that the Gateway gives a route there. The empty host stands for all.
@@ -75,9 +84,6 @@ struct RouteReport<'a> {
     key: &'a ObjectKey,
     object: &'a Arc<KubeObject>,
     parents: Vec<ParentReport>,
-    unresolved: Option<StatusFault>,
-    /// Why some of its rules are invalid.
-    dropped: Vec<StatusFault>,
 }
 
 struct ParentReport {
@@ -85,8 +91,9 @@ struct ParentReport {
     refusal: Option<StatusFault>,
     /// The listeners of Quorate that serve the route for this parent.
     listeners: Vec<String>,
-    /// Whether a redirect is closed for lack of a hostname.
-    lacks_host: bool,
+    unresolved: Option<StatusFault>,
+    /// Why some of its rules are invalid.
+    dropped: Vec<StatusFault>,
 }
 
 /// A route's listener, by its index in the Gateway, and the hosts that both have.
@@ -112,22 +119,19 @@ struct UnplacedMatch {
     request: RequestMatch,
     action: Rc<RuleEffect>,
     protected: BTreeSet<String>,
-    is_widened: bool,
+    is_stand_in: bool,
 }
-
-/// The hosts that accepted routes have, by Gateway, listener and kind of route.
-type KindClaims<'a> = BTreeMap<(&'a ObjectKey, usize, KubeKind), BTreeSet<String>>;
 
 /// Attaches the routes to their listeners.
 pub(crate) fn read<'a>(mut context: RuleContext<'_, 'a>, gateways: &mut GatewaySet<'a>) -> RouteSet<'a> {
-    let (mut set, mut claims) = (RouteSet { matches: Vec::new(), reports: Vec::new() }, KindClaims::new());
+    let mut set = RouteSet { matches: Vec::new(), reports: Vec::new() };
     for (key, object) in context.input.objects.by_age(&[KubeKind::HttpRoute, KubeKind::GrpcRoute]) {
         let ObjectContent::Route(spec) = &object.content else { continue };
         let is_own = |parent: &Value| field(parent, "/controllerName") == &context.input.settings.controller_name;
         // A route that has left our Gateways still needs our entries removed from its status.
         let was_own = items(&object.status, "/parents").iter().any(is_own);
         if was_own || spec.parents.iter().any(|parent| gateways.gateways.contains_key(&gateway_of(key, parent))) {
-            set.add(&mut context, gateways, &mut claims, (key, object, spec));
+            set.add(&mut context, gateways, (key, object, spec));
         }
     }
     set
@@ -142,7 +146,6 @@ impl<'a> RouteSet<'a> {
         &mut self,
         context: &mut RuleContext<'_, 'a>,
         gateways: &mut GatewaySet<'a>,
-        claims: &mut KindClaims<'a>,
         (key, object, spec): (&'a ObjectKey, &'a Arc<KubeObject>, &KubeRouteSpec),
     ) {
         let input = context.input;
@@ -152,31 +155,26 @@ impl<'a> RouteSet<'a> {
         };
         let parents = Vec::from_iter(spec.parents.iter().filter_map(attach));
         let host_count = parents.iter().flat_map(|(.., all)| all.iter().flatten()).map(|it| it.hosts.len()).sum();
-        let rules = RouteRules::new(context, key, spec, host_count);
-        let (mut places, mut lost, mut attached) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        let mut reports: Vec<ParentReport> = Vec::new();
+        // Gateways that add nothing to the rules share them.
+        let mut groups: BTreeMap<Option<&ObjectKey>, (RouteRules, BTreeSet<RoutePlace>)> = BTreeMap::new();
+        let (mut reports, mut attached) = (Vec::<ParentReport>::new(), BTreeSet::new());
         for (reference, gateway, attachments) in parents {
+            let identity = gateways.gateways.get(gateway).and_then(|state| state.identity.as_ref());
+            let terms = GatewayTerms { guard: context.guards.of_target(gateway), identity };
+            let group = groups.entry((terms.guard.is_some() || identity.is_some()).then_some(gateway));
+            let (rules, places) =
+                group.or_insert_with(|| (RouteRules::new(context, (key, spec), terms, host_count), BTreeSet::new()));
             let refusal = attachments.as_ref().err().or(rules.refusal.as_ref()).cloned();
-            let mut report = ParentReport { reference, refusal, listeners: Vec::new(), lacks_host: false };
-            let mut has_won = false;
+            let (unresolved, dropped) = (rules.unresolved.clone(), rules.dropped.clone());
+            let mut report = ParentReport { reference, refusal, listeners: Vec::new(), unresolved, dropped };
             for RouteAttachment { listener, hosts } in attachments.unwrap_or_default() {
-                let has_lost = has_rival(claims, (gateway, listener, key.kind), &hosts);
-                has_won |= !has_lost;
+                context.backends.note_user(key, spec, gateway);
                 if let Some((at, port)) = gateways.port_of(gateway, listener) {
-                    let own = hosts.iter().filter(|host| gateways.is_host_of(gateway, listener, host));
-                    (if has_lost { &mut lost } else { &mut places }).extend(own.map(|host| (at, host.clone())));
+                    let own = hosts.into_iter().filter(|host| gateways.is_host_of(gateway, listener, host));
+                    places.extend(own.map(|host| (at, host)));
                     report.listeners.push(port.listener.clone());
                 }
-                report.lacks_host |= hosts.contains("") && rules.matches.iter().any(|it| it.action.repeats_host());
-                if !has_lost && report.refusal.is_none() {
-                    claims.entry((gateway, listener, key.kind)).or_default().extend(hosts);
-                    attached.insert((gateway, listener));
-                }
-            }
-            if !has_won && report.refusal.is_none() {
-                let message =
-                    "an HTTPRoute and a GRPCRoute cannot share a hostname on a listener, and the other is older";
-                report.refusal = Some(fault("HostnameConflict", message));
+                attached.extend(report.refusal.is_none().then_some((gateway, listener)));
             }
             if reports.iter().all(|other| other.reference != report.reference) {
                 reports.push(report);
@@ -186,61 +184,41 @@ impl<'a> RouteSet<'a> {
             let listener = gateways.gateways.get_mut(gateway).and_then(|state| state.listeners.get_mut(listener));
             listener.into_iter().for_each(|listener| listener.attached_routes += 1);
         }
-        if !input.is_left_out(key) {
-            self.place((key, object.created), &rules, places, lost);
+        for (rules, places) in groups.into_values().filter(|_| !input.is_left_out(key)) {
+            self.place((key, object.created), rules, &Rc::new(places));
         }
-        self.reports.push(RouteReport {
-            key,
-            object,
-            parents: reports,
-            unresolved: rules.unresolved,
-            dropped: rules.dropped,
-        });
+        self.reports.push(RouteReport { key, object, parents: reports });
     }
 
-    /// On the `lost` places, which a route of the other kind has, only the rules that protect remain, closed.
-    fn place(
-        &mut self,
-        (key, created): (&'a ObjectKey, i64),
-        rules: &RouteRules,
-        places: BTreeSet<RoutePlace>,
-        lost: BTreeSet<RoutePlace>,
-    ) {
-        let (places, lost) = (Rc::new(places), Rc::new(lost));
+    fn place(&mut self, (key, created): (&'a ObjectKey, i64), rules: RouteRules, places: &Rc<BTreeSet<RoutePlace>>) {
         let kind = if key.kind == KubeKind::GrpcRoute { "grpc" } else { "http" };
-        for UnplacedMatch { numbers: [rule, number], request, action, protected, is_widened } in &rules.matches {
-            let [class, headers, query] = request.precedence();
+        for UnplacedMatch { numbers: [rule, number], request, action, protected, is_stand_in } in rules.matches {
+            let [class, headers, query, length] = request.precedence();
+            let length = if length == 0 { String::new() } else { format!("{length:03}") };
             // Quorate tries routes with equally many conditions in the order of their names.
             let order = match request.values.0.is_empty() {
                 true => String::new(),
-                false => format!("{class}{headers:02}{query:02}-{:010}_", created.clamp(0, 9_999_999_999)),
+                false => format!("{class}{headers:02}{query:02}{length}-{:010}_", created.clamp(0, 9_999_999_999)),
             };
             let name = format!("{SECRET_PREFIX}{kind}_{order}{}+{rule:02}.{number:02}", names::object(key));
-            let mut add = |action: Rc<RuleEffect>, places: &Rc<BTreeSet<RoutePlace>>, is_stand_in: bool| {
-                let (name, request, places) = (name.clone(), request.clone(), Rc::clone(places));
-                let protected = protected.clone();
-                self.matches.push(RuleMatch { source: key, name, request, action, protected, is_stand_in, places });
-            };
-            add(Rc::clone(action), &places, *is_widened);
-            if !protected.is_empty() && !lost.is_empty() {
-                add(Rc::new(RuleEffect::closed(key.kind)), &lost, true);
-            }
+            let places = Rc::clone(places);
+            self.matches.push(RuleMatch { source: key, name, request, action, protected, is_stand_in, places });
         }
     }
 
-    /// Writes the statuses. `limited` has the routes that exceeded a bound of the table, each with the message.
-    pub(crate) fn report(self, limited: &BTreeMap<&ObjectKey, &'static str>, out: &mut GatewayTranslation) {
-        for RouteReport { key, object, parents, unresolved, dropped } in self.reports {
+    /// Writes the statuses.
+    pub(crate) fn report(self, findings: &TableFindings<'_>, out: &mut GatewayTranslation) {
+        for RouteReport { key, object, parents } in self.reports {
             let conditions = |parent: ParentReport| {
                 let unserved = parent.listeners.is_empty().then(|| "its listeners are not valid".to_owned());
                 let pending = parent.refusal.as_ref().map(|refusal| refusal.message.clone()).or(unserved);
+                let hidden = || findings.hidden.get(key).map(|message| fault(SHADOWED, message));
                 let mut conditions = ConditionList::default()
                     .unless(ACCEPTED, parent.refusal.as_ref())
-                    .unless(RESOLVED_REFS, unresolved.as_ref())
-                    .unless(PROGRAMMED, pending.map(|message| fault("Invalid", message)).as_ref());
-                let others = parent.lacks_host.then_some(HOST_NEEDED).into_iter().chain(limited.get(key).copied());
-                let problems =
-                    Vec::from_iter(dropped.iter().map(|it| it.message.as_str()).chain(others.map(|it| -> &str { it })));
+                    .unless(RESOLVED_REFS, parent.unresolved.as_ref())
+                    .unless(PROGRAMMED, pending.map(|message| fault("Invalid", message)).or_else(hidden).as_ref());
+                let mut problems = Vec::from_iter(parent.dropped.iter().map(|it| it.message.as_str()));
+                problems.extend(findings.limited.get(key).copied());
                 if parent.refusal.is_none() && !problems.is_empty() {
                     // The standard prescribes the first two words.
                     let why = fault(UNSUPPORTED_VALUE, format!("Dropped Rule: {}", problems.join("; ")));
@@ -264,8 +242,6 @@ fn attachments(
     if state.refusal.is_some() {
         return Err(fault("NoMatchingParent", format!("{gateway} is not accepted")));
     }
-    let hostnames =
-        spec.hostnames.as_ref().map_err(|problem| fault(UNSUPPORTED_VALUE, format!("hostnames: {problem}")))?;
     let mut listeners = Vec::from_iter(state.listeners.iter().enumerate());
     listeners.retain(|(_, it)| parent.section_name.as_ref().is_none_or(|name| *name == it.spec.name));
     listeners.retain(|(_, it)| parent.port.is_none_or(|port| port == it.spec.port));
@@ -281,8 +257,8 @@ fn attachments(
         let own = &state.spec.hostname;
         let narrower =
             |host| if names::covers(own, host) { Some(host) } else { names::covers(host, own).then_some(own.as_str()) };
-        let valid = hostnames.iter().map(String::as_str).filter(|host| names::is_hostname(host));
-        let hosts = valid.filter_map(narrower).chain(hostnames.is_empty().then_some(own.as_str()));
+        let hosts = spec.hostnames.iter().map(String::as_str).filter_map(narrower);
+        let hosts = hosts.chain(spec.hostnames.is_empty().then_some(own.as_str()));
         let hosts: BTreeSet<String> = hosts.map(str::to_owned).collect();
         found.extend((!hosts.is_empty()).then_some(RouteAttachment { listener, hosts }));
     }
@@ -292,49 +268,40 @@ fn attachments(
     }
 }
 
-/// Whether an older route of the other kind has one of these hosts on the listener.
-fn has_rival<'a>(
-    claims: &KindClaims<'a>,
-    (gateway, listener, kind): (&'a ObjectKey, usize, KubeKind),
-    hosts: &BTreeSet<String>,
-) -> bool {
-    let other = if kind == KubeKind::HttpRoute { KubeKind::GrpcRoute } else { KubeKind::HttpRoute };
-    let mut claimed = claims.get(&(gateway, listener, other)).into_iter().flatten();
-    claimed.any(|theirs| hosts.iter().any(|own| names::covers(own, theirs) || names::covers(theirs, own)))
-}
-
 /// The namespaces whose backends a rule protects. Any two Services of a namespace may lead to the same pods.
 fn protected_by(context: &RuleContext<'_, '_>, route: &ObjectKey, rule: &RuleSpec) -> BTreeSet<String> {
-    if !rule.protects {
-        return BTreeSet::new();
-    }
     let references = rule.body.iter().flat_map(|body| &body.backend_refs);
-    let backends = references.filter_map(|reference| context.backends.resolve(route, reference).ok());
-    backends.map(|backend| backend.service.namespace).chain([route.namespace.clone()]).collect()
+    let services = references.filter_map(|reference| context.backends.service(route, reference).ok());
+    services.map(|service| service.namespace).chain([route.namespace.clone()]).collect()
 }
 
 impl RouteRules {
-    fn new(context: &mut RuleContext<'_, '_>, key: &ObjectKey, spec: &KubeRouteSpec, host_count: usize) -> Self {
+    fn new(
+        context: &mut RuleContext<'_, '_>,
+        (key, spec): (&ObjectKey, &KubeRouteSpec),
+        terms: GatewayTerms<'_>,
+        host_count: usize,
+    ) -> Self {
+        let all_protect = spec.problem.is_some() || terms.guard.or_else(|| context.guards.of_target(key)).is_some();
+        let of_rule = |rule: &RuleSpec| (all_protect || rule.protects).then(|| protected_by(context, key, rule));
+        let protected = Vec::from_iter(spec.rules.iter().map(|rule| of_rule(rule).unwrap_or_default()));
         let count: usize = spec.rules.iter().map(|rule| rule.matches.len()).sum();
         let longest = spec.rules.iter().map(|rule| rule.matches.len()).fold(spec.rules.len(), usize::max);
         if longest > ITEMS_MAX || count.saturating_mul(host_count.max(1)) > PLACES_MAX {
-            return Self::too_large(
-                context,
-                key,
-                spec,
-                format!("matches times hostnames times listeners may be {PLACES_MAX}"),
-            );
+            let bound = format!("matches times hostnames times listeners may be {PLACES_MAX}");
+            return Self::too_large(key, protected, &bound);
         }
-        let rejection = context.input.rejection(key).map(|message| fault(UNSUPPORTED_VALUE, message));
+        let rejection = spec.problem.clone().or_else(|| context.input.rejection(key));
+        let rejection = rejection.map(|message| fault(UNSUPPORTED_VALUE, message));
         let (mut rules, mut has_valid) = (Self::default(), spec.rules.is_empty());
-        for (index, rule) in spec.rules.iter().enumerate() {
+        for (index, (rule, protected)) in spec.rules.iter().zip(&protected).enumerate() {
             let body = rule.body.as_ref().map_err(|problem| fault(UNSUPPORTED_VALUE, problem));
-            let action = body.and_then(|body| RuleEffect::new(context, key, body, &mut rules.unresolved));
-            let action = rejection.clone().map_or(action, Err).map(Rc::new);
-            let (mut first_problem, protected) = (None, protected_by(context, key, rule));
-            for (number, spec) in rule.matches.iter().enumerate() {
-                let (request, problem) = RequestMatch::new(spec, key.kind, context.checks);
-                let is_widened = problem.is_some();
+            let body = rejection.clone().map_or(body, Err);
+            let action = body.and_then(|body| RuleEffect::new(context, (key, body), terms, &mut rules.unresolved));
+            let (action, mut first_problem) = (action.map(Rc::new), None);
+            for (number, one) in rule.matches.iter().enumerate() {
+                let (request, problem) = RequestMatch::new(one, key.kind, context.checks);
+                let is_stand_in = problem.is_some() || spec.problem.is_some();
                 let checked = action.clone().and_then(|action| {
                     let checked = problem.map_or_else(|| action.check(&request), Err);
                     checked.map(|()| action).map_err(|problem| fault(UNSUPPORTED_VALUE, problem))
@@ -344,31 +311,26 @@ impl RouteRules {
                     first_problem.get_or_insert(problem);
                     Rc::new(RuleEffect::closed(key.kind))
                 });
-                if !is_widened || rule.protects {
+                if !is_stand_in || !protected.is_empty() {
                     let (numbers, protected) = ([index, number], protected.clone());
-                    rules.matches.push(UnplacedMatch { numbers, request, action, protected, is_widened });
+                    rules.matches.push(UnplacedMatch { numbers, request, action, protected, is_stand_in });
                 }
             }
             rules.dropped.extend(first_problem.map(|it| fault(it.reason, format!("rules[{index}]: {}", it.message))));
         }
         let policies = rules.matches.iter().filter_map(|it| it.action.guard.as_ref()?.policy.as_ref());
         if policies.map(|policy| policy.bytes()).sum::<usize>() > POLICY_BYTES_MAX {
-            return Self::too_large(
-                context,
-                key,
-                spec,
-                format!("matches times policies may be {POLICY_BYTES_MAX} bytes"),
-            );
+            return Self::too_large(key, protected, &format!("matches times policies may be {POLICY_BYTES_MAX} bytes"));
         }
         rules.refusal = rejection.or_else(|| rules.dropped.first().filter(|_| !has_valid).cloned());
         rules
     }
 
-    fn too_large(context: &RuleContext<'_, '_>, key: &ObjectKey, spec: &KubeRouteSpec, bound: String) -> Self {
-        let protected: BTreeSet<String> = spec.rules.iter().flat_map(|rule| protected_by(context, key, rule)).collect();
+    fn too_large(key: &ObjectKey, of_rules: Vec<BTreeSet<String>>, bound: &str) -> Self {
+        let protected: BTreeSet<String> = of_rules.into_iter().flatten().collect();
         let closed = (!protected.is_empty()).then(|| {
             let action = Rc::new(RuleEffect::closed(key.kind));
-            UnplacedMatch { numbers: [0, 0], request: RequestMatch::any(), action, protected, is_widened: true }
+            UnplacedMatch { numbers: [0, 0], request: RequestMatch::any(), action, protected, is_stand_in: true }
         });
         let refusal = Some(fault(UNSUPPORTED_VALUE, format!("the route is too large, so split it: {bound}")));
         Self { matches: Vec::from_iter(closed), refusal, ..Self::default() }

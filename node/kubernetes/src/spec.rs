@@ -1,19 +1,18 @@
 //! The fields that the translation reads of the standard's objects and of Services.
 //!
-//! A route is decoded in parts, so that an error closes only its own rule. Where an unknown field could narrow a match
-//! or protect a request, it is an error.
+//! An unknown field of the standard's objects is an error, because it could narrow a match or protect a request.
 
-use crate::{GATEWAY_LABEL, KubeKind, object::GATEWAY_GROUP};
+mod route;
+
+pub(crate) use route::*;
+
+use crate::{GATEWAY_LABEL, KubeKind, ObjectKey, object::GATEWAY_GROUP};
 use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-
-/// The filters that reject no request. Any other one may protect its rule.
-const HARMLESS_FILTERS: [&str; 6] =
-    ["RequestHeaderModifier", "ResponseHeaderModifier", "RequestMirror", "RequestRedirect", "URLRewrite", "CORS"];
 
 /// The value at a JSON pointer, or `Null`.
 pub(crate) fn field<'v>(value: &'v Value, pointer: &str) -> &'v Value {
@@ -42,6 +41,36 @@ pub(crate) fn decode<T: DeserializeOwned>(value: &Value) -> Result<T, String> {
     serde_json::from_value(value).map_err(|error| error.to_string())
 }
 
+/// Decodes an object's `spec`. A field beside it is an error, because it may have been meant for it.
+pub(crate) fn whole<T: DeserializeOwned>(object: &Value) -> Result<T, String> {
+    let is_known = |name: &&String| ["apiVersion", "kind", "metadata", "spec", "status"].contains(&name.as_str());
+    match object.as_object().and_then(|fields| fields.keys().find(|name| !is_known(name))) {
+        Some(name) => Err(format!("unknown field `{name}` beside `spec`")),
+        None => decode(field(object, "/spec")),
+    }
+}
+
+/// An item of a policy's `targetRefs`. It is read apart, so that an invalid policy still closes its targets.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PolicyTarget {
+    pub key: ObjectKey,
+    pub section: Option<String>,
+}
+
+impl PolicyTarget {
+    /// Those of a known kind, in any group. `targetRef` is what earlier versions of the standard call a single one.
+    pub(crate) fn all(policy: &Value) -> Vec<Self> {
+        let namespace = field(policy, "/metadata/namespace").as_str().unwrap_or_default();
+        let read = |target: &Value| {
+            let kind = KubeKind::ALL.into_iter().find(|kind| field(target, "/kind") == kind.kind())?;
+            let key = ObjectKey::new(kind, namespace, field(target, "/name").as_str()?);
+            Some(Self { key, section: field(target, "/sectionName").as_str().map(str::to_owned) })
+        };
+        let single = ["/spec/targetRefs", "/spec/targetRef"].map(|pointer| field(policy, pointer));
+        items(policy, "/spec/targetRefs").iter().chain(single).filter_map(read).collect()
+    }
+}
+
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClassSpec {
@@ -50,18 +79,84 @@ pub(crate) struct ClassSpec {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct GatewaySpec {
+    #[serde(rename = "gatewayClassName")]
+    _class: IgnoredAny,
     pub listeners: Vec<ListenerSpec>,
-    pub addresses: Vec<IgnoredAny>,
-    pub infrastructure: BTreeMap<String, IgnoredAny>,
-    pub tls: BTreeMap<String, IgnoredAny>,
+    pub addresses: Vec<AddressSpec>,
+    pub infrastructure: InfrastructureSpec,
+    pub tls: GatewayTlsSpec,
     pub allowed_listeners: AllowedRoutes,
     pub default_scope: Option<String>,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct AddressSpec {
+    #[serde(rename = "type")]
+    pub kind: Option<String>,
+    /// Empty for any address.
+    pub value: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct InfrastructureSpec {
+    pub labels: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
+    pub parameters_ref: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct GatewayTlsSpec {
+    pub backend: BackendSideSpec,
+    pub frontend: FrontendSpec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct BackendSideSpec {
+    pub client_certificate_ref: Option<ObjectReference>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct FrontendSpec {
+    default: FrontendTlsSpec,
+    per_port: Vec<FrontendPortSpec>,
+}
+
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(deny_unknown_fields)]
+struct FrontendPortSpec {
+    port: u16,
+    tls: FrontendTlsSpec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FrontendTlsSpec {
+    validation: Option<ClientValidationSpec>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct ClientValidationSpec {
+    pub ca_certificate_refs: Vec<ObjectReference>,
+    pub mode: Option<String>,
+}
+
+impl FrontendSpec {
+    /// What the HTTPS listeners of a port ask of clients.
+    pub(crate) fn of_port(&self, port: u16) -> Option<&ClientValidationSpec> {
+        self.per_port.iter().find(|it| it.port == port).map_or(&self.default, |it| &it.tls).validation.as_ref()
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ListenerSpec {
     pub name: String,
     pub port: u16,
@@ -84,13 +179,14 @@ pub(crate) struct ListenerTlsSpec {
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct AllowedRoutes {
     pub namespaces: AllowedNamespaces,
     pub kinds: Vec<AllowedKind>,
 }
 
 #[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct AllowedNamespaces {
     pub from: Option<String>,
     pub selector: Option<LabelSelector>,
@@ -198,11 +294,20 @@ pub(crate) struct ServiceSpec {
     pub cluster_ip: String,
     #[serde(rename = "clusterIPs")]
     cluster_ips: Vec<String>,
+    #[serde(rename = "ipFamilies")]
+    pub ip_families: Vec<String>,
+    #[serde(rename = "externalIPs")]
+    pub external_ips: Vec<String>,
+    #[serde(rename = "loadBalancerIP")]
+    pub load_balancer_ip: String,
     pub selector: BTreeMap<String, IgnoredAny>,
     pub ports: Vec<ServicePortSpec>,
     /// For the Service of a Gateway, its addresses in the form of the Gateway's status.
     #[serde(skip)]
     pub gateway_addresses: Option<Vec<Value>>,
+    /// For the Service of a Gateway, its `metadata`.
+    #[serde(skip)]
+    pub metadata: Value,
 }
 
 #[derive(Deserialize)]
@@ -224,8 +329,9 @@ impl ServiceSpec {
                 Some(ip) => Some(address("IPAddress", ip)),
                 None => Some(address("Hostname", ingress.get("hostname")?.as_str()?)),
             };
-            let own =
-                if spec.cluster_ips.is_empty() { std::slice::from_ref(&spec.cluster_ip) } else { &spec.cluster_ips };
+            let own = [&spec.external_ips, &spec.cluster_ips].into_iter().find(|list| !list.is_empty());
+            let own = own.map_or(std::slice::from_ref(&spec.cluster_ip), Vec::as_slice);
+            spec.metadata = field(object, "/metadata").clone();
             let own = own.iter().filter(|ip| ip.parse::<std::net::IpAddr>().is_ok());
             spec.gateway_addresses = Some(match spec.kind.as_str() {
                 "LoadBalancer" => {
@@ -243,175 +349,4 @@ impl ServicePortSpec {
     pub(crate) fn pod_port(&self) -> Option<u16> {
         self.target_port.as_ref().map_or(Some(self.port), |port| u16::try_from(port.as_u64()?).ok())
     }
-}
-
-/// An HTTPRoute or a GRPCRoute.
-pub(crate) struct KubeRouteSpec {
-    /// The parents that are Gateways.
-    pub parents: Vec<ObjectReference>,
-    pub hostnames: Result<Vec<String>, String>,
-    pub rules: Vec<RuleSpec>,
-}
-
-pub(crate) struct RuleSpec {
-    /// Never empty.
-    pub matches: Vec<Result<MatchSpec, String>>,
-    pub body: Result<RuleBody, String>,
-    /// Whether the rule may exist to keep requests out. Its requests must then never go to another rule.
-    pub protects: bool,
-}
-
-impl KubeRouteSpec {
-    fn rules(kind: KubeKind, spec: &Value) -> Vec<RuleSpec> {
-        match field(spec, "/rules") {
-            Value::Null if kind == KubeKind::GrpcRoute => Vec::new(),
-            Value::Array(rules) => rules.iter().map(RuleSpec::new).collect(),
-            other => vec![RuleSpec::new(other)],
-        }
-    }
-
-    pub(crate) fn new(kind: KubeKind, spec: &Value) -> Self {
-        let parents = items(spec, "/parentRefs").iter().filter_map(|parent| decode::<ObjectReference>(parent).ok());
-        let hostnames = field(spec, "/hostnames");
-        Self {
-            parents: parents.filter(|parent| parent.is_to(KubeKind::Gateway)).collect(),
-            hostnames: if hostnames.is_null() { Ok(Vec::new()) } else { decode(hostnames) },
-            rules: Self::rules(kind, spec),
-        }
-    }
-}
-
-impl RuleSpec {
-    fn new(rule: &Value) -> Self {
-        let matches = match field(rule, "/matches") {
-            Value::Array(matches) if !matches.is_empty() => matches.iter().map(decode).collect(),
-            Value::Array(_) | Value::Null => vec![Ok(MatchSpec::default())],
-            _ => vec![Err("`matches` must be a list".to_owned())],
-        };
-        let (own, backends) = (items(rule, "/filters"), items(rule, "/backendRefs"));
-        let mut filters = own.iter().chain(backends.iter().flat_map(|backend| items(backend, "/filters")));
-        let is_harmless = |filter: &Value| HARMLESS_FILTERS.iter().any(|name| field(filter, "/type") == name);
-        let protects = (own.is_empty() && backends.is_empty()) || !filters.all(is_harmless);
-        Self { matches, body: decode(rule), protects }
-    }
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct MatchSpec {
-    pub path: ValueMatch,
-    pub headers: Vec<ValueMatch>,
-    pub query_params: Vec<ValueMatch>,
-    pub method: Option<MethodMatch>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct ValueMatch {
-    #[serde(rename = "type")]
-    pub kind: Option<String>,
-    pub name: String,
-    pub value: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(untagged, deny_unknown_fields)]
-pub(crate) enum MethodMatch {
-    Http(String),
-    Grpc {
-        #[serde(rename = "type")]
-        kind: Option<String>,
-        service: Option<String>,
-        method: Option<String>,
-    },
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct RuleBody {
-    #[serde(rename = "name")]
-    _name: IgnoredAny,
-    #[serde(rename = "matches")]
-    _matches: IgnoredAny,
-    pub filters: Vec<FilterSpec>,
-    pub backend_refs: Vec<ObjectReference>,
-    pub timeouts: TimeoutsSpec,
-    pub retry: Option<IgnoredAny>,
-    pub session_persistence: Option<IgnoredAny>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct TimeoutsSpec {
-    pub request: Option<String>,
-    pub backend_request: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct FilterSpec {
-    #[serde(rename = "type")]
-    pub kind: String,
-    pub request_header_modifier: Option<HeaderFilter>,
-    pub response_header_modifier: Option<HeaderFilter>,
-    pub request_mirror: Option<MirrorFilter>,
-    pub request_redirect: Option<RedirectFilter>,
-    pub url_rewrite: Option<RewriteFilter>,
-    pub extension_ref: Option<ObjectReference>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct HeaderFilter {
-    pub set: Vec<HeaderSpec>,
-    pub add: Vec<HeaderSpec>,
-    pub remove: Vec<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct HeaderSpec {
-    pub name: String,
-    pub value: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct MirrorFilter {
-    pub backend_ref: ObjectReference,
-    pub percent: Option<u32>,
-    pub fraction: Option<MirrorFraction>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct MirrorFraction {
-    pub numerator: u32,
-    pub denominator: Option<u32>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct RedirectFilter {
-    pub scheme: Option<String>,
-    pub hostname: Option<String>,
-    pub port: Option<u16>,
-    pub path: Option<PathModifier>,
-    pub status_code: Option<u16>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RewriteFilter {
-    pub hostname: Option<String>,
-    pub path: Option<PathModifier>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct PathModifier {
-    #[serde(rename = "type")]
-    pub kind: String,
-    pub replace_full_path: Option<String>,
-    pub replace_prefix_match: Option<String>,
 }

@@ -13,6 +13,8 @@ pub(crate) const CONFLICTED: &str = "Conflicted";
 pub(crate) const PARTIALLY_INVALID: &str = "PartiallyInvalid";
 pub(crate) const PROGRAMMED: &str = "Programmed";
 pub(crate) const RESOLVED_REFS: &str = "ResolvedRefs";
+/// The reason of a guard that another match or guard keeps from its requests.
+pub(crate) const SHADOWED: &str = "Shadowed";
 /// The reason for a value that Quorate cannot express.
 pub(crate) const UNSUPPORTED_VALUE: &str = "UnsupportedValue";
 
@@ -87,6 +89,8 @@ pub(crate) enum StatusDraft {
     },
     /// The conditions for each `parentRef`.
     Route(Vec<(Value, ConditionList)>),
+    /// The conditions for each Gateway that uses a target.
+    Policy(Vec<(Value, ConditionList)>),
     Guard {
         conditions: ConditionList,
         limits: Value,
@@ -142,20 +146,24 @@ impl StatusWriter<'_> {
                     "listeners": Vec::from_iter(listeners.iter().map(listener)),
                 })
             }
-            StatusDraft::Route(parents) => {
-                let (before, keys) = (items(stored, "/parents"), ["parentRef", "controllerName"]);
-                let parent = |(parent, conditions): &(Value, ConditionList)| {
-                    let fields = json!({ "parentRef": parent, "controllerName": self.controller });
-                    let before = find(before, &keys, &fields);
-                    self.entry(fields, conditions, before)
-                };
-                let is_own = |entry: &Value| field(entry, "/controllerName") == self.controller;
-                json!({ "parents": merge(before, parents.iter().map(parent).collect(), &keys, is_own) })
-            }
+            StatusDraft::Route(parents) => self.by_gateway("parents", "parentRef", parents),
+            StatusDraft::Policy(ancestors) => self.by_gateway("ancestors", "ancestorRef", ancestors),
             StatusDraft::Guard { conditions, limits } => {
                 json!({ "conditions": self.conditions(conditions, stored), "limits": limits })
             }
         }
+    }
+
+    /// A status with a `list` of entries, each of which names its Gateway in the field `reference`.
+    fn by_gateway(&self, list: &str, reference: &str, entries: &[(Value, ConditionList)]) -> Value {
+        let (before, keys) = (items(&self.object.status, &format!("/{list}")), [reference, "controllerName"]);
+        let entry = |(gateway, conditions): &(Value, ConditionList)| {
+            let fields = json!({ reference: gateway, "controllerName": self.controller });
+            let before = find(before, &keys, &fields);
+            self.entry(fields, conditions, before)
+        };
+        let is_own = |entry: &Value| field(entry, "/controllerName") == self.controller;
+        json!({ list: merge(before, entries.iter().map(entry).collect(), &keys, is_own) })
     }
 
     fn entry(&self, mut fields: Value, conditions: &ConditionList, before: &Value) -> Value {

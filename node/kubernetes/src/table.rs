@@ -21,7 +21,7 @@ use crate::{
 };
 use resources::route::RouteIntent;
 use serde_json::{Map, Value, json};
-use slot::{CONDITIONAL_MAX, SlotMember, SlotRoutes};
+use slot::{CONDITIONAL_MAX, MemberState, SlotMember, SlotRoutes};
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
@@ -32,6 +32,15 @@ const COPIED_PATHS_MAX: usize = 64;
 const CROWDED: &str = "too many matches with headers or query parameters share a host and a path, so the newest are \
                        left out, or closed if they have a guard";
 const NOT_COPIED: &str = "too many other rules lie below a method match, so other methods can get 405 there";
+
+/// What keeps matches from working as they were written.
+#[derive(Default)]
+pub(crate) struct TableFindings<'a> {
+    /// The routes that exceeded a bound, or are closed for another's sake, each with the message.
+    pub limited: BTreeMap<&'a ObjectKey, &'static str>,
+    /// The guards and routes with a guarded match that gets no requests, each with the message.
+    pub hidden: BTreeMap<ObjectKey, String>,
+}
 
 /// The matches of one host, by shape of path, in the standard's order.
 type HostSlots = BTreeMap<PathShape, Vec<SlotMember>>;
@@ -63,16 +72,16 @@ struct PortHosts<'t, 'a> {
     protected: BTreeMap<&'t str, BTreeSet<&'t str>>,
 }
 
-/// Writes the routes and their policies. Returns the objects that exceeded a bound, each with the message.
+/// Writes the routes and their policies.
 pub(crate) fn write<'a>(
     gateways: &GatewaySet<'a>,
     matches: &mut Vec<RuleMatch<'a>>,
     out: &mut GatewayTranslation,
-) -> BTreeMap<&'a ObjectKey, &'static str> {
+) -> TableFindings<'a> {
     let count = matches.len();
     matches.extend(gateways.ports.iter().enumerate().map(|(at, port)| not_found(at, port)));
     let matches = matches.as_slice();
-    let member = |index| SlotMember { index, is_cut: false };
+    let member = |index| SlotMember { index, state: MemberState::Whole };
     let new = |(at, port): (usize, _)| PortHosts {
         port,
         hosts: BTreeMap::new(),
@@ -93,17 +102,21 @@ pub(crate) fn write<'a>(
             one.request.shapes().for_each(|shape| slots.entry(shape).or_default().push(member(index)));
         }
     }
-    ports.iter_mut().for_each(PortHosts::remove_needless_stand_ins);
-    let (mut variants, mut limited) = (VariantPlaces::new(), BTreeMap::new());
+    let (mut variants, mut findings) = (VariantPlaces::new(), TableFindings::default());
+    for port in &mut ports {
+        port.confine_stand_ins(&mut findings.limited);
+        port.find_hidden_guards(&mut findings.hidden);
+        port.spread_guarded_expressions();
+    }
     for port in &ports {
         for (host, slots) in &port.hosts {
-            for (shape, routes) in port.arrange(host, slots, &mut limited) {
+            for (shape, routes) in port.arrange(host, slots, &mut findings.limited) {
                 port.add(host, &shape, routes, &mut variants);
             }
         }
     }
     write_routes(variants, matches, out);
-    limited
+    findings
 }
 
 /// The last match of a port. It is placed on the hostnames whose requests would go on to another listener's routes.
@@ -148,7 +161,7 @@ impl<'t, 'a> PortHosts<'t, 'a> {
         if shapes.is_empty() {
             return Some(BTreeMap::new());
         }
-        let tiers = self.tiers(host);
+        let tiers = Vec::from_iter(self.named_tiers(host).into_iter().map(|(_, slots)| slots));
         // Below these shapes, a request can go on to another host, whose longer paths this host then needs too.
         let is_open = |shape: &&PathShape| shape.is_below && !self.of(&chain(&[slots], shape)).any(takes_all);
         let open: BTreeSet<&PathShape> = shapes.iter().copied().filter(is_open).collect();
@@ -167,7 +180,8 @@ impl<'t, 'a> PortHosts<'t, 'a> {
         shapes.into_iter().map(arrange).collect()
     }
 
-    /// The routes of a slot's own matches. If they are too many, the newest ones with conditions give way.
+    /// The routes of a slot's own matches. If they are too many, the newest ones with conditions give way, from the
+    /// namespace that has the most.
     fn thinned(
         &self,
         place: (&str, &PathShape),
@@ -177,15 +191,18 @@ impl<'t, 'a> PortHosts<'t, 'a> {
         if let Some(routes) = slot::arrange(members, self.matches) {
             return routes;
         }
-        let has_values = |index: &usize| self.matches.get(*index).is_some_and(|one| !one.request.values.0.is_empty());
-        let by_age: BTreeSet<usize> = members.iter().map(|member| member.index).filter(has_values).collect();
+        let (mut counts, mut by_age) = (BTreeMap::<&str, usize>::new(), BTreeSet::new());
+        for index in BTreeSet::from_iter(members.iter().map(|member| member.index)) {
+            let Some(one) = self.matches.get(index).filter(|one| !one.request.values.0.is_empty()) else { continue };
+            by_age.insert((*counts.entry(&one.source.namespace).and_modify(|count| *count += 1).or_default(), index));
+        }
         let mut kept = by_age.len().saturating_sub(1).min(CONDITIONAL_MAX);
         loop {
             let cut: BTreeMap<usize, &RuleMatch<'a>> =
-                by_age.iter().skip(kept).filter_map(|index| Some((*index, self.matches.get(*index)?))).collect();
+                by_age.iter().skip(kept).filter_map(|(_, index)| Some((*index, self.matches.get(*index)?))).collect();
             let keep = |member: &SlotMember| match cut.get(&member.index) {
                 Some(one) => (!one.protected.is_empty() && self.may_close(place, *member))
-                    .then_some(SlotMember { index: member.index, is_cut: true }),
+                    .then_some(SlotMember { index: member.index, state: MemberState::Cut }),
                 None => Some(*member),
             };
             let routes = slot::arrange(&Vec::from_iter(members.iter().filter_map(keep)), self.matches);
@@ -199,10 +216,9 @@ impl<'t, 'a> PortHosts<'t, 'a> {
     }
 
     fn add(&self, host: &'t str, shape: &PathShape, routes: SlotRoutes, variants: &mut VariantPlaces<'t>) {
-        for ((SlotMember { index, is_cut }, values), methods) in routes {
+        for ((SlotMember { index, state }, values), methods) in routes {
             let Some(one) = self.matches.get(index) else { continue };
-            let lacks_host = host.is_empty() && one.action.repeats_host();
-            let target = one.action.target(&one.request, shape, self.port).ok().filter(|_| !is_cut && !lacks_host);
+            let target = one.action.target(&one.request, shape, self.port).ok().filter(|_| state == MemberState::Whole);
             let (is_closed, is_watched) = (target.is_none(), target.is_some() && self.is_watched(host, one));
             let variant = RouteVariant { index, is_closed, values, methods, target: target.flatten(), is_watched };
             let places = variants.entry(variant).or_default();
@@ -211,11 +227,11 @@ impl<'t, 'a> PortHosts<'t, 'a> {
     }
 
     /// The matches of a host and of those that cover it within its listener, the most specific first.
-    fn tiers(&self, host: &str) -> Vec<&HostSlots> {
+    fn named_tiers(&self, host: &str) -> Vec<(&'t str, &HostSlots)> {
         let mut tiers = names::covering(host);
         let last = tiers.iter().position(|tier| self.port.hostnames.contains(tier.as_str()));
         tiers.truncate(last.map_or(usize::MAX, |last| last + 1));
-        tiers.iter().filter_map(|tier| self.hosts.get(tier.as_str())).collect()
+        tiers.iter().filter_map(|tier| self.hosts.get_key_value(tier.as_str())).map(|(host, it)| (*host, it)).collect()
     }
 
     fn of<'m>(&'m self, members: impl IntoIterator<Item = &'m SlotMember>) -> impl Iterator<Item = &'m RuleMatch<'a>> {
@@ -273,7 +289,9 @@ fn write_route(
     let action = closed.as_ref().unwrap_or(&one.action);
     own.extend((!variant.methods.is_empty()).then(|| ("methods", json!(variant.methods))));
     own.extend((!variant.values.0.is_empty()).then(|| ("match", variant.values.json())));
-    own.extend(variant.target.as_deref().map(|target| action.field_for(target)));
+    let has_hosts = own.iter().any(|(field, _)| *field == "hosts");
+    own.extend(variant.target.as_deref().map(|target| action.field_for(target, has_hosts)));
+    own.extend(action.cors.as_ref().and_then(|cors| cors.for_methods(&variant.methods)).map(|cors| ("cors", cors)));
     let mut fields: Map<String, Value> = own.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     fields.extend(action.fields.clone());
     mark_intended(&mut fields, action.guard.is_some());

@@ -1,5 +1,7 @@
 //! Tests of whole translations. Each file goes through the planner, and requests through the compiled route table.
 
+mod backends;
+mod closing;
 mod definition;
 mod gateways;
 mod generated;
@@ -117,11 +119,14 @@ impl World {
 
     /// Translates, creates the Gateways' Services and writes the statuses, until nothing changes.
     fn settle(&mut self) -> Served {
-        for service in self.translate().services {
+        for service in self.translate().services.into_iter().filter(|service| !service.is_frozen) {
             let ports =
                 Vec::from_iter(service.ports.iter().map(|it| json!({ "port": it.port, "targetPort": it.pod_port })));
-            let metadata = json!({ "name": service.name, "namespace": "quorate", "labels": service.labels });
-            self.put(json!({ "kind": "Service", "metadata": metadata, "spec": { "clusterIP": "10.96.0.7", "ports": ports } }));
+            let metadata = json!({
+                "name": service.name, "namespace": "quorate", "labels": service.labels, "annotations": service.annotations,
+            });
+            let spec = json!({ "clusterIP": "10.96.0.7", "externalIPs": service.addresses, "ports": ports });
+            self.put(json!({ "kind": "Service", "metadata": metadata, "spec": spec }));
         }
         for ObjectStatus { key, status, .. } in self.translate().statuses(&enforced()) {
             let mut object = self.manifests[&key].clone();
@@ -130,15 +135,15 @@ impl World {
         }
         let translation = self.translate();
         assert_eq!(translation.statuses(&enforced()), [], "a written status must be final");
-        Served::new(translation)
+        Served::at_level(translation, self.settings.feature_level)
     }
 
     /// The conditions of an object that report a problem, as `Type/Reason`.
     fn problems(&self, kind: KubeKind, name: &str) -> Vec<String> {
         let status = &self.manifests[&key(kind, name)]["status"];
         assert!(status.is_object(), "{name} has no status");
-        let parts =
-            std::iter::once(status).chain(spec::items(status, "/parents")).chain(spec::items(status, "/listeners"));
+        let parts = ["/parents", "/listeners", "/ancestors"].into_iter().flat_map(|list| spec::items(status, list));
+        let parts = std::iter::once(status).chain(parts);
         let conditions = parts.flat_map(|part| spec::items(part, "/conditions"));
         let is_problem =
             |it: &&Value| (it["status"] == "True") == (it["type"] == "Conflicted" || it["type"] == "PartiallyInvalid");
@@ -157,8 +162,11 @@ struct Served {
 
 impl Served {
     fn new(translation: GatewayTranslation) -> Self {
-        let mut registry =
-            Registry { resources_revision: 1, feature_level: machine::FEATURE_LEVEL_MAX, ..Registry::default() };
+        Self::at_level(translation, machine::FEATURE_LEVEL_MAX)
+    }
+
+    fn at_level(translation: GatewayTranslation, feature_level: u32) -> Self {
+        let mut registry = Registry { resources_revision: 1, feature_level, ..Registry::default() };
         let secret =
             Arc::new(StoredSecret { key: [0; 16], sealed: Arc::default(), set_at: machine::Wall(0), revision: 0 });
         registry.secrets.extend(translation.secrets.keys().map(|name| (Name::new(name).unwrap(), Arc::clone(&secret))));

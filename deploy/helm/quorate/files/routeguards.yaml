@@ -21,7 +21,7 @@ spec:
         - { name: Age, type: date, jsonPath: .metadata.creationTimestamp }
       schema:
         openAPIV3Schema:
-          description: The authentication, policies and limits of the route rules that name it in an ExtensionRef filter.
+          description: The authentication, policies and limits of its targets, and of the rules that name it in a filter.
           type: object
           required: [spec]
           properties:
@@ -102,6 +102,17 @@ spec:
                   description: What a node does that has lost contact with the cluster. The default is deny.
                   type: string
                   enum: [deny, serve]
+                targetRefs:
+                  description: Gateways and routes of this namespace. The guard applies to their rules that name none.
+                  type: array
+                  maxItems: 16
+                  items:
+                    type: object
+                    required: [kind, name]
+                    properties:
+                      group: { type: string, enum: [gateway.networking.k8s.io] }
+                      kind: { type: string, enum: [Gateway, HTTPRoute, GRPCRoute] }
+                      name: { type: string }
             status:
               type: object
               properties:

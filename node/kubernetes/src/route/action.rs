@@ -1,20 +1,18 @@
 //! What a rule does with its requests: its filters, backends and timeouts, as the fields of a route.
 
 use super::{
-    RuleContext,
+    GatewayTerms, RuleContext,
+    cors::CorsRule,
+    filters::{RuleFilters, header_changes, mirror_field, unsupported},
     matching::{PathComparison, PathShape, RequestMatch, literal_path},
 };
 use crate::{
     KubeKind, ObjectKey,
-    backend::ResolvedBackend,
     gateway::ServedPort,
     guard::ValidGuard,
     names,
-    spec::{
-        FilterSpec, HeaderFilter, HeaderSpec, MirrorFilter, ObjectReference, PathModifier, RedirectFilter,
-        RewriteFilter, RuleBody, TimeoutsSpec,
-    },
-    status::{StatusFault, UNSUPPORTED_VALUE, fault},
+    spec::{ObjectReference, PathModifier, RedirectFilter, RuleBody, TimeoutsSpec},
+    status::{StatusFault, fault},
 };
 use resources::document::PathTemplate;
 use serde_json::{Map, Value, json};
@@ -23,13 +21,12 @@ use std::{
     rc::Rc,
 };
 
-/// A split's maximum of upstreams, less the one that `table` may add.
-const BACKENDS_MAX: usize = 15;
 /// A split's maximum weight.
 const WEIGHT_MAX: u64 = 10_000;
 /// The longest timeout, which stands for none.
 const TIMEOUT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-const INCOMPATIBLE: &str = "IncompatibleFilters";
+/// The default of an upstream's `idle_timeout`. A longer timeout raises it.
+const IDLE_MS: u64 = 60_000;
 
 #[derive(Default)]
 pub(crate) struct RuleEffect {
@@ -38,6 +35,9 @@ pub(crate) struct RuleEffect {
     pub guard: Option<Rc<ValidGuard>>,
     /// The namespaces of the Services that get its requests.
     pub reaches: BTreeSet<String>,
+    pub cors: Option<CorsRule>,
+    /// The fields that it adds to each of its upstreams.
+    of_upstreams: Map<String, Value>,
     path: Option<PathChange>,
     redirect: Option<RedirectAction>,
 }
@@ -54,17 +54,6 @@ struct RedirectAction {
     hostname: Option<String>,
     port: Option<u16>,
     status: u16,
-}
-
-/// The filters of a rule. Each may be there once.
-#[derive(Default)]
-struct RuleFilters<'a> {
-    request: Option<&'a HeaderFilter>,
-    response: Option<&'a HeaderFilter>,
-    mirror: Option<&'a MirrorFilter>,
-    redirect: Option<&'a RedirectFilter>,
-    rewrite: Option<&'a RewriteFilter>,
-    extension: Option<&'a ObjectReference>,
 }
 
 impl RuleEffect {
@@ -97,56 +86,67 @@ impl RuleEffect {
     /// `unresolved`, and the requests that would need it get an error.
     pub(super) fn new(
         context: &mut RuleContext<'_, '_>,
-        route: &ObjectKey,
-        body: &RuleBody,
+        (route, body): (&ObjectKey, &RuleBody),
+        terms: GatewayTerms<'_>,
         unresolved: &mut Option<StatusFault>,
     ) -> Result<Self, StatusFault> {
         let mut note = |found: StatusFault| {
             unresolved.get_or_insert(found);
         };
-        let resolve = |it: &ObjectReference| {
-            (context.backends.resolve(route, it).map_err(&mut note).ok(), it.weight.unwrap_or(1))
-        };
-        let backends: Vec<(Option<ResolvedBackend>, u32)> = body.backend_refs.iter().map(resolve).collect();
-
+        let mut resolve = |it| context.backends.resolve(route, it, terms.identity).map_err(&mut note).ok();
+        let backends = Vec::from_iter(body.backend_refs.iter().map(|it| (resolve(it), it.weight.unwrap_or(1))));
         let filters = RuleFilters::new(body, route.kind)?;
-        let guard = filters.extension.map(|reference| find_guard(context, route, reference).map_err(&mut note));
-        let mirror =
-            filters.mirror.and_then(|it| context.backends.resolve(route, &it.backend_ref).map_err(&mut note).ok());
-        let percent = filters.mirror.map(mirrored_percent).transpose()?.unwrap_or(0);
+        let mirrors = Vec::from_iter(filters.mirrors.iter().map(|it| (resolve(&it.backend_ref), *it)));
+        let guard = find_guard(context, route, filters.extension, terms).map_err(&mut note);
         let mut action = Self::open();
         action.read_filters(&filters)?;
         action.read_timeouts(&body.timeouts)?;
-        let mut piece = action.fields.clone();
-        piece.extend([("paths".to_owned(), json!(["/"])), ("upstream".to_owned(), json!("u"))]);
-        context.checks.file(&json!({ "routes": { "r": piece } })).map_err(unsupported)?;
-        let Ok(guard) = guard.transpose() else { return Ok(Self::closed(route.kind)) };
+        context.checks.file(&action.piece(&filters)?).map_err(unsupported)?;
+        let is_served = action.redirect.is_some() || backends.iter().any(|(it, weight)| it.is_some() && *weight > 0);
+        let (Ok(guard), true) = (guard, is_served) else { return Ok(Self::closed(route.kind)) };
         if action.redirect.is_none() {
-            let host = filters.rewrite.and_then(|rewrite| rewrite.hostname.as_deref());
-            let Some((field, destination)) = destination(context, route, &backends, host) else {
-                return Ok(Self::closed(route.kind));
-            };
-            action.set(field, destination);
-            let receivers = backends.iter().filter_map(|(backend, _)| backend.as_ref()).chain(&mirror);
-            action.reaches = receivers.map(|backend| backend.service.namespace.clone()).collect();
-            if let Some(mirror) = mirror.filter(|_| percent > 0) {
-                action
-                    .set("mirror", json!({ "upstream": context.backends.upstream(&mirror, host), "percent": percent }));
+            let receivers = backends.iter().map(|(it, _)| it).chain(mirrors.iter().map(|(it, _)| it));
+            action.reaches = receivers.flatten().map(|backend| backend.pods.service.namespace.clone()).collect();
+            let mut upstreams = Vec::new();
+            for ((backend, weight), headers) in backends.iter().zip(&filters.of_backends).filter(|((_, it), _)| *it > 0)
+            {
+                let mut fields = action.of_upstreams.clone();
+                fields.extend(headers.clone().map(|changes| ("request_headers".to_owned(), changes)));
+                let upstream = backend.as_ref().map(|backend| context.backends.upstream(route, backend, &fields));
+                upstreams.push((upstream.unwrap_or_else(|| context.backends.failing_upstream(route)), *weight));
             }
+            let (field, destination) = destination(upstreams);
+            action.set(field, destination);
+            let mirrors = mirrors.iter().filter_map(|(backend, filter)| Some((backend.as_ref()?, *filter)));
+            let field =
+                mirror_field(mirrors, |backend| context.backends.upstream(route, backend, &action.of_upstreams))?;
+            action.fields.extend(field);
         }
         let Some(guard) = guard else { return Ok(action.open_to_any_path()) };
         action.fields.extend(guard.fields.clone());
         Ok(Self { guard: Some(guard), ..action })
     }
 
-    /// Whether it redirects to the request's own host, which a route without hosts must not do.
-    pub(crate) fn repeats_host(&self) -> bool {
-        self.redirect.as_ref().is_some_and(|it| it.hostname.is_none() && (it.is_tls.is_some() || it.port.is_some()))
+    /// A file with all that the filters ask of the planner.
+    fn piece(&self, filters: &RuleFilters<'_>) -> Result<Value, StatusFault> {
+        let mut route = self.fields.clone();
+        let destination = match &self.redirect {
+            Some(redirect) => self.field_for(if redirect.repeats_host() { "https://{host}/" } else { "/to" }, false),
+            None => ("upstream", json!("u")),
+        };
+        let cors = self.cors.as_ref().and_then(|cors| cors.for_methods(&[])).map(|cors| ("cors", cors));
+        let own = [("paths", json!(["/"])), destination].into_iter().chain(cors);
+        route.extend(own.map(|(field, value)| (field.to_owned(), value)));
+        route.extend(mirror_field(filters.mirrors.iter().copied().enumerate(), |at| format!("m{at}"))?);
+        let of_backend =
+            |(at, changes)| (format!("u{at}"), json!({ "targets": ["http://a"], "request_headers": changes }));
+        let upstreams = Map::from_iter(filters.of_backends.iter().flatten().enumerate().map(of_backend));
+        Ok(json!({ "routes": { "r": route }, "upstreams": upstreams }))
     }
 
     /// Why the action cannot be combined with a match.
     pub(super) fn check(&self, request: &RequestMatch) -> Result<(), String> {
-        if matches!(self.path, Some(PathChange::Prefix(_))) && request.test == PathComparison::Exact {
+        if matches!(self.path, Some(PathChange::Prefix(_))) && request.test != PathComparison::Prefix {
             return Err("ReplacePrefixMatch needs a match of the type PathPrefix".to_owned());
         }
         request.shapes().try_for_each(|shape| self.new_path(request, &shape).map(drop))
@@ -164,8 +164,11 @@ impl RuleEffect {
     }
 
     /// The field of a route for a [`Self::target`].
-    pub(crate) fn field_for(&self, target: &str) -> (&'static str, Value) {
+    pub(crate) fn field_for(&self, target: &str, has_hosts: bool) -> (&'static str, Value) {
         match &self.redirect {
+            Some(redirect) if redirect.repeats_host() && !has_hosts => {
+                ("redirect", json!({ "to": target, "status": redirect.status, "any_host": true }))
+            }
             Some(redirect) => ("redirect", json!({ "to": target, "status": redirect.status })),
             None => ("rewrite", json!({ "path": target, "reverse": false })),
         }
@@ -200,6 +203,9 @@ impl RuleEffect {
         if !headers.is_empty() {
             self.set("headers", Value::Object(headers));
         }
+        self.cors = filters.cors.map(CorsRule::new);
+        let host = filters.rewrite.and_then(|rewrite| rewrite.hostname.as_ref());
+        self.of_upstreams.extend(host.map(|host| ("host".to_owned(), json!({ "fixed": host }))));
         let (hostname, path) = match (filters.redirect, filters.rewrite) {
             (Some(redirect), _) => (&redirect.hostname, &redirect.path),
             (_, Some(rewrite)) => (&rewrite.hostname, &rewrite.path),
@@ -222,50 +228,9 @@ impl RuleEffect {
         }
         if let Some(ms) = shortest.filter(|_| self.redirect.is_none()) {
             self.set("response_timeout", json!(format!("{ms}ms")));
+            self.of_upstreams.extend((ms > IDLE_MS).then(|| ("idle_timeout".to_owned(), json!(format!("{ms}ms")))));
         }
         Ok(())
-    }
-}
-
-impl<'a> RuleFilters<'a> {
-    fn new(body: &'a RuleBody, kind: KubeKind) -> Result<Self, StatusFault> {
-        if body.retry.is_some() || body.session_persistence.is_some() {
-            return Err(unsupported("retry and sessionPersistence are not supported"));
-        }
-        if body.backend_refs.len() > BACKENDS_MAX {
-            return Err(unsupported(format!("too many backends (maximum {BACKENDS_MAX})")));
-        }
-        let of_backends = || body.backend_refs.iter().flat_map(|backend| &backend.filters);
-        if body.backend_refs.len() > 1 && of_backends().next().is_some() {
-            return Err(unsupported("a backend can have filters only if it is the rule's only one"));
-        }
-        let mut filters = Self::default();
-        body.filters.iter().chain(of_backends()).try_for_each(|filter| filters.add(filter, kind))?;
-        if filters.redirect.is_some()
-            && (filters.rewrite.is_some() || filters.mirror.is_some() || !body.backend_refs.is_empty())
-        {
-            return Err(fault(INCOMPATIBLE, "a rule with RequestRedirect can have no URLRewrite, mirror or backend"));
-        }
-        Ok(filters)
-    }
-
-    fn add(&mut self, filter: &'a FilterSpec, kind: KubeKind) -> Result<(), StatusFault> {
-        fn once<'a, T>(place: &mut Option<&'a T>, settings: Option<&'a T>, name: &str) -> Result<(), StatusFault> {
-            match place.replace(settings.ok_or_else(|| unsupported(format!("the filter {name} lacks its settings")))?) {
-                Some(_) => Err(fault(INCOMPATIBLE, format!("a rule can have only one filter of the type {name}"))),
-                None => Ok(()),
-            }
-        }
-        let (name, is_http) = (filter.kind.as_str(), kind == KubeKind::HttpRoute);
-        match name {
-            "RequestHeaderModifier" => once(&mut self.request, filter.request_header_modifier.as_ref(), name),
-            "ResponseHeaderModifier" => once(&mut self.response, filter.response_header_modifier.as_ref(), name),
-            "RequestMirror" => once(&mut self.mirror, filter.request_mirror.as_ref(), name),
-            "RequestRedirect" if is_http => once(&mut self.redirect, filter.request_redirect.as_ref(), name),
-            "URLRewrite" if is_http => once(&mut self.rewrite, filter.url_rewrite.as_ref(), name),
-            "ExtensionRef" => once(&mut self.extension, filter.extension_ref.as_ref(), name),
-            _ => Err(unsupported(format!("the filter {name:?} is not supported"))),
-        }
     }
 }
 
@@ -297,6 +262,11 @@ impl RedirectAction {
         Ok(Self { is_tls, hostname: spec.hostname.clone(), port: spec.port, status })
     }
 
+    /// Whether the new URL has the request's own host.
+    const fn repeats_host(&self) -> bool {
+        self.hostname.is_none() && (self.is_tls.is_some() || self.port.is_some())
+    }
+
     /// The beginning of the new URL. It is empty if only the path changes.
     fn origin(&self, listener: &ServedPort<'_>) -> String {
         if self.is_tls.is_none() && self.hostname.is_none() && self.port.is_none() {
@@ -311,80 +281,39 @@ impl RedirectAction {
     }
 }
 
-fn unsupported(message: impl Into<String>) -> StatusFault {
-    fault(UNSUPPORTED_VALUE, message)
-}
-
+/// The guard of a rule: its own, its route's or its Gateway's.
 fn find_guard(
     context: &RuleContext<'_, '_>,
     route: &ObjectKey,
-    reference: &ObjectReference,
-) -> Result<Rc<ValidGuard>, StatusFault> {
-    if !reference.is_to(KubeKind::RouteGuard) || reference.namespace.is_some() {
-        return Err(fault(
-            "InvalidKind",
-            "an ExtensionRef must name a RouteGuard of quorate.dev in the route's namespace",
-        ));
+    reference: Option<&ObjectReference>,
+    terms: GatewayTerms<'_>,
+) -> Result<Option<Rc<ValidGuard>>, StatusFault> {
+    if reference.is_some_and(|reference| !reference.is_to(KubeKind::RouteGuard) || reference.namespace.is_some()) {
+        let message = "an ExtensionRef must name a RouteGuard of quorate.dev in the route's namespace";
+        return Err(fault("InvalidKind", message));
     }
-    let key = ObjectKey::new(KubeKind::RouteGuard, &route.namespace, &reference.name);
-    match context.guards.get(&key) {
-        Some(Ok(guard)) => Ok(Rc::clone(guard)),
-        Some(Err(problem)) => {
-            Err(fault("InvalidGuard", format!("{key} is invalid, so its rules are closed: {problem}")))
+    let named = reference.map(|reference| ObjectKey::new(KubeKind::RouteGuard, &route.namespace, &reference.name));
+    match (named.as_ref().or_else(|| context.guards.of_target(route)), terms.guard) {
+        (Some(own), Some(of_gateway)) if own.namespace != of_gateway.namespace => {
+            let message = format!("{own} cannot replace the guard of a Gateway in another namespace: remove it");
+            Err(fault("RefNotPermitted", message))
         }
-        None => Err(fault("GuardNotFound", format!("{key} does not exist, so its rules are closed"))),
+        (own, of_gateway) => own.or(of_gateway).map(|key| context.guards.valid(key)).transpose(),
     }
 }
 
-/// The field `upstream` or `split`, or `None` if no request would reach a backend.
-fn destination(
-    context: &mut RuleContext<'_, '_>,
-    route: &ObjectKey,
-    backends: &[(Option<ResolvedBackend>, u32)],
-    host: Option<&str>,
-) -> Option<(&'static str, Value)> {
-    let weighted = || backends.iter().filter(|(_, weight)| *weight > 0);
-    weighted().find(|(backend, _)| backend.is_some())?;
+/// The field `upstream` or `split` for upstreams with their weights.
+fn destination(upstreams: Vec<(String, u32)>) -> (&'static str, Value) {
     let mut weights: BTreeMap<String, u64> = BTreeMap::new();
-    for (backend, weight) in weighted() {
-        let upstream = match backend {
-            Some(backend) => context.backends.upstream(backend, host),
-            None => context.backends.failing_upstream(route),
-        };
-        *weights.entry(upstream).or_default() += u64::from(*weight);
+    for (upstream, weight) in upstreams {
+        *weights.entry(upstream).or_default() += u64::from(weight);
     }
     if weights.len() == 1 {
-        return Some(("upstream", json!(weights.keys().next())));
+        return ("upstream", json!(weights.keys().next()));
     }
     let largest = weights.values().copied().fold(WEIGHT_MAX, u64::max);
     weights.values_mut().for_each(|weight| *weight = (*weight * WEIGHT_MAX / largest).max(1));
-    Some(("split", json!(weights)))
-}
-
-fn header_changes(filter: &HeaderFilter) -> Result<Value, StatusFault> {
-    // Only the first entry of a name counts.
-    let values = |headers: &[HeaderSpec]| -> BTreeMap<String, String> {
-        let mut values = BTreeMap::new();
-        values.extend(headers.iter().rev().map(|header| (header.name.to_ascii_lowercase(), header.value.clone())));
-        values
-    };
-    let removed: BTreeSet<String> = filter.remove.iter().map(|name| name.to_ascii_lowercase()).collect();
-    if let Some(name) = removed.iter().find(|name| name.ends_with('*')) {
-        return Err(unsupported(format!("the header {name:?} cannot be removed, because a final `*` makes a pattern")));
-    }
-    let changes =
-        [("set", json!(values(&filter.set))), ("append", json!(values(&filter.add))), ("remove", json!(removed))];
-    Ok(changes.into_iter().filter(|(_, value)| *value != json!({}) && *value != json!([])).collect())
-}
-
-fn mirrored_percent(mirror: &MirrorFilter) -> Result<u64, StatusFault> {
-    let (part, whole) = match (mirror.percent, &mirror.fraction) {
-        (_, Some(fraction)) => (fraction.numerator, fraction.denominator.unwrap_or(100)),
-        (percent, None) => (percent.unwrap_or(100), 100),
-    };
-    let (hundreds, whole) = (u64::from(part) * 100, u64::from(whole));
-    let percent = hundreds.checked_div(whole).filter(|percent| *percent <= 100 && percent * whole == hundreds);
-    percent.ok_or_else(|| unsupported("a mirror's share must be a whole percentage"))
+    ("split", json!(weights))
 }
 
 /// Parses a duration such as `1m30s`.

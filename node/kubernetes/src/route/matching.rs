@@ -8,6 +8,7 @@ use crate::{
     spec::{MatchSpec, MethodMatch, ValueMatch},
 };
 use resources::route::RouteIntent;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +19,10 @@ pub(crate) const CONDITIONS_MAX: usize = 16;
 /// A pattern's maximum of bytes and of segments, less those of a final `/{*rest}`.
 const PATH_BYTES_MAX: usize = 1024 - 8;
 const SEGMENTS_MAX: usize = 32 - 1;
+
+/// The field of `match` that has no names.
+const PATH: &str = "path";
+const EXPRESSION: &str = "RegularExpression";
 
 /// One path, or all paths below one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,15 +52,22 @@ impl PathShape {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PathComparison {
     Exact,
-    /// A prefix that stands for a test which Quorate lacks.
+    /// A regular expression within a folder, or a prefix that stands for a test which Quorate lacks.
     Widened,
     #[default]
     Prefix,
 }
 
-/// The exact values of headers and query parameters, by the field of `match` and the name.
+/// What headers, query parameters and the path must be, by the field of `match` and the name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RequiredValues(pub BTreeMap<(&'static str, String), String>);
+pub(crate) struct RequiredValues(pub BTreeMap<(&'static str, String), RequiredValue>);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(untagged)]
+pub(crate) enum RequiredValue {
+    Exact(String),
+    Expression { regex: String },
+}
 
 impl RequiredValues {
     /// Whether every request that has the `other` values has these too.
@@ -63,7 +75,20 @@ impl RequiredValues {
         self.0.len() <= other.0.len() && self.0.iter().all(|(name, value)| other.0.get(name) == Some(value))
     }
 
-    /// The values of both, or `None` if no request can have them.
+    /// Quorate tries the routes of one path with the highest rank first.
+    pub(crate) fn rank(&self) -> [usize; 2] {
+        [self.0.len(), self.0.values().filter(|value| matches!(value, RequiredValue::Exact(_))).count()]
+    }
+
+    /// The expression that the path must match.
+    pub(crate) fn of_path(&self) -> Option<&str> {
+        match self.0.get(&(PATH, String::new()))? {
+            RequiredValue::Expression { regex } => Some(regex),
+            RequiredValue::Exact(_) => None,
+        }
+    }
+
+    /// The values of both. `None` if they test one thing in two ways: no request has both, or no route can ask for both.
     pub(crate) fn and(&self, other: &Self) -> Option<Self> {
         let agree = self.0.iter().all(|(name, value)| other.0.get(name).is_none_or(|theirs| theirs == value));
         agree.then(|| Self(self.0.clone().into_iter().chain(other.0.clone()).collect()))
@@ -71,11 +96,14 @@ impl RequiredValues {
 
     /// A route's `match`.
     pub(crate) fn json(&self) -> Value {
-        let mut fields: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
+        let mut fields = Map::new();
         for ((field, name), value) in &self.0 {
-            fields.entry(field).or_default().insert(name.clone(), value.as_str().into());
+            let new = || if *field == PATH { json!(value) } else { json!({}) };
+            if let (Value::Object(named), false) = (fields.entry(*field).or_insert_with(new), *field == PATH) {
+                named.insert(name.clone(), json!(value));
+            }
         }
-        json!(fields)
+        fields.into()
     }
 }
 
@@ -104,15 +132,15 @@ impl RequestMatch {
         };
         let mut request = Self::default();
         let target = match (&spec.method, kind) {
-            (None, _) => request.read_path(&spec.path),
+            (None, _) => request.read_path(&spec.path, checks),
             (Some(MethodMatch::Http(method)), KubeKind::HttpRoute) => {
                 request.method = METHODS.into_iter().find(|known| known == method);
                 let unknown = || format!("the method {method:?} is not supported");
-                request.read_path(&spec.path).and(request.method.map(drop).ok_or_else(unknown))
+                request.read_path(&spec.path, checks).and(request.method.map(drop).ok_or_else(unknown))
             }
             (Some(MethodMatch::Grpc { kind, service, method }), KubeKind::GrpcRoute) => {
                 let [service, method] = [service, method].map(|name| name.as_deref().unwrap_or_default());
-                request.read_call(kind.as_deref(), service, method)
+                request.read_call(kind.as_deref(), service, method, checks)
             }
             (Some(_), _) => request.widen("", "`method` has the form of another kind of route"),
         };
@@ -133,31 +161,69 @@ impl RequestMatch {
         exact.into_iter().chain((self.test != PathComparison::Exact).then(|| PathShape::below(&self.path)))
     }
 
-    /// Orders the matches of one host and shape as the standard does: the lowest wins. Each number is below 17.
-    pub(crate) fn precedence(&self) -> [usize; 3] {
+    /// Orders the matches of one host and shape as the standard does: the lowest wins. The first three numbers are below
+    /// 17. The last is below 1,000, and puts the longer of two expressions for the path first.
+    pub(crate) fn precedence(&self) -> [usize; 4] {
         let [headers, query] = self.counts.map(|count| CONDITIONS_MAX.saturating_sub(count));
-        [self.test as usize * 2 + usize::from(self.method.is_none()), headers, query]
+        let length = self.values.of_path().map_or(0, |expression| 999_usize.saturating_sub(expression.len()));
+        [self.test as usize * 2 + usize::from(self.method.is_none()), headers, query, length]
     }
 
-    fn read_path(&mut self, spec: &ValueMatch) -> Result<(), String> {
+    fn read_path(&mut self, spec: &ValueMatch, checks: &mut PlannerChecks) -> Result<(), String> {
         let value = spec.value.as_deref().unwrap_or("/");
         match spec.kind.as_deref().unwrap_or("PathPrefix") {
             "Exact" => self.set_path(value, PathComparison::Exact),
             "PathPrefix" => self.set_path(value, PathComparison::Prefix),
-            "RegularExpression" => self.widen(literal_start(value), "regular expressions are not supported"),
+            EXPRESSION => self.set_expression(value.to_owned(), checks),
             other => self.widen("", &format!("the path type {other:?} is not supported")),
         }
     }
 
-    fn read_call(&mut self, kind: Option<&str>, service: &str, method: &str) -> Result<(), String> {
-        if kind.is_some_and(|kind| kind != "Exact") || service.is_empty() || [service, method].concat().contains('/') {
-            self.widen("", "a method match must have the type Exact and a service")
-        } else {
-            self.set_path(
-                &format!("/{service}/{method}"),
-                if method.is_empty() { PathComparison::Prefix } else { PathComparison::Exact },
-            )
+    fn read_call(
+        &mut self,
+        kind: Option<&str>,
+        service: &str,
+        method: &str,
+        checks: &mut PlannerChecks,
+    ) -> Result<(), String> {
+        let is_name = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        let group = |expression: &str| match expression.trim_start_matches('^').trim_end_matches('$') {
+            "" => "[^/]+".to_owned(),
+            expression => format!("(?:{expression})"),
+        };
+        match (kind.unwrap_or("Exact"), service, method) {
+            ("Exact", "", "") => Ok(()),
+            (kind, ..) if kind == EXPRESSION || (kind == "Exact" && service.is_empty() && is_name(method)) => {
+                self.set_expression(format!("/{}/{}", group(service), group(method)), checks)
+            }
+            ("Exact", ..) if !service.is_empty() && ![service, method].concat().contains('/') => {
+                let test = if method.is_empty() { PathComparison::Prefix } else { PathComparison::Exact };
+                self.set_path(&format!("/{service}/{method}"), test)
+            }
+            _ => self.widen("", "a method match must have a known type, and the names of a service or a method"),
         }
+    }
+
+    fn set_expression(&mut self, regex: String, checks: &mut PlannerChecks) -> Result<(), String> {
+        self.set_folder(literal_start(&regex));
+        self.require((PATH, String::new()), RequiredValue::Expression { regex }, checks)
+    }
+
+    fn require(
+        &mut self,
+        subject: (&'static str, String),
+        value: RequiredValue,
+        checks: &mut PlannerChecks,
+    ) -> Result<(), String> {
+        if self.values.0.len() == CONDITIONS_MAX {
+            return Err(format!("too many conditions (maximum {CONDITIONS_MAX})"));
+        }
+        let own = RequiredValues(BTreeMap::from([(subject, value)]));
+        let literal = json!({ RouteIntent::ATTRIBUTE: RouteIntent::Literal.as_str() });
+        let route = json!({ "paths": ["/{*rest}"], "respond": {}, "match": own.json(), "attributes": literal });
+        checks.file(&json!({ "routes": { "r": route } }))?;
+        self.values.0.extend(own.0);
+        Ok(())
     }
 
     fn set_path(&mut self, value: &str, test: PathComparison) -> Result<(), String> {
@@ -172,12 +238,16 @@ impl RequestMatch {
         Ok(())
     }
 
-    /// Matches the longest usable folder of `path`.
     fn widen(&mut self, path: &str, problem: &str) -> Result<(), String> {
+        self.set_folder(path);
+        Err(problem.to_owned())
+    }
+
+    /// Matches the longest usable folder of `path`.
+    fn set_folder(&mut self, path: &str) {
         let folders = path.match_indices('/').skip(1).take(SEGMENTS_MAX).filter_map(|(at, _)| path.get(..at));
         let folder = folders.map_while(literal_path).last().unwrap_or_default();
         (self.path, self.test) = (folder.trim_end_matches('/').to_owned(), PathComparison::Widened);
-        Err(problem.to_owned())
     }
 
     /// Returns the number of distinct names, and the first problem.
@@ -195,17 +265,11 @@ impl RequestMatch {
                 continue;
             }
             let value = spec.value.clone().unwrap_or_default();
-            let checked = if spec.kind.as_deref().is_some_and(|kind| kind != "Exact") {
-                Err(format!("{name:?}: only the type Exact is supported"))
-            } else if self.values.0.len() == CONDITIONS_MAX {
-                Err(format!("too many headers and query parameters (maximum {CONDITIONS_MAX})"))
-            } else {
-                let literal = json!({ RouteIntent::ATTRIBUTE: RouteIntent::Literal.as_str() });
-                let test = json!({ field: { &name: &value } });
-                let route = json!({ "paths": ["/"], "respond": {}, "match": test, "attributes": literal });
-                checks.file(&json!({ "routes": { "r": route } }))
+            let checked = match spec.kind.as_deref().unwrap_or("Exact") {
+                "Exact" => self.require((field, name), RequiredValue::Exact(value), checks),
+                EXPRESSION => self.require((field, name), RequiredValue::Expression { regex: value }, checks),
+                other => Err(format!("{name:?}: the type {other:?} is not supported")),
             };
-            self.values.0.extend(checked.is_ok().then_some(((field, name), value)));
             result = result.and(checked);
         }
         (seen.len(), result)

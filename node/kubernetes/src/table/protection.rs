@@ -2,12 +2,20 @@
 //!
 //! The unit is a namespace's backends, because any two of its Services or ports may lead to the same pods.
 
-use super::{PortHosts, chain, slot::SlotMember, takes_all};
+use super::{
+    PortHosts,
+    slot::{MemberState, SlotMember},
+    takes_all,
+};
 use crate::{
     GatewayTranslation, ObjectKey, names,
-    route::{PathShape, RuleMatch},
+    route::{PathComparison, PathShape, RuleMatch},
 };
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+const EXPOSING: &str =
+    "an invalid rule may have been meant to guard its backend, so it is closed where the two overlap";
 
 /// An upstream that gets no requests. Its name sorts last, so that the first upstream of a split is a real one.
 const MARKER: &str = "marker_k8s_guarded";
@@ -24,7 +32,10 @@ pub(super) fn watch(fields: &mut Map<String, Value>, source: &ObjectKey, out: &m
     }
 }
 
-impl PortHosts<'_, '_> {
+/// A match in its place.
+type PlacedMember<'t> = (&'t str, PathShape, SlotMember);
+
+impl<'t, 'a> PortHosts<'t, 'a> {
     /// Whether a match forwards to a namespace that a rule protects for some of a host's requests.
     pub(super) fn is_watched(&self, host: &str, one: &RuleMatch<'_>) -> bool {
         let mut hosts = one.action.reaches.iter().filter_map(|namespace| self.protected.get(namespace.as_str()));
@@ -32,46 +43,131 @@ impl PortHosts<'_, '_> {
         hosts.any(|hosts| hosts.contains(host) || hosts.iter().any(overlaps))
     }
 
-    pub(super) fn remove_needless_stand_ins(&mut self) {
-        let is_stand_in = |member: &&SlotMember| self.matches.get(member.index).is_some_and(|one| one.is_stand_in);
-        let mut needless = Vec::new();
-        for (host, slots) in &self.hosts {
-            for (shape, members) in slots {
-                let found =
-                    members.iter().filter(is_stand_in).filter(|member| !self.may_close((*host, shape), **member));
-                needless.extend(found.map(|member| (*host, shape.clone(), *member)));
+    /// Removes the stand-ins that would take requests from the rules of another namespace. The matches behind such a
+    /// stand-in that lead to its backends are closed instead.
+    pub(super) fn confine_stand_ins(&mut self, limited: &mut BTreeMap<&'a ObjectKey, &'static str>) {
+        let (mut removed, mut closed) = (Vec::new(), Vec::new());
+        for (place, own) in self.placed().filter(|(_, one)| one.is_stand_in) {
+            let behind = self.behind((place.0, &place.1), place.2);
+            let exposes = |one: &RuleMatch<'_>| !one.action.reaches.is_disjoint(&own.protected);
+            if behind.iter().any(|(_, one)| one.source.namespace != own.source.namespace && !exposes(one)) {
+                removed.push(place);
+                closed.extend(behind.into_iter().filter(|(_, one)| exposes(one)));
             }
         }
-        for (host, shape, member) in needless {
-            if let Some(members) = self.hosts.get_mut(host).and_then(|slots| slots.get_mut(&shape)) {
-                members.retain(|other| *other != member);
-            }
+        for (host, shape, member) in removed {
+            self.slot(host, &shape).into_iter().for_each(|members| members.retain(|other| *other != member));
+        }
+        for ((host, shape, member), one) in closed {
+            limited.insert(one.source, EXPOSING);
+            let members = self.slot(host, &shape).into_iter().flatten();
+            members.filter(|other| **other == member).for_each(|other| other.state = MemberState::Closed);
         }
     }
 
     /// Whether a match may close more requests of a host and shape than its rule was entitled to. It may not if they would
     /// go to the rules of another namespace, and none of them to a backend that it protects.
-    pub(super) fn may_close(&self, (host, shape): (&str, &PathShape), member: SlotMember) -> bool {
+    pub(super) fn may_close(&self, place: (&str, &PathShape), member: SlotMember) -> bool {
         let Some(own) = self.matches.get(member.index) else { return false };
-        let mut behind: Vec<&RuleMatch<'_>> = Vec::new();
-        for (rank, tier) in self.tiers(host).into_iter().enumerate() {
-            // On its own host, longer paths and the matches before it are not affected.
-            let longer = tier.iter().filter(|(other, _)| rank > 0 && other.covering().skip(1).any(|it| it == *shape));
-            let longer = longer.flat_map(|(_, members)| members.iter().copied());
-            let wider = chain(&[tier], shape).into_iter().skip_while(|other| rank == 0 && *other != member);
-            let real = |other: SlotMember| {
-                let is_real = other != member && other != self.not_found;
-                self.matches.get(other.index).filter(|one| is_real && !one.is_stand_in)
+        let behind = self.behind(place, member);
+        behind.iter().any(|(_, one)| !one.action.reaches.is_disjoint(&own.protected))
+            || behind.iter().all(|(_, one)| one.source.namespace == own.source.namespace)
+    }
+
+    /// Finds the guarded matches whose requests all go to an earlier match without that guard.
+    pub(super) fn find_hidden_guards(&self, hidden: &mut BTreeMap<ObjectKey, String>) {
+        let guard_of = |one: &'t RuleMatch<'a>| one.action.guard.as_ref().map(|guard| &guard.key);
+        for ((host, shape, member), own) in self.placed() {
+            // An exact match may take the first path of a prefix.
+            let is_whole = shape.is_below || own.request.test == PathComparison::Exact;
+            let Some(guard) = guard_of(own).filter(|_| is_whole) else { continue };
+            let members = self.hosts.get(host).and_then(|slots| slots.get(&shape)).into_iter().flatten();
+            let covers = |other: &&RuleMatch<'_>| {
+                other.request.method.is_none_or(|method| Some(method) == own.request.method)
+                    && other.request.values.are_among(&own.request.values)
             };
-            behind.extend(longer.filter_map(real));
-            let wider = Vec::from_iter(wider.filter_map(real));
-            let end = wider.iter().position(|one| takes_all(one));
-            behind.extend(wider.into_iter().take(end.map_or(usize::MAX, |end| end + 1)));
-            if end.is_some() {
-                break;
+            let first = members.take_while(|other| **other != member).filter_map(|other| self.matches.get(other.index));
+            let Some(other) = first.into_iter().find(covers).filter(|other| guard_of(other) != Some(guard)) else {
+                continue;
+            };
+            for key in [guard, own.source] {
+                let name = |one: &RuleMatch<'_>| match one.source.namespace == key.namespace {
+                    true => one.source.to_string(),
+                    false => "a route of another namespace".to_owned(),
+                };
+                let message = format!("{} takes the requests that {guard} should get on {}", name(other), name(own));
+                hidden.entry(key.clone()).or_insert(message);
             }
         }
-        behind.iter().any(|one| !one.action.reaches.is_disjoint(&own.protected))
-            || behind.iter().all(|one| one.source.namespace == own.source.namespace)
+    }
+
+    /// A longer prefix wins over an expression. But if the expression protects, it also precedes the open prefixes within
+    /// its folder that lead to its backends.
+    pub(super) fn spread_guarded_expressions(&mut self) {
+        let is_spread = |(place, one): &(PlacedMember<'_>, &RuleMatch<'_>)| {
+            place.1.is_below && !one.is_stand_in && !one.protected.is_empty() && one.request.values.of_path().is_some()
+        };
+        let matches = self.matches;
+        for ((host, folder, member), own) in Vec::from_iter(self.placed().filter(is_spread)) {
+            let exposes = |other: &SlotMember| {
+                matches.get(other.index).is_some_and(|one| {
+                    let is_open_prefix = one.request.test == PathComparison::Prefix && one.protected.is_empty();
+                    is_open_prefix && !one.action.reaches.is_disjoint(&own.protected)
+                })
+            };
+            for (shape, members) in self.hosts.get_mut(host).into_iter().flatten() {
+                if let Some(at) = members.iter().position(exposes)
+                    && shape.covering().skip(1).any(|wider| wider == folder)
+                {
+                    members.insert(at, member);
+                }
+            }
+        }
+    }
+
+    /// Every match in each of its places.
+    fn placed(&self) -> impl Iterator<Item = (PlacedMember<'t>, &'t RuleMatch<'a>)> {
+        let slots = self.hosts.iter().flat_map(|(host, slots)| slots.iter().map(move |slot| (*host, slot)));
+        slots.flat_map(|(host, (shape, members))| self.in_slot(host, shape, members))
+    }
+
+    fn in_slot(
+        &self,
+        host: &'t str,
+        shape: &PathShape,
+        members: &[SlotMember],
+    ) -> impl Iterator<Item = (PlacedMember<'t>, &'t RuleMatch<'a>)> {
+        members.iter().filter_map(move |member| Some(((host, shape.clone(), *member), self.matches.get(member.index)?)))
+    }
+
+    fn slot(&mut self, host: &str, shape: &PathShape) -> Option<&mut Vec<SlotMember>> {
+        self.hosts.get_mut(host)?.get_mut(shape)
+    }
+
+    /// The real matches that would get requests of a host and shape without `member`.
+    fn behind(
+        &self,
+        (host, shape): (&str, &PathShape),
+        member: SlotMember,
+    ) -> Vec<(PlacedMember<'t>, &'t RuleMatch<'a>)> {
+        let is_real = |((.., other), one): &(PlacedMember<'_>, &RuleMatch<'_>)| {
+            *other != member && *other != self.not_found && !one.is_stand_in
+        };
+        let mut behind = Vec::new();
+        for (rank, (tier, slots)) in self.named_tiers(host).into_iter().enumerate() {
+            // On its own host, longer paths and the matches before it are not affected.
+            let longer = slots.iter().filter(|(other, _)| rank > 0 && other.covering().skip(1).any(|it| it == *shape));
+            behind.extend(longer.flat_map(|(other, members)| self.in_slot(tier, other, members)).filter(is_real));
+            let wider = shape.covering().filter_map(|wider| slots.get_key_value(&wider));
+            let wider = wider.flat_map(|(other, members)| self.in_slot(tier, other, members));
+            for found in wider.skip_while(|((.., other), _)| rank == 0 && *other != member).filter(is_real) {
+                let is_last = takes_all(found.1);
+                behind.push(found);
+                if is_last {
+                    return behind;
+                }
+            }
+        }
+        behind
     }
 }

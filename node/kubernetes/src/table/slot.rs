@@ -1,6 +1,7 @@
 //! Orders the matches of one host and shape of path.
 //!
-//! Quorate tries the routes with more conditions first, and then goes by name. The standard can prefer a match with
+//! Quorate tries the routes with more conditions first, then those with more exact ones, and then goes by name.
+//! The standard can prefer a match with
 //! fewer conditions: one header comes before two query parameters. The preferred match then gets a further route with
 //! the conditions of both, which Quorate tries before either.
 
@@ -19,8 +20,16 @@ const STEPS_MAX: usize = 200_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SlotMember {
     pub index: usize,
-    /// Whether it responds with an error here, and tests no header or query parameter.
-    pub is_cut: bool,
+    pub state: MemberState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum MemberState {
+    Whole,
+    /// It responds with an error here.
+    Closed,
+    /// It does so without testing its conditions.
+    Cut,
 }
 
 /// The routes of a slot, each with its methods. No methods means all.
@@ -56,7 +65,7 @@ fn order<'m, 'a: 'm>(
     let mut reached: Vec<(SlotMember, &RequiredValues, &str)> = Vec::new();
     let (mut further, mut steps) = (BTreeSet::new(), STEPS_MAX);
     for (member, one) in members {
-        let values = if member.is_cut { &none } else { &one.request.values };
+        let values = if member.state == MemberState::Cut { &none } else { &one.request.values };
         steps = steps.checked_sub(2 * reached.len())?;
         if !reached.iter().any(|(_, better, _)| better.are_among(values)) {
             reached.push((member, values, &one.name));
@@ -68,9 +77,9 @@ fn order<'m, 'a: 'm>(
     // A further route can come too early as well, so it is compared with the better matches in turn.
     let mut open = Vec::from_iter(reached.iter().enumerate().map(|(rank, (_, values, _))| (rank, (*values).clone())));
     while let Some((rank, values)) = open.pop() {
-        let own = (Reverse(values.0.len()), reached.get(rank)?.2);
+        let own = (Reverse(values.rank()), reached.get(rank)?.2);
         let better = reached.iter().enumerate().take(rank);
-        for (rank, (_, theirs, _)) in better.filter(|(_, (_, theirs, name))| (Reverse(theirs.0.len()), *name) >= own) {
+        for (rank, (_, theirs, _)) in better.filter(|(_, (_, theirs, name))| (Reverse(theirs.rank()), *name) >= own) {
             steps = steps.checked_sub(1 + rank)?;
             let Some(both) = theirs.and(&values) else { continue };
             if reached.iter().take(rank).any(|(_, best, _)| best.are_among(&both)) {

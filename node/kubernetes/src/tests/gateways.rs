@@ -19,7 +19,7 @@ impl World {
     }
 
     /// Sets a Secret, and returns its key.
-    fn certificate(&mut self, namespace: &str, is_pair: bool, names: &[&str]) -> String {
+    pub(super) fn certificate(&mut self, namespace: &str, is_pair: bool, names: &[&str]) -> String {
         let names = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
         let [own, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed(names.clone()).unwrap());
         let key = if is_pair { &own } else { &other }.signing_key.serialize_pem();
@@ -161,4 +161,96 @@ fn an_expired_certificate_is_reported_and_keeps_its_listener() {
     world.seconds = 100_000_000_000;
     assert_eq!(world.settle().translation.secrets.len(), 1);
     assert_eq!(world.problems(Gateway, "edge"), ["ResolvedRefs/InvalidCertificateRef"]);
+}
+
+impl World {
+    /// Gives a Gateway with an HTTP listener these further fields, and returns its problems.
+    fn wishing(&mut self, name: &str, fields: &str) -> Vec<String> {
+        let spec = format!("{{ gatewayClassName: quorate, listeners: [{HTTP}], {fields} }}");
+        self.apply(&format!("[{{ kind: Gateway, metadata: {{ name: {name} }}, spec: {spec} }}]")).settle();
+        let status = &self.manifests[&key(Gateway, name)]["status"];
+        let failed = spec::items(status, "/conditions").iter().filter(|it| it["status"] == "False");
+        failed.map(|it| it["reason"].as_str().unwrap().to_owned()).collect()
+    }
+}
+
+#[test]
+fn a_gateway_gets_only_the_labels_and_annotations_that_the_chart_allows() {
+    let mut world = World::new();
+    let wish = "infrastructure: { annotations: { lb.test/scheme: internal } }";
+    assert_eq!(world.wishing("new", wish), ["InvalidParameters", "Invalid"]);
+    assert_eq!(world.pod_ports(), "edge:80>10000");
+    assert_eq!(world.wishing("edge", wish), ["InvalidParameters", "Invalid"]);
+    let translation = world.translate();
+    assert!(translation.services[0].is_frozen && !translation.file().contains("listeners"));
+    for (allowed, is_accepted) in [("lb.test/", false), ("lb.test/scheme", true), ("lb.test/*", true), ("*", true)] {
+        world.settings.services.annotations = vec![allowed.to_owned()];
+        assert_eq!(world.wishing("edge", wish).is_empty(), is_accepted, "{allowed}");
+    }
+    assert_eq!(world.translate().services[0].annotations["lb.test/scheme"], "internal");
+    assert_eq!(world.wishing("edge", "infrastructure: { labels: { a: b } }")[0], "InvalidParameters");
+    world.settings.services.labels = vec!["*".to_owned()];
+    assert_eq!(world.wishing("edge", "infrastructure: { labels: { a: b } }"), [""; 0]);
+    assert_eq!(world.wishing("edge", "infrastructure: { labels: { quorate.dev/gateway: b } }")[0], "InvalidParameters");
+}
+
+#[test]
+fn a_gateway_serves_only_on_the_address_that_it_asks_for() {
+    let mut world = World::new();
+    let wish = "addresses: [{ value: 192.0.2.1 }]";
+    assert_eq!(world.wishing("edge", "addresses: [{ type: IPAddress }]"), [""; 0]);
+    assert_eq!(world.wishing("edge", "addresses: [{ type: Hostname, value: a }]")[0], "UnsupportedAddress");
+    assert_eq!(world.wishing("edge", wish), ["AddressNotUsable"]);
+    world.settings.services.addresses = vec!["192.0.2.0/24".parse().unwrap()];
+    assert_eq!(world.wishing("edge", wish), [""; 0]);
+    assert_eq!(world.manifests[&key(Gateway, "edge")]["status"]["addresses"][0]["value"], "192.0.2.1");
+    assert_eq!(world.wishing("newer", wish), ["AddressNotUsable"]);
+
+    world.settings.services.is_load_balancer = true;
+    let service = ObjectKey::new(KubeKind::Service, "quorate", &names::service(&key(Gateway, "edge")));
+    let mut service = world.manifests[&service].clone();
+    service["spec"]["type"] = json!("LoadBalancer");
+    service["spec"]["loadBalancerIP"] = json!("192.0.2.1");
+    for (given, is_served) in [("192.0.2.1", true), ("203.0.113.1", false)] {
+        service["status"] = json!({ "loadBalancer": { "ingress": [{ "ip": given }] } });
+        world.put(service.clone());
+        assert_eq!(world.translate().file().contains("k8s_shop.edge+80"), is_served);
+    }
+}
+
+#[test]
+fn an_https_port_separates_its_hosts_and_asks_for_the_certificates_of_its_own_authority() {
+    let mut world = World::new();
+    world.certificate("shop", true, &["a.test"]);
+    let (default, own) = (world.authority("default"), world.authority("own"));
+    let listener = |name: &str, port: u16, hostname: &str| {
+        format!(
+            "{{ name: {name}, port: {port}, protocol: HTTPS, hostname: {hostname}, tls: {{ certificateRefs: [{{ name: tls }}] }} }}"
+        )
+    };
+    let listeners =
+        [listener("a", 443, "a.test"), listener("any", 443, "null"), listener("b", 8443, "null")].join(", ");
+    let validation = |name: &str| format!("validation: {{ caCertificateRefs: [{{ kind: ConfigMap, name: {name} }}] }}");
+    let gateway = |of_port: &str| {
+        let frontend = format!(
+            "{{ default: {{ {} }}, perPort: [{{ port: 8443, tls: {{ {of_port} }} }}] }}",
+            validation("default")
+        );
+        let spec = format!(
+            "{{ gatewayClassName: quorate, listeners: [{HTTP}, {listeners}], tls: {{ frontend: {frontend} }} }}"
+        );
+        format!("[{{ kind: Gateway, metadata: {{ name: edge }}, spec: {spec} }}]")
+    };
+    let served = world.apply(&gateway(&validation("own"))).settle();
+    let [http, first, second] =
+        [80, 443, 8443].map(|port| served.resource("listeners", &format!("k8s_shop.edge+{port}")));
+    assert_eq!(
+        [&http["client_ca"], &first["client_ca"], &second["client_ca"]],
+        [&Value::Null, &json!(default), &json!(own)]
+    );
+    assert_eq!(first["hosts"], json!({ "*": ["k8s_shop.tls"], "a.test": ["k8s_shop.tls"] }));
+    for wrong in [validation("absent"), validation("own").replace("] }", "], mode: AllowInsecureFallback }")] {
+        let file = world.apply(&gateway(&wrong)).settle().translation.file();
+        assert!(file.contains("edge+443") && !file.contains("edge+8443"), "{wrong}");
+    }
 }

@@ -105,7 +105,10 @@ impl Model {
         world.put(json!({ "kind": "Gateway", "metadata": { "name": "edge" }, "spec": spec }));
         for route in &self.routes {
             let pairs = |all: &[(&str, &str)]| {
-                Vec::from_iter(all.iter().map(|(name, value)| json!({ "name": name, "value": value })))
+                Vec::from_iter(all.iter().map(|(name, value)| match *name {
+                    "j" | "r" => json!({ "name": name, "type": "RegularExpression", "value": format!("[{value}]") }),
+                    _ => json!({ "name": name, "value": value }),
+                }))
             };
             let of_parts = |it: &Parts| {
                 let path = json!({ "type": if it.is_exact { "Exact" } else { "PathPrefix" }, "value": it.path });
@@ -183,15 +186,14 @@ fn bad_objects() -> Vec<Value> {
         "7".to_owned(),
         rule("retry: { attempts: 2 }"),
         rule("timeouts: { request: soon }"),
-        filter("CORS", "cors: {}"),
+        filter("CORS", "cors: { allowOrigins: [none] }"),
         filter("ExtensionRef", "extensionRef: { group: quorate.dev, kind: RouteGuard, name: bad }"),
         filter("RequestHeaderModifier", "requestHeaderModifier: { set: [{ name: Host, value: x }] }"),
         filter("RequestHeaderModifier", r#"requestHeaderModifier: { add: [{ name: A, value: "a\r\nB: b" }] }"#),
         filter("URLRewrite", "urlRewrite: { path: { type: ReplaceFullPath, replaceFullPath: '/{rest}' } }"),
-        "{ matches: [{ path: { type: RegularExpression, value: '.*' } }], backendRefs: [{ name: b, port: 80 }] }"
+        "{ matches: [{ path: { type: RegularExpression, value: '(' } }], backendRefs: [{ name: b, port: 80 }] }"
             .to_owned(),
-        "{ matches: [{ headers: [{ name: Host, value: x }] }, { port: 1 }], backendRefs: [{ name: b, port: 80 }] }"
-            .to_owned(),
+        "{ matches: [{ headers: [{ name: Host, value: x }] }], backendRefs: [{ name: b, port: 80 }] }".to_owned(),
     ];
     // The first one has no match that could be read, so it closes its host.
     let route = |(at, rule): (usize, &String)| {
@@ -206,22 +208,91 @@ fn bad_objects() -> Vec<Value> {
 - { kind: ReferenceGrant, metadata: { name: bad }, spec: [] }
 - { kind: Service, metadata: { name: bad }, spec: { ports: none } }
 - { kind: Secret, metadata: { name: bad }, type: kubernetes.io/tls, data: { tls.crt: 7 } }
-- { kind: GRPCRoute, metadata: { name: bad }, spec: { parentRefs: [{ name: edge }], hostnames: 7 } }",
+- { kind: BackendTLSPolicy, metadata: { name: bad }, spec: { targetRefs: 7 } }",
     );
     let guarded = |matches: &str| {
         format!("{{ matches: [{matches}], filters: [{GUARD}], backendRefs: [{{ name: a, port: 80 }}] }}")
     };
     let foreign = [
-        ("HTTPRoute", guarded("{ path: { type: RegularExpression, value: '.*[.]php' } }")),
-        ("HTTPRoute", guarded("{ path: { value: /a }, headers: [{ name: h, type: RegularExpression, value: x }] }")),
+        ("HTTPRoute", guarded("{ path: { type: RegularExpression, value: '.*[.php' } }")),
+        ("HTTPRoute", guarded("{ path: { value: /a }, headers: [{ name: h, type: RegularExpression, value: '(' }] }")),
         ("HTTPRoute", guarded(&["{}"; 65].join(", "))),
-        ("GRPCRoute", guarded("{ method: { service: a } }")),
+        ("GRPCRoute", guarded("{ method: { service: pkg.Service } }")),
     ];
     let foreign = foreign.map(|(kind, rule)| {
         let spec = format!("{{ parentRefs: [{{ name: edge, namespace: shop }}], rules: [{rule}] }}");
         yaml(&format!("{{ kind: {kind}, metadata: {{ name: bad, namespace: bank }}, spec: {spec} }}"))
     });
     rules.iter().enumerate().map(route).chain(others.as_array().unwrap().clone()).chain(foreign).collect()
+}
+
+/// Objects of `bank` that share hosts with the model's. The last route loses to all of those.
+const NEIGHBOURS: &str = "
+- { kind: RouteGuard, metadata: { name: g, namespace: bank }, spec: { authenticate: [api_key] } }
+- { kind: Service, metadata: { name: a, namespace: bank }, spec: { ports: [{ name: p, port: 80 }] } }
+- kind: BackendTLSPolicy
+  metadata: { name: p, namespace: bank }
+  spec:
+    targetRefs: [{ group: '', kind: Service, name: a }]
+    validation: { wellKnownCACertificates: System, hostname: a.test }
+- kind: GRPCRoute
+  metadata: { name: calls, namespace: bank, creationTimestamp: '2019-01-01T00:00:00Z' }
+  spec:
+    parentRefs: [{ name: edge, namespace: shop }]
+    rules: [{ matches: [{ method: { service: pkg.Service } }], backendRefs: [{ name: a, port: 80 }] }]
+- kind: HTTPRoute
+  metadata: { name: admin, namespace: bank, creationTimestamp: '2019-01-01T00:00:00Z' }
+  spec:
+    parentRefs: [{ name: edge, namespace: shop }]
+    hostnames: [a.x.com]
+    rules:
+      - matches: [{ path: { type: PathPrefix, value: /admin }, headers: [{ name: h, value: '1' }] }]
+        filters: [{ type: ExtensionRef, extensionRef: { group: quorate.dev, kind: RouteGuard, name: g } }]
+        backendRefs: [{ name: a, port: 80 }]
+- kind: HTTPRoute
+  metadata: { name: site, namespace: bank, creationTimestamp: '2021-01-01T00:00:00Z' }
+  spec:
+    parentRefs: [{ name: edge, namespace: shop }]
+    rules: [{ backendRefs: [{ name: a, port: 80 }] }]
+";
+
+#[test]
+fn a_fault_in_one_namespace_changes_no_response_of_another() {
+    let neighbours = yaml(NEIGHBOURS).as_array().unwrap().clone();
+    let mut compared = 0;
+    for (seed, object) in (0..).zip(&neighbours) {
+        let (mut dice, mut world) = (Dice(seed), World::new());
+        Model::new(&mut dice).install(&mut world);
+        let alone = Served::new(world.translate());
+        let request = |_| {
+            let (method, host, path) = (dice.pick(&METHODS), dice.pick(&REQUEST_HOSTS), dice.pick(&REQUEST_PATHS));
+            let request = format!("{method} {host}{path}?q={} h={}", dice.pick(&["1", "2"]), dice.pick(&["1", "2"]));
+            Some((alone.decide_on("edge+80", &request), request)).filter(|(decision, _)| decision.starts_with("shop."))
+        };
+        let won = BTreeMap::from_iter((0..200).filter_map(request).map(|(decision, request)| (request, decision)));
+        world.apply(NEIGHBOURS);
+        let kind = KubeKind::ALL.into_iter().find(|kind| object["kind"] == kind.kind()).unwrap();
+        let key = key(kind, &format!("bank/{}", object["metadata"]["name"].as_str().unwrap()));
+        let mistakes = closing::mistakes(object).into_iter().map(|it| (it, false));
+        for (fault, is_rejected) in mistakes.chain([false, true].map(|is_rejected| (object.clone(), is_rejected))) {
+            world.put(fault.clone());
+            let rejection = ClusterRejection { message: "no".to_owned(), is_repeated: false };
+            world.rejected.extend(is_rejected.then(|| (key.clone(), rejection)));
+            let served = Served::new(world.translate());
+            for (request, decision) in &won {
+                assert_eq!(served.decide_on("edge+80", request), *decision, "{request} beside {fault}");
+            }
+            compared += won.len();
+            // Without its parent, the route is not this controller's.
+            let parent = |it: &Value| {
+                ["name", "namespace"].map(|name| it.pointer(&format!("/spec/parentRefs/0/{name}")).cloned())
+            };
+            if parent(&fault) == parent(object) {
+                assert_ne!(served.decide_on("edge+80", "GET a.x.com/admin h=1"), "bank.a", "{fault}");
+            }
+        }
+    }
+    assert!(compared > 1000, "{compared}");
 }
 
 #[test]

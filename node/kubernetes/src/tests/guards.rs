@@ -186,3 +186,47 @@ fn a_limit_stays_while_its_guard_is_invalid_or_unused() {
     assert_eq!(limit(world.settle()), expected);
     assert!(!world.guard("").translation.file().contains("limits"));
 }
+
+#[test]
+fn a_guard_that_an_older_route_hides_says_so() {
+    let mut world = world();
+    world.guard("");
+    let open = "rules: [{ matches: [{ path: { value: /x } }], backendRefs: [{ name: a, port: 80 }] }]";
+    world.route("newer", open).route("exact", &open.replace("value", "type: Exact, value")).settle();
+    assert_eq!(world.problems(RouteGuard, "g"), [""; 0]);
+    world.route("twin", &open.replace("backendRefs", &format!("filters: [{GUARD}], backendRefs"))).settle();
+    assert_eq!(world.problems(RouteGuard, "g"), [""; 0]);
+    world.delete(&key(HttpRoute, "x"));
+    world.settle().expect(&[("GET h/x/1", "shop.a")]);
+    assert_eq!([world.problems(RouteGuard, "g"), world.problems(HttpRoute, "twin")], [["Programmed/Shadowed"]; 2]);
+}
+
+#[test]
+fn a_guard_covers_the_rules_of_its_targets_that_name_none() {
+    let mut world = world();
+    world.route("bank/x", "rules: [{ matches: [{ path: { value: /bank } }], backendRefs: [{ name: a, port: 80 }] }]");
+    let target = |namespace: &str, name: &str, kind: &str, target: &str, method: &str| {
+        let spec = format!("{{ authenticate: [{method}], targetRefs: [{{ kind: {kind}, name: {target} }}] }}");
+        format!("[{{ kind: RouteGuard, metadata: {{ name: {name}, namespace: {namespace} }}, spec: {spec} }}]")
+    };
+    let methods = |world: &mut World| {
+        let served = world.settle();
+        let of = |path| served.resource("routes", served.find("edge+80", path).unwrap().0.name.as_str());
+        ["GET h/x", "GET h/", "GET h/bank"].map(|path| of(path)["authenticate"][0].as_str().unwrap().to_owned())
+    };
+    world.guard("");
+    assert_eq!(methods(world.apply(&target("shop", "all", "Gateway", "edge", "basic"))), ["api_key", "basic", "basic"]);
+    world.apply(&target("shop", "one", "HTTPRoute", "x", "client_certificate"));
+    assert_eq!(methods(&mut world), ["api_key", "client_certificate", "basic"]);
+    world.apply(&target("shop", "two", "HTTPRoute", "x", "none")).apply(&target(
+        "shop",
+        "lost",
+        "HTTPRoute",
+        "y",
+        "none",
+    ));
+    assert_eq!(methods(&mut world)[1], "client_certificate");
+    assert_eq!(world.problems(RouteGuard, "two"), ["Programmed/Shadowed"]);
+    assert_eq!(world.problems(RouteGuard, "lost"), ["ResolvedRefs/TargetNotFound"]);
+    world.apply(&target("bank", "own", "HTTPRoute", "x", "none")).settle().expect(&[("GET h/bank", "500")]);
+}

@@ -23,12 +23,12 @@ fn a_refused_rule_keeps_its_requests_from_a_wider_one() {
 #[test]
 fn a_match_that_cannot_be_expressed_closes_a_wider_one_only_if_its_rule_protects() {
     for (matches, closed, open) in [
-        ("{ path: { type: RegularExpression, value: '^/x/y/?.*' } }", "GET h/x/y", "GET h/y"),
+        ("{ path: { type: RegularExpression, value: '^/x/y/?(?=a)' } }", "GET h/x/y", "GET h/y"),
         ("{ path: { type: Exact, value: '/x/a;b' } }", "GET h/x/a;b", "GET h/y"),
         ("{ path: { value: '/x/{id}' } }", "GET h/x/7", "GET h/y"),
         ("{ method: CONNECT, path: { value: /x } }", "GET h/x", "GET h/y"),
         (
-            "{ headers: [{ name: a, value: b }, { name: c, type: RegularExpression, value: d }] }",
+            "{ headers: [{ name: a, value: b }, { name: c, type: RegularExpression, value: '(' }] }",
             "GET h/ a=b",
             "GET h/ c=d",
         ),
@@ -46,7 +46,7 @@ fn a_match_that_cannot_be_expressed_closes_a_wider_one_only_if_its_rule_protects
 #[test]
 fn a_wider_closed_match_takes_no_requests_from_another_namespace() {
     let mut world = World::new();
-    world.route("bank/site", SITE).route("x", &rule("{ path: { type: RegularExpression, value: '.*' } }", GUARD));
+    world.route("bank/site", SITE).route("x", &rule("{ path: { type: RegularExpression, value: '(' } }", GUARD));
     world.settle().expect(&[("GET h/", "bank.a")]);
     world.route("own", &format!("hostnames: [h]\n{}", rule("{ path: { value: /own } }", "")));
     world.settle().expect(&[("GET h/", "bank.a"), ("GET h/own", "shop.b")]);
@@ -57,6 +57,59 @@ fn a_wider_closed_match_takes_no_requests_from_another_namespace() {
 );
     world.route("bank/site", &SITE.replace("name: a", "name: a, namespace: shop"));
     world.settle().expect(&[("GET h/", "500")]);
+    // Beside a rule that it must leave alone, it closes the one that leads there.
+    world.route("bank/own", "rules: [{ matches: [{ path: { value: /b } }], backendRefs: [{ name: a, port: 80 }] }]");
+    world.route("x", &format!("hostnames: [h]\n{}", rule("{ path: { type: RegularExpression, value: '(' } }", GUARD)));
+    world.settle().expect(&[("GET h/", "500"), ("GET h/b", "bank.a")]);
+    assert_eq!(world.problems(HttpRoute, "bank/site"), ["PartiallyInvalid/UnsupportedValue"]);
+}
+
+#[test]
+fn an_expression_precedes_the_prefix_of_its_folder_and_the_open_ones_that_it_guards() {
+    let path = |regex: &str| format!("{{ path: {{ type: RegularExpression, value: '{regex}' }} }}");
+    let mut world = World::new();
+    world.apply("[{ kind: RouteGuard, metadata: { name: g }, spec: {} }]").route("site", SITE);
+    world.route("app", &SITE.replace("[{ back", "[{ matches: [{ path: { value: /app } }], back"));
+    world.route("bank/app", &SITE.replace("[{ back", "[{ matches: [{ path: { value: /bank } }], back"));
+    world.route("x", &rule(&path(".*[.]php"), "")).settle().expect(&[
+        ("GET h/x/i.php", "shop.b"),
+        ("GET h/x/i%2Ephp", "shop.b"),
+        ("GET h/i.php5", "shop.a"),
+        ("GET h/app/i.php", "shop.a"),
+    ]);
+    world.route("x", &rule(&path(".*[.]php"), GUARD)).settle().expect(&[
+        ("GET h/app/i.php", "shop.b guarded"),
+        ("GET h/app/i", "shop.a"),
+        ("GET h/bank/i.php", "bank.a"),
+    ]);
+    world.route("x", &rule(&path("(?i)/v.*"), ""));
+    world.route("bank/app", &SITE.replace("[{ back", &format!("[{{ matches: [{}], back", path("(?i)/v2.*"))));
+    world.settle().expect(&[("GET h/V1", "shop.b"), ("GET h/V2/a", "bank.a"), ("GET h/w", "shop.a")]);
+}
+
+#[test]
+fn what_needs_a_later_level_closes_only_its_own_rule() {
+    let mut world = World::new();
+    world.settings.pod_operator = "controller".to_owned();
+    world.settings.pod_networks = vec!["10.0.0.0/8".parse().unwrap()];
+    let backend = "backendRefs: [{ name: a, port: 80 }]";
+    let mirror = "{ type: RequestMirror, requestMirror: { backendRef: { name: b, port: 80 } } }";
+    let later = [
+        "filters: [{ type: RequestRedirect, requestRedirect: { scheme: https } }]".to_owned(),
+        format!("filters: [{{ type: CORS, cors: {{ allowOrigins: ['*'] }} }}], {backend}"),
+        format!("filters: [{mirror}, {}], {backend}", mirror.replace("name: b", "name: a")),
+    ];
+    for later in later {
+        world.route("x", &format!("rules: [{{ {backend} }}, {{ matches: [{{ path: {{ value: /x }} }}], {later} }}]"));
+        world.settings.feature_level = 26;
+        let served = world.settle();
+        served.expect(&[("GET h/", "shop.a"), ("GET h/x", "500")]);
+        assert!(served.translation.pods.is_empty());
+        world.settings.feature_level = 27;
+        let served = world.settle();
+        assert_ne!(served.decide_on("edge+80", "GET h/x"), "500", "{later}");
+        assert!(served.translation.pods.contains_key("k8s_shop.a+80"));
+    }
 }
 
 #[test]
@@ -150,7 +203,7 @@ fn the_longest_names_fit_and_stay_apart() {
 }
 
 #[test]
-fn a_flood_of_matches_displaces_only_newer_ones() {
+fn a_flood_of_matches_displaces_only_newer_ones_of_its_namespace() {
     let mut world = World::new();
     world.route("site", SITE).route("old", &rule("{ queryParams: [{ name: old, value: '1' }] }", ""));
     for route in 0..5 {
@@ -162,6 +215,8 @@ fn a_flood_of_matches_displaces_only_newer_ones() {
     world.settle().expect(&cases);
     assert_eq!(world.problems(HttpRoute, "old"), [""; 0]);
     assert_eq!(world.problems(HttpRoute, "flood4"), ["PartiallyInvalid/UnsupportedValue"]);
+    world.route("bank/new", &SITE.replace("[{ back", "[{ matches: [{ headers: [{ name: n, value: '1' }] }], back"));
+    world.settle().expect(&[("GET h/ n=1", "bank.a")]);
 }
 
 #[test]
