@@ -8,13 +8,14 @@ mod blame;
 mod evidence;
 
 use blame::SectionAndName;
-use kubernetes::{Enforcement, GatewayTranslation, ObjectKey, SECRET_PREFIX};
+use kubernetes::{Enforcement, GatewayTranslation, ObjectKey, SECRET_PREFIX, TranslationSettings};
+use proto::admin::cluster_client::ClusterClient;
 use proto::admin::listeners_client::ListenersClient;
 use proto::admin::resources_client::ResourcesClient;
 use proto::admin::secrets_client::SecretsClient;
 use proto::admin::{
     ApplyRequest, DeleteSecretRequest, ListResourcesRequest, ListSecretsRequest, ListenerStatusRequest, ResourceFile,
-    ResourceName, Secret, SetSecretRequest, WriteOptions, WriteResult,
+    ResourceName, Secret, SetSecretRequest, StatusRequest, WriteOptions, WriteResult,
 };
 use quoratectl::unattended::{ANSWER_BYTES_MAX, Exit, Failure, UnattendedSession};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,8 @@ pub struct ClusterWriter {
     applied: Option<AppliedResources>,
     /// The controller's secrets that the cluster can read. `None` if they must be listed.
     secrets: Option<BTreeSet<String>>,
+    /// The cluster's feature level, or 0 if it must be read.
+    level: u32,
 }
 
 struct AppliedResources {
@@ -69,12 +72,25 @@ pub enum ApplyOutcome {
 impl ClusterWriter {
     /// Reads the context. The first call connects.
     pub fn open(context: &Path) -> Result<Self, Failure> {
-        Ok(Self { session: UnattendedSession::open(context, CALL_TIMEOUT)?, applied: None, secrets: None })
+        Ok(Self { session: UnattendedSession::open(context, CALL_TIMEOUT)?, applied: None, secrets: None, level: 0 })
     }
 
     /// Whether the context file has changed. It may now name another cluster.
     pub fn is_outdated(&self) -> bool {
         self.session.is_outdated()
+    }
+
+    /// Puts the cluster's facts into the settings, and returns whether they have changed. With `is_due`, it looks for
+    /// a finalized upgrade.
+    pub async fn describe(&mut self, settings: &mut TranslationSettings, is_due: bool) -> Result<bool, Failure> {
+        if self.level == 0 || (is_due && self.level < TranslationSettings::default().feature_level) {
+            let ask = async |channel: Channel| ClusterClient::new(channel).status(StatusRequest {}).await;
+            self.level = self.session.read(ask).await?.feature_level;
+        }
+        let has_changed =
+            (settings.feature_level, settings.pod_operator.as_str()) != (self.level, self.session.operator());
+        (settings.feature_level, settings.pod_operator) = (self.level, self.session.operator().to_owned());
+        Ok(has_changed)
     }
 
     /// Whether the cluster is known to hold this translation.

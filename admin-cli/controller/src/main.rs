@@ -1,14 +1,16 @@
 //! `quorate-controller`: configures a Quorate cluster from Gateway API objects.
 //!
 //! `lease.rs` elects one process. In it, `watch.rs` keeps a copy of the objects, `reconcile.rs` translates them and has
-//! `cluster.rs` apply the result, and `writer.rs` writes statuses and Services back. The translation itself is the
-//! crate `kubernetes`. A process that loses the Lease drops all of this, so it never acts on an old copy.
+//! `cluster.rs` apply the result, and `writer.rs` writes statuses and Services back. `pods.rs` reports the ready pods of
+//! backends. The translation itself is the crate `kubernetes`. A process that loses the Lease drops all of this, so it never acts on an old copy.
 
 mod api;
+mod classes;
 mod cluster;
 mod lease;
 mod ops;
 mod options;
+mod pods;
 mod reconcile;
 mod services;
 mod watch;
@@ -20,6 +22,7 @@ use lease::LeaderLease;
 use ops::ControllerHealth;
 use options::ControllerOptions;
 use reconcile::Reconciler;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::error::Error;
 use std::process::ExitCode;
@@ -84,9 +87,11 @@ async fn serve(options: &ControllerOptions) -> Result<(), Box<dyn Error>> {
 async fn lead(api: &KubeApi, options: &ControllerOptions, health: &ControllerHealth) -> Infallible {
     let cache = ObjectCache::new(api, options, health);
     let (writes, queue) = tokio::sync::watch::channel(Arc::default());
+    let (backends, applied) = tokio::sync::watch::channel(BTreeMap::new());
     tokio::select! {
         never = cache.follow() => never,
+        never = pods::run(&cache, applied, options, health) => never,
         never = writer::run(api, queue, health) => never,
-        never = Reconciler::new(api, &cache, options, health).run(writes) => never,
+        never = Reconciler::new(api, &cache, options, health, backends).run(writes) => never,
     }
 }

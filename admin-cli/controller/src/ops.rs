@@ -33,10 +33,12 @@ pub enum ControllerPart {
     Fence,
     /// Statuses and Services.
     Writes,
+    /// The reports of ready pods.
+    Pods,
 }
 
 impl ControllerPart {
-    const LABELS: [&'static str; 5] = ["lease", "watch", "apply", "fence", "writes"];
+    const LABELS: [&'static str; 6] = ["lease", "watch", "apply", "fence", "writes", "pods"];
 
     const fn label(self) -> &'static str {
         match self {
@@ -45,6 +47,7 @@ impl ControllerPart {
             Self::Apply => "apply",
             Self::Fence => "fence",
             Self::Writes => "writes",
+            Self::Pods => "pods",
         }
     }
 }

@@ -1,6 +1,8 @@
 //! The controller's command line.
 
 use clap::Parser;
+use ipnet::IpNet;
+use kubernetes::{ServicePermissions, TranslationSettings};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -15,7 +17,7 @@ pub struct ControllerOptions {
     /// Namespace of the nodes' pods.
     #[arg(long, value_parser = object_name)]
     pub namespace: String,
-    /// Service of the nodes in that namespace. The Gateways' Services copy its selector, and are deleted with it.
+    /// Service of the nodes in that namespace. The Gateways' Services copy its selector.
     #[arg(long, value_name = "NAME", value_parser = object_name)]
     pub service: String,
     /// Serve the GatewayClasses with this `controllerName`.
@@ -33,6 +35,18 @@ pub struct ControllerOptions {
     /// `externalTrafficPolicy` of the Gateways' Services, for the types NodePort and LoadBalancer.
     #[arg(long, value_name = "POLICY", value_parser = ["Cluster", "Local"])]
     pub external_traffic_policy: Option<String>,
+    /// Let Gateways give their Services this label. A final `*` matches any rest. Repeat it for several keys.
+    #[arg(long = "allow-label", value_name = "KEY")]
+    pub allowed_labels: Vec<String>,
+    /// The same for annotations.
+    #[arg(long = "allow-annotation", value_name = "KEY")]
+    pub allowed_annotations: Vec<String>,
+    /// Let Gateways ask for addresses of this network. Repeat it for several networks.
+    #[arg(long = "allow-addresses", value_name = "NETWORK")]
+    pub allowed_addresses: Vec<IpNet>,
+    /// Send requests only to the pods in this network. Repeat it for at most 64 networks.
+    #[arg(long = "pod-network", value_name = "NETWORK", default_values = ["0.0.0.0/0", "::/0"])]
+    pub pod_networks: Vec<IpNet>,
     /// Serve /livez, /readyz and /metrics at this address.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:9400")]
     pub ops_bind: SocketAddr,
@@ -42,6 +56,23 @@ pub struct ControllerOptions {
 }
 
 impl ControllerOptions {
+    /// All that the translation needs to know, except for the cluster's facts.
+    pub fn settings(&self) -> TranslationSettings {
+        TranslationSettings {
+            controller_name: self.controller_name.clone(),
+            cluster_domain: self.cluster_domain.clone(),
+            service_namespace: self.namespace.clone(),
+            pod_networks: self.pod_networks.clone(),
+            services: ServicePermissions {
+                labels: self.allowed_labels.clone(),
+                annotations: self.allowed_annotations.clone(),
+                addresses: self.allowed_addresses.clone(),
+                is_load_balancer: self.service_type == "LoadBalancer",
+            },
+            ..TranslationSettings::default()
+        }
+    }
+
     /// The name of the controller's Lease, and of the ConfigMap with its ports.
     pub fn own_name(&self) -> String {
         format!("{}-controller", self.service)

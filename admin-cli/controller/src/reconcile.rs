@@ -3,9 +3,11 @@
 //! object, and on a timer, whose rounds also look for drift.
 
 use crate::api::{KubeApi, ObjectChange, text};
+use crate::classes;
 use crate::cluster::{ApplyOutcome, ClusterWriter};
 use crate::ops::{ControllerHealth, ControllerPart};
 use crate::options::ControllerOptions;
+use crate::pods::WantedPods;
 use crate::services;
 use crate::watch::{ObjectCache, ObjectSnapshot};
 use crate::writer::ObjectWrite;
@@ -44,6 +46,9 @@ pub struct Reconciler<'a> {
     options: &'a ControllerOptions,
     health: &'a ControllerHealth,
     translator: Arc<Mutex<GatewayTranslator>>,
+    settings: TranslationSettings,
+    /// The backends of the translation that the cluster holds.
+    backends: Sender<WantedPods>,
     /// Dropped after every failure, with what it knew about the cluster.
     cluster: Option<ClusterWriter>,
     /// The last apply, if every node has confirmed it and its listeners.
@@ -66,6 +71,7 @@ impl<'a> Reconciler<'a> {
         cache: &'a ObjectCache<'a>,
         options: &'a ControllerOptions,
         health: &'a ControllerHealth,
+        backends: Sender<WantedPods>,
     ) -> Self {
         Self {
             api,
@@ -73,6 +79,8 @@ impl<'a> Reconciler<'a> {
             options,
             health,
             translator: Arc::default(),
+            settings: options.settings(),
+            backends,
             cluster: None,
             confirmed: None,
             enforcement: Arc::new(Enforcement::Pending(NOT_APPLIED.to_owned())),
@@ -108,7 +116,7 @@ impl<'a> Reconciler<'a> {
 
     /// `None` if there is no snapshot.
     async fn round(&mut self, is_due: bool) -> Result<Option<Vec<ObjectWrite>>, String> {
-        let Some(ObjectSnapshot { objects, services, versions }) = self.cache.snapshot().await? else {
+        let Some(ObjectSnapshot { objects, services, classes, versions }) = self.cache.snapshot().await? else {
             return Ok(None);
         };
         let ControllerOptions { namespace, service, .. } = self.options;
@@ -127,7 +135,9 @@ impl<'a> Reconciler<'a> {
         let mut writes = match self.enforce(&objects, nodes, &mut translation, is_due).await {
             Ok(()) => {
                 self.health.report(ControllerPart::Apply, Ok(()));
-                services::writes(&translation.services, &services, nodes, self.options)
+                let mut writes = services::writes(&translation.services, &services, nodes, self.options);
+                writes.extend(classes::writes(&translation.classes, &classes));
+                writes
             }
             Err(problem) => {
                 self.fail(problem);
@@ -154,10 +164,13 @@ impl<'a> Reconciler<'a> {
     ) -> Result<(), String> {
         let mut cluster = match self.cluster.take().filter(|cluster| !cluster.is_outdated()) {
             Some(cluster) => cluster,
-            None => ClusterWriter::open(&self.options.context).map_err(described)?,
+            None => ClusterWriter::open(&self.options.context).map_err(not_applied)?,
         };
+        if cluster.describe(&mut self.settings, is_due).await.map_err(not_applied)? {
+            *translation = self.translate(objects).await?;
+        }
         if is_due {
-            cluster.check(&self.secrets).await.map_err(described)?;
+            cluster.check(&self.secrets).await.map_err(not_applied)?;
         }
         for _ in 0..REJECTIONS_MAX {
             self.store_ports(&translation.ports, nodes).await?;
@@ -166,7 +179,7 @@ impl<'a> Reconciler<'a> {
                 (true, Some(fenced)) => Some(fenced),
                 _ => {
                     let began = Instant::now();
-                    let outcome = cluster.apply(translation).await.map_err(described)?;
+                    let outcome = cluster.apply(translation).await.map_err(not_applied)?;
                     self.health.count(|counts| counts.apply_seconds += began.elapsed().as_secs_f64());
                     self.health.count(|counts| counts.applies += 1);
                     match outcome {
@@ -179,6 +192,9 @@ impl<'a> Reconciler<'a> {
                     }
                 }
             };
+            if *self.backends.borrow() != translation.pods {
+                self.backends.send_replace(translation.pods.clone());
+            }
             if let Some(fenced) = fenced {
                 let enforcement = cluster.enforcement(translation, &fenced).await;
                 let outcome = match &enforcement {
@@ -209,13 +225,7 @@ impl<'a> Reconciler<'a> {
     }
 
     async fn translate(&mut self, objects: &KubeObjects) -> Result<GatewayTranslation, String> {
-        let ports = self.stored_ports().await?;
-        let settings = TranslationSettings {
-            controller_name: self.options.controller_name.clone(),
-            cluster_domain: self.options.cluster_domain.clone(),
-            service_namespace: self.options.namespace.clone(),
-            ..TranslationSettings::default()
-        };
+        let (ports, settings) = (self.stored_ports().await?, self.settings.clone());
         let rejected: BTreeMap<_, _> = (self.rejected.clone().into_iter())
             .map(|(key, (_, message, is_repeated))| (key, ClusterRejection { message, is_repeated }))
             .collect();
@@ -247,7 +257,7 @@ impl<'a> Reconciler<'a> {
             let config_map = json!({
                 "apiVersion": "v1",
                 "kind": "ConfigMap",
-                "metadata": { "name": self.options.own_name(), "ownerReferences": services::owned_by(nodes) },
+                "metadata": { "name": self.options.own_name(), "ownerReferences": owned_by(nodes) },
                 "data": { "ports": json!(ports).to_string() },
             });
             let path = self.ports_path();
@@ -263,12 +273,23 @@ impl<'a> Reconciler<'a> {
     }
 }
 
+/// The `ownerReferences` of an object that is deleted with the nodes' Service.
+fn owned_by(nodes: &Value) -> Value {
+    let (name, uid) = (text(nodes, "/metadata/name"), text(nodes, "/metadata/uid"));
+    json!([{ "apiVersion": "v1", "kind": "Service", "name": name, "uid": uid }])
+}
+
 /// Runs work that grows with the number of objects on another thread, so that the watches and the Lease go on.
 async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     tokio::task::spawn_blocking(work).await.map_err(|error| format!("the translation failed: {error}"))
 }
 
-fn described(failure: Failure) -> String {
+fn not_applied(failure: Failure) -> String {
+    described("nothing is applied", failure)
+}
+
+/// A failure of the cluster with its consequence, for the log.
+pub fn described(consequence: &str, failure: Failure) -> String {
     let Failure { kind, message, hint, .. } = failure.redacted();
-    format!("nothing is applied ({kind}): {message}{}{hint}", if hint.is_empty() { "" } else { "; " })
+    format!("{consequence} ({kind}): {message}{}{hint}", if hint.is_empty() { "" } else { "; " })
 }

@@ -1,7 +1,7 @@
-//! The Service of each Gateway. It lives beside the nodes' pods, because a selector cannot leave its namespace. Neither
-//! can an owner reference, so its owner is the nodes' own Service, and the controller deletes it after its Gateway.
+//! The Service of each Gateway. It lives beside the nodes' pods, because a selector cannot leave its namespace. It has
+//! no owner, so that its address survives a new installation. The controller deletes it after its Gateway.
 
-use crate::api::{ObjectChange, items, text};
+use crate::api::{ObjectChange, text};
 use crate::options::ControllerOptions;
 use crate::writer::ObjectWrite;
 use kubernetes::{GATEWAY_LABEL, GatewayService};
@@ -21,16 +21,15 @@ pub fn writes(
 ) -> Vec<ObjectWrite> {
     let path = |name: &str| format!("/api/v1/namespaces/{}/services/{name}", options.namespace);
     let mut writes = Vec::new();
-    for service in wanted {
+    for service in wanted.iter().filter(|service| !service.is_frozen) {
         let (object, version) = manifest(service, nodes, options);
         if !present.get(&service.name).is_some_and(|present| contains(present, &object)) {
             writes.push(ObjectWrite { path: path(&service.name), version, change: ObjectChange::Apply(object) });
         }
     }
     for (name, service) in present {
-        let mut owners = items(service, "/metadata/ownerReferences").iter();
         let is_own = service.pointer("/metadata/labels").is_some_and(|labels| labels.get(GATEWAY_LABEL).is_some())
-            && owners.any(|owner| text(owner, "/uid") == text(nodes, "/metadata/uid"));
+            && service.pointer("/spec/selector") == nodes.pointer("/spec/selector");
         let is_deleted = service.pointer("/metadata/deletionTimestamp").is_some();
         if is_own && !is_deleted && wanted.iter().all(|wanted| wanted.name != *name) {
             let version = text(service, "/metadata/uid").to_owned();
@@ -38,12 +37,6 @@ pub fn writes(
         }
     }
     writes
-}
-
-/// The `ownerReferences` of an object that is deleted with the nodes' Service.
-pub fn owned_by(nodes: &Value) -> Value {
-    let (name, uid) = (text(nodes, "/metadata/name"), text(nodes, "/metadata/uid"));
-    json!([{ "apiVersion": "v1", "kind": "Service", "name": name, "uid": uid }])
 }
 
 /// A Service, and its digest.
@@ -59,17 +52,19 @@ fn manifest(service: &GatewayService, nodes: &Value, options: &ControllerOptions
     if let Some(policy) = &options.external_traffic_policy {
         spec.insert("externalTrafficPolicy".into(), policy.as_str().into());
     }
+    let addresses = Vec::from_iter(service.addresses.iter().map(ToString::to_string));
+    match (addresses.first(), options.service_type.as_str()) {
+        (None, _) => None,
+        (Some(only), "LoadBalancer") => spec.insert("loadBalancerIP".into(), json!(only)),
+        (Some(_), _) => spec.insert("externalIPs".into(), json!(addresses)),
+    };
     let mut annotations: BTreeMap<String, String> = options.service_annotations.iter().cloned().collect();
+    annotations.extend(service.annotations.clone());
     let mut hasher = DefaultHasher::new();
-    json!([spec, service.labels, annotations]).to_string().hash(&mut hasher);
+    json!([service.name, spec, service.labels, annotations]).to_string().hash(&mut hasher);
     let digest = format!("{:016x}", hasher.finish());
     annotations.insert(DIGEST_ANNOTATION.into(), digest.clone());
-    let metadata = json!({
-        "name": service.name,
-        "labels": service.labels,
-        "annotations": annotations,
-        "ownerReferences": owned_by(nodes),
-    });
+    let metadata = json!({ "name": service.name, "labels": service.labels, "annotations": annotations });
     (json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }), digest)
 }
 

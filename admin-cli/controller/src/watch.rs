@@ -1,4 +1,5 @@
-//! Keeps a copy of the objects that the translation reads. Of the Secrets it keeps only those that a Gateway names.
+//! Keeps a copy of the objects that the translation reads. Of the Secrets and ConfigMaps it keeps only those that
+//! a Gateway or a policy names.
 //!
 //! INVARIANT: there is no snapshot unless every kind was listed to its end and has been watched since. A missing object
 //! would otherwise be pruned. Watched by `tests/packages/controller.py`.
@@ -11,7 +12,7 @@ use crate::options::ControllerOptions;
 use futures::{StreamExt, TryStreamExt};
 use kube::api::{Api, ApiResource, GroupVersionKind};
 use kube::runtime::watcher::{self, Event};
-use kubernetes::{KubeKind, KubeObjects, ObjectKey};
+use kubernetes::{EndpointTable, KubeKind, KubeObjects, ObjectKey};
 use object::WatchedObject;
 use serde_json::Value;
 use std::cell::RefCell;
@@ -25,14 +26,14 @@ use tokio::time::{Instant, sleep};
 const WATCH_SECONDS: u32 = 20;
 /// Objects in one page of a list, which is in memory as a whole.
 const PAGE_OBJECTS: u32 = 100;
-/// The same for Secrets, each of which may have 1 MiB.
-const PAGE_SECRETS: u32 = 10;
+/// The same for Secrets and ConfigMaps, each of which may have 1 MiB.
+const PAGE_NAMED: u32 = 10;
 /// The first pause before a kind is listed again. It doubles while failures follow each other.
 const RELIST_PAUSE_FIRST: Duration = Duration::from_millis(250);
 /// The longest such pause, and so the interval at which an absent CRD is looked for.
 const RELIST_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Secrets that are read at once.
-const SECRET_READS_MAX: usize = 8;
+/// Named objects that are read at once.
+const READS_MAX: usize = 8;
 
 /// The watched objects.
 pub struct ObjectCache<'a> {
@@ -40,8 +41,10 @@ pub struct ObjectCache<'a> {
     options: &'a ControllerOptions,
     health: &'a ControllerHealth,
     state: RefCell<CachedObjects>,
-    /// Notified after every change.
+    /// Notified after every change that the translation reads.
     pub changed: Notify,
+    /// Notified after every change of an EndpointSlice.
+    pub pods_changed: Notify,
 }
 
 /// A complete copy of the objects.
@@ -49,6 +52,8 @@ pub struct ObjectSnapshot {
     pub objects: KubeObjects,
     /// The Services in the nodes' namespace, by name.
     pub services: BTreeMap<String, Value>,
+    /// The GatewayClasses, by name.
+    pub classes: BTreeMap<String, Value>,
     /// The API version by which each kind is read.
     pub versions: BTreeMap<KubeKind, String>,
 }
@@ -59,15 +64,19 @@ struct CachedObjects {
     /// Only the kinds whose copy is current. The version is empty if the kind's CRD is absent.
     versions: BTreeMap<KubeKind, String>,
     services: BTreeMap<String, Value>,
-    /// The Secrets that each Gateway names.
+    classes: BTreeMap<String, Value>,
+    /// The Secrets and ConfigMaps that each Gateway or policy names.
     references: BTreeMap<ObjectKey, Vec<ObjectKey>>,
-    /// The Secrets that the watch keeps current, and whether `objects` has their state yet.
-    secrets: BTreeMap<ObjectKey, bool>,
+    /// Those of them that the watches keep current, and whether `objects` has their state yet.
+    named: BTreeMap<ObjectKey, bool>,
+    pods: EndpointTable,
+    /// The Services whose pods have changed since they were last read. `None` for all.
+    changed_pods: Option<BTreeSet<ObjectKey>>,
 }
 
 impl<'a> ObjectCache<'a> {
     pub fn new(api: &'a KubeApi, options: &'a ControllerOptions, health: &'a ControllerHealth) -> Self {
-        Self { api, options, health, state: RefCell::default(), changed: Notify::new() }
+        Self { api, options, health, state: RefCell::default(), changed: Notify::new(), pods_changed: Notify::new() }
     }
 
     /// Lists and watches every kind.
@@ -75,36 +84,52 @@ impl<'a> ObjectCache<'a> {
         futures::future::select_all(KubeKind::ALL.map(|kind| Box::pin(self.follow_kind(kind)))).await.0
     }
 
-    /// The objects, after reading the Secrets that are newly named. `None` while a kind is not current.
+    /// The objects, after reading those that are newly named. `None` while a kind is not current.
     pub async fn snapshot(&self) -> Result<Option<ObjectSnapshot>, String> {
         loop {
             let unread = {
                 let mut state = self.state.borrow_mut();
-                if state.versions.len() < KubeKind::ALL.len() {
+                if KubeKind::ALL
+                    .iter()
+                    .any(|kind| *kind != KubeKind::EndpointSlice && !state.versions.contains_key(kind))
+                {
                     return Ok(None);
                 }
-                let unread = state.unread_secrets();
+                let unread = state.unread();
                 if unread.is_empty() {
-                    let CachedObjects { objects, services, versions, .. } = &*state;
-                    let (objects, services, versions) = (objects.clone(), services.clone(), versions.clone());
-                    return Ok(Some(ObjectSnapshot { objects, services, versions }));
+                    return Ok(Some(ObjectSnapshot {
+                        objects: state.objects.clone(),
+                        services: state.services.clone(),
+                        classes: state.classes.clone(),
+                        versions: state.versions.clone(),
+                    }));
                 }
                 unread
             };
-            let reads = futures::stream::iter(unread).map(Ok);
-            reads.try_for_each_concurrent(SECRET_READS_MAX, |key| self.read_secret(key)).await?;
+            futures::stream::iter(unread)
+                .map(Ok)
+                .try_for_each_concurrent(READS_MAX, |key| self.read_named(key))
+                .await?;
         }
     }
 
-    async fn read_secret(&self, key: ObjectKey) -> Result<(), String> {
-        let path = format!("/api/v1/namespaces/{}/secrets/{}", key.namespace, key.name);
-        let secret = self.api.get(&path).await.map_err(|error| format!("cannot read {key}: {error}"))?;
+    /// Reads the pods, if they are current. `read` can ask whether a Service's have changed since the previous call.
+    pub fn read_pods<T>(&self, read: impl FnOnce(&EndpointTable, &dyn Fn(&ObjectKey) -> bool) -> T) -> Option<T> {
         let state = &mut *self.state.borrow_mut();
-        // If the watch has delivered the Secret meanwhile, it also delivers every later version.
-        if let Some(is_read) = state.secrets.get_mut(&key).filter(|is_read| !**is_read) {
+        state.versions.get(&KubeKind::EndpointSlice)?;
+        let changed = state.changed_pods.replace(BTreeSet::new());
+        Some(read(&state.pods, &|service| changed.as_ref().is_none_or(|changed| changed.contains(service))))
+    }
+
+    async fn read_named(&self, key: ObjectKey) -> Result<(), String> {
+        let path = format!("/api/v1/namespaces/{}/{}/{}", key.namespace, key.kind.plural(), key.name);
+        let object = self.api.get(&path).await.map_err(|error| format!("cannot read {key}: {error}"))?;
+        let state = &mut *self.state.borrow_mut();
+        // If the watch has delivered the object meanwhile, it also delivers every later version.
+        if let Some(is_read) = state.named.get_mut(&key).filter(|is_read| !**is_read) {
             *is_read = true;
-            if let Some(secret) = secret {
-                state.objects.insert(KubeKind::Secret, &secret);
+            if let Some(object) = object {
+                state.objects.insert(key.kind, &object);
             }
         }
         Ok(())
@@ -136,7 +161,8 @@ impl<'a> ObjectCache<'a> {
         let resource = ApiResource::from_gvk_with_plural(&name, kind.plural());
         let config = watcher::Config::default().timeout(WATCH_SECONDS);
         let config = match kind {
-            KubeKind::Secret => config.page_size(PAGE_SECRETS).fields("type=kubernetes.io/tls"),
+            KubeKind::Secret => config.page_size(PAGE_NAMED).fields("type=kubernetes.io/tls"),
+            KubeKind::ConfigMap => config.page_size(PAGE_NAMED),
             _ => config.page_size(PAGE_OBJECTS),
         };
         let api = Api::<WatchedObject>::all_with(self.api.client.clone(), &resource);
@@ -156,14 +182,16 @@ impl<'a> ObjectCache<'a> {
 
     /// Asks the CRD itself, because an API server that is starting may omit a kind from discovery.
     async fn served_version(&self, kind: KubeKind) -> Result<Option<String>, KubeApiError> {
-        if kind.group().is_empty() {
+        if kind.group().is_empty() || kind == KubeKind::EndpointSlice {
             return Ok(Some(kind.version().to_owned()));
         }
         let name = format!("{}.{}", kind.plural(), kind.group());
         let path = format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{name}");
         let Some(definition) = self.api.get(&path).await? else {
             return match kind {
-                KubeKind::GrpcRoute | KubeKind::ReferenceGrant | KubeKind::RouteGuard => Ok(None),
+                KubeKind::GrpcRoute | KubeKind::ReferenceGrant | KubeKind::RouteGuard | KubeKind::BackendTlsPolicy => {
+                    Ok(None)
+                }
                 _ => Err(KubeApiError::Failed(format!("the CRD {name} is absent: install Gateway API"))),
             };
         };
@@ -177,7 +205,7 @@ impl<'a> ObjectCache<'a> {
     fn set_current(&self, kind: KubeKind, version: &str) {
         self.state.borrow_mut().versions.insert(kind, version.to_owned());
         self.health.report(ControllerPart::Watch(kind), Ok(()));
-        self.changed.notify_one();
+        if kind == KubeKind::EndpointSlice { &self.pods_changed } else { &self.changed }.notify_one();
     }
 
     fn update(&self, kind: KubeKind, object: &Value, exists: bool) {
@@ -185,11 +213,21 @@ impl<'a> ObjectCache<'a> {
         let key = ObjectKey { kind, namespace: namespace.to_owned(), name: name.to_owned() };
         let state = &mut *self.state.borrow_mut();
         match kind {
-            KubeKind::Secret => match state.secrets.get_mut(&key) {
+            KubeKind::Secret | KubeKind::ConfigMap => match state.named.get_mut(&key) {
                 Some(is_read) => *is_read = true,
                 None => return,
             },
-            KubeKind::Gateway => set(&mut state.references, key.clone(), exists.then(|| secrets_of(object))),
+            KubeKind::EndpointSlice => {
+                let services = state.pods.update(object, exists);
+                if let Some(changed) = &mut state.changed_pods {
+                    changed.extend(services);
+                }
+                return self.pods_changed.notify_one();
+            }
+            KubeKind::Gateway | KubeKind::BackendTlsPolicy => {
+                set(&mut state.references, key.clone(), exists.then(|| named_by(object)));
+            }
+            KubeKind::GatewayClass => set(&mut state.classes, name.to_owned(), exists.then(|| object.clone())),
             KubeKind::Service if namespace == self.options.namespace => {
                 set(&mut state.services, name.to_owned(), exists.then(|| object.clone()));
             }
@@ -210,21 +248,23 @@ impl CachedObjects {
         self.versions.remove(&kind);
         self.objects.replace_kind(kind, KubeObjects::default());
         match kind {
-            KubeKind::Gateway => self.references.clear(),
-            KubeKind::Secret => self.secrets.values_mut().for_each(|is_read| *is_read = false),
             KubeKind::Service => self.services.clear(),
+            KubeKind::GatewayClass => self.classes.clear(),
+            KubeKind::EndpointSlice => (self.pods, self.changed_pods) = (EndpointTable::default(), None),
             _ => {}
         }
+        self.references.retain(|key, _| key.kind != kind);
+        self.named.iter_mut().filter(|(key, _)| key.kind == kind).for_each(|(_, is_read)| *is_read = false);
     }
 
-    /// Makes `secrets` follow the references, and returns those whose state is unknown.
-    fn unread_secrets(&mut self) -> Vec<ObjectKey> {
+    /// Makes `named` follow the references, and returns those whose state is unknown.
+    fn unread(&mut self) -> Vec<ObjectKey> {
         let named: BTreeSet<&ObjectKey> = self.references.values().flatten().collect();
-        for key in self.secrets.keys().filter(|key| !named.contains(key)) {
+        for key in self.named.keys().filter(|key| !named.contains(key)) {
             self.objects.remove(key);
         }
-        self.secrets = named.into_iter().map(|key| (key.clone(), self.secrets.get(key) == Some(&true))).collect();
-        self.secrets.iter().filter(|(_, is_read)| !**is_read).map(|(key, _)| key.clone()).collect()
+        self.named = named.into_iter().map(|key| (key.clone(), self.named.get(key) == Some(&true))).collect();
+        self.named.iter().filter(|(_, is_read)| !**is_read).map(|(key, _)| key.clone()).collect()
     }
 }
 
@@ -235,19 +275,24 @@ fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
     };
 }
 
-/// The Secrets that a Gateway names. The translation decides whether it may use them.
-fn secrets_of(gateway: &Value) -> Vec<ObjectKey> {
-    let listeners = items(gateway, "/spec/listeners").iter();
-    let key = |reference: &Value| {
+/// The Secrets and ConfigMaps that a Gateway or a policy names. The translation decides whether it may use them.
+fn named_by(object: &Value) -> Vec<ObjectKey> {
+    let key = |kind: KubeKind, reference: &Value| {
         let namespace = match text(reference, "/namespace") {
-            "" => text(gateway, "/metadata/namespace"),
+            "" => text(object, "/metadata/namespace"),
             namespace => namespace,
         };
         let name = text(reference, "/name");
-        let key = ObjectKey { kind: KubeKind::Secret, namespace: namespace.to_owned(), name: name.to_owned() };
+        let key = ObjectKey { kind, namespace: namespace.to_owned(), name: name.to_owned() };
         (is_name(namespace) && is_name(name)).then_some(key)
     };
-    listeners.flat_map(|listener| items(listener, "/tls/certificateRefs")).filter_map(key).collect()
+    let secrets = items(object, "/spec/listeners").iter().flat_map(|listener| items(listener, "/tls/certificateRefs"));
+    let secrets = secrets.chain(object.pointer("/spec/tls/backend/clientCertificateRef"));
+    let of_ports = items(object, "/spec/tls/frontend/perPort").iter().map(|port| port.get("tls"));
+    let validating = of_ports.chain([object.pointer("/spec/tls/frontend/default"), object.get("spec")]).flatten();
+    let authorities = validating.flat_map(|part| items(part, "/validation/caCertificateRefs"));
+    let secrets = secrets.filter_map(|reference| key(KubeKind::Secret, reference));
+    secrets.chain(authorities.filter_map(|reference| key(KubeKind::ConfigMap, reference))).collect()
 }
 
 fn watch_error(error: watcher::Error) -> KubeApiError {
@@ -269,7 +314,7 @@ mod tests {
         let references =
             json!([{ "name": "a" }, { "name": "b", "namespace": "x" }, { "name": "../c" }, { "name": "d?" }]);
         let listeners = json!([{ "tls": { "certificateRefs": references } }, {}]);
-        let secrets = secrets_of(&json!({ "metadata": { "namespace": "own" }, "spec": { "listeners": listeners } }));
+        let secrets = named_by(&json!({ "metadata": { "namespace": "own" }, "spec": { "listeners": listeners } }));
         let names: Vec<_> = secrets.iter().map(|key| format!("{}/{}", key.namespace, key.name)).collect();
         assert_eq!(names, ["own/a", "x/b"]);
     }
