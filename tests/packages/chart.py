@@ -168,6 +168,23 @@ def test_the_grace_period_outlasts_the_drain():
         assert pod(documents)["containers"][0]["livenessProbe"]["terminationGracePeriodSeconds"] == seconds, values
 
 
+def test_a_load_balancer_keeps_addresses_and_has_time_to_leave_a_host() -> None:
+    for values, policy, of_gateways, seconds in (
+        ("", None, False, 0),
+        ("service: { type: LoadBalancer }", "Local", False, 30),
+        ("service: { type: LoadBalancer, externalTrafficPolicy: Cluster }", "Cluster", False, 30),
+        ("controller: { enabled: true }", None, True, 30),
+        ("controller: { enabled: true, service: { type: NodePort } }", None, False, 0),
+    ):
+        documents = render(POOL + values)
+        assert documents["Service", "quorate"]["spec"].get("externalTrafficPolicy") == policy, values
+        assert ("--external-traffic-policy=Local" in str(documents)) == of_gateways, values
+        pool, hold = pod(documents, "Deployment", "quorate-pool"), pod(documents)["containers"][1]
+        assert pool["terminationGracePeriodSeconds"] == 60 + seconds, values
+        assert pool["containers"][0].get("lifecycle") == ({"preStop": {"sleep": {"seconds": 30}}} if seconds else None)
+        assert {"name": "BALANCER_SECONDS", "value": str(seconds)} in hold["env"], values
+
+
 def test_a_voter_is_held_for_the_grace_period_less_the_drain() -> None:
     for values, grace, held in (
         ("", 604800, ["604740"]),

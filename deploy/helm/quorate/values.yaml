@@ -22,7 +22,8 @@ settings:
   drain_delay: 10s
 
 # How long a pod may take to stop. A voter first waits until the others are a majority without it, and then drains.
-# The drain gets drain_delay plus drain_timeout plus 20 s, and at least 60 s. Unless set: a week, and for the pool only the drain.
+# The drain gets drain_delay plus drain_timeout plus 20 s, and at least 60 s. A load balancer gets 30 s before it.
+# Unless set: a week, and for the pool only the drain.
 terminationGracePeriodSeconds: null
 
 # The family of the pods' primary address: IPv4 or IPv6. With IPv6 the nodes listen on [::].
@@ -107,7 +108,7 @@ service:
   # For LoadBalancer.
   loadBalancerClass: ""
   loadBalancerSourceRanges: []
-  # For LoadBalancer and NodePort. Local keeps the client's address; Cluster, the default of Kubernetes, usually hides it.
+  # For LoadBalancer and NodePort. Local, the default of a LoadBalancer, keeps the client's address. Cluster usually hides it.
   externalTrafficPolicy: ""
 
 tls:
@@ -162,6 +163,13 @@ controller:
     type: LoadBalancer
     annotations: {}
     externalTrafficPolicy: ""
+    # The keys that a Gateway may set in `infrastructure`. A final * matches any rest. Any other key refuses the Gateway.
+    allowedLabels: []
+    allowedAnnotations: []
+    # The networks in which a Gateway may ask for `addresses`, such as 203.0.113.0/28.
+    allowedAddresses: []
+  # Requests go only to pods in these networks. Unless set: all addresses except loopback and link-local ones.
+  podNetworks: []
   resources:
     requests: { cpu: 200m, memory: 128Mi }
     limits: { memory: 512Mi }

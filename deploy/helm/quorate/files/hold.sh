@@ -72,9 +72,11 @@ may_stop() {
 }
 
 hold() {
+  publish waiting
+  # Load balancers stop sending to this host meanwhile.
+  sleep "$BALANCER_SECONDS"
   since=$(now)
   ready_at=$since last_names=$FIRST_VOTERS reported=''
-  publish waiting
   while true; do
     # Two pods may each count on the other. Both look again after `leaving`, so at least one of them sees the other's.
     if may_stop && publish leaving && may_stop; then break; fi

@@ -102,12 +102,12 @@ envFrom: {{- toYaml . | nindent 2 }}
 {{- $sum }}
 {{- end }}
 
-{{- /* The whole drain, and 20 s to hand over leadership and stop. The fallbacks are the node's defaults. */}}
+{{- /* The load balancers' time, the whole drain, and 20 s to hand over leadership and stop. The fallbacks are the node's defaults. */}}
 {{- define "stop-seconds" -}}
 {{- $settings := include "settings" . | fromJson }}
 {{- $delay := include "milliseconds" ($settings.drain_delay | default "5s") }}
 {{- $timeout := include "milliseconds" ($settings.drain_timeout | default "30s") }}
-{{- max 60 (add 20 (div (add $delay $timeout 999) 1000)) }}
+{{- add (include "balancer-seconds" .) (max 60 (add 20 (div (add $delay $timeout 999) 1000))) }}
 {{- end }}
 
 {{- /* For a node that is not held: one of the pool, or one that has failed a probe. */}}

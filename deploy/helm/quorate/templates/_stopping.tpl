@@ -1,5 +1,20 @@
 {{- /* What happens when a pod of the StatefulSet stops: files/hold.sh and files/leave.sh. */}}
 
+{{- /* How long a terminating pod stays ready. With externalTrafficPolicy: Local, its host drops the connections that a
+load balancer sends after that, until the balancer's health check has noticed. */}}
+{{- define "balancer-seconds" -}}
+{{- $controller := .Values.controller | default dict }}
+{{- $ofGateways := and $controller.enabled (eq (($controller.service).type | default "LoadBalancer") "LoadBalancer") }}
+{{- if or (eq .Values.service.type "LoadBalancer") $ofGateways }}30{{ else }}0{{ end }}
+{{- end }}
+
+{{- /* That wait for a node without the container `hold`. Kubernetes 1.29 lacks this hook. */}}
+{{- define "balancer-hook" -}}
+{{- if and (ne (include "balancer-seconds" .) "0") (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) -}}
+lifecycle: { preStop: { sleep: { seconds: {{ include "balancer-seconds" . }} } } }
+{{- end }}
+{{- end }}
+
 {{- /* A week by default, so that a rollout can wait for a host's repair. */}}
 {{- define "held-grace-period" -}}
 {{- .Values.terminationGracePeriodSeconds | default (max 604800 (include "stop-seconds" .)) | int64 }}
@@ -33,6 +48,7 @@ env:
 - {{ include "script-container" (list . "hold") | indent 2 | trim }}
     - { name: DOMAIN, value: {{ include "domain" . }} }
     - { name: FIRST_VOTERS, value: {{ join " " $voters | quote }} }
+    - { name: BALANCER_SECONDS, value: {{ include "balancer-seconds" . | quote }} }
     - { name: HOLD_SECONDS, value: {{ include "hold-seconds" . | quote }} }
   ports: [{ name: hold, containerPort: 9401 }]
   volumeMounts: [{ name: hold, mountPath: /tmp }]

@@ -20,13 +20,20 @@ rules:
     verbs: [list, watch]
   # RBAC cannot select Secrets by their type.
   - apiGroups: [""]
-    resources: [secrets]
+    resources: [secrets, configmaps]
     verbs: [get, list, watch]
-  - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses, gateways, httproutes, grpcroutes, referencegrants]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
     verbs: [list, watch]
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status]
+    resources: [gatewayclasses, gateways, httproutes, grpcroutes, referencegrants, backendtlspolicies]
+    verbs: [list, watch]
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [gatewayclasses/status, gateways/status, httproutes/status, grpcroutes/status, backendtlspolicies/status]
+    verbs: [patch]
+  # For the finalizer.
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [gatewayclasses]
     verbs: [patch]
   - apiGroups: [quorate.dev]
     resources: [routeguards]
@@ -42,6 +49,7 @@ rules:
       - httproutes.gateway.networking.k8s.io
       - grpcroutes.gateway.networking.k8s.io
       - referencegrants.gateway.networking.k8s.io
+      - backendtlspolicies.gateway.networking.k8s.io
       - routeguards.quorate.dev
     verbs: [get]
 ---

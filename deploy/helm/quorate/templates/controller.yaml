@@ -73,7 +73,7 @@ spec:
             - --ops-bind={{ eq (.Values.ipFamily | default "IPv4") "IPv6" | ternary "[::]" "0.0.0.0" }}:9400
             - --log-level={{ $values.logLevel | default "info" }}
             - --service-type={{ $type }}
-            {{- with $service.externalTrafficPolicy }}
+            {{- with $service.externalTrafficPolicy | default (eq $type "LoadBalancer" | ternary "Local" "") }}
             {{- if eq $type "ClusterIP" }}
             {{- fail "controller.service.externalTrafficPolicy needs controller.service.type LoadBalancer or NodePort" }}
             {{- end }}
@@ -81,6 +81,12 @@ spec:
             {{- end }}
             {{- range $key, $value := $service.annotations }}
             - {{ printf "--service-annotation=%s=%s" $key $value | replace "$" "$$" | quote }}
+            {{- end }}
+            {{- $lists := dict "allow-label" $service.allowedLabels "allow-annotation" $service.allowedAnnotations "allow-addresses" $service.allowedAddresses "pod-network" $values.podNetworks }}
+            {{- range $flag, $list := $lists }}
+            {{- range $list }}
+            - {{ printf "--%s=%s" $flag . | quote }}
+            {{- end }}
             {{- end }}
           env:
             - { name: QUORATE_CONTEXT, value: /run/quorate/context.toml }

@@ -8,7 +8,7 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
-  {{- with .Values.service.externalTrafficPolicy }}
+  {{- with .Values.service.externalTrafficPolicy | default (eq .Values.service.type "LoadBalancer" | ternary "Local" "") }}
   {{- if eq $.Values.service.type "ClusterIP" }}
   {{- fail "service.externalTrafficPolicy needs service.type LoadBalancer or NodePort" }}
   {{- end }}

@@ -70,6 +70,8 @@ spec:
             preStop:
               httpGet: { path: /cgi-bin/release, port: 9401 }
         {{- include "hold-container" . | nindent 8 }}
+          {{- else }}
+          {{- include "balancer-hook" . | nindent 10 }}
           {{- end }}
         {{- with .Values.extraContainers }}
         {{- toYaml . | nindent 8 }}

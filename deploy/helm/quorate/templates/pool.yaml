@@ -40,6 +40,7 @@ spec:
               valueFrom: { secretKeyRef: { name: {{ .Values.pool.tokenSecret | default (printf "%s-pool" .Release.Name) | quote }}, key: token } }
             {{- include "settings-environment" . | nindent 12 }}
           {{- include "node-container" . | nindent 10 }}
+          {{- include "balancer-hook" . | nindent 10 }}
         {{- with .Values.extraContainers }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
