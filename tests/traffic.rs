@@ -1,5 +1,7 @@
 //! Requests through real nodes: protocols, filters, limits and upstreams.
 
+mod addresses;
+mod branches;
 mod combined;
 mod connection_floods;
 mod costs;
@@ -14,6 +16,7 @@ mod in_flight;
 mod leaks;
 mod limit_usage;
 mod limits;
+mod listener_tls;
 mod listeners;
 mod log_fields;
 mod masks;

@@ -5,6 +5,7 @@
 #   cluster.sh up                      start the cluster, unless it is running
 #   cluster.sh run COMMAND...          run a command in its network, with kubectl, helm and skopeo configured
 #   cluster.sh image NAME PROGRAM...   push registry.example.com/NAME, with busybox and these programs in /usr/bin
+#                                      With START set, it runs that command whatever a pod's `args` are.
 #   cluster.sh cut NUMBER              disconnect a host, whose processes keep running
 #   cluster.sh mend NUMBER             reconnect it
 #   cluster.sh api stop|start          kill the API server, or start it again
@@ -269,7 +270,7 @@ restrict_oom_score_adj = true
 sandbox_image = "$REGISTRY/pause:latest"
 cni.bin_dir = "$tools/debian/usr/lib/cni"
 cni.conf_dir = "$PWD/cni"
-registry.mirrors."$REGISTRY".endpoint = ["http://$CONTROL_ADDRESS"]
+registry.mirrors."*".endpoint = ["http://$CONTROL_ADDRESS"]
 END
   cat >kubelet.yaml <<END
 kind: KubeletConfiguration
@@ -383,7 +384,9 @@ image() { # name, programs
   tar --create --file "$layout/new" --directory "$root" .
   layer=$(add_blob "$layout" "$layout/new" layer.v1.tar)
   jq --arg architecture "$(dpkg --print-architecture)" '{ os: "linux", $architecture, rootfs: { type: "layers", diff_ids: [.digest] },
-    config: { Cmd: ["/bin/sleep", "inf"], Env: ["PATH=/usr/bin:/bin"], User: "65534:65534" } }' <<<"$layer" >"$layout/new"
+    config: ({ Env: ["PATH=/usr/bin:/bin"], User: "65534:65534" } +
+      if env.START then { Entrypoint: ["/bin/sh", "-c", "exec " + env.START] } else { Cmd: ["/bin/sleep", "inf"] } end) }' \
+    <<<"$layer" >"$layout/new"
   config=$(add_blob "$layout" "$layout/new" config.v1+json)
   jq --argjson config "$config" '{ schemaVersion: 2, $config, layers: [.] }' <<<"$layer" >"$layout/new"
   manifest=$(add_blob "$layout" "$layout/new" manifest.v1+json)

@@ -1,4 +1,4 @@
-"""Traffic and limits while routes change, pods roll, and the controller or the API server is away."""
+"""Traffic and limits while routes and backends change, pods roll, and the controller or the API server is away."""
 
 import collections
 import concurrent.futures
@@ -11,15 +11,16 @@ from collections.abc import Iterator
 import kube
 import traffic
 from installation import CONTROLLER_DEPLOYMENT, process
-from objects import Object, echo, guard, guarded, listener, route, rule
+from objects import Object, echo, guard, guarded, listener, named, route, rule
 from tenants import new_key
-from trial import Trial, api, case, eventually
+from trial import Trial, api, case, eventually, get, path_of
 
-# About 25 s of traffic. That outlasts the controller's lease. After 50 s, Kubernetes would give up on its own hosts.
+# About 25 s of traffic. That outlasts the controller's lease, and the term of its addresses.
+# After 50 s, Kubernetes would give up on its own hosts.
 OUTAGE_REQUESTS = 400
 
 
-@case()
+@case
 def quota_is_exact_while_pods_and_backends_roll(t: Trial) -> None:
     headers, shop = {"X-Api-Key": new_key(t, "shop")}, kube.Namespace("shop")
     t.apply(*echo("shop/rolling", "rolling", replicas=2))
@@ -52,7 +53,69 @@ def quota_is_exact_while_pods_and_backends_roll(t: Trial) -> None:
     assert all(minute == {"rolling": 100, "429": 50} for minute in minutes), minutes
 
 
-@case()
+def pods_of(t: Trial, url: str) -> set[str]:
+    """The pods that get 60 requests. A failure counts as its status."""
+    replies = [traffic.send(t.address, url) for _ in range(60)]
+    return {reply.seen.get("pod", reply.status) for reply in replies}
+
+
+@case
+def only_ready_pods_of_the_selector_get_requests(t: Trial) -> None:
+    shop = kube.Namespace("shop")
+    service = t.apply(*echo("shop/pair", "pair", replicas=2))
+    shop.kubectl("rollout", "status", "deployment/pair")
+    t.serve(rule("pair", "/http"))
+    t.attach(route("calls", t.name, rule("pair", "@echo.Echo"), kind="GRPCRoute"))
+    t.expect("/http -> pair")
+    first, second = shop.pods("echo=pair")
+
+    def both_get(*pods: str) -> None:
+        found = [pods_of(t, url) for url in ("/http", "grpc://any.test/echo.Echo/Call")]
+        assert found == [set(pods)] * 2, found
+
+    def is_unready() -> bool:
+        conditions = get(named("Pod", first))["status"]["conditions"]
+        return any((one["type"], one["status"]) == ("Ready", "False") for one in conditions)
+
+    both_get(first, second)
+    shop.kubectl("exec", first, "--", "touch", "/tmp/unready")
+    kube.until("the pod is unready", is_unready)
+    # The promise is a time, and the pod still responds.
+    time.sleep(2)
+    both_get(second)
+    switch = [{"op": "replace", "path": "/spec/selector", "value": {"echo": "colours"}}]
+    api("PATCH", path_of(service), switch, "application/json-patch+json")
+    time.sleep(2)
+    both_get(*shop.pods("echo=colours"))
+    api("PATCH", path_of(service), [switch[0] | {"value": {"echo": "none"}}], "application/json-patch+json")
+    t.expect_soon("/http -> 503")
+
+
+@case
+def no_post_fails_while_a_backend_rolls(t: Trial) -> None:
+    shop = kube.Namespace("shop")
+    t.apply(*echo("shop/posts", "posts", replicas=2))
+    shop.kubectl("rollout", "status", "deployment/posts")
+    t.serve(rule("posts"))
+    t.expect("POST / -> posts")
+    results: collections.Counter[str] = collections.Counter()
+
+    def roll() -> None:
+        for _ in range(3):
+            shop.kubectl("rollout", "restart", "deployment/posts")
+            shop.kubectl("rollout", "status", "deployment/posts")
+        kube.until("the old pods are gone", lambda: len(shop.pods("echo=posts")) == 2)
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        rolling = pool.submit(roll)
+        while not concurrent.futures.wait([rolling], 0.01).done:
+            results[traffic.send(t.address, "/", method="POST").result] += 1
+        rolling.result()
+    kube.step(str(dict(results)))
+    assert results.keys() == {"posts"}, results
+
+
+@case
 def no_request_fails_while_routes_change(t: Trial) -> None:
     t.serve(rule("red", "/steady"))
     t.expect("/steady -> red")
@@ -112,7 +175,7 @@ def kill_controller() -> None:
     os.kill(eventually(lambda: process("quorate-controller"), kube.WAIT_SECONDS), signal.SIGKILL)
 
 
-@case()
+@case
 def controller_is_down(t: Trial) -> None:
     with outage(t) as steady:
         t.release.namespace.kubectl("scale", CONTROLLER_DEPLOYMENT, "--replicas", "0")
@@ -120,18 +183,18 @@ def controller_is_down(t: Trial) -> None:
             kube.until(
                 "it has stopped", lambda: not t.release.namespace.pods("app.kubernetes.io/name=quorate-controller")
             )
-            steady.wait_for(100)
+            steady.wait_for(OUTAGE_REQUESTS)
         finally:
             t.release.namespace.kubectl("scale", CONTROLLER_DEPLOYMENT, "--replicas", "1")
 
 
-@case()
+@case
 def controller_is_silent(t: Trial) -> None:
     with outage(t) as steady, frozen("quorate-controller"):
         steady.wait_for(OUTAGE_REQUESTS)
 
 
-@case()
+@case
 def api_server_is_down(t: Trial) -> None:
     with outage(t) as steady:
         kube.cluster("api", "stop")
@@ -141,20 +204,20 @@ def api_server_is_down(t: Trial) -> None:
             kube.cluster("api", "start")
 
 
-@case()
+@case
 def api_server_is_silent(t: Trial) -> None:
     with outage(t) as steady, frozen("kube-apiserver"):
         steady.wait_for(OUTAGE_REQUESTS)
 
 
-@case()
+@case
 def controller_starts_while_api_server_is_silent(t: Trial) -> None:
     with outage(t) as steady, frozen("kube-apiserver"):
         kill_controller()
         steady.wait_for(OUTAGE_REQUESTS)
 
 
-@case()
+@case
 def controller_cannot_list_routes(t: Trial) -> None:
     """All other lists succeed, so a controller that took the failure for an empty list would prune every route."""
     roles = api(

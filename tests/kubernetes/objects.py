@@ -13,6 +13,7 @@ CLASS = "quorate"
 # The namespace of every object whose name has no `NAMESPACE/` in front.
 HOME = "shop"
 ECHO_IMAGE = "registry.example.com/echo-backend"
+READY = "[ ! -e /tmp/unready ] && wget -q -O /dev/null http://127.0.0.1:8001"
 VERSIONS = {
     "Deployment": "apps/v1",
     "RouteGuard": "quorate.dev/v1alpha1",
@@ -117,14 +118,6 @@ def edit_headers(side: str, put: str = "", add: str = "", remove: str = "") -> O
     return step(f"{side}HeaderModifier", **changes)
 
 
-def new_prefix(path: str) -> Object:
-    return {"type": "ReplacePrefixMatch", "replacePrefixMatch": path}
-
-
-def new_path(path: str) -> Object:
-    return {"type": "ReplaceFullPath", "replaceFullPath": path}
-
-
 def grant(name: str, source: str, target: str, only: str | None = None) -> Object:
     """Lets objects of the kind `source` in HOME refer to those of the kind `target`, or to `only` one of them."""
     groups = ("quorate.dev", "quorate.dev") if source == "RouteGuard" else (GROUP, "")
@@ -144,22 +137,6 @@ def guarded(backends: str, *matches: str, by: str) -> Object:
     return rule(backends, *matches, filters=[extension])
 
 
-def near_misses(namespace: str, source: str, target: str, only: str) -> list[Object]:
-    """Grants that each differ in one field from the one that is needed."""
-    found = [grant(f"{place}/miss-place", source, target, only) for place in (HOME, "guest")]
-    for side, field, value in [
-        ("from", "group", "other.test"),
-        ("from", "kind", "GRPCRoute"),
-        ("from", "namespace", "guest"),
-        ("to", "group", "other.test"),
-        ("to", "kind", "ConfigMap"),
-        ("to", "name", "other"),
-    ]:
-        found.append(grant(f"{namespace}/miss-{side}-{field}", source, target, only))
-        found[-1]["spec"][side][0][field] = value
-    return found
-
-
 def tls_secret(name: str, *hosts: str) -> Object:
     with tempfile.TemporaryDirectory() as folder:
         command = "openssl req -x509 -newkey rsa:2048 -nodes -days 30 -subj /CN=test -keyout tls.key -out tls.crt"
@@ -170,22 +147,21 @@ def tls_secret(name: str, *hosts: str) -> Object:
 
 
 def echo(name: str, *backends: str, replicas: int = 1) -> list[Object]:
-    """A Deployment, and a Service for each backend. Port 80 names no protocol, 81 h2c, and 82 WebSocket."""
+    """A Deployment, and a Service for each backend. A pod is unready while it has the file /tmp/unready."""
     ports = dict(zip(backends, range(8001, 9000)))
     namespace, labels = name.split("/")[0], {"echo": name.split("/")[1]}
     container = {
         "name": "echo",
         "image": ECHO_IMAGE,
         "command": ["echo-backend", *(f"{backend}={port}" for backend, port in ports.items())],
-        "readinessProbe": {"tcpSocket": {"port": 8001}, "periodSeconds": 2},
-        # kube-proxy sends new connections to a pod for a moment after its deletion.
+        "readinessProbe": {"exec": {"command": ["sh", "-c", READY]}, "periodSeconds": 2, "timeoutSeconds": 5},
+        # Nodes send requests to a pod for a moment after its deletion.
         "lifecycle": {"preStop": {"exec": {"command": ["sleep", "5"]}}},
     }
     template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
     spec = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}
     found = [named("Deployment", name, spec=spec)]
     for service, target in ports.items():
-        protocols = [(80, None), (81, "kubernetes.io/h2c"), (82, "kubernetes.io/ws")]
-        exposed = [given(name=f"p{port}", port=port, targetPort=target, appProtocol=kind) for port, kind in protocols]
+        exposed = [{"name": "web", "port": 80, "targetPort": target}]
         found.append(named("Service", f"{namespace}/{service}", spec={"selector": labels, "ports": exposed}))
     return found

@@ -1,12 +1,13 @@
-"""RouteGuards, and what one namespace cannot do to another. core.py has the grants for backends and Secrets."""
+"""RouteGuards, and what one namespace cannot do to another."""
 
+import base64
 import time
 import uuid
 
 import kube
 import traffic
-from core import UNRESOLVED, trust
 from objects import (
+    Object,
     backend,
     edit_headers,
     gateway,
@@ -23,6 +24,13 @@ from objects import (
 from trial import Trial, case
 
 READY = "Accepted=True Programmed=True"
+UNRESOLVED = "Accepted=True ResolvedRefs=False/"
+
+
+def trust(t: Trial, name: str, *hosts: str) -> Object:
+    secret = t.apply(tls_secret(name, *hosts))
+    t.trusted += base64.b64decode(secret["data"]["tls.crt"]).decode()
+    return secret
 
 
 def new_key(t: Trial, namespace: str) -> str:
@@ -32,7 +40,7 @@ def new_key(t: Trial, namespace: str) -> str:
     return t.release.control("keys", "create", "--consumer", consumer)["key"]
 
 
-@case()
+@case
 def missing_or_invalid_guard_closes_the_route(t: Trial) -> None:
     key = new_key(t, "shop")
     item = t.serve(guarded("red", "/", by="door"), rule("green", "/open"), status="ResolvedRefs=False")
@@ -57,14 +65,14 @@ def missing_or_invalid_guard_closes_the_route(t: Trial) -> None:
     assert set(keyless.outcomes) <= {401, 500}, f"requests without a key: {keyless.outcomes}"
 
 
-@case()
+@case
 def unknown_extension_closes_the_route(t: Trial) -> None:
     unknown = step("ExtensionRef", group="other.test", kind="Login", name="door")
     t.serve(rule("red", "/private", filters=[unknown]), rule("green"), status="ResolvedRefs=False")
     t.expect("/ -> green \n /private -> 500")
 
 
-@case()
+@case
 def other_spellings_of_a_path_do_not_bypass_its_guard(t: Trial) -> None:
     """The open rule reaches the same pods through the same port, another port, or another Service."""
     twin = {"selector": {"echo": "colours"}, "ports": [{"port": 80, "targetPort": 8001}]}
@@ -77,7 +85,7 @@ def other_spellings_of_a_path_do_not_bypass_its_guard(t: Trial) -> None:
         assert set(results.values()) <= {"400", "401", "403"}, f"through {way}: {results}"
 
 
-@case()
+@case
 def foreign_consumer_needs_a_grant(t: Trial) -> None:
     own, foreign = (f"/ X-Api-Key:{new_key(t, namespace)}" for namespace in ("shop", "depot"))
     t.apply(guard("door", consumerNamespaces=["depot"]), grant("guest/consumers", "RouteGuard", "Consumer"))
@@ -89,7 +97,7 @@ def foreign_consumer_needs_a_grant(t: Trial) -> None:
     t.expect_soon(f"{own} -> red >x-api-key: \n {foreign} -> 403")
 
 
-@case()
+@case
 def limits_belong_to_their_namespace(t: Trial) -> None:
     t.open(listener(admits="All"))
     # A rate has no window that could end during the test.
@@ -110,7 +118,7 @@ def limits_belong_to_their_namespace(t: Trial) -> None:
         /shop   -> 429""")
 
 
-@case()
+@case
 def policies_belong_to_their_guard(t: Trial) -> None:
     key = new_key(t, "shop")
     t.open(listener(admits="All"))
@@ -122,7 +130,7 @@ def policies_belong_to_their_guard(t: Trial) -> None:
         t.expect(f"/open X-Api-Key:{key} -> red >x-api-key: \n /shut X-Api-Key:{key} -> 403")
 
 
-@case()
+@case
 def foreign_backend_has_no_side_door(t: Trial) -> None:
     alias = {"type": "ExternalName", "externalName": "amber.depot.svc.cluster.local", "ports": [{"port": 80}]}
     t.apply(named("Service", "alias", spec=alias))
@@ -134,7 +142,7 @@ def foreign_backend_has_no_side_door(t: Trial) -> None:
     t.serve(rule("red", filters=[mirror]), status=UNRESOLVED + "RefNotPermitted")
 
 
-@case()
+@case
 def header_values_cannot_name_secrets(t: Trial) -> None:
     edits = edit_headers("Request", put="X-A:${HOME} X-B:{host}")
     edits["requestHeaderModifier"]["set"] += [
@@ -145,7 +153,7 @@ def header_values_cannot_name_secrets(t: Trial) -> None:
     t.expect("/ -> red >x-a:${HOME} >x-b:{host} >x-c:secret:a >x-d:env:HOME")
 
 
-@case()
+@case
 def certificate_follows_its_secret_and_its_grant(t: Trial) -> None:
     permission = t.apply(grant("depot/secrets", "Gateway", "Secret"))
     trust(t, "depot/seal", "a.test")
@@ -162,7 +170,7 @@ def certificate_follows_its_secret_and_its_grant(t: Trial) -> None:
     t.expect_soon("https://a.test/ -> failed")
 
 
-@case()
+@case
 def certificate_serves_only_the_host_of_its_listener(t: Trial) -> None:
     t.apply(grant("depot/secrets", "Gateway", "Secret"), tls_secret("depot/greedy", "a.test", "b.test"))
     trust(t, "own", "a.test")
@@ -171,7 +179,7 @@ def certificate_serves_only_the_host_of_its_listener(t: Trial) -> None:
     t.expect("https://a.test/ -> red")
 
 
-@case()
+@case
 def namespace_cannot_take_a_host(t: Trial) -> None:
     t.open(listener("own", "a.test"), listener("wild", "*.w.test"), listener("rest", admits="All"))
     t.attach(route("only", f"{t.name}#own {t.name}#wild", rule("red", "/shop")))
@@ -191,7 +199,7 @@ def namespace_cannot_take_a_host(t: Trial) -> None:
         c.test/shop        -> amber""")
 
 
-@case()
+@case
 def older_route_wins_and_bad_routes_block_no_other(t: Trial) -> None:
     t.open(listener(admits="All"))
     t.attach(route("zulu", t.name, rule("red", "/taken", "/")))

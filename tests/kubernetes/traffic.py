@@ -1,6 +1,6 @@
 """Clients for the Gateway API tests, and tables of requests with their expected results.
 
-A row is `[METHOD] URL [header:value]... -> RESULT [detail]...`. The URL's scheme is http, https, h2c, grpc or ws, and
+A row is `[METHOD] URL [header:value]... -> RESULT [detail]...`. The URL's scheme is http, https or grpc, and
 only its path is required. RESULT is the name of a backend, an HTTP status or a gRPC code. Unless a detail says otherwise,
 a backend must receive the method, host, path and headers as they were sent.
 
@@ -9,15 +9,12 @@ a backend must receive the method, host, path and headers as they were sent.
     location=URL                the target of a redirect
 """
 
-import base64
 import contextlib
 import dataclasses
 import http.client
 import json
-import os
 import socket
 import ssl
-import subprocess
 import urllib.parse
 from collections.abc import Iterable
 from typing import Any
@@ -81,21 +78,17 @@ def send(
     try:
         if parts.scheme == "grpc":
             return call(peer, parts.path, headers)
-        if parts.scheme == "h2c":
-            return with_prior_knowledge(peer, target(parts), headers)
         with contextlib.closing(http.client.HTTPConnection(*peer, timeout=TIMEOUT)) as connection:
             # A packet to a Service that kube-proxy does not know yet gets no response, so give up soon.
             connection.sock = socket.create_connection(peer, timeout=3.5)
             connection.sock.settimeout(TIMEOUT)
-            if parts.scheme == "ws":
-                return exchange_frames(connection.sock, target(parts), headers)
             if parts.scheme == "https":
                 context = ssl.create_default_context(cadata=trusted)
                 connection.sock = context.wrap_socket(connection.sock, server_hostname=parts.hostname)
             connection.request(method, target(parts), headers=headers)
             response = connection.getresponse()
             return Reply(str(response.status), joined(response.getheaders()), response.read())
-    except (OSError, http.client.HTTPException, subprocess.CalledProcessError) as error:
+    except (OSError, http.client.HTTPException) as error:
         return Reply("failed", body=repr(error).encode())
 
 
@@ -107,29 +100,6 @@ def call(peer: tuple[str, int], path: str, headers: dict[str, str]) -> Reply:
             return Reply("OK", body=channel.unary_unary(path)(b"", metadata=metadata, timeout=5))
         except grpc.RpcError as error:
             return Reply(error.code().name, body=(error.details() or "").encode())
-
-
-def with_prior_knowledge(peer: tuple[str, int], path: str, headers: dict[str, str]) -> Reply:
-    command = f"curl --silent --noproxy * --http2-prior-knowledge --max-time {TIMEOUT} --write-out %{{http_code}}"
-    flags = [f"-H{name}: {value}" for name, value in headers.items()]
-    output = subprocess.check_output([*command.split(), *flags, f"http://{peer[0]}:{peer[1]}{path}"])
-    return Reply(output[-3:].decode(), body=output[:-3])
-
-
-def exchange_frames(stream: socket.socket, path: str, headers: dict[str, str]) -> Reply:
-    """The status is 101 only if a text message and a binary message have come back."""
-    headers |= {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13"}
-    headers["Sec-WebSocket-Key"] = base64.b64encode(os.urandom(16)).decode()
-    lines = [f"GET {path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
-    stream.sendall("\r\n".join(lines).encode())
-    with stream.makefile("rb") as reader:
-        status = reader.readline()[9:12].decode()
-        http.client.parse_headers(reader)
-        for kind, message in [(0x81, b"hello"), (0x82, b"\0\xff\x80")] if status == "101" else []:
-            stream.sendall(bytes([kind, 0x80 | len(message), 7, 7, 7, 7, *(byte ^ 7 for byte in message)]))
-            if (frame := reader.read(2 + len(message))) != bytes([kind, len(message), *message]):
-                return Reply("failed", body=frame)
-    return Reply(status)
 
 
 def absolute(url: str) -> str:

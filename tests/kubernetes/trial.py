@@ -27,21 +27,16 @@ Check = Callable[["Trial"], None]
 @dataclasses.dataclass
 class Case:
     name: str
-    features: set[str]
     run: Check
 
 
 CASES: list[Case] = []
 
 
-def case(name: str = "", features: str = "") -> Callable[[Check], Check]:
-    """Adds a case as FILE/NAME. `features` are the names in a GatewayClass's `supportedFeatures` that it proves."""
-
-    def add(run: Check) -> Check:
-        CASES.append(Case(f"{run.__module__}/{name or run.__name__}", set(features.split()), run))
-        return run
-
-    return add
+def case(run: Check) -> Check:
+    """Adds a case as FILE/NAME."""
+    CASES.append(Case(f"{run.__module__}/{run.__name__}", run))
+    return run
 
 
 def eventually(check: Callable[[], T], seconds: float = PATIENCE, pause: float = 0.2) -> T:

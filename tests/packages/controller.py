@@ -244,6 +244,10 @@ def gateway_services() -> list[Json]:
     return list(api("GET", f"{path_of('Service', '')[:-1]}?labelSelector=quorate.dev/gateway")["items"])
 
 
+def class_finalizers() -> list[str]:
+    return list(api("GET", f"/apis/{GROUP}/v1/gatewayclasses/quorate")["metadata"].get("finalizers", []))
+
+
 def served(path: str) -> set[int]:
     """The statuses with which the nodes respond on the Gateway's port 80."""
     [port] = [one["targetPort"] for one in gateway_services()[0]["spec"]["ports"] if one["port"] == 80]
@@ -290,7 +294,8 @@ def routes_are_served_once_programmed() -> None:
     [service], nodes = gateway_services(), api("GET", path_of("Service", "quorate"))
     assert api("GET", path_of("Gateway", "public"))["status"]["addresses"][0]["value"] == service["spec"]["clusterIP"]
     assert service["spec"]["selector"] == nodes["spec"]["selector"]
-    assert service["metadata"]["ownerReferences"][0]["uid"] == nodes["metadata"]["uid"]
+    assert "ownerReferences" not in service["metadata"]
+    wait("the class is protected", class_finalizers)
 
     foreign = {"controllerName": "example.com/other", "parentRef": {"name": "other"}, "conditions": []}
     patch = [{"op": "add", "path": "/status/parents/-", "value": foreign}]
@@ -414,6 +419,7 @@ def main() -> None:
     api("DELETE", path_of("Gateway", "public"))
     standby.wait_until_leading()
     wait("nothing is left", lambda: not (gateway_services() or own("routes") or control("secrets", "list")))
+    wait("the class can be deleted", lambda: not class_finalizers())
     assert "acme" in control("export")["consumers"]
     log = pathlib.Path("controller.log").read_text()
     assert not any(key in log for key in keys) and all(json.loads(line) for line in log.splitlines())

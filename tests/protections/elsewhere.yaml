@@ -33,6 +33,12 @@ gateway_tls.handshakes_max: node/gateway/tests/gateway/bad_clients.rs a_handshak
 gateway_tls.handshake_timeout: node/gateway/tests/gateway/bad_clients.rs a_stalled_handshake_times_out
 
 # Other kinds of signatures and servers.
+listener.client_ca: tests/traffic/listener_tls.rs a_listener_serves_only_the_clients_of_its_current_authority
+listener.hosts: tests/traffic/listener_tls.rs separate_hosts_share_neither_a_connection_nor_a_certificate
+upstream.subject_alt_names: tests/traffic/listener_tls.rs a_target_needs_one_of_the_listed_names_and_a_trusted_chain
+upstream.addresses: &reports tests/traffic/addresses.rs only_the_named_operator_reports_and_only_within_the_networks
+addresses.operator: *reports
+addresses.networks: *reports
 issuer.jwks_url: tests/identity/tokens.rs the_identity_provider_is_needed_only_to_fetch_new_signing_keys
 issuer.allow_http: node/resources/tests/resource_files.rs files_are_read_as_expected
 issuer.public_keys: node/gateway/tests/gateway/tokens/shared_secrets.rs secrets_and_public_keys_do_not_stand_in_for_each_other

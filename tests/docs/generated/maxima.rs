@@ -10,6 +10,7 @@ const INTERNAL: &[&str] = &[
     "APPLY_BYTES_MAX",
     "STAGED_PARTS_MAX",
     "STAGED_KEPT_MS",
+    "ADDRESS_TERM_MS",
     "KEY_SET_SOURCE_BYTES_MAX",
     "SEALED_BYTES_MAX",
     "KEYS_PER_USE_REPORT_MAX",
@@ -80,6 +81,9 @@ fn resources() -> Vec<String> {
         ]),
         row(&["Stored size of one resource", &bytes(cap::DOCUMENT_BYTES_MAX), "The change is rejected."]),
         row(&["Stored size of one API description", &bytes(cap::API_BYTES_MAX), "The change is rejected."]),
+        row(&["Reported addresses of one upstream", &count(cap::ADDRESSES_PER_SET_MAX), "The report is rejected."]),
+        row(&["Addresses in one report", &count(cap::ADDRESSES_PER_REPORT_MAX), "The report is rejected."]),
+        row(&["Reported addresses of all upstreams", &count(cap::ADDRESSES_MAX), "The report is rejected."]),
         row(&["Secrets", &count(cap::SECRETS_MAX), "A further one is rejected."]),
         row(&["Size of a secret", &bytes(cap::SECRET_BYTES_MAX), "It is rejected."]),
         row(&[

@@ -42,15 +42,16 @@
       hides: [forged, internal-host, access-control-allow-origin]
 
 - name: headers that an upstream must not get
-  proves: [upstream.remove_headers, route.forward_key, upstream.forward_token]
+  proves: [upstream.remove_headers, upstream.request_headers, route.forward_key, upstream.forward_token]
   resources:
     issuers: { corp: { issuer: corp, audiences: [api], shared_secret: "secret:corp" } }
-    upstreams: { app: { remove_headers: [X-Debug] } }
+    upstreams: { app: { remove_headers: [X-Debug], request_headers: { set: { X-Stage: live } } } }
     routes: { admin: { authenticate: [api_key, "token:corp"] } }
   except: { decision: the proxy forwards the request }
   passes: { key: $good, headers: { x-note: kept }, shows: [kept] }
   stopped:
     - { headers: { x-debug: forged }, status: [200], hides: [forged, $good] }
+    - { headers: { x-stage: forged }, status: [200], hides: [forged] }
     - { key: null, token: {}, status: [200], hides: [$token] }
 
 - name: the caller's name
@@ -90,13 +91,13 @@
     - { headers: { x-org-id: south }, status: [200], hides: [north] }
 
 - name: other origins
-  proves: [route.cors, cors.origins, cors.credentials, cors.expose]
-  resources: { routes: { admin: { authenticate: [none], cors: { origins: ["https://app.shop.test"] } } } }
+  proves: [route.cors, cors.origins, cors.credentials, cors.credentials_for_any_origin, cors.expose, cors.expose_own]
+  resources: { routes: { admin: { authenticate: [none], cors: { origins: ["https://app.shop.test"], expose_own: false } } } }
   rejected: *decision
   passes: { headers: { origin: "https://app.shop.test" }, shows: ["access-control-allow-origin: https://app.shop.test"] }
   stopped:
     - { headers: { origin: "https://evil.test" }, status: [200], hides: [access-control-allow-origin] }
-    - { status: [200], hides: [access-control-allow-credentials, "access-control-expose-headers: *"] }
+    - { status: [200], hides: [access-control-allow-credentials, access-control-expose-headers] }
 
 - name: preflights
   proves: [cors.methods, cors.headers]

@@ -59,12 +59,16 @@
     - { path: /admin/users/, status: [403] }
 
 - name: conditions on the request
-  proves: [route.match, match.headers, match.query, match.params, condition.regex, condition.present]
+  proves: [route.match, match.headers, match.query, match.params, match.path, condition.regex, condition.present]
   resources:
     routes:
       admin:
         paths: ["/admin/{name}"]
-        match: { headers: { X-Stage: test, X-Debug: { present: false } }, query: { v: "2" }, params: { name: { regex: "[a-z]+" } } }
+        match:
+          headers: { X-Stage: test, X-Debug: { present: false } }
+          query: { v: "2" }
+          params: { name: { regex: "[a-z]+" } }
+          path: { regex: "/admin/u.*" }
   alone: true
   rejected: { catch-all: match }
   passes: { key: $good, headers: { x-stage: test }, query: "?v=2" }
@@ -73,7 +77,8 @@
     - { headers: { x-stage: null }, status: [404] }
     - { headers: { x-debug: "1" }, status: [404] }
     - { query: "?v=1", status: [404] }
-    - { path: /admin/7, status: [404] }
+    - { path: /admin/u7, status: [404] }
+    - { path: /admin/groups, status: [404] }
 
 - name: a condition on the scheme
   proves: [match.scheme]
