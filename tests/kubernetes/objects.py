@@ -162,6 +162,6 @@ def echo(name: str, *backends: str, replicas: int = 1) -> list[Object]:
     spec = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}
     found = [named("Deployment", name, spec=spec)]
     for service, target in ports.items():
-        exposed = [{"name": "web", "port": 80, "targetPort": target}]
+        exposed = [{"name": f"p{port}", "port": port, "targetPort": target} for port in (80, 81)]
         found.append(named("Service", f"{namespace}/{service}", spec={"selector": labels, "ports": exposed}))
     return found

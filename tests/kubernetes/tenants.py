@@ -145,12 +145,12 @@ def foreign_backend_has_no_side_door(t: Trial) -> None:
 @case
 def header_values_cannot_name_secrets(t: Trial) -> None:
     edits = edit_headers("Request", put="X-A:${HOME} X-B:{host}")
-    edits["requestHeaderModifier"]["set"] += [
-        {"name": "X-C", "value": "secret:a"},
-        {"name": "X-D", "value": "env:HOME"},
-    ]
+    edits["requestHeaderModifier"]["set"] += [{"name": "X-C", "value": "env:HOME"}]
     t.serve(rule("red", filters=[edits]))
-    t.expect("/ -> red >x-a:${HOME} >x-b:{host} >x-c:secret:a >x-d:env:HOME")
+    t.expect("/ -> red >x-a:${HOME} >x-b:{host} >x-c:env:HOME")
+    edits["requestHeaderModifier"]["set"] += [{"name": "X-D", "value": "secret:a"}]
+    t.serve(rule("red", filters=[edits]), status="Accepted=False/UnsupportedValue")
+    t.expect_soon("/ -> 500")
 
 
 @case
@@ -214,7 +214,7 @@ def older_route_wins_and_bad_routes_block_no_other(t: Trial) -> None:
         t.status(item, "Accepted=True" if name == "late" else "Accepted=False/UnsupportedValue")
     # A guarded rule is closed even if its match is invalid, but not at the cost of another namespace.
     t.apply(guard("depot/door"))
-    wide = guarded("amber", by="door") | {"matches": [{"path": {"type": "RegularExpression", "value": ".*"}}]}
+    wide = guarded("amber", by="door") | {"matches": [{"path": {"type": "RegularExpression", "value": "("}}]}
     t.status(t.apply(route("depot/wide", f"shop/{t.name}", wide)), "Accepted=False/UnsupportedValue")
     t.attach(route("after", t.name, rule("green", "/after")))
     t.expect("/ -> red \n /taken -> red \n /after -> green")
