@@ -183,6 +183,8 @@ def test_a_load_balancer_keeps_addresses_and_has_time_to_leave_a_host() -> None:
         assert pool["terminationGracePeriodSeconds"] == 60 + seconds, values
         assert pool["containers"][0].get("lifecycle") == ({"preStop": {"sleep": {"seconds": 30}}} if seconds else None)
         assert {"name": "BALANCER_SECONDS", "value": str(seconds)} in hold["env"], values
+    short = render("controller: { enabled: true }\nterminationGracePeriodSeconds: 70")
+    assert pod(short)["containers"][0]["lifecycle"] == {"preStop": {"sleep": {"seconds": 10}}}
 
 
 def test_a_voter_is_held_for_the_grace_period_less_the_drain() -> None:

@@ -49,8 +49,12 @@ impl Site {
 
     /// `listener` has its further fields, and `more` further routes and upstreams.
     fn apply(&self, listener: &str, more: &str) {
+        self.cluster.ctl().apply(&self.file(listener, more));
+    }
+
+    fn file(&self, listener: &str, more: &str) -> String {
         let [first, second] = self.chains.each_ref().map(|chain| json!(chain));
-        self.cluster.ctl().apply(&format!(
+        format!(
             "listeners: {{ side: {{ port: {}, tls: true, {listener} }} }}
 certificates:
   first: {{ chain: {first}, key: 'secret:key0', listeners: [side] }}
@@ -59,7 +63,7 @@ routes:
   side: {{ listeners: [side], paths: [/], respond: {{ body: side }}, authenticate: [none] }}
 {more}",
             self.port
-        ));
+        )
     }
 
     fn write(&self, name: &str, text: &str) -> PathBuf {
@@ -101,6 +105,8 @@ fn a_listener_serves_only_the_clients_of_its_current_authority() {
     site.apply(&format!("client_ca: {}", json!(new.0.pem())), "");
     assert_eq!([None, Some(&old), Some(&new)].map(is_served), [false, false, true]);
     assert!(!known.try_send(request()).is_ok_and(|answer| answer.status == 200));
+    let diff = site.cluster.ctl().run_file("diff", &site.file("", ""), &[]).to_string();
+    assert!(diff.contains("no longer has a `client_ca`") && !diff.contains("may lose"), "{diff}");
     site.apply("", "");
     assert!(is_served(None));
 }

@@ -94,6 +94,9 @@ impl ReportedPods {
                 let before =
                     self.upstreams.get(name).filter(|(known, _)| known == pods).map(|(_, addresses)| addresses);
                 let addresses = (before.is_none() || has_changed(&pods.service)).then(|| table.addresses(pods))?;
+                if let Some(address) = table.refused(pods) {
+                    tracing::warn!(service = %pods.service, %address, "a pod outside controller.podNetworks gets no requests");
+                }
                 (before != Some(&addresses)).then(|| (name.clone(), (pods.clone(), addresses)))
             };
             wanted.iter().filter_map(change).collect()

@@ -30,6 +30,8 @@ pub(crate) struct ResolvedBackend<'a> {
     target: String,
     is_http2: bool,
     is_grpc: bool,
+    /// Whether the Service keeps each client with one pod.
+    has_affinity: bool,
     /// Its BackendTLSPolicy.
     tls: Option<(&'a ObjectKey, TlsFields)>,
     identity: Option<BackendIdentity>,
@@ -132,7 +134,8 @@ impl<'a> BackendSet<'a> {
         let prefers_ipv6 = spec.ip_families.first().is_some_and(|family| family == "IPv6");
         let name = port.name.clone().unwrap_or_default();
         let pods = BackendPods { service, port: name, prefers_ipv6, source: self.source.clone() };
-        Ok(ResolvedBackend { pods, port: port.port, target, is_http2, is_grpc, tls, identity })
+        let has_affinity = spec.session_affinity == "ClientIP";
+        Ok(ResolvedBackend { pods, port: port.port, target, is_http2, is_grpc, has_affinity, tls, identity })
     }
 
     /// The name of a backend's upstream with these further fields.
@@ -185,10 +188,11 @@ impl<'a> BackendSet<'a> {
 impl BackendUse<'_> {
     /// Each field is attributed to its own object, so that a rejection closes no route of another namespace.
     fn write(self, name: String, out: &mut GatewayTranslation) {
-        let ResolvedBackend { pods, target, is_http2, is_grpc, tls, identity, .. } = self.backend;
+        let ResolvedBackend { pods, target, is_http2, is_grpc, has_affinity, tls, identity, .. } = self.backend;
         let own = [
             Some(("targets", json!([target]))),
             pods.source.as_deref().map(|source| ("addresses", json!(source))),
+            has_affinity.then(|| ("balance", json!("hash:ip"))),
             is_http2.then(|| ("protocol", json!("http2"))),
             // A stream may send its headers late, and a GRPCRoute has no field for a timeout.
             is_grpc.then(|| ("response_timeout", json!("1h"))),

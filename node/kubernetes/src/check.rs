@@ -8,6 +8,8 @@ use std::{collections::HashMap, fmt::Write};
 
 /// Maximum bytes of a piece. A resource may have 256 KiB, and is made of a few pieces.
 const PIECE_BYTES_MAX: usize = 64 * 1024;
+/// The same for one without routes, which may have a bundle of all public CAs.
+const BUNDLE_BYTES_MAX: usize = 240 * 1024;
 
 /// The results of checks, by their text.
 #[derive(Default)]
@@ -28,10 +30,10 @@ impl PlannerChecks {
 
     /// Checks a small resource file. An error is the first one, with its field.
     pub(crate) fn file(&mut self, file: &Value) -> Result<(), String> {
-        let level = self.level;
+        let (level, most) = (self.level, if file.get("routes").is_some() { PIECE_BYTES_MAX } else { BUNDLE_BYTES_MAX });
         self.cached(text(file), |text| {
-            if text.len() > PIECE_BYTES_MAX {
-                return Err(format!("too large: {} bytes (maximum {PIECE_BYTES_MAX})", text.len()));
+            if text.len() > most {
+                return Err(format!("too large: {} bytes (maximum {most})", text.len()));
             }
             let errors = match resources::parse("", text) {
                 Ok(file) if level_of(&file) > level => {

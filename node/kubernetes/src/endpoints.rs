@@ -64,6 +64,13 @@ impl EndpointTable {
         before.into_iter().chain(service)
     }
 
+    /// One of a Service's pods that lies outside the permitted networks.
+    #[must_use]
+    pub fn refused(&self, pods: &BackendPods) -> Option<IpAddr> {
+        let (source, slices) = (pods.source.as_ref()?, self.slices.get(&pods.service)?.values());
+        slices.flat_map(|slice| &slice.addresses).map(|(address, _)| *address).find(|address| !source.allows(*address))
+    }
+
     /// The addresses that get requests, within the permitted networks. As for kube-proxy, terminating pods count only
     /// while none is ready. A pod with two addresses counts once.
     #[must_use]

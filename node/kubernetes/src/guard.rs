@@ -19,6 +19,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
+/// The kinds that `targetRefs` can name.
+pub(crate) const GUARDED_KINDS: [KubeKind; 3] = [KubeKind::Gateway, KubeKind::HttpRoute, KubeKind::GrpcRoute];
 /// A route's maximum of limits.
 const LIMITS_MAX: usize = 8;
 /// Maximum bytes of a limit's name, which ends the name of its resource.
@@ -83,7 +85,7 @@ struct GuardState<'a> {
     guard: Result<Rc<ValidGuard>, String>,
     unresolved: Option<StatusFault>,
     /// Why it does not apply to one of its targets.
-    hidden: Option<String>,
+    hidden: Option<StatusFault>,
     limits: Value,
 }
 
@@ -119,13 +121,13 @@ pub(crate) fn read<'a>(
                 format!("no ReferenceGrant in {namespace:?} allows its consumers, so they get 403"),
             )
         });
-        let absent = targets.iter().find(|target| input.objects.content(&target.key).is_none());
-        let unresolved =
-            lacking.or_else(|| absent.map(|it| fault("TargetNotFound", format!("there is no {}", it.key))));
-        let mut hidden = None;
+        let absent = targets.iter().find(|target| guard.is_ok() && input.objects.content(&target.key).is_none());
+        let mut hidden = absent.map(|it| fault("TargetNotFound", format!("there is no {}", it.key)));
+        let unresolved = lacking.or_else(|| hidden.clone());
         for PolicyTarget { key: target, .. } in targets {
             let older = *set.targets.entry(target).or_insert(key);
-            hidden = hidden.or_else(|| (older != key).then(|| format!("{target} has the older {older}")));
+            hidden =
+                hidden.or_else(|| (older != key).then(|| fault(SHADOWED, format!("{target} has the older {older}"))));
         }
         let limits = limits.iter().map(|limit| without_nulls(json!(limit))).collect();
         set.guards.insert(key, GuardState { object, guard: guard.map(Rc::new), unresolved, hidden, limits });
@@ -136,7 +138,7 @@ pub(crate) fn read<'a>(
 impl<'a> GuardSet<'a> {
     /// The guard that has this route or Gateway among its targets.
     pub(crate) fn of_target(&self, target: &ObjectKey) -> Option<&'a ObjectKey> {
-        self.targets.get(target).copied()
+        self.targets.get(target).or_else(|| self.targets.get(&target.without_name())).copied()
     }
 
     pub(crate) fn valid(&self, key: &ObjectKey) -> Result<Rc<ValidGuard>, StatusFault> {
@@ -149,7 +151,7 @@ impl<'a> GuardSet<'a> {
     pub(crate) fn report(self, hidden: &BTreeMap<ObjectKey, String>, out: &mut GatewayTranslation) {
         for (key, state) in self.guards {
             let refusal = state.guard.err().map(|problem| fault("Invalid", problem));
-            let hidden = state.hidden.as_ref().or_else(|| hidden.get(key)).map(|message| fault(SHADOWED, message));
+            let hidden = state.hidden.or_else(|| hidden.get(key).map(|message| fault(SHADOWED, message)));
             let conditions = ConditionList::default()
                 .unless(ACCEPTED, refusal.as_ref())
                 .unless(RESOLVED_REFS, state.unresolved.as_ref())
@@ -170,7 +172,8 @@ impl GuardSpec {
         let methods = self.authenticate.as_deref().unwrap_or(&default).iter().map(|text| method(input, key, text));
         let methods = methods.collect::<Result<Vec<_>, _>>()?;
         let is_known = |target: &GuardTarget| {
-            ["Gateway", "HTTPRoute", "GRPCRoute"].contains(&target.kind.as_str())
+            GUARDED_KINDS.iter().any(|kind| kind.kind() == target.kind)
+                && !target.name.is_empty()
                 && target.group.as_deref().is_none_or(|group| group == GATEWAY_GROUP)
         };
         if !self.target_refs.iter().all(is_known) {

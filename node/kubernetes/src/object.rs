@@ -3,7 +3,7 @@
 use crate::{
     backend::TlsPolicySpec,
     certificate::TlsSecret,
-    guard::GuardSpec,
+    guard::{GUARDED_KINDS, GuardSpec},
     names,
     spec::{self, ClassSpec, GatewaySpec, GrantSpec, KubeRouteSpec, PolicyTarget, ServiceSpec},
 };
@@ -139,6 +139,11 @@ impl ObjectKey {
     pub(crate) fn new(kind: KubeKind, namespace: &str, name: &str) -> Self {
         Self { kind, namespace: namespace.to_owned(), name: name.to_owned() }
     }
+
+    /// Stands for all objects of its kind and namespace.
+    pub(crate) fn without_name(&self) -> Self {
+        Self::new(self.kind, &self.namespace, "")
+    }
 }
 
 impl fmt::Display for ObjectKey {
@@ -213,11 +218,12 @@ impl KubeObjects {
             KubeKind::Service => ObjectContent::Service(ServiceSpec::new(object)),
             KubeKind::Secret => ObjectContent::Secret(TlsSecret::new(object)),
             KubeKind::RouteGuard => {
-                ObjectContent::Guard { targets: PolicyTarget::all(object), spec: spec::whole(object) }
+                ObjectContent::Guard { targets: PolicyTarget::all(object, &GUARDED_KINDS), spec: spec::whole(object) }
             }
-            KubeKind::BackendTlsPolicy => {
-                ObjectContent::TlsPolicy { targets: PolicyTarget::all(object), spec: spec::whole(object) }
-            }
+            KubeKind::BackendTlsPolicy => ObjectContent::TlsPolicy {
+                targets: PolicyTarget::all(object, &[KubeKind::Service]),
+                spec: spec::whole(object),
+            },
             KubeKind::ConfigMap => {
                 ObjectContent::Authorities(spec::field(object, "/data/ca.crt").as_str().map(str::to_owned))
             }

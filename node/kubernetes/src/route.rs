@@ -5,6 +5,7 @@
 
 mod action;
 mod cors;
+mod expression;
 mod filters;
 mod matching;
 
@@ -64,6 +65,8 @@ pub(crate) struct RuleMatch<'a> {
     pub source: &'a ObjectKey,
     /// The name of its first route. Among matches with equally many conditions, the names sort by precedence.
     pub name: String,
+    /// Among the matches of one host and shape, the lowest wins.
+    pub precedence: String,
     pub request: RequestMatch,
     pub action: Rc<RuleEffect>,
     /// The namespaces whose backends its requests must not reach by another rule. Empty unless its rule protects.
@@ -193,16 +196,24 @@ impl<'a> RouteSet<'a> {
     fn place(&mut self, (key, created): (&'a ObjectKey, i64), rules: RouteRules, places: &Rc<BTreeSet<RoutePlace>>) {
         let kind = if key.kind == KubeKind::GrpcRoute { "grpc" } else { "http" };
         for UnplacedMatch { numbers: [rule, number], request, action, protected, is_stand_in } in rules.matches {
-            let [class, headers, query, length] = request.precedence();
-            let length = if length == 0 { String::new() } else { format!("{length:03}") };
+            let precedence = request.precedence(!protected.is_empty());
             // Quorate tries routes with equally many conditions in the order of their names.
             let order = match request.values.0.is_empty() {
                 true => String::new(),
-                false => format!("{class}{headers:02}{query:02}{length}-{:010}_", created.clamp(0, 9_999_999_999)),
+                false => format!("{precedence}-{:010}_", created.clamp(0, 9_999_999_999)),
             };
             let name = format!("{SECRET_PREFIX}{kind}_{order}{}+{rule:02}.{number:02}", names::object(key));
             let places = Rc::clone(places);
-            self.matches.push(RuleMatch { source: key, name, request, action, protected, is_stand_in, places });
+            self.matches.push(RuleMatch {
+                source: key,
+                name,
+                precedence,
+                request,
+                action,
+                protected,
+                is_stand_in,
+                places,
+            });
         }
     }
 

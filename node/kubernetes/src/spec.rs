@@ -58,16 +58,23 @@ pub(crate) struct PolicyTarget {
 }
 
 impl PolicyTarget {
-    /// Those of a known kind, in any group. `targetRef` is what earlier versions of the standard call a single one.
-    pub(crate) fn all(policy: &Value) -> Vec<Self> {
+    /// What any field such as `targetRefs` may name, among the `kinds` that the policy can have as targets. Without a known
+    /// kind, a target stands for each. Without a name, it has the empty one, which stands for all.
+    pub(crate) fn all(policy: &Value, kinds: &[KubeKind]) -> Vec<Self> {
         let namespace = field(policy, "/metadata/namespace").as_str().unwrap_or_default();
+        let fields = field(policy, "/spec").as_object().into_iter().flatten();
+        let fields = fields.filter(|(name, value)| name.to_ascii_lowercase().starts_with("target") && !value.is_null());
+        let targets = fields.flat_map(|(_, value)| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
         let read = |target: &Value| {
-            let kind = KubeKind::ALL.into_iter().find(|kind| field(target, "/kind") == kind.kind())?;
-            let key = ObjectKey::new(kind, namespace, field(target, "/name").as_str()?);
-            Some(Self { key, section: field(target, "/sectionName").as_str().map(str::to_owned) })
+            let text = |name: &str| target.get(name).and_then(Value::as_str);
+            let known = kinds.iter().find(|kind| text("kind") == Some(kind.kind()));
+            let of_kind = |kind: &KubeKind| Self {
+                key: ObjectKey::new(*kind, namespace, text("name").unwrap_or_default()),
+                section: text("sectionName").map(str::to_owned),
+            };
+            Vec::from_iter(known.map_or(kinds, std::slice::from_ref).iter().map(of_kind))
         };
-        let single = ["/spec/targetRefs", "/spec/targetRef"].map(|pointer| field(policy, pointer));
-        items(policy, "/spec/targetRefs").iter().chain(single).filter_map(read).collect()
+        targets.flat_map(read).collect()
     }
 }
 
@@ -300,6 +307,8 @@ pub(crate) struct ServiceSpec {
     pub external_ips: Vec<String>,
     #[serde(rename = "loadBalancerIP")]
     pub load_balancer_ip: String,
+    #[serde(rename = "sessionAffinity")]
+    pub session_affinity: String,
     pub selector: BTreeMap<String, IgnoredAny>,
     pub ports: Vec<ServicePortSpec>,
     /// For the Service of a Gateway, its addresses in the form of the Gateway's status.

@@ -91,7 +91,7 @@ pub(crate) fn write<'a>(
     };
     let mut ports = Vec::from_iter(gateways.ports.iter().enumerate().map(new));
     let mut ordered = Vec::from_iter(matches.iter().enumerate());
-    ordered.sort_by_key(|(_, one)| one.request.precedence());
+    ordered.sort_by_key(|(_, one)| &one.precedence);
     for (index, one) in ordered {
         for (at, host) in one.places.iter() {
             let Some(port) = ports.get_mut(*at) else { continue };
@@ -105,8 +105,8 @@ pub(crate) fn write<'a>(
     let (mut variants, mut findings) = (VariantPlaces::new(), TableFindings::default());
     for port in &mut ports {
         port.confine_stand_ins(&mut findings.limited);
+        port.spread_expressions();
         port.find_hidden_guards(&mut findings.hidden);
-        port.spread_guarded_expressions();
     }
     for port in &ports {
         for (host, slots) in &port.hosts {
@@ -125,6 +125,7 @@ fn not_found<'a>(at: usize, port: &ServedPort<'a>) -> RuleMatch<'a> {
     RuleMatch {
         source: port.gateway,
         name: format!("{}+404", port.listener),
+        precedence: RequestMatch::default().precedence(false),
         request: RequestMatch::default(),
         action: Rc::new(RuleEffect::respond(404).open_to_any_path()),
         protected: BTreeSet::new(),

@@ -102,12 +102,16 @@ envFrom: {{- toYaml . | nindent 2 }}
 {{- $sum }}
 {{- end }}
 
-{{- /* The load balancers' time, the whole drain, and 20 s to hand over leadership and stop. The fallbacks are the node's defaults. */}}
-{{- define "stop-seconds" -}}
+{{- /* The whole drain, and 20 s to hand over leadership and stop. The fallbacks are the node's defaults. */}}
+{{- define "drain-seconds" -}}
 {{- $settings := include "settings" . | fromJson }}
 {{- $delay := include "milliseconds" ($settings.drain_delay | default "5s") }}
 {{- $timeout := include "milliseconds" ($settings.drain_timeout | default "30s") }}
-{{- add (include "balancer-seconds" .) (max 60 (add 20 (div (add $delay $timeout 999) 1000))) }}
+{{- max 60 (add 20 (div (add $delay $timeout 999) 1000)) }}
+{{- end }}
+
+{{- define "stop-seconds" -}}
+{{- add (include "balancer-seconds" .) (include "drain-seconds" .) }}
 {{- end }}
 
 {{- /* For a node that is not held: one of the pool, or one that has failed a probe. */}}

@@ -1,11 +1,13 @@
 {{- /* What happens when a pod of the StatefulSet stops: files/hold.sh and files/leave.sh. */}}
 
 {{- /* How long a terminating pod stays ready. With externalTrafficPolicy: Local, its host drops the connections that a
-load balancer sends after that, until the balancer's health check has noticed. */}}
+load balancer sends after that, until the balancer's health check has noticed. The drain keeps its part of a short
+grace period. */}}
 {{- define "balancer-seconds" -}}
 {{- $controller := .Values.controller | default dict }}
 {{- $ofGateways := and $controller.enabled (eq (($controller.service).type | default "LoadBalancer") "LoadBalancer") }}
-{{- if or (eq .Values.service.type "LoadBalancer") $ofGateways }}30{{ else }}0{{ end }}
+{{- $room := sub (.Values.terminationGracePeriodSeconds | default 604800) (include "drain-seconds" .) }}
+{{- if or (eq .Values.service.type "LoadBalancer") $ofGateways }}{{ min 30 (max 0 $room) }}{{ else }}0{{ end }}
 {{- end }}
 
 {{- /* That wait for a node without the container `hold`. Kubernetes 1.29 lacks this hook. */}}

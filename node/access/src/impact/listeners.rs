@@ -10,8 +10,12 @@ pub(super) fn gains(old: &Compiled, new: &Compiled) -> Vec<String> {
         let port = is.port;
         let change = match old.listeners.iter().find(|(_, was)| was.port == port) {
             Some((former, _)) if former != name => format!("port {port} passes from the listener {former} to {name}"),
-            Some((_, was)) if was.tls == is.tls => return None,
-            Some(_) => format!("the listener {name} now takes connections {}", with_tls(is.tls)),
+            Some((_, was)) if was.tls != is.tls => {
+                format!("the listener {name} now takes connections {}", with_tls(is.tls))
+            }
+            Some((_, was)) if was.client_ca.is_none() || was.client_ca == is.client_ca => return None,
+            Some(_) if is.client_ca.is_some() => format!("the listener {name} has another `client_ca`"),
+            Some(_) => format!("the listener {name} no longer has a `client_ca`"),
             // The routes of a new listener are new or edited, so they are compared.
             None if old.listeners.iter().all(|(other, _)| other != name) => return None,
             None => format!("the listener {name} moves to port {port}"),
@@ -27,7 +31,9 @@ pub(super) fn rejections(old: &Compiled, new: &Compiled) -> Vec<String> {
         let cause = match new.listeners.iter().find(|(_, is)| is.port == was.port) {
             None => "the port closes".to_owned(),
             Some((_, is)) if is.tls != was.tls => format!("it now takes connections {}", with_tls(is.tls)),
-            Some((other, _)) => format!("it passes to the listener {other}"),
+            Some((other, _)) if other != name => format!("it passes to the listener {other}"),
+            Some((_, is)) if is.client_ca.is_none() || is.client_ca == was.client_ca => return None,
+            Some(_) => "they need a certificate from a new `client_ca`".to_owned(),
         };
         Some(format!("clients of port {} may lose {}, because {cause}", was.port, routes_of(old, name)?))
     });

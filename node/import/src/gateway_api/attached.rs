@@ -10,7 +10,9 @@ const MISSING_GUARD: &str = "closed-by-import";
 
 pub fn is_foreign_policy(manifest: &Value) -> bool {
     let fields = ["/spec/targetRef", "/spec/targetRefs", "/spec/targetSelectors"];
-    KubeKind::of(manifest).is_none() && fields.iter().any(|pointer| manifest.pointer(pointer).is_some())
+    // Their targets are workloads, which they only scale or release.
+    let is_for_pods = ["Canary", "VerticalPodAutoscaler"].contains(&text_at(manifest, "/kind"));
+    KubeKind::of(manifest).is_none() && !is_for_pods && fields.iter().any(|pointer| manifest.pointer(pointer).is_some())
 }
 
 /// Whether an object is a route to whose requests a policy may apply.

@@ -7,6 +7,11 @@ apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata: { name: app-1 }
 ---
+apiVersion: flagger.app/v1beta1
+kind: Canary
+metadata: { name: app }
+spec: { targetRef: { apiVersion: apps/v1, kind: Deployment, name: app } }
+---
 apiVersion: v1
 kind: Service
 metadata: { name: app }

@@ -104,10 +104,10 @@ impl<'a> TlsPolicies<'a> {
         service: &ObjectKey,
         port: Option<&str>,
     ) -> Result<Option<(&'a ObjectKey, TlsFields)>, StatusFault> {
-        let of_section = |section: Option<&str>| {
-            self.chosen.get(&PolicyTarget { key: service.clone(), section: section.map(str::to_owned) })
-        };
-        let found = of_section(port).or_else(|| of_section(None)).and_then(|index| self.policies.get(*index));
+        let keys = [service.clone(), service.without_name()].into_iter();
+        let targets = keys
+            .flat_map(|key| [port, None].map(|it| PolicyTarget { key: key.clone(), section: it.map(str::to_owned) }));
+        let found = targets.into_iter().find_map(|target| self.policies.get(*self.chosen.get(&target)?));
         let Some(TlsPolicyState { key, fields, .. }) = found else { return Ok(None) };
         let closed = |it: &StatusFault| fault("InvalidBackendTLSPolicy", format!("{key}: {}", it.message));
         fields.as_ref().map(|fields| Some((*key, Rc::clone(fields)))).map_err(closed)
@@ -151,7 +151,9 @@ impl TlsPolicySpec {
         unresolved: &mut Option<StatusFault>,
     ) -> Result<TlsFields, StatusFault> {
         let ServerValidationSpec { ca_certificate_refs, well_known, hostname, subject_alt_names } = &self.validation;
-        let is_local = |target: &ObjectReference| target.is_to(KubeKind::Service) && target.namespace.is_none();
+        let is_local = |target: &ObjectReference| {
+            target.is_to(KubeKind::Service) && target.namespace.is_none() && !target.name.is_empty()
+        };
         if !self.options.is_empty() || !self.target_refs.iter().all(is_local) {
             return Err(fault("Invalid", "it must have no options, and its targets must be Services of its namespace"));
         }

@@ -41,11 +41,13 @@ impl<'a> RuleFilters<'a> {
         let mut filters = Self::default();
         body.filters.iter().try_for_each(|filter| filters.add(filter, kind))?;
         for backend in &body.backend_refs {
-            // The filters of a rule's only backend are the rule's, unless both change the request's headers.
+            // The filters of a rule's only backend are the rule's. Its headers are not, if the rule has its own or a mirror.
             let (is_only, mut own) = (body.backend_refs.len() == 1, Self::default());
             for filter in &backend.filters {
                 match (filter.kind == "RequestHeaderModifier", is_only) {
-                    (true, _) if !is_only || filters.request.is_some() => own.add(filter, kind)?,
+                    (true, _) if !is_only || filters.request.is_some() || !filters.mirrors.is_empty() => {
+                        own.add(filter, kind)?
+                    }
                     (_, true) => filters.add(filter, kind)?,
                     _ => return Err(unsupported("one of several backends can have only a RequestHeaderModifier")),
                 }

@@ -2,6 +2,7 @@
 //!
 //! A match that Quorate cannot express is widened to one that it can. The wider match is used only to close requests.
 
+use super::expression::LiteralStart;
 use crate::{
     KubeKind,
     check::PlannerChecks,
@@ -80,18 +81,21 @@ impl RequiredValues {
         [self.0.len(), self.0.values().filter(|value| matches!(value, RequiredValue::Exact(_))).count()]
     }
 
-    /// The expression that the path must match.
-    pub(crate) fn of_path(&self) -> Option<&str> {
-        match self.0.get(&(PATH, String::new()))? {
-            RequiredValue::Expression { regex } => Some(regex),
-            RequiredValue::Exact(_) => None,
-        }
+    /// The conditions other than that on the path.
+    pub(crate) fn without_path(&self) -> Self {
+        Self(
+            self.0.iter().filter(|((field, _), _)| *field != PATH).map(|(key, it)| (key.clone(), it.clone())).collect(),
+        )
     }
 
-    /// The values of both. `None` if they test one thing in two ways: no request has both, or no route can ask for both.
+    /// The values of both, or `None` if no request can have them. A route tests a value once, so beside an expression
+    /// the own test stays.
     pub(crate) fn and(&self, other: &Self) -> Option<Self> {
-        let agree = self.0.iter().all(|(name, value)| other.0.get(name).is_none_or(|theirs| theirs == value));
-        agree.then(|| Self(self.0.clone().into_iter().chain(other.0.clone()).collect()))
+        let excludes = |(name, own): (&_, &RequiredValue)| match (own, other.0.get(name)) {
+            (RequiredValue::Exact(own), Some(RequiredValue::Exact(theirs))) => own != theirs,
+            _ => false,
+        };
+        (!self.0.iter().any(excludes)).then(|| Self(other.0.clone().into_iter().chain(self.0.clone()).collect()))
     }
 
     /// A route's `match`.
@@ -115,6 +119,8 @@ pub(crate) struct RequestMatch {
     pub test: PathComparison,
     pub method: Option<&'static str>,
     pub values: RequiredValues,
+    /// Of its expression for the path.
+    pub start: Option<LiteralStart>,
     /// How many headers and query parameters the match names, including those that `values` lacks.
     counts: [usize; 2],
 }
@@ -161,12 +167,16 @@ impl RequestMatch {
         exact.into_iter().chain((self.test != PathComparison::Exact).then(|| PathShape::below(&self.path)))
     }
 
-    /// Orders the matches of one host and shape as the standard does: the lowest wins. The first three numbers are below
-    /// 17. The last is below 1,000, and puts the longer of two expressions for the path first.
-    pub(crate) fn precedence(&self) -> [usize; 4] {
+    /// Orders the matches of one host and shape as the standard does: the lowest text wins. Of the expressions for the
+    /// path, those that protect come first, and then those with the longer literal start.
+    pub(crate) fn precedence(&self, protects: bool) -> String {
         let [headers, query] = self.counts.map(|count| CONDITIONS_MAX.saturating_sub(count));
-        let length = self.values.of_path().map_or(0, |expression| 999_usize.saturating_sub(expression.len()));
-        [self.test as usize * 2 + usize::from(self.method.is_none()), headers, query, length]
+        let method = usize::from(self.method.is_none());
+        let class = match &self.start {
+            Some(start) => format!("3e{}{:03}{method}", usize::from(!protects), 999_usize.saturating_sub(start.len())),
+            None => (self.test as usize * 2 + method).to_string(),
+        };
+        format!("{class}{headers:02}{query:02}")
     }
 
     fn read_path(&mut self, spec: &ValueMatch, checks: &mut PlannerChecks) -> Result<(), String> {
@@ -205,8 +215,11 @@ impl RequestMatch {
     }
 
     fn set_expression(&mut self, regex: String, checks: &mut PlannerChecks) -> Result<(), String> {
-        self.set_folder(literal_start(&regex));
-        self.require((PATH, String::new()), RequiredValue::Expression { regex }, checks)
+        let is_valid = self.require((PATH, String::new()), RequiredValue::Expression { regex: regex.clone() }, checks);
+        let start = LiteralStart::new(&regex);
+        self.set_folder(start.exact());
+        self.start = is_valid.is_ok().then_some(start);
+        is_valid
     }
 
     fn require(
@@ -282,13 +295,4 @@ pub(crate) fn literal_path(text: &str) -> Option<String> {
     let is_short = canonical.path.len() <= PATH_BYTES_MAX && canonical.path.matches('/').count() <= SEGMENTS_MAX;
     let has_syntax = |text: &str| text.contains(['{', '}', '?', '#']);
     (is_short && !has_syntax(text) && !has_syntax(&canonical.path)).then(|| canonical.path.into_owned())
-}
-
-/// The text with which every path begins that a regular expression matches as a whole.
-fn literal_start(expression: &str) -> &str {
-    let text = expression.strip_prefix('^').unwrap_or(expression);
-    let end =
-        text.find(|letter: char| !letter.is_ascii_alphanumeric() && !"/_-".contains(letter)).unwrap_or(text.len());
-    let is_optional = text.get(end..).is_some_and(|rest| rest.starts_with(['?', '*', '{']));
-    text.get(..end.saturating_sub(usize::from(is_optional))).filter(|_| !text.contains('|')).unwrap_or_default()
 }

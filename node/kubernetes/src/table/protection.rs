@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     GatewayTranslation, ObjectKey, names,
-    route::{PathComparison, PathShape, RuleMatch},
+    route::{PathComparison, PathShape, RequestMatch, RuleMatch},
 };
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -83,8 +83,11 @@ impl<'t, 'a> PortHosts<'t, 'a> {
             let Some(guard) = guard_of(own).filter(|_| is_whole) else { continue };
             let members = self.hosts.get(host).and_then(|slots| slots.get(&shape)).into_iter().flatten();
             let covers = |other: &&RuleMatch<'_>| {
-                other.request.method.is_none_or(|method| Some(method) == own.request.method)
-                    && other.request.values.are_among(&own.request.values)
+                let RequestMatch { method, values, start, .. } = &other.request;
+                let takes_paths = shape.is_below && start.as_ref().is_some_and(|it| it.takes_all_below(&shape.text));
+                method.is_none_or(|method| Some(method) == own.request.method)
+                    && (values.are_among(&own.request.values)
+                        || (takes_paths && values.without_path().are_among(&own.request.values)))
             };
             let first = members.take_while(|other| **other != member).filter_map(|other| self.matches.get(other.index));
             let Some(other) = first.into_iter().find(covers).filter(|other| guard_of(other) != Some(guard)) else {
@@ -101,24 +104,24 @@ impl<'t, 'a> PortHosts<'t, 'a> {
         }
     }
 
-    /// A longer prefix wins over an expression. But if the expression protects, it also precedes the open prefixes within
-    /// its folder that lead to its backends.
-    pub(super) fn spread_guarded_expressions(&mut self) {
-        let is_spread = |(place, one): &(PlacedMember<'_>, &RuleMatch<'_>)| {
-            place.1.is_below && !one.is_stand_in && !one.protected.is_empty() && one.request.values.of_path().is_some()
-        };
+    /// Gives each expression for the path its further places. One that ignores letter case begins at `/`, but belongs to
+    /// its folder too. One that protects also precedes the longer paths of open rules that lead to its backends.
+    pub(super) fn spread_expressions(&mut self) {
         let matches = self.matches;
-        for ((host, folder, member), own) in Vec::from_iter(self.placed().filter(is_spread)) {
-            let exposes = |other: &SlotMember| {
-                matches.get(other.index).is_some_and(|one| {
-                    let is_open_prefix = one.request.test == PathComparison::Prefix && one.protected.is_empty();
-                    is_open_prefix && !one.action.reaches.is_disjoint(&own.protected)
-                })
-            };
-            for (shape, members) in self.hosts.get_mut(host).into_iter().flatten() {
-                if let Some(at) = members.iter().position(exposes)
-                    && shape.covering().skip(1).any(|wider| wider == folder)
-                {
+        let expressions = self.placed().filter(|(place, one)| place.1.is_below && one.request.start.is_some());
+        for ((host, folder, member), own) in Vec::from_iter(expressions) {
+            let start = format!("{}/", folder.text);
+            let slots = self.hosts.get_mut(host).into_iter().flat_map(|slots| slots.range_mut(&folder..));
+            let slots = slots.take_while(|(shape, _)| shape.text.starts_with(&folder.text));
+            for (shape, members) in slots.filter(|(shape, _)| shape.text.starts_with(&start)) {
+                let is_own = shape.is_below && own.request.start.as_ref().is_some_and(|it| it.is_below(&shape.text));
+                let yields = |other: &SlotMember| {
+                    let Some(one) = matches.get(other.index) else { return false };
+                    let is_open = one.request.test != PathComparison::Exact && one.protected.is_empty();
+                    (is_own && (&one.precedence, other.index) > (&own.precedence, member.index))
+                        || (is_open && !one.action.reaches.is_disjoint(&own.protected))
+                };
+                if let Some(at) = members.iter().position(yields) {
                     members.insert(at, member);
                 }
             }

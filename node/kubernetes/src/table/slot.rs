@@ -81,7 +81,7 @@ fn order<'m, 'a: 'm>(
         let better = reached.iter().enumerate().take(rank);
         for (rank, (_, theirs, _)) in better.filter(|(_, (_, theirs, name))| (Reverse(theirs.rank()), *name) >= own) {
             steps = steps.checked_sub(1 + rank)?;
-            let Some(both) = theirs.and(&values) else { continue };
+            let Some(both) = theirs.and(&values).filter(|both| both != *theirs) else { continue };
             if reached.iter().take(rank).any(|(_, best, _)| best.are_among(&both)) {
                 continue;
             }

@@ -27,10 +27,11 @@ fn requests_go_to_the_ready_pods_of_the_port() {
     let mut world = World::new();
     world.settings.pod_operator = "controller".to_owned();
     world.settings.pod_networks = vec!["0.0.0.0/0".parse().unwrap(), "::/0".parse().unwrap()];
-    world.apply("[{ kind: Service, metadata: { name: a }, spec: { ports: [{ name: web, port: 80 }] } }]");
+    world.apply("[{ kind: Service, metadata: { name: a }, spec: { sessionAffinity: ClientIP, ports: [{ name: web, port: 80 }] } }]");
     let served = world.route("x", SITE).settle();
     let upstream = served.resource("upstreams", "k8s_shop.a+80");
     assert_eq!(upstream["targets"], json!(["http://a.shop.svc.cluster.local.:80"]));
+    assert_eq!(upstream["balance"], "hash:ip");
     assert_eq!(upstream["addresses"], json!({ "operator": "controller", "networks": ["0.0.0.0/0", "::/0"] }));
     let (pods, mut table) = (&served.translation.pods["k8s_shop.a+80"], EndpointTable::default());
     let mut set = |slice: &str, service: &str, endpoints: &str| {
@@ -111,4 +112,13 @@ fn a_gateway_presents_its_certificate_only_for_its_own_requests() {
     let secret = served.resource("upstreams", &upstream)["client_certificate"].as_str().unwrap().replace("secret:", "");
     let value = served.translation.secrets[&secret].expose();
     assert!(value.starts_with("-----BEGIN CERTIFICATE") && value.ends_with(&key));
+}
+
+#[test]
+fn a_bundle_of_all_public_authorities_fits() {
+    let mut world = World::new();
+    let pem = world.authority("ca");
+    let bundle = pem.repeat(225_000 / pem.len());
+    world.put(json!({ "kind": "ConfigMap", "metadata": { "name": "ca" }, "data": { "ca.crt": bundle } }));
+    world.route("x", SITE).tls_policy("p", "null", "ca").settle().expect(&[("GET h/", "shop.a")]);
 }

@@ -102,9 +102,7 @@ fn no_mistake_in_a_policy_leaves_its_target_unprotected() {
         let mut world = World::new();
         world.route("x", "rules: [{ backendRefs: [{ name: a, port: 80 }] }]").put(policy.clone());
         assert_ne!(world.settle().decide_on("edge+80", "GET h/"), "500");
-        let target =
-            |it: &Value| ["kind", "name"].map(|name| it.pointer(&format!("/spec/targetRefs/0/{name}")).cloned());
-        for wrong in mistakes(policy).into_iter().filter(|wrong| target(wrong) == target(policy)) {
+        for wrong in mistakes(policy).into_iter().filter(|wrong| wrong["spec"].is_object()) {
             world.put(wrong.clone());
             assert_eq!(world.settle().decide_on("edge+80", "GET h/"), "500", "{wrong}");
         }

@@ -227,6 +227,6 @@ fn a_guard_covers_the_rules_of_its_targets_that_name_none() {
     ));
     assert_eq!(methods(&mut world)[1], "client_certificate");
     assert_eq!(world.problems(RouteGuard, "two"), ["Programmed/Shadowed"]);
-    assert_eq!(world.problems(RouteGuard, "lost"), ["ResolvedRefs/TargetNotFound"]);
+    assert_eq!(world.problems(RouteGuard, "lost"), ["ResolvedRefs/TargetNotFound", "Programmed/TargetNotFound"]);
     world.apply(&target("bank", "own", "HTTPRoute", "x", "none")).settle().expect(&[("GET h/bank", "500")]);
 }

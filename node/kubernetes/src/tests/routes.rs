@@ -23,7 +23,11 @@ fn a_refused_rule_keeps_its_requests_from_a_wider_one() {
 #[test]
 fn a_match_that_cannot_be_expressed_closes_a_wider_one_only_if_its_rule_protects() {
     for (matches, closed, open) in [
-        ("{ path: { type: RegularExpression, value: '^/x/y/?(?=a)' } }", "GET h/x/y", "GET h/y"),
+        (
+            &*format!("{{ path: {{ type: RegularExpression, value: '^/x/y/?{}' }} }}", "[ab]".repeat(200)),
+            "GET h/x/y",
+            "GET h/y",
+        ),
         ("{ path: { type: Exact, value: '/x/a;b' } }", "GET h/x/a;b", "GET h/y"),
         ("{ path: { value: '/x/{id}' } }", "GET h/x/7", "GET h/y"),
         ("{ method: CONNECT, path: { value: /x } }", "GET h/x", "GET h/y"),
@@ -85,6 +89,44 @@ fn an_expression_precedes_the_prefix_of_its_folder_and_the_open_ones_that_it_gua
     world.route("x", &rule(&path("(?i)/v.*"), ""));
     world.route("bank/app", &SITE.replace("[{ back", &format!("[{{ matches: [{}], back", path("(?i)/v2.*"))));
     world.settle().expect(&[("GET h/V1", "shop.b"), ("GET h/V2/a", "bank.a"), ("GET h/w", "shop.a")]);
+}
+
+#[test]
+fn a_guarded_expression_gets_its_requests_however_it_and_a_wider_rule_are_written() {
+    let path = |kind: &str, value: &str| format!("path: {{ type: {kind}, value: '{value}' }}");
+    let expression = |value: &str| path("RegularExpression", value);
+    let guarded =
+        ["/api/admin.*", "(?i)/api/admin(/.*)?", "/api/(admin|keys)/.+", r"^\/api\/admin\/.*$", "/api/admin/x|/api/b"];
+    let wider =
+        [path("PathPrefix", "/"), path("PathPrefix", "/api"), expression("/api/.*"), expression("(?i)^/[a-z/]*$")];
+    let mut world = World::new();
+    world.apply("[{ kind: RouteGuard, metadata: { name: g }, spec: {} }, { kind: RouteGuard, metadata: { name: w }, spec: {} }]");
+    for (own, wider) in guarded.iter().flat_map(|own| wider.iter().map(move |wider| (own, wider))) {
+        for more in ["", ", method: GET", ", headers: [{ name: h, value: '1' }]"] {
+            for filter in [String::new(), GUARD.replace("name: g", "name: w")] {
+                world.route("wide", &rule(&format!("{{ {wider}{more} }}"), &filter).replace("name: b", "name: a"));
+                let served = world.route("x", &rule(&format!("{{ {} }}", expression(own)), GUARD)).settle();
+                // Between two guards, only a longer literal start decides.
+                let is_tied = !filter.is_empty() && wider.contains("/api/.*") && own.contains('|');
+                let decided = served.decide_on("edge+80", "GET h/api/admin/x h=1");
+                assert!(decided == "shop.b guarded" || is_tied, "{own} beside {wider}{more} {filter}: {decided}");
+                assert!(served.decide_on("edge+80", "GET h/api/other h=1").starts_with("shop.a"));
+            }
+        }
+    }
+    world.route("wide", &rule(&format!("{{ {} }}", expression("^/api/.*$")), ""));
+    world.route("x", &rule("{ path: { value: /api } }", GUARD)).settle();
+    assert_eq!(world.problems(HttpRoute, "x"), ["Programmed/Shadowed"]);
+}
+
+#[test]
+fn a_mirror_gets_no_header_of_a_backend() {
+    let header = "{ type: RequestHeaderModifier, requestHeaderModifier: { set: [{ name: token, value: t }] } }";
+    let rules = rule("{}", "{ type: RequestMirror, requestMirror: { backendRef: { name: a, port: 80 } } }");
+    let served =
+        World::new().route("x", &rules.replace("name: b,", &format!("filters: [{header}], name: b,"))).settle();
+    let with_token = served.translation.resources.iter().filter(|(_, json)| json.contains("token"));
+    assert!(matches!(Vec::from_iter(with_token)[..], [(("upstreams", name), _)] if name.starts_with("k8s_shop.b")));
 }
 
 #[test]
