@@ -208,7 +208,7 @@ fn bad_objects() -> Vec<Value> {
 - { kind: ReferenceGrant, metadata: { name: bad }, spec: [] }
 - { kind: Service, metadata: { name: bad }, spec: { ports: none } }
 - { kind: Secret, metadata: { name: bad }, type: kubernetes.io/tls, data: { tls.crt: 7 } }
-- { kind: BackendTLSPolicy, metadata: { name: bad }, spec: { targetRefs: 7 } }",
+- { kind: BackendTLSPolicy, metadata: { name: bad, namespace: bank }, spec: { targetRefs: 7 } }",
     );
     let guarded = |matches: &str| {
         format!("{{ matches: [{matches}], filters: [{GUARD}], backendRefs: [{{ name: a, port: 80 }}] }}")
