@@ -1,6 +1,6 @@
 //! The violations that a write adds: the rules that a written resource breaks after the write, and did not break
-//! before. Only written resources are judged, so older violations block nothing, and a deletion or a revocation is
-//! never judged at all.
+//! before. Only written resources and the routes that inherit from them are judged, so older violations block
+//! nothing, and neither does a revocation.
 
 use super::{AuditedKey, AuditedResource, ComplianceRules, consumer, document, keys_in_use, texts};
 use crate::{document::Resource, lost_requests::admission::stored_defaults, resource_set};
@@ -11,7 +11,10 @@ use machine::{
     owner::Ownable,
     resource::{Change, Document, Kind},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// A key's expiry was calculated a moment ago, and `days_left` rounds down. Judging it this much earlier makes
 /// `--expires 91d` count as 91 days.
@@ -50,28 +53,43 @@ impl WrittenResource {
             Change::SetOwner { resource, owner } => Some((resource, owner.as_ref())),
             _ => None,
         }));
+        let of_document = |kind: Kind, name: &Name, after: &Document| {
+            let read = |one: &Document, limits: &[Name], owner: Option<&Name>| {
+                let mut resource = resource_set::stored(kind, name, one).ok()?;
+                if let Resource::Route(route) = &mut resource {
+                    route.inherit_limits(limits, owner);
+                }
+                document(name, &resource)
+            };
+            let id = Ownable::Document(kind, name.clone());
+            let owner = registry.owners.get(&id);
+            let after = read(after, inherited_after, new_owners.get(&id).copied().unwrap_or(owner))?;
+            Some(Self { before: registry.document(kind, name).and_then(|one| read(one, &inherited, owner)), after })
+        };
         let written = changes.iter().filter_map(|change| match change {
             Change::PutDocument { kind: kind @ (Kind::Route | Kind::Upstream | Kind::Issuer), name, bytes } => {
-                let read = |one: &Document, limits: &[Name], owner: Option<&Name>| {
-                    let mut resource = resource_set::stored(*kind, name, one).ok()?;
-                    if let Resource::Route(route) = &mut resource {
-                        route.inherit_limits(limits, owner);
-                    }
-                    document(name, &resource)
-                };
-                let id = Ownable::Document(*kind, name.clone());
-                let owner = registry.owners.get(&id);
-                let owner_after = new_owners.get(&id).copied().unwrap_or(owner);
-                let after = read(&Document { bytes: Arc::clone(bytes), revision: 0 }, inherited_after, owner_after)?;
-                Some(Self {
-                    before: registry.document(*kind, name).and_then(|one| read(one, &inherited, owner)),
-                    after,
-                })
+                of_document(*kind, name, &Document { bytes: Arc::clone(bytes), revision: 0 })
             }
             Change::PutConsumer { name, spec } => Some(Self::of_consumer(registry, name, spec, now)),
             _ => None,
         });
-        written.collect()
+        let mut written = Vec::from_iter(written);
+        // Other defaults, or another owner, change the limits of a route that is not written.
+        let has_new_defaults = *inherited_after != inherited;
+        if has_new_defaults || !(new_owners.is_empty() || inherited.is_empty()) {
+            let edited = BTreeSet::from_iter(changes.iter().filter_map(|change| match change {
+                Change::PutDocument { kind: Kind::Route, name, .. }
+                | Change::DeleteDocument { kind: Kind::Route, name } => Some(name),
+                _ => None,
+            }));
+            let is_affected = |name: &Name| {
+                has_new_defaults || new_owners.contains_key(&Ownable::Document(Kind::Route, name.clone()))
+            };
+            let routes =
+                registry.documents_of(Kind::Route).filter(|(name, _)| !edited.contains(name) && is_affected(name));
+            written.extend(routes.filter_map(|(name, stored)| of_document(Kind::Route, name, stored)));
+        }
+        written
     }
 
     /// The keys and consumers that a command writes, other than by [`Change`]s. Empty if it cannot succeed.
