@@ -270,6 +270,13 @@ fn permitted(
     uri: &Uri,
     client: Option<IpAddr>,
 ) -> Explanation {
+    let limits = match counted::counted(view, access.route, access.identity.as_ref(), client, target) {
+        Ok(limits) => limits,
+        Err(error) => {
+            let reason = format!("400 bad-request: {error}");
+            return Explanation { basis: ExplanationBasis::NoDecision, ..Explanation::none(reason) };
+        }
+    };
     let mut reason = match (&access.identity, &access.policy) {
         (None, _) if access.route.authenticate.is_open() => "the route is open".to_owned(),
         (_, Some(policy)) if !policy.policies.is_empty() => {
@@ -295,7 +302,7 @@ fn permitted(
         consumer: access.identity.as_ref().and_then(|identity| identity.caller.consumer()).cloned(),
         subject: access.identity.as_ref().and_then(subject),
         policies: access.policy.as_ref().map(|policy| policy.policies.clone()).unwrap_or_default(),
-        limits: counted::counted(view, access.route, access.identity.as_ref(), client),
+        limits,
         opt_outs: counted::opt_outs(access.route, access.identity.as_ref()),
         skipped_routes: Vec::new(),
         upstream: access.route.upstream.as_ref().ok().and_then(Option::as_ref).map(|upstream| upstream.name.clone()),

@@ -12,12 +12,16 @@ impl Admin {
         let remaining =
             explained.limits.iter().map(|limit| self.remaining(limit.bucket.as_ref(), limit.token_capacity));
         let remaining = join_all(remaining).await;
-        let is_in_flight: Vec<bool> = explained.limits.iter().map(|limit| limit.is_in_flight).collect();
+        let kinds = Vec::from_iter(explained.limits.iter().map(|limit| (limit.is_in_flight, limit.delayable)));
         let mut reply = explain_reply(explained);
-        for ((limit, remaining), is_in_flight) in reply.limits.iter_mut().zip(remaining).zip(is_in_flight) {
+        for ((limit, remaining), (is_in_flight, delayable)) in reply.limits.iter_mut().zip(remaining).zip(kinds) {
             limit.remaining = remaining;
             if let Some(left) = remaining.filter(|left| *left < limit.cost && limit.mode == "enforce" && reply.allowed)
             {
+                if limit.cost - left <= delayable {
+                    reply.reason.extend(["; the limit ", &limit.limit, " delays it"]);
+                    continue;
+                }
                 reply.allowed = false;
                 Stage::Limit.name().clone_into(&mut reply.stage);
                 let lack = match is_in_flight {

@@ -1,13 +1,13 @@
 //! The limits that would count a hypothetical request, and against which subjects. Only the cluster knows their
 //! remaining capacity, which changes every millisecond; the admin service adds it.
 
-use crate::{billed_consumer, identify::Identity, select_limits};
-use machine::{Name, Registry, View, allowance::BucketId, plan::AmountSource, resource::Kind};
+use crate::{billed_consumer, identify::Identity, select_limits, target::RequestTarget};
+use machine::{Name, Registry, View, allowance::BucketId, limit::Rule, plan::AmountSource, resource::Kind};
 use resources::{
     compile::{CompiledLimit, CompiledRoute},
     document::{LimitDocument, MeteredCost, Per, Resource, Route, Scope},
     resource_set,
-    subject::{self, SubjectPart},
+    subject::{self, AmbiguousParameter, CountedParameters, SubjectPart},
 };
 use std::net::IpAddr;
 
@@ -31,6 +31,8 @@ pub struct AppliedLimit {
     pub token_capacity: Option<u64>,
     /// The tokens that the request costs. For a metered cost, the minimum that is reserved.
     pub cost: u64,
+    /// The tokens that refill within the limit's `delay_max`.
+    pub delayable: u64,
     /// Whether the limit counts requests in flight. The request then takes one place.
     pub is_in_flight: bool,
     /// `enforce`, or `shadow` (counts but never rejects).
@@ -47,14 +49,19 @@ pub(super) fn counted(
     compiled: &CompiledRoute,
     caller: Option<&Identity>,
     client: Option<IpAddr>,
-) -> Vec<AppliedLimit> {
+    target: &RequestTarget<'_>,
+) -> Result<Vec<AppliedLimit>, AmbiguousParameter> {
     let (registry, route_name) = (&view.registry, &compiled.name);
-    let Some(route) = route_of(registry, route_name) else { return Vec::new() };
+    let Some(route) = route_of(registry, route_name) else { return Ok(Vec::new()) };
+    let selection = select_limits(compiled, caller);
+    let selection = client.map_or(selection, |client| selection.exempting(compiled, client));
+    let limits = || selection.of_request(compiled).map(|limit| &**limit);
+    let parameters = CountedParameters::read(compiled, limits(), &std::iter::once(&*target.path), target.query)?;
     let counts = |ready: &CompiledLimit| {
         let name = &ready.name;
         let limit = limit_of(registry, name)?;
         let is_in_flight = limit.rule.is_in_flight();
-        let part = |per| part(per, route_name, caller, client, registry);
+        let part = |per| part(per, (route_name, &parameters), caller, client, registry);
         let text = |per| part(per).map_or_else(|| format!("<{per}>"), |part| part.to_string());
         let parts: Vec<String> = limit.per.iter().map(text).collect();
         let known: Option<Vec<_>> = limit.per.iter().map(part).collect();
@@ -68,6 +75,12 @@ pub(super) fn counted(
         let consumer = caller.and_then(|caller| billed_consumer(ready, caller, registry));
         let amount = ready.amount(consumer, token, adjustment.map(|it| (&**it, view.at.wall)));
         let cost = route.cost.of(name).map_or(route.cost.fixed(), MeteredCost::least);
+        let delayable = match (amount.rule, ready.delay_max) {
+            (Rule::Rate(rate), Some(delay)) => {
+                (delay.as_micros() * u128::from(rate.tokens)).checked_div(rate.period_us.into())
+            }
+            _ => None,
+        };
         Some(AppliedLimit {
             limit: name.clone(),
             subject: parts.join(","),
@@ -77,15 +90,14 @@ pub(super) fn counted(
             plan: ready.plan_name(&amount).filter(|_| amount.source == AmountSource::Plan).cloned(),
             token_capacity: token.map(|_| amount.rule.burst()),
             cost: if is_in_flight { 1 } else { cost },
+            delayable: delayable.map_or(0, |tokens| u64::try_from(tokens).unwrap_or(u64::MAX)),
             is_in_flight,
             mode: limit.mode.as_str(),
             scope: limit.scope.as_str(),
             bucket: bucket.filter(|_| limit.scope == Scope::Cluster),
         })
     };
-    let selection = select_limits(compiled, caller);
-    let selection = client.map_or(selection, |client| selection.exempting(compiled, client));
-    selection.of_request(compiled).filter_map(|limit| counts(limit)).collect()
+    Ok(limits().filter_map(counts).collect())
 }
 
 /// The settings of a route and its limits that give up a guarantee during an outage.
@@ -101,7 +113,7 @@ pub(super) fn opt_outs(route: &CompiledRoute, caller: Option<&Identity>) -> Vec<
 
 fn part<'a>(
     per: &'a Per,
-    route: &'a Name,
+    (route, parameters): (&'a Name, &'a CountedParameters),
     caller: Option<&'a Identity>,
     client: Option<IpAddr>,
     registry: &'a Registry,
@@ -122,7 +134,8 @@ fn part<'a>(
         Per::All => Some(SubjectPart::ALL),
         Per::Claim(path) => caller.and_then(|caller| caller.token()?.token.claim(path)).map(SubjectPart::Claim),
         Per::Ip => client.map(SubjectPart::Ip),
-        Per::Header(_) | Per::Service(_) | Per::Param(_) | Per::Query(_) => None,
+        Per::Param(_) | Per::Query(_) => Some(parameters.get(per).map_or(SubjectPart::Absent, SubjectPart::Header)),
+        Per::Header(_) | Per::Service(_) => None,
         Per::Issuer => caller.map(|caller| {
             caller.token().and_then(|known| known.counted_issuer()).map_or(SubjectPart::Absent, SubjectPart::Name)
         }),

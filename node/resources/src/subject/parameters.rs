@@ -44,7 +44,9 @@ impl CountedParameters {
         Ok(Self(found.into()))
     }
 
-    pub(super) fn get(&self, wanted: &Per) -> Option<&[u8]> {
+    /// The value of a parameter, if the request has one.
+    #[must_use]
+    pub fn get(&self, wanted: &Per) -> Option<&[u8]> {
         self.0.iter().find(|(per, _)| per == wanted).map(|(_, value)| value.as_slice())
     }
 }
