@@ -169,7 +169,7 @@ impl ManifestSet {
                 let listener = part.get("name").map(|name| format!(", listener {name}")).unwrap_or_default();
                 for condition in list_at(part, "conditions").iter().filter(|it| !text_at(it, "/message").is_empty()) {
                     let kind = match (text_at(condition, "/type"), text_at(condition, "/reason")) {
-                        (_, "Shadowed") => RemarkKind::Exposed,
+                        (_, "Shadowed") => RemarkKind::Changed,
                         (_, "AddressNotUsable") => kind,
                         // These two only repeat the others, or describe a cluster.
                         ("Programmed" | "Conflicted", _) => continue,

@@ -48,7 +48,9 @@ impl ZoneUses {
     /// Gives the finished routes the largest limit of each of their zones.
     pub fn join(self, draft: &mut Draft) {
         for (zone, limits) in self.0.into_inner() {
-            let Some((largest, widest)) = limits.iter().max_by_key(|(_, limit)| limit.amount) else { continue };
+            let Some((largest, widest)) = limits.iter().max_by_key(|(_, limit)| (limit.amount, limit.burst)) else {
+                continue;
+            };
             for (name, limit) in limits.iter().filter(|(name, _)| *name != largest) {
                 // A count for each route bounds no sum, and a smaller burst would delay requests that nginx did not.
                 let is_alike = limit.burst <= widest.burst
