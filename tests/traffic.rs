@@ -14,6 +14,7 @@ pub mod https;
 mod https_certificates;
 mod in_flight;
 mod leaks;
+mod limit_options;
 mod limit_usage;
 mod limits;
 mod listener_tls;

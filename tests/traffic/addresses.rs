@@ -65,7 +65,7 @@ fn reported_addresses_replace_the_targets_without_a_revision_until_their_term_en
     }
     assert_eq!(cluster.ctl().json(["history"]), history);
     serves(&cluster, 3, &["fallback"]);
-    assert_eq!(report(&mut operator, &follows, &[&first]).0, 409);
+    assert_eq!([(); 2].map(|()| report(&mut operator, &follows, &[&first]).0), [200, 409]);
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn only_the_named_operator_reports_and_only_within_the_networks() {
     let mut other = JsonOperator::create(&cluster.ctl(), &cluster.node(1).cluster, "other", &["--role", "admin"]);
     assert_eq!(report(&mut other, &json!(0), &[&first]).1["skipped"], json!(["app"]));
     let (status, problem) = report(&mut operator, &json!(0), &[&first, &outside]);
-    assert!(status == 400 && problem.to_string().contains("addresses.networks"), "{status} {problem}");
+    assert!(status == 422 && problem.to_string().contains("addresses.networks"), "{status} {problem}");
     serves(&cluster, 1, &["fallback"]);
 
     assert_eq!(report(&mut operator, &json!(0), &[&first]).0, 200);

@@ -64,7 +64,7 @@ pub async fn run(
                 due = if outcome.is_ok() { began + RENEWAL_INTERVAL } else { began };
                 match outcome {
                     Ok(()) => health.report(ControllerPart::Pods, Ok(())),
-                    // An upstream was deleted, or the term has ended.
+                    // An upstream was deleted, or another process has reported.
                     Err(failure) if failure.kind == "conflict" => reported = ReportedPods::default(),
                     Err(failure) => {
                         (session, reported) = (None, ReportedPods::default());

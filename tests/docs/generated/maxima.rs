@@ -179,9 +179,9 @@ fn limits_and_billing() -> Vec<String> {
         row(&["Amount of a rate, burst, quota or grant", &count(cap::LIMIT_TOKENS_MAX), "It is rejected."]),
         row(&["Period of a rate", &millis(cap::LIMIT_PERIOD_MAX_US / 1_000), "It is rejected."]),
         row(&[
-            "Requests that one rate [delays](rules/limits.md#delays) on a node",
-            &count(declared("node/gateway/src/state/limit/delays.rs", "DELAYED_MAX")),
-            "A further one gets 429.",
+            "Requests that a node [delays](rules/limits.md#delays)",
+            &format!("1/{} of `requests_max`", declared("node/gateway/src/state/limit/delays.rs", "DELAYED_PART")),
+            "A further one gets 429. One subject gets at most half of them.",
         ]),
         row(&["Plans of a limit", &count(plan::PLANS_MAX), "The limit is rejected."]),
         row(&["A quota's `keep_windows`", &count(plan::WINDOWS_KEPT_MAX), "It is rejected."]),

@@ -188,6 +188,7 @@ pub fn start(
         key_uses: KeyUses::new(clock.boot_us()),
         habits: Mutex::default(),
         in_flight: AtomicUsize::new(0),
+        delayed: AtomicUsize::new(0),
         withheld_headers: settings.access_log_fields.headers.iter().map(|_| false.into()).collect(),
         invalid_response_logged_us: AtomicU64::new(0),
         target_checks: Notify::new(),
@@ -442,9 +443,8 @@ impl GatewayHandle {
         })
     }
 
-    /// Stops accepting connections, gives requests in flight up to `at_most` to finish, then closes the rest. The
-    /// gateway cannot be restarted. Unless [`GatewayHandle::leave`] was called first, idle connections close without
-    /// notice.
+    /// Stops accepting connections for good, gives requests in flight up to `at_most` to finish, then closes the rest.
+    /// Unless [`GatewayHandle::leave`] was called first, idle connections close without notice.
     pub fn drain(&self, at_most: Duration) -> BoxFuture<'static, ()> {
         let running = Arc::clone(self.running());
         Box::pin(async move {
@@ -454,8 +454,7 @@ impl GatewayHandle {
             let last_call = if announced { LAST_CALL.min(at_most / 2) } else { Duration::ZERO };
             running.ports.drain(|stages| stages.close(last_call));
             running.ports.each_connection(ConnectionState::wake);
-            let emptied = shared.draining.emptied(&shared.connections);
-            if tokio::time::timeout(at_most, emptied).await.is_err() {
+            if !shared.draining.is_emptied_within(&shared.connections, at_most).await {
                 running.ports.each_connection(ConnectionState::end);
             }
             // Join the threads off the runtime, because one of them may be polling this future.

@@ -7,7 +7,7 @@
 
 use crate::state::connections::ClientConnections;
 use std::{
-    sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering},
+    sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering},
     time::Duration,
 };
 use tokio::sync::Notify;
@@ -31,7 +31,9 @@ pub(crate) struct Draining {
     stage: AtomicU8,
     /// How long after the closing stage begins a connection may still be used, if its close was not announced.
     last_call_ms: AtomicU64,
-    /// Notified when the closing stage begins.
+    /// Whether the remaining connections are about to be cut.
+    is_overdue: AtomicBool,
+    /// Notified when the closing stage begins, and when it is overdue.
     closes: Notify,
     /// Notified when the last listener or connection of a closing node is gone.
     emptied: Notify,
@@ -103,8 +105,30 @@ impl Draining {
         }
     }
 
+    /// Resolves shortly before the remaining connections are cut, so that a waiting request can still get a response.
+    pub(crate) async fn overdue(&self) {
+        loop {
+            let notified = self.closes.notified();
+            if self.is_overdue.load(Ordering::SeqCst) {
+                return;
+            }
+            notified.await;
+        }
+    }
+
+    /// Whether all listeners and connections close within this time.
+    pub(crate) async fn is_emptied_within(&self, connections: &ClientConnections, at_most: Duration) -> bool {
+        let last = at_most / 10;
+        if tokio::time::timeout(at_most.saturating_sub(last), self.emptied(connections)).await.is_ok() {
+            return true;
+        }
+        self.is_overdue.store(true, Ordering::SeqCst);
+        self.closes.notify_waiters();
+        tokio::time::timeout(last, self.emptied(connections)).await.is_ok()
+    }
+
     /// Resolves when all listeners and connections have closed.
-    pub(crate) async fn emptied(&self, connections: &ClientConnections) {
+    async fn emptied(&self, connections: &ClientConnections) {
         loop {
             let notified = self.emptied.notified();
             // Check listeners first: a closed listener opens no more connections.

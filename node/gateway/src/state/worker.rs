@@ -89,6 +89,8 @@ pub(crate) struct Shared {
     /// The baselines of caller behaviour.
     pub(crate) habits: Mutex<Habits>,
     pub(crate) in_flight: AtomicUsize,
+    /// Those of them that a rate delays.
+    pub(crate) delayed: AtomicUsize,
     /// For each header of the access log, whether a route has accepted credentials in it.
     pub(crate) withheld_headers: Box<[AtomicBool]>,
     /// Why the last reload of the firewall rules failed, or empty if it succeeded.

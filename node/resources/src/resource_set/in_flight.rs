@@ -1,7 +1,10 @@
 //! The settings of a route that a limit on requests in flight does not follow. The checks that all limits share are in
 //! `limit.rs`.
 
-use super::{Callers, Finding, Findings, ResourceSet, finding, limit::named_by};
+use super::{
+    Callers, Finding, Findings, ResourceSet, finding,
+    limit::{INHERITED, named_by},
+};
 use crate::{
     ResourceKind,
     document::{
@@ -70,7 +73,8 @@ fn check_costs(name: &Name, route: &Route, limits: &[(&Name, &LimitDocument)], f
                 "the in_flight limit {limit:?} cannot be combined with decide_only: a decision does not see the request \
                  end, so use a rate or a quota"
             );
-            findings.errors.push(about(field.as_deref().unwrap_or("limits"), message));
+            let field = field.as_deref().unwrap_or("limits");
+            findings.errors.push(about(field, message + if route.inherits(field) { INHERITED } else { "" }));
         }
         let one_place = format!("a request takes one place of the in_flight limit {limit:?}, whatever its cost");
         if route.cost.of(limit).is_some() {

@@ -25,7 +25,7 @@ const BURST_COVERS_US: u128 = 20_000;
 const LARGE_RESERVATION: u64 = 200_000;
 
 /// The end of a message about a limit that the route does not list.
-const INHERITED: &str =
+pub(super) const INHERITED: &str =
     "; this limit comes from `defaults`: to do without it, give the route its own `limits`, or `limits: off`";
 
 /// The limits that a route charges or reports, each with the field that names it.

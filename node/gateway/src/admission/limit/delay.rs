@@ -40,6 +40,8 @@ struct DelayedRequest<'a> {
     arrived: Instant,
     /// Its entry in the queue of one limit. With two, requests could wait for each other.
     ticket: Option<(usize, DelayTicket<'a>)>,
+    /// When it joined that queue.
+    queued: Instant,
 }
 
 /// Like [`limit`], for a route with a rate that delays requests.
@@ -54,7 +56,8 @@ pub(crate) async fn limit_delaying(
     traits: &SubjectInputs<'_>,
 ) -> Result<LimitsPassed, Rejection> {
     let (limits, headers, clock) = (access.limits, traits.headers, &worker.shared.clock);
-    let mut request = DelayedRequest { worker, limits, traits, arrived: Instant::now(), ticket: None };
+    let arrived = Instant::now();
+    let mut request = DelayedRequest { worker, limits, traits, arrived, ticket: None, queued: arrived };
     let mut overtaking = request.reject_overtaking(record);
     loop {
         let is_behind = overtaking.is_some();
@@ -69,10 +72,17 @@ pub(crate) async fn limit_delaying(
         let mut is_due = false;
         if let Some(until) = request.enqueue(record, needed) {
             record.timing.begin_wait(Awaited::Limit, clock.boot_us());
-            let waiting = timeout_at(until, request.wait(if is_behind { 0 } else { needed.wait_us }));
+            let waiting = async {
+                tokio::select! {
+                    waited = timeout_at(until, request.wait(if is_behind { 0 } else { needed.wait_us })) => waited.is_ok(),
+                    () = worker.shared.draining.overdue() => false,
+                }
+            };
             let waited = unless_cancelled(access.guard.as_ref(), pin!(waiting)).await;
             record.limited.waited_us += record.timing.end_wait(clock.boot_us()).max(1);
-            is_due = waited.inspect_err(|_| record.limited.restart())?.is_ok();
+            // A delay is no sign of a slow cluster.
+            record.timing.restart(worker);
+            is_due = waited.inspect_err(|_| record.limited.restart())?;
         }
         if !is_due {
             limits.meter(needed.place, |meter| &meter.refused);
@@ -109,17 +119,24 @@ impl DelayedRequest<'_> {
     fn enqueue(&mut self, record: &AccessRecord, NeededDelay { place, wait_us }: NeededDelay) -> Option<Instant> {
         let limits = self.limits;
         let limit = &limits.enforced.get(place)?.node;
-        let until = self.arrived + limit.compiled.delay_max?;
+        let is_new = self.ticket.as_ref().is_none_or(|(queued, _)| *queued != place);
+        if is_new && self.ticket.is_some() {
+            self.queued = Instant::now();
+        }
+        // The wait for another limit does not use up this one's. Together they last as long as the longest may.
+        let longest = limits.enforced.iter().filter_map(|limit| limit.node.compiled.delay_max).max()?;
+        let until = (self.queued + limit.compiled.delay_max?).min(self.arrived + longest);
         let Rule::Rate(rate) = record.limited.amounts.at(place, &limit.compiled).rule else { return None };
         let cost = record.call.as_ref().and_then(|call| call.reserved(place)).unwrap_or(limits.cost);
         if cost > rate.burst || Duration::from_micros(wait_us) > until.saturating_duration_since(Instant::now()) {
             return None;
         }
-        if self.ticket.as_ref().is_none_or(|(queued, _)| *queued != place) {
+        if is_new {
             let mut subject = self.worker.scratch.lock();
             subject::encode(&limit.compiled.per, self.traits, &mut subject);
             let refill_us = cost.saturating_mul(rate.period_us).checked_div(rate.tokens)?;
-            self.ticket = Some((place, limit.delays.as_ref()?.join(&subject, refill_us)?));
+            let room = (&self.worker.shared.delayed, self.worker.shared.settings.caps.requests_max);
+            self.ticket = Some((place, limit.delays.as_ref()?.join(&subject, refill_us, room)?));
         }
         Some(until)
     }

@@ -11,8 +11,8 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Maximum requests that one limit delays on a node. Each holds a connection or a stream, and its head.
-const DELAYED_MAX: usize = 10_000;
+/// A node delays at most this part of its `requests_max`, so that other requests always have room.
+const DELAYED_PART: usize = 4;
 
 /// The queues of one limit. The workers of a node share them.
 #[derive(Default)]
@@ -35,6 +35,7 @@ struct DelayQueue {
 /// A request's entry in a queue. Dropping it leaves the queue.
 pub(crate) struct DelayTicket<'q> {
     queues: &'q DelayQueues,
+    of_node: &'q AtomicUsize,
     subject: Box<[u8]>,
     refill_us: u64,
     first: Arc<Semaphore>,
@@ -53,19 +54,25 @@ impl DelayQueues {
         queues.get(subject).map(|queue| queue.due_us.saturating_sub(now_us).saturating_add(queue.refill_us))
     }
 
-    /// Adds a request whose tokens take `refill_us` to refill. `None` if the limit delays its maximum.
-    pub(crate) fn join(&self, subject: &[u8], refill_us: u64) -> Option<DelayTicket<'_>> {
+    /// Adds a request whose tokens take `refill_us` to refill. `of_node` counts the delayed requests of all limits.
+    /// `None` unless the node has more room left than the subject has taken, so that no subject takes it all.
+    pub(crate) fn join<'q>(
+        &'q self,
+        subject: &[u8],
+        refill_us: u64,
+        (of_node, requests_max): (&'q AtomicUsize, usize),
+    ) -> Option<DelayTicket<'q>> {
         let mut queues = self.by_subject.lock();
-        if self.delayed.load(Relaxed) >= DELAYED_MAX {
-            return None;
-        }
+        let own = queues.get(subject).map_or(0, |queue| queue.requests);
+        let enter = |all: usize| (all + own < requests_max.div_ceil(DELAYED_PART)).then_some(all + 1);
+        of_node.fetch_update(Relaxed, Relaxed, enter).ok()?;
         self.delayed.fetch_add(1, Relaxed);
         let empty = || DelayQueue { requests: 0, due_us: 0, refill_us: 0, first: Arc::new(Semaphore::new(1)) };
         let queue = queues.entry(subject.into()).or_insert_with(empty);
         queue.requests += 1;
         queue.refill_us = queue.refill_us.saturating_add(refill_us);
         let first = Arc::clone(&queue.first);
-        Some(DelayTicket { queues: self, subject: subject.into(), refill_us, first, permit: None })
+        Some(DelayTicket { queues: self, of_node, subject: subject.into(), refill_us, first, permit: None })
     }
 }
 
@@ -87,6 +94,7 @@ impl Drop for DelayTicket<'_> {
     fn drop(&mut self) {
         let mut queues = self.queues.by_subject.lock();
         self.queues.delayed.fetch_sub(1, Relaxed);
+        self.of_node.fetch_sub(1, Relaxed);
         let Some(queue) = queues.get_mut(&self.subject) else { return };
         queue.requests -= 1;
         queue.refill_us = queue.refill_us.saturating_sub(self.refill_us);
@@ -101,15 +109,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_delays_a_bounded_number_of_requests() {
-        let queues = DelayQueues::default();
-        let mut tickets = Vec::from_iter(std::iter::from_fn(|| queues.join(b"a", 10)));
-        assert_eq!(tickets.len(), DELAYED_MAX);
-        assert!(queues.join(b"b", 10).is_none());
+    fn a_node_delays_a_bounded_number_of_requests_and_no_subject_takes_them_all() {
+        let (queues, others, of_node) = (DelayQueues::default(), DelayQueues::default(), AtomicUsize::new(0));
+        let mut tickets = Vec::from_iter(std::iter::from_fn(|| queues.join(b"a", 10, (&of_node, 400))));
+        assert_eq!(tickets.len(), 50);
+        let rest = Vec::from_iter((0..=u8::MAX).map_while(|subject| others.join(&[subject], 10, (&of_node, 400))));
+        assert_eq!(rest.len(), 50);
+        drop(rest);
         tickets.truncate(3);
         tickets[0].set_due(107);
         assert_eq!((queues.wait_us(b"a", 100), queues.wait_us(b"b", 100)), (Some(37), None));
         drop(tickets);
-        assert!(queues.is_empty() && queues.by_subject.lock().is_empty());
+        assert!(of_node.load(Relaxed) == 0 && queues.is_empty() && queues.by_subject.lock().is_empty());
     }
 }

@@ -122,3 +122,31 @@ async fn a_delayed_request_is_decided_again() {
     assert_eq!(soon("the delayed request", delayed).await.unwrap().status, 403);
     assert_eq!(scene.arrived.load(Ordering::SeqCst), 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn delayed_requests_leave_the_node_room_for_others() {
+    let limits = "  paced: { rate: 1/s, burst: 1, per: consumer, scope: node, delay_max: 1min }";
+    let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [paced] }";
+    let scene = Scene::with(limits, routes, "allowance_wait: 10s", |options| options.caps.requests_max = 16).await;
+    assert_eq!(scene.ask(1, "/a").await, 1);
+    let statuses = join_all((0..12).map(|_| scene.statuses(&["/a"]))).await.concat();
+    let passed = statuses.iter().filter(|status| **status == 200).count();
+    assert!((2..6).contains(&passed) && statuses.iter().all(|status| [200, 429].contains(status)), "{statuses:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_wait_for_one_rate_does_not_use_up_the_delay_of_another() {
+    let limits = "
+  slow: { rate: 30/min, burst: 1, per: route, scope: node, delay_max: 10s }
+  fast: { rate: 1/s, burst: 1, per: consumer, scope: node, delay_max: 1500ms }";
+    let routes = "
+  a: { paths: [/a], upstream: u, policies: off, limits: [slow, fast] }
+  b: { paths: [/b], upstream: u, policies: off, limits: [fast] }";
+    let scene = Scene::new(limits, routes).await;
+    assert_eq!(scene.ask(1, "/a").await, 1);
+    let other = async {
+        tokio::time::sleep(Duration::from_millis(1_600)).await;
+        scene.ask(1, "/b").await
+    };
+    assert_eq!(tokio::join!(scene.ask(1, "/a"), other), (1, 1));
+}
