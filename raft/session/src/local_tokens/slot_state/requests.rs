@@ -1,13 +1,14 @@
 //! A slot's part in the node's requests to the leader: what it has asked for, and how the last reply went.
 
 use super::{CHECK_INTERVAL_US, RefreshSettings, Slot};
+use std::num::NonZeroU64;
 use std::sync::atomic::Ordering;
 
 /// One slot's requests for tokens.
 #[derive(Debug, Default)]
 pub(in crate::local_tokens) struct SlotRequests {
-    /// When the bucket was last requested or reported.
-    sent_us: Option<u64>,
+    /// When the bucket was last requested or reported. It is one more, so that `None` takes no room.
+    after_sent_us: Option<NonZeroU64>,
     /// Tokens asked for in the request in flight, and how many of them were granted.
     asked: u64,
     received: u64,
@@ -24,8 +25,12 @@ pub(in crate::local_tokens) struct SlotRequests {
 }
 
 impl SlotRequests {
+    fn sent_us(&self) -> Option<u64> {
+        self.after_sent_us.map(|after_us| after_us.get() - 1)
+    }
+
     pub(in crate::local_tokens) const fn note_sent(&mut self, now_us: u64) {
-        self.sent_us = Some(now_us);
+        self.after_sent_us = Some(NonZeroU64::MIN.saturating_add(now_us));
     }
 
     pub(in crate::local_tokens) const fn note_asked(&mut self, tokens: u64) {
@@ -77,16 +82,16 @@ impl SlotRequests {
 
     /// One cycle after the bucket was last requested or reported.
     pub(in crate::local_tokens) fn next_cycle_us(&self, pace: RefreshSettings) -> u64 {
-        self.sent_us.map_or(0, |sent_us| sent_us.saturating_add(pace.cycle_us))
+        self.sent_us().map_or(0, |sent_us| sent_us.saturating_add(pace.cycle_us))
     }
 
     pub(super) fn is_renewal_due(&self, now_us: u64, pace: RefreshSettings) -> bool {
-        self.sent_us.is_none_or(|sent_us| now_us.saturating_sub(sent_us) >= pace.renew_us)
+        self.sent_us().is_none_or(|sent_us| now_us.saturating_sub(sent_us) >= pace.renew_us)
     }
 
     /// Whether a recent request got nothing. Without a pause, the node would ask in every cycle.
     pub(super) fn backs_off(&self, now_us: u64) -> bool {
-        let is_recent = self.sent_us.is_some_and(|sent_us| now_us < sent_us.saturating_add(CHECK_INTERVAL_US));
+        let is_recent = self.sent_us().is_some_and(|sent_us| now_us < sent_us.saturating_add(CHECK_INTERVAL_US));
         self.is_tight && self.topped_up == 0 && is_recent
     }
 

@@ -3,6 +3,7 @@
 use super::{RefreshSettings, SlotState};
 use crate::local_tokens::share::LocalShare;
 use machine::{Feature, bucket::BucketReport};
+use std::num::NonZeroU64;
 use std::sync::{Arc, atomic::Ordering};
 
 /// A dry share is exchanged only if it has lasted this long for each request that it can hold. A busier subject gets
@@ -18,7 +19,7 @@ pub(super) struct ShareWatch {
     used_us: u64,
     /// When to disown the share that an abandoned request may have been granted. It would otherwise keep its bucket for
     /// as long as the tenancy, and count as empty when it is recalled.
-    disown_us: Option<u64>,
+    disown_us: Option<NonZeroU64>,
 }
 
 impl ShareWatch {
@@ -108,11 +109,11 @@ impl SlotState {
     }
 
     /// When to report that the node holds no share, if that is planned.
-    pub(in crate::local_tokens) const fn disown_us(&self) -> Option<u64> {
-        self.share.disown_us
+    pub(in crate::local_tokens) fn disown_us(&self) -> Option<u64> {
+        self.share.disown_us.map(NonZeroU64::get)
     }
 
-    pub(in crate::local_tokens) const fn plan_disowning(&mut self, due_us: Option<u64>) {
-        self.share.disown_us = due_us;
+    pub(in crate::local_tokens) fn plan_disowning(&mut self, due_us: Option<u64>) {
+        self.share.disown_us = due_us.map(|due_us| NonZeroU64::new(due_us).unwrap_or(NonZeroU64::MIN));
     }
 }
