@@ -12,6 +12,7 @@ struct FileReferences {
     apis: NamedDocuments,
     certificates: NamedDocuments,
     issuers: NamedDocuments,
+    listeners: NamedDocuments,
     upstreams: NamedDocuments,
 }
 
@@ -44,11 +45,12 @@ fn named(text: &str) -> BTreeSet<String> {
         _ => None,
     };
     // Where a resource may name a file, as JSON pointers. `every_pem_field_takes_a_file` compares them with the fields.
-    let places: [(NamedDocuments, &[&str]); 5] = [
+    let places: [(NamedDocuments, &[&str]); 6] = [
         (naming.schemas, &[""]),
         (naming.apis, &[""]),
         (naming.certificates, &["/chain", "/acme/ca"]),
         (naming.issuers, &["/ca", "/saml", "/public_keys"]),
+        (naming.listeners, &["/client_ca"]),
         (naming.upstreams, &["/ca"]),
     ];
     let mut paths = BTreeSet::new();
