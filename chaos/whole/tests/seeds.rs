@@ -83,10 +83,10 @@ fn three_regions_survive_their_leader() {
     assert!(said.contains("requests that failed: 0 without a lease, 0 without tokens"), "{said}");
 }
 
-/// Seed 19 restores a follower. Seed 22 restores the leader while a voter lags, which fails without the survey.
+/// Seed 19 restores a follower. With seed 27 a voter lags, which fails without the survey.
 #[test]
 fn a_node_with_an_older_disk_catches_up_or_stops() {
-    for (seed, stopped) in [("19", 1), ("22", 0)] {
+    for (seed, stopped) in [("19", 1), ("27", 0)] {
         let (held, said) = whole(&["--old-disk", "--seed", seed]);
         assert!(held && said.contains(&format!(" old_disks=1 stopped_disks={stopped} ")), "{said}");
     }
@@ -134,7 +134,7 @@ macro_rules! finds {
 finds! {
     finds_a_sync_left_out: "sync-left-out" from "1" as "does not start",
     finds_an_old_disk: "old-disk" from "1" as "different states at index",
-    finds_a_vote_without_a_survey: "survey-unanswered" from "22" as "has failed" | "different states at index",
+    finds_a_vote_without_a_survey: "survey-unanswered" from "27" as "has failed" | "different states at index",
     finds_a_leader_that_cannot_be_dialed: "unreachable-leader-stays" from "4" as "G5",
     finds_a_moved_node_that_waits: "moved-node-waits" from "1" as "G5" | "waiting for every node to",
     finds_a_vote_for_a_crash_loop: "promoted-at-once" from "58" as "G5",

@@ -39,7 +39,8 @@ fn sources_use_nothing_that_differs_between_nodes() {
     for file in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src")) {
         let text = fs::read_to_string(&file).unwrap();
         for (number, line) in text.lines().enumerate() {
-            let code = line.split("//").next().unwrap_or_default();
+            // `core::net` has only the types of addresses.
+            let code = &line.split("//").next().unwrap_or_default().replace("core::net", "");
             for (word, reason) in BANNED.iter().filter(|(word, _)| has_word(code, word)) {
                 found.push(format!("{}:{}: {word}: {reason}", file.display(), number + 1));
             }

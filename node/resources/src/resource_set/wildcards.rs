@@ -233,7 +233,7 @@ mod tests {
             ("limit", _) => "limits: { l: { rate: 1/s, per: 'header:NAME', scope: node } }".to_owned(),
             ("mask", _) => route("mask: [{ headers: ['NAME'] }]"),
             ("match", "attributes" | "claims" | "params") => route(&format!("match: {{ {field}: {{ id: 'NAME' }} }}")),
-            ("match", "plan" | "role") => route(&format!("match: {{ {field}: 'NAME' }}")),
+            ("match", "path" | "plan" | "role") => route(&format!("match: {{ {field}: 'NAME' }}")),
             ("match", _) => route(&format!("match: {{ {field}: {{ 'NAME': {{ regex: 'a*' }} }} }}")),
             ("respond", _) => route("").replace("upstream: u,", "respond: { headers: { 'NAME': '*' } }"),
             ("route", "authenticate") => route("authenticate: ['token in NAME']"),

@@ -92,6 +92,7 @@ const WORDS: &[(&str, &str, SubjectForm)] = &[
     ("suspension.lift", "lifted the suspension of the", Text),
     ("tenancy.end", "ended the lease of a stopped node", Omitted),
     ("token.revoke", "revoked tokens:", Text),
+    ("upstream.addresses", "reported the addresses of upstreams", Omitted),
     ("usage.close", "closed the usage periods that had ended", Omitted),
     ("usage.correct", "corrected the usage", Text),
 ];
