@@ -10,7 +10,7 @@ use machine::{
 use pki::problem::Problem;
 use proto::admin::{ReportAddressesReply, ReportAddressesRequest, UpstreamAddresses, addresses_server::Addresses};
 use resources::{
-    document::{AddressSource, Resource},
+    document::{AddressReporter, Resource},
     resource_set,
 };
 use std::net::SocketAddr;
@@ -45,7 +45,7 @@ impl Addresses for Admin {
     }
 }
 
-fn source_of(registry: &Registry, upstream: &Name) -> Option<AddressSource> {
+fn source_of(registry: &Registry, upstream: &Name) -> Option<AddressReporter> {
     match resource_set::stored(Kind::Upstream, upstream, registry.document(Kind::Upstream, upstream)?) {
         Ok(Resource::Upstream(upstream)) => upstream.addresses,
         _ => None,
@@ -53,7 +53,7 @@ fn source_of(registry: &Registry, upstream: &Name) -> Option<AddressSource> {
 }
 
 /// Sorted, so that the same servers always give the same set.
-fn parsed(reported: &UpstreamAddresses, source: &AddressSource) -> Result<Vec<SocketAddr>, Problem> {
+fn parsed(reported: &UpstreamAddresses, source: &AddressReporter) -> Result<Vec<SocketAddr>, Problem> {
     let wrong = |problem: String| Problem::invalid(format!("the upstream {}: {problem}", reported.upstream));
     if reported.addresses.len() > ADDRESSES_PER_SET_MAX {
         return Err(wrong(format!("too many addresses (maximum {ADDRESSES_PER_SET_MAX})")));

@@ -15,7 +15,7 @@ use crate::{
     status::{StatusFault, fault},
 };
 use machine::{Feature, Name};
-use resources::document::AddressSource;
+use resources::document::AddressReporter;
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 use tls::{TlsFields, TlsPolicies};
@@ -42,7 +42,7 @@ pub(crate) struct BackendSet<'a> {
     input: TranslationInput<'a>,
     upstreams: BTreeMap<String, BackendUse<'a>>,
     policies: TlsPolicies<'a>,
-    source: Option<Arc<AddressSource>>,
+    source: Option<Arc<AddressReporter>>,
     /// The kinds of route that have a split with an unresolved backend, each with the first such route.
     failing: BTreeMap<KubeKind, ObjectKey>,
 }
@@ -62,7 +62,7 @@ impl<'a> BackendSet<'a> {
         let operator = Name::new(&settings.pod_operator).ok();
         let operator = operator.filter(|_| settings.feature_level >= Feature::AddressSets.level());
         let source =
-            operator.map(|operator| Arc::new(AddressSource { operator, networks: settings.pod_networks.clone() }));
+            operator.map(|operator| Arc::new(AddressReporter { operator, networks: settings.pod_networks.clone() }));
         Self { input: *input, upstreams: BTreeMap::new(), policies, source, failing: BTreeMap::new() }
     }
 

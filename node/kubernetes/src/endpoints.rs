@@ -5,7 +5,7 @@ use crate::{
     spec::{field, items},
 };
 use machine::cap::ADDRESSES_PER_SET_MAX;
-use resources::document::AddressSource;
+use resources::document::AddressReporter;
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,7 @@ pub struct BackendPods {
     /// Whether the Service's first family of addresses is IPv6.
     pub(crate) prefers_ipv6: bool,
     /// `None` if no addresses are reported.
-    pub(crate) source: Option<Arc<AddressSource>>,
+    pub(crate) source: Option<Arc<AddressReporter>>,
 }
 
 /// The EndpointSlices of a Kubernetes cluster.

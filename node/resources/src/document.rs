@@ -23,7 +23,7 @@ pub use crate::{
         upstream::{
             AffinityCookies, Balance, HealthCheck, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target,
             TargetLookup, Upstream, UpstreamProtocol, UpstreamTarget,
-            addresses::AddressSource,
+            addresses::AddressReporter,
             credential::{Credentials, SecretReference},
         },
     },

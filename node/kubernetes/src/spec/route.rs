@@ -21,7 +21,7 @@ pub(crate) struct KubeRouteSpec {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-struct RouteOutline {
+struct KubeRouteOutline {
     parent_refs: Vec<ObjectReference>,
     hostnames: Vec<String>,
     #[serde(rename = "rules")]
@@ -57,12 +57,12 @@ impl KubeRouteSpec {
             parents: parents.filter(|parent| parent.is_to(KubeKind::Gateway)).collect(),
             hostnames: hostnames.filter(|all| all.iter().all(|host| names::is_hostname(host))).unwrap_or_default(),
             rules,
-            problem: whole(object).map_or_else(Some, RouteOutline::problem),
+            problem: whole(object).map_or_else(Some, KubeRouteOutline::problem),
         }
     }
 }
 
-impl RouteOutline {
+impl KubeRouteOutline {
     fn problem(self) -> Option<String> {
         if self.parent_refs.iter().any(|parent| !parent.filters.is_empty()) {
             return Some("a parent can have no `filters`: move them to a rule".to_owned());

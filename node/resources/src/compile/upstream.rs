@@ -2,7 +2,7 @@
 
 use super::{ClientIdentity, CompiledRoute, TargetBoundary, listed_certificates::ListedCertificates};
 use crate::document::{
-    AddressSource, Balance, Credentials, HeaderChanges, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target,
+    AddressReporter, Balance, Credentials, HeaderChanges, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target,
     TargetLookup, Upstream, UpstreamProtocol, UpstreamTarget,
 };
 use crate::{header_pattern::CALLER_HEADERS, team::TeamTargets};
@@ -110,7 +110,7 @@ pub struct CompiledUpstream {
 #[derive(Debug)]
 pub struct CompiledAddresses {
     /// Who reports them.
-    pub source: AddressSource,
+    pub source: AddressReporter,
     /// The target whose place they take.
     target: CompiledName,
 }

@@ -5,7 +5,7 @@ pub(crate) mod credential;
 pub(crate) mod read;
 
 use crate::{
-    document::{AddressSource, CredentialPlace, Credentials, HeaderChanges, Per, SecretReference, as_texts},
+    document::{AddressReporter, CredentialPlace, Credentials, HeaderChanges, Per, SecretReference, as_texts},
     pattern::HostPattern,
 };
 use http::HeaderName;
@@ -27,7 +27,7 @@ pub struct Upstream {
     pub backup_targets: Vec<UpstreamTarget>,
     /// Who reports servers that take the place of `targets`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub addresses: Option<AddressSource>,
+    pub addresses: Option<AddressReporter>,
     /// The load balancing strategy.
     #[serde(skip_serializing_if = "Balance::is_default")]
     pub balance: Balance,

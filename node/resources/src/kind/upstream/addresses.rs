@@ -25,7 +25,7 @@ pub(super) const ADDRESSES: FieldTable = FieldTable::new(
 
 /// The operator who reports an upstream's servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct AddressSource {
+pub struct AddressReporter {
     /// The operator's name.
     pub operator: Name,
     /// Not empty.
@@ -33,7 +33,7 @@ pub struct AddressSource {
     pub networks: Vec<IpNet>,
 }
 
-impl AddressSource {
+impl AddressReporter {
     /// Whether a server may have this address. Even `0.0.0.0/0` excludes the node's own machine and metadata services.
     #[must_use]
     pub fn allows(&self, address: IpAddr) -> bool {
@@ -46,7 +46,7 @@ impl AddressSource {
 
 impl DocumentReader<'_> {
     /// `addresses: { operator: discovery, networks: [10.1.0.0/16] }`
-    pub(super) fn address_source(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<AddressSource> {
+    pub(super) fn address_source(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<AddressReporter> {
         let fields = self.fields(node, path, &ADDRESSES)?;
         let operator = self.required(&fields, node, path, "operator", Self::name);
         let networks = self.required(&fields, node, path, "networks", |reader, node, path| {
@@ -57,7 +57,7 @@ impl DocumentReader<'_> {
             }
             Some(networks)
         });
-        Some(AddressSource { operator: operator?, networks: networks? })
+        Some(AddressReporter { operator: operator?, networks: networks? })
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
     fn local_addresses_are_outside_every_wider_network() {
         let allows = |networks: &[&str], address: &str| {
             let networks = networks.iter().map(|text| network(text).unwrap()).collect();
-            AddressSource { operator: Name::new("a").unwrap(), networks }.allows(address.parse().unwrap())
+            AddressReporter { operator: Name::new("a").unwrap(), networks }.allows(address.parse().unwrap())
         };
         let all = ["0.0.0.0/0", "::/0"];
         assert!(allows(&all, "10.1.2.3") && allows(&all, "2001:db8::1") && allows(&["127.0.0.0/8"], "127.0.0.2"));
