@@ -87,7 +87,7 @@ impl<'a> JsonBodyReader<'a, '_> {
     fn value(&mut self, depth: usize) -> Result<(), JsonBodyError> {
         self.space();
         match self.peek() {
-            Some(b'{' | b'[') if depth > DEPTH_MAX || self.path.len() > PATH_BYTES_MAX => Err(MALFORMED),
+            Some(b'{' | b'[') if depth >= DEPTH_MAX || self.path.len() > PATH_BYTES_MAX => Err(MALFORMED),
             Some(b'{') => self.object(depth),
             Some(b'[') => self.list(depth),
             Some(b'"') => {
@@ -277,6 +277,8 @@ mod tests {
         {
             assert!(arguments(text).is_err(), "{text}");
         }
+        let nested = |levels| arguments(&format!("{}1{}", "[".repeat(levels), "]".repeat(levels)));
+        assert!(nested(64).is_ok() && nested(65).is_err());
         assert_eq!(arguments(&format!("[{}1]", "\"a\",".repeat(200))).unwrap(), ["json=a"]);
         let many: Vec<String> = (0..=VALUES_MAX).map(|one| format!("\"{one}\"")).collect();
         assert_eq!(arguments(&format!("[{}]", many.join(","))), Err(JsonBodyError::TooManyValues));
