@@ -176,7 +176,7 @@ pub(crate) fn without_secrets(text: &str) -> String {
 
 /// Makes text one line without secrets and control characters, and adds the line break. JSON stays valid.
 pub(crate) fn safe_line(text: &str) -> String {
-    units::text::escaped(&without_secrets(text)).replace('\n', "\\n") + "\n"
+    units::text::escaped_line(&without_secrets(text)) + "\n"
 }
 
 /// Writes an event as one line, without secrets and control characters. The formatter passes each event in one piece.

@@ -80,6 +80,12 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
     out.into()
 }
 
+/// Like [`escaped`], and writes a newline as `\n`, so that the text cannot forge a line.
+#[must_use]
+pub fn escaped_line(text: &str) -> String {
+    escaped(text).replace('\n', "\\n")
+}
+
 /// Names the first character of a line that word processors and web pages put in place of a space or a quotation mark.
 /// The text continues an error message.
 #[must_use]

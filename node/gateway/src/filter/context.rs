@@ -143,7 +143,7 @@ impl<'c> FilterContext<'c> {
     /// Logs the firewall's findings. They name parameters and cookies, and a client may send a key as such a name.
     pub(super) fn log_firewall(&mut self, findings: &serde_json::Value) {
         self.request.record.notes.get_or_insert_default().firewall =
-            Some(credential::without_secrets(&findings.to_string()).as_ref().into());
+            Some(units::text::escaped(&credential::without_secrets(&findings.to_string())).as_ref().into());
     }
 }
 

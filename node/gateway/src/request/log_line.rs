@@ -278,18 +278,13 @@ fn word(line: &mut Vec<u8>, before: &str, word: Option<&str>) {
 
 /// Appends `before` and arbitrary text with JSON escapes, so that a line stays one line whatever a client sends.
 fn text(line: &mut Vec<u8>, before: &str, text: &str) {
-    if !text.bytes().any(|byte| matches!(byte, b'"' | b'\\' | 0..0x20 | 0x7f)) {
+    if !text.bytes().any(|byte| matches!(byte, b'"' | b'\\' | 0..0x20 | 0x7f..)) {
         return word(line, before, Some(text));
     }
     line.extend_from_slice(before.as_bytes());
     line.push(b'"');
-    for byte in text.bytes() {
-        match byte {
-            b'"' | b'\\' => line.extend_from_slice(&[b'\\', byte]),
-            0..0x20 | 0x7f => drop(write!(line, "\\u{byte:04x}")),
-            _ => line.push(byte),
-        }
-    }
+    let quoted = text.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\u000a").replace('\t', r"\u0009");
+    line.extend_from_slice(units::text::escaped(&quoted).as_bytes());
     line.push(b'"');
 }
 
@@ -326,13 +321,13 @@ mod tests {
         }
 
         #[test]
-        fn any_text_stays_one_json_string(text in "\\PC{0,20}|[\\x00-\\x7f]{0,20}") {
+        fn any_text_stays_one_json_string(text in "\\PC{0,20}|[\\x00-\\xa0\u{2028}\u{202e}\u{e0001}]{0,20}") {
             let mut line = Vec::new();
             super::text(&mut line, ",\"a\":", &text);
             let line = String::from_utf8(line).unwrap();
             let json: serde_json::Value = serde_json::from_str(&format!("{{{}}}", &line[1..])).unwrap();
             prop_assert_eq!(json["a"].as_str().unwrap(), text);
-            prop_assert!(!line.contains('\n'));
+            prop_assert!(!line.contains('\n') && !line.contains(units::text::is_deceptive));
         }
     }
 
