@@ -7,6 +7,7 @@ mod items;
 use crate::{amount::ValuePath, maximum::StatedMaximum, price::Decimal};
 use items::ArrayItems;
 use memchr::memchr2;
+use std::borrow::Cow;
 
 /// Maximum buffered length of a name or value. Anything longer cannot be a name in a path or a model with a price.
 const HELD_BYTES_MAX: usize = 256;
@@ -26,6 +27,10 @@ pub enum FoundValue {
 #[derive(Clone, Debug)]
 pub struct ValueScanner {
     places: Vec<PathProgress>,
+    /// The largest `matched` of the places. Below it, no place is looked at.
+    deepest: usize,
+    /// The [`name_bit`] of each name in the paths.
+    name_bits: u128,
     /// Whether the largest of several numbers at one path is used instead of the last.
     takes_largest: bool,
     /// One bit for each open array or object, set for an object.
@@ -82,6 +87,8 @@ impl ValueScanner {
     pub fn new<'p>(paths: impl IntoIterator<Item = &'p ValuePath>) -> Self {
         let mut scanner = Self {
             places: Vec::new(),
+            deepest: 0,
+            name_bits: 0,
             takes_largest: false,
             kinds: 0,
             levels: 0,
@@ -102,6 +109,7 @@ impl ValueScanner {
     /// Also finds the values at `path`. Call it before the first chunk.
     pub(crate) fn add(&mut self, path: &ValuePath) {
         if self.places.iter().all(|place| place.path != *path) {
+            self.name_bits = path.names().iter().fold(self.name_bits, |bits, name| bits | name_bit(name.as_bytes()));
             let (path, (sum, texts)) = (path.clone(), Default::default());
             self.places.push(PathProgress {
                 path,
@@ -269,7 +277,9 @@ impl ValueScanner {
 
     /// Whether the current value is at one of the paths.
     fn is_wanted(&self) -> bool {
-        self.skipped == 0 && self.places.iter().any(|place| place.is_reached(self.objects))
+        self.skipped == 0
+            && self.deepest >= self.objects
+            && self.places.iter().any(|place| place.is_reached(self.objects))
     }
 
     fn hold(&mut self, bytes: &[u8]) {
@@ -330,9 +340,9 @@ impl ValueScanner {
             let name = if self.is_over { None } else { unescaped(&held) };
             self.enter(name.as_deref());
             self.held = held;
-        } else if self.is_wanted() && !self.is_over {
+        } else if self.is_holding && !self.is_over {
             match unescaped(&self.held) {
-                Some(text) => self.find_text(text),
+                Some(text) => self.find_text(text.into_owned()),
                 None => self.is_ambiguous = true,
             }
         }
@@ -342,6 +352,12 @@ impl ValueScanner {
     /// Follows a member name of the innermost object. `None` is a name that cannot be in a path.
     fn enter(&mut self, name: Option<&str>) {
         let depth = self.objects;
+        // Most names of a response neither continue a path nor leave one.
+        let is_known = self.takes_largest || name.is_some_and(|name| self.name_bits & name_bit(name.as_bytes()) != 0);
+        if self.deepest + usize::from(is_known) < depth {
+            return;
+        }
+        self.deepest = 0;
         for place in &mut self.places {
             place.matched = place.matched.min(depth.saturating_sub(1));
             let next = place.path.names().get(place.matched);
@@ -352,9 +368,10 @@ impl ValueScanner {
                     self.is_ambiguous |= depth < place.path.names().len() && place.entered & depth_bit(depth) != 0;
                     place.entered |= depth_bit(depth);
                 }
-                Some((next, name)) => self.is_ambiguous |= folded(next).eq(folded(name)),
+                Some((next, name)) => self.is_ambiguous |= self.takes_largest && folded(next).eq(folded(name)),
                 None => {}
             }
+            self.deepest = self.deepest.max(place.matched);
         }
     }
 
@@ -434,6 +451,11 @@ const fn depth_bit(depth: usize) -> u32 {
     if depth < u32::BITS as usize { 1 << depth } else { 0 }
 }
 
+/// One of 128 bits, which most names do not share.
+fn name_bit(name: &[u8]) -> u128 {
+    1 << (name.iter().fold(0, |hash: u32, byte| hash.wrapping_mul(31).wrapping_add(u32::from(*byte))) % u128::BITS)
+}
+
 /// Whether a byte can be part of a number, `true`, `false` or `null`.
 const fn is_scalar(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.')
@@ -445,12 +467,12 @@ pub(crate) fn folded(name: &str) -> impl Iterator<Item = char> {
     name.chars().take_while(|letter| *letter != '\0').flat_map(char::to_uppercase).flat_map(char::to_lowercase)
 }
 
-fn unescaped(raw: &[u8]) -> Option<String> {
+fn unescaped(raw: &[u8]) -> Option<Cow<'_, str>> {
     if !raw.contains(&b'\\') {
-        return String::from_utf8(raw.to_vec()).ok();
+        return std::str::from_utf8(raw).ok().map(Cow::Borrowed);
     }
     let quoted = [b"\"", raw, b"\""].concat();
-    serde_json::from_slice(&quoted).ok()
+    serde_json::from_slice(&quoted).ok().map(Cow::Owned)
 }
 
 #[cfg(test)]

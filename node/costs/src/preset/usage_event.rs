@@ -3,7 +3,7 @@
 
 use super::json::JsonSpan;
 use memchr::{memchr2, memmem};
-use std::ops::Range;
+use std::{ops::Range, sync::LazyLock};
 
 /// Maximum length of a line that is held back. A longer one is not the usage event.
 const LINE_BYTES_MAX: usize = 4096;
@@ -79,7 +79,8 @@ impl UsageEventFilter {
 }
 
 fn is_usage_event(line: &[u8]) -> bool {
-    let data = line.strip_prefix(b"data:").filter(|data| memmem::find(data, b"_tokens\"").is_some());
+    static TOKENS: LazyLock<memmem::Finder<'_>> = LazyLock::new(|| memmem::Finder::new(b"_tokens\""));
+    let data = line.strip_prefix(b"data:").filter(|data| TOKENS.find(data).is_some());
     let Some(event) = data.and_then(JsonSpan::object) else { return false };
     event.members().any(|(name, value)| name == "usage" && value.is_object())
         && !event

@@ -405,8 +405,8 @@ impl<'c> Metering<'c> {
 
 impl SeenResponse {
     /// Works out the costs that are known only now, when the response has ended or broken off.
+    /// The box is freed here, not in the code that every call runs.
     #[inline(never)]
-    #[expect(clippy::boxed_local, reason = "the box is freed here, not in the code that every call runs")]
     pub(crate) fn end(mut self: Box<Self>, route: &RouteCosts, model: Option<&ModelMetering>, costs: &mut [CallCost]) {
         if let Some(scanner) = &mut self.scanner {
             scanner.finish();
