@@ -199,7 +199,8 @@ impl RoutePolicies {
         let other = self.other_environment(principal);
         let (mut permits, mut forbids, mut failed, mut errors) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let mut is_let_in = other.is_none();
-        for set in self.sets.iter().map(|set| &set.cedar) {
+        let uids = || principal.roles.iter().map(|role| role_uid(role)).chain(request.principal().cloned());
+        for set in self.sets.iter().flat_map(|set| set.parts_for(uids)) {
             let response = Authorizer::new().is_authorized(&request, set, &entities);
             // The reasons of a denial are the `forbid`s that apply. It has none if no statement applies.
             let reasons = || response.diagnostics().reason();

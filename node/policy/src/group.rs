@@ -2,14 +2,17 @@
 //! its own statements, however many general ones there are.
 
 use super::{ContextUse, ForbidReach, RouteOutline, Statement, action_uid, denied_paths::DeniedPath};
-use cedar_policy::{ActionConstraint, Effect, EntityUid, PolicySet};
+use cedar_policy::{ActionConstraint, Effect, EntityUid, PolicySet, PrincipalConstraint};
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::{Arc, OnceLock},
 };
 
 /// Maximum steps that rule out a group's `forbid`s for one route. The remaining ones are evaluated with each request.
 const REACH_STEPS_MAX: usize = 10_000;
+
+/// A smaller set is evaluated whole, because each part has a fixed cost.
+const DIVIDED_STATEMENTS_MIN: usize = 8;
 
 /// The statements for every route, or those for one route.
 #[derive(Debug, Default)]
@@ -46,6 +49,8 @@ struct ForbidGroups {
 #[derive(Debug, Default)]
 pub(crate) struct StatementSet {
     pub(crate) cedar: PolicySet,
+    /// The statements of a large set, by the caller or role that their scope names. Empty for a small one.
+    by_principal: HashMap<Option<EntityUid>, PolicySet>,
     /// Those of the whole group, without duplicates.
     pub(crate) denied_paths: Vec<DeniedPath>,
     /// The parts for a [`crate::PolicyOutlook`], made on first use.
@@ -57,6 +62,34 @@ pub(crate) struct StatementSet {
 impl StatementSet {
     pub(crate) fn shared(cedar: PolicySet) -> Arc<Self> {
         Arc::new(Self { cedar, ..Self::default() })
+    }
+
+    /// A set that decides requests, so that each evaluates only the statements that can apply to its caller.
+    fn divided(cedar: PolicySet, denied_paths: Vec<DeniedPath>) -> Result<Arc<Self>, String> {
+        let mut by_principal: HashMap<_, PolicySet> = HashMap::new();
+        let is_large = cedar.num_of_policies() >= DIVIDED_STATEMENTS_MIN;
+        for policy in cedar.policies().take_while(|_| is_large) {
+            let named = match policy.principal_constraint() {
+                PrincipalConstraint::Eq(uid) | PrincipalConstraint::In(uid) | PrincipalConstraint::IsIn(_, uid) => {
+                    Some(uid)
+                }
+                PrincipalConstraint::Any | PrincipalConstraint::Is(_) => None,
+            };
+            by_principal.entry(named).or_default().add(policy.clone()).map_err(|error| error.to_string())?;
+        }
+        Ok(Arc::new(Self { cedar, by_principal, denied_paths, ..Self::default() }))
+    }
+
+    /// Parts that decide as the whole set does for a caller. `uids` gives the caller and its roles.
+    ///
+    /// INVARIANT: a role has no parents, so the scope of every other statement is false, and its conditions cannot fail.
+    /// `a_divided_set_decides_as_its_statements_do` watches this.
+    pub(crate) fn parts_for<I: Iterator<Item = EntityUid>>(&self, uids: impl FnOnce() -> I) -> Vec<&PolicySet> {
+        if self.by_principal.is_empty() {
+            return vec![&self.cedar];
+        }
+        let named: HashSet<_> = uids().map(Some).chain([None]).collect();
+        named.iter().filter_map(|uid| self.by_principal.get(uid)).collect()
     }
 }
 
@@ -83,8 +116,10 @@ impl StatementGroup {
                 group.error = Some(error.to_string());
             }
         }
-        let all = StatementSet { cedar: all, denied_paths: Vec::from_iter(denied_paths), ..StatementSet::default() };
-        Self { all: Arc::new(all), ..group }
+        match StatementSet::divided(all, Vec::from_iter(denied_paths)) {
+            Ok(all) => Self { all, ..group },
+            Err(error) => Self { error: Some(error), ..group },
+        }
     }
 
     /// The `forbid`s that [bind](ForbidReach::binds) a route which needs no `permit`. No group is empty.
@@ -119,7 +154,7 @@ impl StatementGroup {
                 policy.effect() == Effect::Forbid || !matches!(policy.action_constraint(), ActionConstraint::Any)
             });
             let cedar = PolicySet::from_policies(explicit.cloned()).map_err(|error| error.to_string())?;
-            Ok(Arc::new(StatementSet { cedar, denied_paths: self.all.denied_paths.clone(), ..StatementSet::default() }))
+            StatementSet::divided(cedar, self.all.denied_paths.clone())
         });
         let named = self.context_by_action.get(&action_uid(action)).copied().unwrap_or_default();
         Ok((explicit.clone()?, named.max(self.context_of_forbids)))

@@ -590,4 +590,58 @@ mod tests {
             ["Consumer::\"c\"", "Role::\"r\"", "Route::\"a\"", "Action::\"GET\"", "Action::\"PUT\"", "Group::\"x\""]
         );
     }
+
+    #[test]
+    fn a_divided_set_decides_as_its_statements_do() {
+        let scopes = [
+            "principal",
+            "principal is Consumer",
+            "principal == Consumer::\"a\"",
+            "principal in Consumer::\"b\"",
+            "principal in Role::\"x\"",
+            "principal == Role::\"x\"",
+            "principal is Subject in Role::\"y\"",
+        ];
+        let rules = [
+            ("permit", "true"),
+            ("forbid", "context.path == \"/no\""),
+            ("forbid", "context.path == \"/fails\" && principal.absent"),
+        ];
+        let statement =
+            |scope| rules.map(|(effect, when)| format!("{effect}({scope}, action, resource) when {{ {when} }};"));
+        let statements = read(&scopes.map(statement).concat().concat()).unwrap().statements;
+        let whole = StatementGroup::new(statements.iter());
+        let each = Vec::from_iter(statements.iter().map(|one| StatementGroup::new([one].into_iter())));
+        let [a, b, route] = ["a", "b", "r"].map(|name| Name::new(name).unwrap());
+        let [divided, apart] = [vec![&whole], each.iter().collect()]
+            .map(|groups| RoutePolicies::new(&route, &std::collections::BTreeMap::new(), &groups).unwrap());
+        for id in
+            [PrincipalId::Consumer(&a), PrincipalId::Consumer(&b), PrincipalId::Subject("i/s"), PrincipalId::Anonymous]
+        {
+            for (roles, path) in [vec![], vec!["x", "x"], vec!["x", "y"]]
+                .iter()
+                .flat_map(|roles| ["/", "/no", "/fails"].map(|path| (roles, path)))
+            {
+                let (caller, client) =
+                    (Principal { id, roles: roles.clone(), attributes: Vec::new() }, [127, 0, 0, 1].into());
+                let request = RequestAttributes {
+                    scopes: &[],
+                    claims: None,
+                    key_id: &"",
+                    host: "h",
+                    path,
+                    scheme: "http",
+                    client,
+                };
+                let [one, other] = [&divided, &apart].map(|policies| {
+                    let mut decision = policies.evaluate(&caller, "GET", &request);
+                    decision.errors.sort();
+                    decision
+                });
+                assert_eq!(one, other, "{caller:?} {path}");
+            }
+        }
+        let parts = divided.sets[0].parts_for(|| [consumer_uid("a")].into_iter());
+        assert_eq!(parts.iter().map(|part| part.num_of_policies()).sum::<usize>(), 3 * rules.len());
+    }
 }
