@@ -46,10 +46,11 @@ impl Admin {
             let options = ApplyRequest { prune, owner, take_over, keep_owners, ..ApplyRequest::default() };
             self.plan_request(caller, &view, ApplyRequest { files, variables, fill_variables, ..options }).await?
         };
-        let team = caller.team.clone();
+        let (team, latest) = (caller.team.clone(), Arc::clone(&self.latest));
         let decide = move |abandoned: &CancellationToken| {
             let registry = view.registry.preview(&changes, view.at.tick)?;
-            decide(&registry, team.as_ref(), now, &requests, abandoned)
+            let explainer = Explainer::following(&latest.compiled(&view.registry), &registry, now);
+            decide(&explainer, &registry, team.as_ref(), now, &requests, abandoned)
         };
         let results = self.jobs.run(caller, decide).await??;
         // It may be meant, but a mistyped host or path has the same result.
@@ -87,13 +88,13 @@ impl Admin {
 
 /// Decides the cases. An operator of a `team` may ask only about that team's routes and callers.
 fn decide(
+    explainer: &Explainer,
     registry: &Registry,
     team: Option<&Name>,
     now: Wall,
     requests: &[AssumedRequest],
     abandoned: &CancellationToken,
 ) -> Result<Vec<ExplainReply>, Problem> {
-    let explainer = Explainer::new(registry, now);
     let of_team = team.map(|team| (team, Explainer::of_team(registry, team, now)));
     let decide = |(request, number): (&AssumedRequest, usize)| {
         let real = explainer.explain(request);

@@ -60,7 +60,13 @@ impl Explainer {
     /// Compiles the registry's resources.
     #[must_use]
     pub fn new(registry: &Registry, now: Wall) -> Self {
-        let compiled = Compiled::new(registry, &Compiled::default());
+        Self::following(&Compiled::default(), registry, now)
+    }
+
+    /// Compiles only the resources that differ from those of `before`.
+    #[must_use]
+    pub fn following(before: &Compiled, registry: &Registry, now: Wall) -> Self {
+        let compiled = Compiled::new(registry, before);
         Self { compiled, view: View { registry: registry.clone(), ..View::default() }, now, team: None }
     }
 
