@@ -10,7 +10,10 @@ use crate::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use std::sync::OnceLock;
 
+/// Gzip, Brotli and Zstandard.
+const ENCODINGS_MAX: usize = 3;
 /// Memory overhead per response, besides its headers and body.
 const OVERHEAD_BYTES: usize = 512;
 /// Memory overhead per header.
@@ -74,6 +77,9 @@ pub struct CachedResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
+    /// The body in the content codings that clients have asked for, by the caller's numbers. Only the store sets them,
+    /// because it counts their bytes.
+    pub(crate) encodings: [OnceLock<Bytes>; ENCODINGS_MAX],
     pub(crate) lifetime: Lifetime,
     selecting: VaryFields,
     is_public: bool,
@@ -132,7 +138,10 @@ impl CachedResponse {
         let refusal =
             if selecting.is_none() { Some("vary") } else { refusal(&directives, status, &headers, &lifetime) };
         let (selecting, is_public) = (selecting.unwrap_or_default(), directives.public);
-        (Self { status, headers, body, lifetime, selecting, is_public, revision }, refusal.map(NotStorable))
+        (
+            Self { status, headers, body, encodings: Default::default(), lifetime, selecting, is_public, revision },
+            refusal.map(NotStorable),
+        )
     }
 
     /// Whether the response is marked `public`. A response that varies on a credential is never public, whatever it
@@ -140,6 +149,18 @@ impl CachedResponse {
     #[must_use]
     pub fn is_public(&self, credentials: impl IntoIterator<Item = HeaderName>) -> bool {
         self.is_public && !credentials.into_iter().any(|name| self.selecting.names(&name))
+    }
+
+    /// The body as the upstream sent it.
+    #[must_use]
+    pub const fn body(&self) -> &Bytes {
+        &self.body
+    }
+
+    /// The body that [`crate::ResponseStore::add_encoding`] has kept under this number.
+    #[must_use]
+    pub fn encoding(&self, number: usize) -> Option<&Bytes> {
+        self.encodings.get(number)?.get()
     }
 
     /// The revision that its request saw.
@@ -211,7 +232,8 @@ impl CachedResponse {
     pub fn bytes(&self) -> usize {
         let fields: usize =
             self.headers.iter().map(|(name, value)| name.as_str().len() + value.len() + FIELD_BYTES).sum();
-        OVERHEAD_BYTES + self.body.len() + fields + self.selecting.bytes()
+        let encoded: usize = self.encodings.iter().filter_map(OnceLock::get).map(Bytes::len).sum();
+        OVERHEAD_BYTES + self.body.len() + encoded + fields + self.selecting.bytes()
     }
 }
 

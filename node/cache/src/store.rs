@@ -2,6 +2,7 @@
 //! most bytes loses its least recently used responses. So a busy route cannot take away the other routes' share.
 
 use crate::{CacheKey, CachedResponse, TargetDigest};
+use bytes::Bytes;
 use http::HeaderMap;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -127,11 +128,31 @@ impl ResponseStore {
             dropped.push(gone.response);
         }
         self.count(&route, bytes, key, number);
-        while self.bytes > self.bytes_max {
-            let Some(evicted) = self.evict() else { break };
-            dropped.push(evicted);
-        }
+        dropped.extend(self.evict_excess());
         dropped
+    }
+
+    /// Keeps a compressed copy of a response's body with it, if the response is still stored and has none under this
+    /// number. Returns the evicted responses.
+    pub fn add_encoding(
+        &mut self,
+        key: &CacheKey,
+        response: &Arc<CachedResponse>,
+        number: usize,
+        body: Bytes,
+    ) -> Vec<Arc<CachedResponse>> {
+        let variant = self.places.get(key).into_iter().flatten().find(|it| Arc::ptr_eq(&it.response, response));
+        let (route, bytes) = (variant.map(|variant| Arc::clone(&variant.route)), body.len());
+        if let Some((route, slot)) = route.zip(response.encodings.get(number))
+            && slot.set(body).is_ok()
+        {
+            self.grow(&route, bytes);
+        }
+        self.evict_excess()
+    }
+
+    fn evict_excess(&mut self) -> Vec<Arc<CachedResponse>> {
+        std::iter::from_fn(|| if self.bytes > self.bytes_max { self.evict() } else { None }).collect()
     }
 
     /// Removes this response, unless a newer one has replaced it.
@@ -210,14 +231,19 @@ impl ResponseStore {
         }
     }
 
-    fn count(&mut self, route: &Arc<str>, bytes: usize, key: CacheKey, number: u64) {
+    fn grow(&mut self, route: &Arc<str>, bytes: usize) {
         self.bytes += bytes;
         let share = self.routes.entry(Arc::clone(route)).or_default();
         self.by_size.remove(&(share.bytes, Arc::clone(route)));
         share.bytes += bytes;
+        self.by_size.insert((share.bytes, Arc::clone(route)));
+    }
+
+    fn count(&mut self, route: &Arc<str>, bytes: usize, key: CacheKey, number: u64) {
+        self.grow(route, bytes);
+        let Some(share) = self.routes.get_mut(route) else { return };
         share.responses += 1;
         share.queue.push_back((key, number));
-        self.by_size.insert((share.bytes, Arc::clone(route)));
         if share.queue.len() > 2 * share.responses + LEFT_OVER_MAX {
             let places = &self.places;
             let is_there = |(key, number): &(CacheKey, u64)| {

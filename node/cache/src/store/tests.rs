@@ -149,3 +149,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_compressed_copy_is_counted_once_and_leaves_with_its_response() {
+    let (mut store, stored) = (ResponseStore::new(1 << 20), response(1_000, 1, "a"));
+    store.insert(key(1, "all"), "r", Arc::clone(&stored));
+    let before = store.bytes;
+    for _ in 0..2 {
+        store.add_encoding(&key(1, "all"), &stored, 0, Bytes::from_static(b"12345"));
+    }
+    assert_eq!((store.bytes, stored.encoding(0).map(Bytes::len)), (before + 5, Some(5)));
+    store.withdraw(&key(1, "all"), &stored);
+    store.add_encoding(&key(1, "all"), &stored, 1, Bytes::from_static(b"12345"));
+    assert_eq!((store.bytes, stored.encoding(1)), (0, None));
+}

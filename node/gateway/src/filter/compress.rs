@@ -1,4 +1,5 @@
-//! Compresses a route's responses. This is the last filter, so the others and the cache see the plain body.
+//! Compresses a route's responses. This is the last filter, so the others and the cache see the plain body. The first hit
+//! in each coding leaves its output with the cached response.
 //!
 //! A compressed body has other bytes, so it cannot keep a strong entity tag: `"v1"` becomes `W/"v1+gzip"`. A tag that
 //! is merely weakened would fail every `If-Match`. The suffix shows that the gateway wrote the tag, so
@@ -7,7 +8,7 @@
 use super::FilterContext;
 use crate::{
     message::{
-        self,
+        self, ResponseContent,
         encode::{BodyEncoder, NegotiatedCoding},
         media,
     },
@@ -16,6 +17,7 @@ use crate::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header, request::Parts};
 use http_body::Body as _;
 use resources::document::{ResponseCoding, ResponseCompression};
+use std::sync::Arc;
 
 /// The highest weight in `Accept-Encoding`, in thousandths.
 const WEIGHT_MAX: u16 = 1000;
@@ -25,7 +27,7 @@ pub(crate) fn negotiate(settings: &ResponseCompression, head: &Parts) -> Option<
     // HTTP/1.0 has no chunks, so a body without a length would cost the client its connection.
     let may_encode = head.version != Version::HTTP_10 && !forbids_transform(&head.headers);
     let coding = preferred(settings.codings(), &head.headers).filter(|_| may_encode)?;
-    Some(Box::new(NegotiatedCoding { coding, known_tags: Vec::new() }))
+    Some(Box::new(NegotiatedCoding { coding, known_tags: Vec::new(), cached: None }))
 }
 
 /// Restores the original entity tags in the conditions of a request.
@@ -52,12 +54,25 @@ pub(super) fn change(cx: &mut FilterContext<'_>, response: &mut Response<Filtere
     }
     // Also on a plain response, which a cache would otherwise serve to every client.
     message::add_vary(response.headers_mut(), header::ACCEPT_ENCODING);
-    let Some(coding) = negotiated.map(|negotiated| negotiated.coding).filter(|_| !is_part) else { return };
+    let Some(NegotiatedCoding { coding, cached, .. }) = negotiated.map(|it| *it).filter(|_| !is_part) else { return };
+    // A masked body is another one for each caller, and a meter reads the plain bytes.
+    let cached = cached.filter(|(_, stored)| response.body().is(stored.body()) && cx.metering().is_none());
+    let number = coding as usize;
     if is_head {
         // The length of a fixed or cached body would be sent.
         *response.body_mut() = FilteredBody::default();
+    } else if let Some(encoded) = cached.as_ref().and_then(|(_, stored)| stored.encoding(number)) {
+        response.body_mut().content = ResponseContent::whole(encoded.clone());
     } else {
-        let Some(encoder) = BodyEncoder::new(coding, cx.held()) else { return };
+        let Some(mut encoder) = BodyEncoder::new(coding, cx.held()) else { return };
+        if let Some((key, stored)) = cached {
+            let cache = Arc::clone(&cx.shared().cache);
+            encoder.copy_to(stored.body().len(), move |body| {
+                let evicted = cache.store.write().add_encoding(&key, &stored, number, body);
+                // Free the memory outside the lock.
+                drop(evicted);
+            });
+        }
         response.body_mut().encode(encoder);
     }
     let headers = response.headers_mut();
@@ -69,7 +84,7 @@ pub(super) fn change(cx: &mut FilterContext<'_>, response: &mut Response<Filtere
 fn not_modified(negotiated: Option<&NegotiatedCoding>, headers: &mut HeaderMap) {
     // A 304 need not have a media type, so it may belong to any response.
     message::add_vary(headers, header::ACCEPT_ENCODING);
-    if let Some((NegotiatedCoding { coding, known_tags }, tag)) = negotiated.zip(headers.get(header::ETAG))
+    if let Some((NegotiatedCoding { coding, known_tags, .. }, tag)) = negotiated.zip(headers.get(header::ETAG))
         && known_tags.iter().any(|known| known == tag.as_bytes())
     {
         mark_as_encoded(headers, *coding);

@@ -114,6 +114,11 @@ impl ResponseContent {
         Self(ContentSource::Stream(Box::new(body)))
     }
 
+    /// Whether the content is these very bytes, and not only equal ones.
+    pub(crate) fn is(&self, bytes: &Bytes) -> bool {
+        matches!(&self.0, ContentSource::Whole(own) if std::ptr::eq::<[u8]>(&**own, &**bytes))
+    }
+
     /// The upstream's body, if the content comes directly from it.
     pub(crate) const fn unbuffered(&mut self) -> Option<&mut UpstreamBody> {
         if let ContentSource::Upstream(body) = &mut self.0 { Some(body) } else { None }

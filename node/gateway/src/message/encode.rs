@@ -4,6 +4,7 @@
 use super::remove_body_headers;
 use crate::{forward::upstream_body::ContentError, io::held::HeldBytes};
 use bytes::Bytes;
+use cache::{CacheKey, CachedResponse};
 use compression_codecs::{
     BrotliEncoder, EncodeV2, GzipEncoder, ZstdEncoder,
     brotli::params::EncoderParams,
@@ -18,6 +19,7 @@ use resources::document::ResponseCoding;
 use std::{
     io,
     pin::pin,
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -30,6 +32,7 @@ const FRAME_BYTES_MIN: usize = 256;
 /// More than gzip writes in one step. Its encoder can skip a flush while it has output left from an earlier step.
 const BUFFER_BYTES: usize = 128 * 1024;
 
+type KeepEncoded = Box<dyn FnOnce(Bytes) + Send>;
 type NextFrame = Option<Result<Frame<Bytes>, ContentError>>;
 
 /// The coding that a request's response gets if it is compressed.
@@ -37,6 +40,8 @@ pub(crate) struct NegotiatedCoding {
     pub(crate) coding: ResponseCoding,
     /// The original entity tags of the bodies that the client has stored in this coding.
     pub(crate) known_tags: Vec<Vec<u8>>,
+    /// The cached response that the request gets, and its key.
+    pub(crate) cached: Option<(CacheKey, Arc<CachedResponse>)>,
 }
 
 /// The state of compressing one body.
@@ -52,7 +57,9 @@ pub(crate) struct BodyEncoder {
     is_closed: bool,
     /// The trailers or the error that follow the output.
     last: NextFrame,
-    _held: HeldBytes,
+    /// All output so far, and what gets it once it is complete.
+    copy: Option<(Vec<u8>, KeepEncoded)>,
+    held: HeldBytes,
 }
 
 impl BodyEncoder {
@@ -67,8 +74,16 @@ impl BodyEncoder {
             turn_bytes: 0,
             is_closed: false,
             last: None,
-            _held: held,
+            copy: None,
+            held,
         })
+    }
+
+    /// Also passes the whole output for `plain_bytes` of input to `keep`, if the buffer budget has memory to spare.
+    pub(crate) fn copy_to(&mut self, plain_bytes: usize, keep: impl FnOnce(Bytes) + Send + 'static) {
+        if self.held.grow_if_spare(plain_bytes) {
+            self.copy = Some((Vec::new(), Box::new(keep)));
+        }
     }
 
     pub(crate) const fn is_end_stream(&self) -> bool {
@@ -119,7 +134,11 @@ impl BodyEncoder {
                     remove_body_headers(fields);
                 }
                 (self.is_closed, self.last) = (true, trailers.map(Ok));
-                self.run(|codec, output| codec.finish(output))
+                self.run(|codec, output| codec.finish(output))?;
+                if let Some((output, keep)) = self.copy.take() {
+                    keep(output.into_boxed_slice().into());
+                }
+                Ok(())
             }
             // The coding is left unfinished, so that a broken body does not look complete.
             Err(error) => {
@@ -151,6 +170,9 @@ impl BodyEncoder {
             // Any input can be encoded, so a codec fails only if it cannot allocate.
             let is_done = operation(&mut *self.codec, &mut buffer).map_err(|_| ContentError::NoRoom)?;
             self.output.extend_from_slice(buffer.written());
+            if let Some((output, _)) = &mut self.copy {
+                output.extend_from_slice(buffer.written());
+            }
             if is_done {
                 return Ok(());
             }

@@ -70,6 +70,11 @@ impl FilteredBody {
         self.content.unbuffered().filter(|_| self.chain.is_none() && self.encoder.is_none())
     }
 
+    /// Whether the client would get these very bytes, without a transform.
+    pub(crate) fn is(&self, bytes: &Bytes) -> bool {
+        self.chain.is_none() && self.content.is(bytes)
+    }
+
     fn is_changed(&self) -> bool {
         self.chain.as_ref().is_some_and(|chain| chain.0.iter().any(|transform| transform.changes_bytes()))
     }

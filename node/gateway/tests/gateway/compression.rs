@@ -87,6 +87,7 @@ routes:
   events: {{ paths: [/events], {open}, compress: {{ types: [text/event-stream] }} }}
   masked: {{ paths: [/masked], {open}, compress: true, mask: [{{ fields: ['**.pin'] }}] }}
   cached: {{ paths: [/cached], {open}, compress: true, cache: {{}} }}
+  both: {{ paths: [/both], {open}, compress: true, cache: {{}}, mask: [{{ fields: ['**.pin'] }}] }}
   fixed: {{ paths: [/fixed], authenticate: [none], compress: true, respond: {{ body: '{}' }} }}
   closed: {{ paths: [/closed], upstream: u, policies: off, compress: {{ bytes_min: 0 }} }}",
         upstream.url(),
@@ -229,6 +230,16 @@ async fn one_cached_response_is_compressed_for_each_client() {
         let reply = fetch(&cluster, "/cached", &[("accept-encoding", coding)]).await;
         assert!(header(&reply, "cache-status").contains("hit"), "{:?}", reply.headers);
         assert_eq!((header(&reply, "content-encoding"), text(&reply)), (coding.to_owned(), document(100)));
+        // Only a body that is not compressed again has a length.
+        let again = fetch(&cluster, "/cached", &[("accept-encoding", coding)]).await;
+        assert_eq!((header(&again, "content-length"), &again.body), (reply.body.len().to_string(), &reply.body));
+        assert_eq!(
+            [header(&again, "content-encoding"), header(&again, "etag")],
+            [coding.to_owned(), header(&reply, "etag")]
+        );
+    }
+    for _ in 0..3 {
+        assert!(!text(&fetch(&cluster, "/both", &[GZIP]).await).contains(":7}"), "no copy from before the mask");
     }
 }
 

@@ -48,7 +48,7 @@ struct CacheSearch<'r> {
 
 /// What a request does next. `stale` is a response that needs revalidation.
 enum CacheStep {
-    Serve(Arc<CachedResponse>, CacheUse),
+    Serve(CacheKey, Arc<CachedResponse>, CacheUse),
     /// Serve the response, and revalidate it in the background.
     Refresh(Arc<CachedResponse>, FetchGuard),
     /// With `fetching`, other requests wait for this one.
@@ -88,7 +88,12 @@ pub(crate) async fn find(
     loop {
         let now_ms = search.now_ms();
         let (stale, progress) = match search.next_step(now_ms)? {
-            CacheStep::Serve(stored, used) => return Ok(search.serve(context, &stored, used, now_ms)),
+            CacheStep::Serve(key, stored, used) => {
+                if let Some(coding) = &mut context.coding {
+                    coding.cached = Some((key, Arc::clone(&stored)));
+                }
+                return Ok(search.serve(context, &stored, used, now_ms));
+            }
             CacheStep::Refresh(stored, fetching) => {
                 search.refresh(context, &stored, fetching);
                 return Ok(search.serve(context, &stored, CacheUse::Stale, now_ms));
@@ -138,7 +143,7 @@ impl<'r> CacheSearch<'r> {
         let (cache, is_get) = (&self.worker.shared.cache, *self.question.method == Method::GET);
         let (key, stale) = match cache.find([&self.keys.0, &self.keys.1], self.question.headers, self.since) {
             Some((key, stored)) => match stored.condition(now_ms) {
-                CacheCondition::Fresh => return Ok(CacheStep::Serve(stored, CacheUse::Hit)),
+                CacheCondition::Fresh => return Ok(CacheStep::Serve(key, stored, CacheUse::Hit)),
                 CacheCondition::StaleWhileRevalidate => return Ok(self.step_while_revalidating(key, stored)),
                 CacheCondition::Stale => (key, Some(stored)),
             },
@@ -169,7 +174,7 @@ impl<'r> CacheSearch<'r> {
                 CacheStep::Fetch { stale: Some(stored), fetching: Some(fetching) }
             }
             Some(FlightRole::Fetch(fetching)) => CacheStep::Refresh(stored, fetching),
-            Some(FlightRole::Wait(_)) | None => CacheStep::Serve(stored, CacheUse::Stale),
+            Some(FlightRole::Wait(_)) | None => CacheStep::Serve(key, stored, CacheUse::Stale),
         }
     }
 
