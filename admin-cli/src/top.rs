@@ -6,6 +6,7 @@ mod frame;
 mod picture;
 mod screen;
 
+use crate::client::{ANSWER_BYTES_MAX, refused};
 use crate::command_line::Top;
 use crate::exit::Failure;
 use crate::render::{Block, CommandOutput, Format};
@@ -38,6 +39,10 @@ struct ClusterSample {
     status: StatusReply,
     traffic: TrafficReply,
     health: UpstreamHealthReply,
+    /// Why the traffic is missing.
+    traffic_failure: Option<Failure>,
+    /// Why the health of targets is missing.
+    health_failure: Option<Failure>,
     at: Instant,
 }
 
@@ -56,7 +61,8 @@ async fn once(session: &Session) -> Result<(), Failure> {
     let width = screen::size().filter(|_| io::stdout().is_terminal()).map_or(WIDTH, |(width, _)| width);
     let lines = frame::lines(&picture, usize::from(width), usize::MAX);
     let text = lines.iter().map(|line| format!("{}\n", line.text.trim_end())).collect();
-    session.printer.answer(&CommandOutput::new(picture, vec![Block::Text(text)]))
+    session.printer.answer(&CommandOutput::new(picture, vec![Block::Text(text)]))?;
+    second.traffic_failure.or(first.traffic_failure).map_or(Ok(()), Err)
 }
 
 async fn live(session: &Session, interval: Duration) -> Result<(), Failure> {
@@ -110,17 +116,26 @@ async fn take_sample(session: &Session, proved: &mut bool) -> Result<ClusterSamp
 
 async fn ask(channel: Channel) -> Result<Response<ClusterSample>, Status> {
     let request = TrafficRequest { metrics: picture::METRICS.map(str::to_owned).to_vec(), buckets: BUCKETS };
-    let (mut cluster, mut traffic, mut upstreams) =
-        (ClusterClient::new(channel.clone()), TrafficClient::new(channel.clone()), UpstreamsClient::new(channel));
+    let mut cluster = ClusterClient::new(channel.clone());
+    let mut traffic = TrafficClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
+    let mut upstreams = UpstreamsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
     let (status, traffic, health) = tokio::join!(
         cluster.status(within(StatusRequest {})),
         traffic.count(within(request)),
         upstreams.health(within(UpstreamHealthRequest {})),
     );
     // Leader and reachability are worth showing even if the other calls fail.
+    let (traffic_failure, health_failure) = (traffic.as_ref().err().map(refused), health.as_ref().err().map(refused));
     let traffic = traffic.map(Response::into_inner).unwrap_or_default();
     let health = health.map(Response::into_inner).unwrap_or_default();
-    Ok(Response::new(ClusterSample { status: status?.into_inner(), traffic, health, at: Instant::now() }))
+    Ok(Response::new(ClusterSample {
+        status: status?.into_inner(),
+        traffic,
+        health,
+        traffic_failure,
+        health_failure,
+        at: Instant::now(),
+    }))
 }
 
 fn within<T>(message: T) -> Request<T> {
@@ -133,6 +148,8 @@ impl ClusterSample {
     fn picture(&self, before: &Self) -> Picture {
         let seconds = self.at.duration_since(before.at).as_secs_f64();
         let counted = CounterInterval { now: &self.traffic, before: &before.traffic, seconds };
-        Picture::new(&self.status, &counted, &self.health)
+        let message = |failure: &Option<Failure>| failure.as_ref().map(|failure| failure.message.clone());
+        let (traffic_error, targets_error) = (message(&self.traffic_failure), message(&self.health_failure));
+        Picture { traffic_error, targets_error, ..Picture::new(&self.status, &counted, &self.health) }
     }
 }

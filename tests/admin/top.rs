@@ -66,3 +66,29 @@ fn one_frame_of_top_shows_problems_with_and_without_a_majority() {
         "{seen}"
     );
 }
+
+#[test]
+fn idle_routes_have_few_series_and_do_not_hide_a_busy_one() {
+    const ROUTES: usize = 7_000;
+    let cluster = Cluster::start(1);
+    let route = |number| {
+        format!("  a-route-with-a-long-name-{number}: {{ paths: [/{number}], respond: {{}}, authenticate: [none] }}\n")
+    };
+    cluster.ctl().apply(&format!("routes:\n{}", (0..ROUTES).map(route).collect::<String>()));
+    let (ctl, client) = (cluster.ctl(), cluster.node(1).client());
+    let idle = eventually("the route has its series", || {
+        let metrics = cluster.node(1).ops().send(get("/metrics")).text();
+        let idle = Vec::from_iter(metrics.lines().filter(|line| line.contains("name-7\"")).map(str::to_owned));
+        if idle.len() >= 6 { Ok(idle) } else { Err("not yet") }
+    });
+    assert!(idle.len() <= 10 && idle.iter().any(|line| line.contains(r#"status="502""#)), "{idle:#?}");
+    eventually("top shows the busy route", || {
+        let ctl = ctl.clone();
+        let asked = std::thread::spawn(move || ctl.json(["top"]));
+        while !asked.is_finished() {
+            client.send(get("/7")).ok();
+        }
+        let seen = asked.join().expect("top ends");
+        if seen["routes"][0]["route"] == "a-route-with-a-long-name-7" { Ok(()) } else { Err(seen.to_string()) }
+    });
+}

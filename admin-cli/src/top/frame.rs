@@ -131,6 +131,14 @@ fn sections(picture: &Picture) -> [ScreenSection; 6] {
         (tone, vec![used.limit.clone(), used.subject.clone(), format!("{} of {}", used.left, used.limit_value)])
     };
     let (name, text, number) = (ScreenColumn::name, ScreenColumn::text, ScreenColumn::number);
+    let unknown = |error: &Option<String>| error.as_ref().map(|error| format!("unknown: {error}"));
+    let without_rates = |none: &str| {
+        unknown(&picture.traffic_error).unwrap_or_else(|| match picture.traffic_unknown.as_slice() {
+            [] => none.to_owned(),
+            all if all.len() == picture.nodes.len() => "unknown: no node has reported twice yet".to_owned(),
+            some => format!("{none}, but no report from {}", some.join(", ")),
+        })
+    };
     [
         ScreenSection {
             title: "NODES",
@@ -159,25 +167,25 @@ fn sections(picture: &Picture) -> [ScreenSection; 6] {
                 number("FOR", 1),
             ],
             rows: picture.targets.iter().map(target).collect(),
-            empty: "none".to_owned(),
+            empty: unknown(&picture.targets_error).unwrap_or_else(|| "none".to_owned()),
         },
         ScreenSection {
             title: "BUSIEST ROUTES",
             columns: vec![name("ROUTE", 0), number("REQUESTS/s", 0), number("REJECTED/s", 1), number("FAILED/s", 0)],
             rows: picture.routes.iter().map(route).collect(),
-            empty: "no requests".to_owned(),
+            empty: without_rates("no requests"),
         },
         ScreenSection {
             title: "REJECTIONS",
             columns: vec![text("PROBLEM", 1), name("REASON", 0), number("REQUESTS/s", 0)],
             rows: picture.refusals.iter().map(refusal).collect(),
-            empty: "none".to_owned(),
+            empty: without_rates("none"),
         },
         ScreenSection {
             title: "NEARLY EXHAUSTED LIMITS",
             columns: vec![name("LIMIT", 0), name("SUBJECT", 0), number("LEFT", 0)],
             rows: picture.limits.iter().map(limit).collect(),
-            empty: "none".to_owned(),
+            empty: unknown(&picture.traffic_error).unwrap_or_else(|| "none".to_owned()),
         },
     ]
 }
@@ -351,5 +359,16 @@ mod tests {
         }
         let lost = lines.iter().find(|line| line.text.starts_with("node3")).unwrap();
         assert_eq!(lost.tone, LineTone::Bad);
+    }
+
+    #[test]
+    fn missing_counters_are_not_shown_as_no_requests() {
+        let idle = Picture { routes: Vec::new(), ..picture() };
+        let has = |picture: &Picture, text: &str| lines(picture, 120, 99).iter().any(|line| line.text == text);
+        assert!(has(&idle, "no requests"));
+        let failed = Picture { traffic_error: Some("too large".to_owned()), ..idle.clone() };
+        assert!(has(&failed, "unknown: too large") && !has(&failed, "no requests"));
+        let partial = Picture { traffic_unknown: vec!["node3".to_owned()], ..idle };
+        assert!(has(&partial, "no requests, but no report from node3"));
     }
 }

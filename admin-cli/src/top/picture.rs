@@ -4,7 +4,7 @@
 use proto::admin::{MetricValue, NodeStatus, NodeTraffic, StatusReply, TrafficReply, UpstreamHealthReply};
 use proto::slowness::{self, SharedSlowness};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 const REQUESTS: &str = "quorate_requests_total";
 const REFUSALS: &str = "quorate_refusals_total";
@@ -42,6 +42,14 @@ pub struct Picture {
     pub slow: Vec<SlowPicture>,
     /// The nodes that did not say what is slow on them.
     pub slow_unknown: Vec<String>,
+    /// The nodes whose requests the rates lack, because they are missing from one of the two samples.
+    pub traffic_unknown: Vec<String>,
+    /// Why there are no routes, rejections and limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traffic_error: Option<String>,
+    /// Why there are no targets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub targets_error: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -140,6 +148,12 @@ impl Picture {
                 .filter(|node| counted.of(node.id).is_none_or(|(now, _)| now.slow.is_none()))
                 .map(|node| node.name.clone())
                 .collect(),
+            traffic_unknown: (status.nodes.iter())
+                .filter(|node| counted.seconds <= 0.0 || counted.of(node.id).is_none_or(|(_, before)| before.is_none()))
+                .map(|node| node.name.clone())
+                .collect(),
+            traffic_error: None,
+            targets_error: None,
         }
     }
 }
@@ -147,7 +161,8 @@ impl Picture {
 fn node_picture(node: &NodeStatus, counted: &CounterInterval<'_>) -> NodePicture {
     let traffic = counted.of(node.id);
     let sum = |is_wanted: fn(&MetricValue) -> bool| {
-        traffic.map(|both| counted.rate(both).filter(|(value, _)| is_wanted(value)).map(|(_, rate)| rate).sum())
+        traffic
+            .map(|both| counted.rate(both).filter(|(value, _)| is_wanted(value)).fold(0.0, |sum, (_, rate)| sum + rate))
     };
     let in_flight = traffic.and_then(|(now, _)| now.values.iter().find(|value| value.metric == IN_FLIGHT));
     NodePicture {
@@ -178,13 +193,13 @@ impl CounterInterval<'_> {
         (now, before): (&'r NodeTraffic, Option<&'r NodeTraffic>),
     ) -> impl Iterator<Item = (&'r MetricValue, f64)> {
         let seconds = self.seconds;
+        let earlier = before.into_iter().flat_map(|before| &before.values);
+        let earlier: HashMap<_, f64> = earlier.map(|old| (series(old), old.value)).collect();
         now.values.iter().filter(|value| value.metric != IN_FLIGHT).map(move |value| {
-            let same = |old: &&MetricValue| old.metric == value.metric && old.labels == value.labels;
-            let old = before.and_then(|before| before.values.iter().find(same));
             // A node missing from the previous sample has no baseline. A restarted node counts from 0.
-            let grown = match (before, old) {
+            let grown = match (before, earlier.get(&series(value))) {
                 (None, _) => 0.0,
-                (_, Some(old)) if old.value <= value.value => value.value - old.value,
+                (_, Some(old)) if *old <= value.value => value.value - old,
                 _ => value.value,
             };
             (value, if seconds > 0.0 { grown / seconds } else { 0.0 })
@@ -276,6 +291,13 @@ fn unhealthy_targets(health: &UpstreamHealthReply) -> Vec<TargetPicture> {
     sick.into_values().collect()
 }
 
+/// What identifies a counter in both samples.
+fn series(value: &MetricValue) -> String {
+    let mut labels = Vec::from_iter(value.labels.iter().map(|(name, text)| format!("{name}={text}")));
+    labels.sort_unstable();
+    format!("{} {}", value.metric, labels.join("\n"))
+}
+
 fn label<'v>(value: &'v MetricValue, name: &str) -> &'v str {
     value.labels.get(name).map_or("", String::as_str)
 }
@@ -334,6 +356,7 @@ mod tests {
         assert_eq!((picture.nodes[0].requests_per_second, picture.nodes[0].in_flight), (Some(12.0), Some(7)));
         assert_eq!(picture.nodes[1].requests_per_second, None);
         assert_eq!(picture.slow_unknown, ["n1", "n2"], "one has an older release, and one is lost");
+        assert_eq!(picture.traffic_unknown, ["n2"]);
         assert!(picture.writes_wait_for.is_empty(), "the lease of the lost node has ended");
     }
 

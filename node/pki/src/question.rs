@@ -8,6 +8,9 @@ use proto::peer::{
 };
 use tonic::{Response, Status, transport::Channel};
 
+/// Maximum size of a report: enough for the counters of the most routes.
+const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
+
 /// A request of the service `Nodes`.
 pub trait NodeQuestion: Clone + Send + 'static {
     /// Its response.
@@ -22,7 +25,7 @@ pub trait NodeQuestion: Clone + Send + 'static {
 /// # Errors
 /// If the node does not respond.
 pub async fn ask<Q: NodeQuestion>(channel: Channel, question: Q) -> Result<Q::Report, Status> {
-    question.call(NodesClient::new(channel)).await.map(Response::into_inner)
+    question.call(NodesClient::new(channel).max_decoding_message_size(REPORT_BYTES_MAX)).await.map(Response::into_inner)
 }
 
 macro_rules! question {

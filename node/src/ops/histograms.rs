@@ -126,11 +126,16 @@ impl Histograms {
         }
     }
 
-    /// Writes the histograms in the text format, without those of the hidden resources.
+    /// Writes the histograms in the text format, without those of the hidden resources, and of routes that have had
+    /// no request.
     pub(super) fn render(&self, text: &mut String, hidden: &ResourceLabels) {
         let all = self.0.lock();
         for (name, series) in all.iter() {
-            let mut shown = series.iter().filter(|(labels, _)| !hidden.contains(first_label(labels))).peekable();
+            let is_idle = |labels: &str, buckets: &HistogramBuckets| {
+                labels.starts_with("route=") && buckets.counts.iter().all(|count| count.load(Relaxed) == 0)
+            };
+            let shown = series.iter().filter(|(labels, _)| !hidden.contains(first_label(labels)));
+            let mut shown = shown.filter(|(labels, buckets)| !is_idle(labels, buckets)).peekable();
             if shown.peek().is_none() {
                 continue;
             }

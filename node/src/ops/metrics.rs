@@ -49,21 +49,22 @@ pub fn start() -> Option<Metrics> {
 impl Metrics {
     /// The metrics in Prometheus' text format, for scrapers and collectors.
     pub(crate) fn render(&self) -> String {
-        self.render_without(&self.resources.hidden(Instant::now()))
-    }
-
-    /// The same with the series of deleted resources. A reader that takes a new series to begin at 0 needs them.
-    pub(crate) fn render_all(&self) -> String {
-        self.render_without(&ResourceLabels::new())
-    }
-
-    fn render_without(&self, hidden: &ResourceLabels) -> String {
-        let mut text = self.exporter.render();
+        let (hidden, mut text) = (self.resources.hidden(Instant::now()), self.exporter.render());
         text.push_str(&self.watched.render());
-        self.resources.render(&mut text, |_| true, hidden);
-        self.histograms.render(&mut text, hidden);
+        self.resources.render(&mut text, |_| true, &hidden);
+        self.histograms.render(&mut text, &hidden);
         super::process::render(&mut text);
         super::help::explain(&text)
+    }
+
+    /// At least these counters and gauges, with the series of deleted resources. A reader that takes a new series to
+    /// begin at 0 needs those.
+    pub(crate) fn render_named(&self, names: &[String]) -> String {
+        let mut text = self.exporter.render();
+        text.push_str(&self.watched.render());
+        self.resources.render(&mut text, |name| names.iter().any(|one| one == name), &ResourceLabels::new());
+        super::process::render(&mut text);
+        text
     }
 
     /// Only the counters and gauges that consoles and health reports read.

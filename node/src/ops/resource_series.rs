@@ -139,9 +139,9 @@ impl ResourceSeries {
     pub(super) fn render(&self, text: &mut String, is_wanted: impl Fn(&str) -> bool, hidden: &ResourceLabels) {
         // A worker may need a new series, so the locks are not held while the text is written.
         let mut wanted = Vec::new();
-        for groups in &self.0 {
+        for ((_, owner), groups) in LABELS.iter().zip(&self.0) {
             let groups = groups.read();
-            let all = groups.values().flat_map(|group| &group.series);
+            let all = groups.values().flat_map(|group| group.shown(*owner));
             wanted.extend(all.filter(|series| is_wanted(series.key.name())).cloned());
         }
         let mut metrics: BTreeMap<(&str, bool), String> = BTreeMap::new();
@@ -161,6 +161,14 @@ impl ResourceSeries {
 }
 
 impl SeriesGroup {
+    /// A route without any request shows only the counters from which alerts see its first failure.
+    fn shown(&self, owner: SeriesOwner) -> impl Iterator<Item = &Arc<StoredSeries>> {
+        let is_idle = owner == SeriesOwner::Document(Kind::Route)
+            && self.series.iter().all(|series| !series.is_counter || series.value.load(Relaxed) == 0);
+        let is_needed = |series: &StoredSeries| !series.is_counter || series.key.name() == metric_names::REQUESTS_TOTAL;
+        self.series.iter().filter(move |series| !is_idle || is_needed(series))
+    }
+
     fn find(&self, key: &Key) -> Option<Arc<AtomicU64>> {
         self.is_requested.store(true, Relaxed);
         let is_same = |series: &&Arc<StoredSeries>| series.key.get_hash() == key.get_hash() && series.key == *key;

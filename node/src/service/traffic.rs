@@ -58,9 +58,10 @@ impl LocalGateway {
 fn sums(metrics: &[String]) -> Vec<CountedValue> {
     let Some(recorder) = start_metrics() else { return Vec::new() };
     let mut sums: BTreeMap<(String, Vec<(String, String)>), f64> = BTreeMap::new();
-    for line in read(&recorder.render_all()) {
+    for line in read(&recorder.render_named(metrics)) {
         let MetricLine::Sample(MetricSample { name, mut labels, value }) = line else { continue };
-        if metrics.iter().any(|metric| metric == name) {
+        // Every idle route has these at zero, which is also what a missing counter means.
+        if metrics.iter().any(|metric| metric == name) && (value != 0.0 || name != metric_names::REQUESTS_TOTAL) {
             labels.retain(|(label, _)| label != "worker");
             *sums.entry((name.to_owned(), labels)).or_default() += value;
         }
