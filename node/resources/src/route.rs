@@ -19,6 +19,7 @@ pub(crate) mod forward_auth;
 pub mod guards;
 pub(crate) mod headers;
 mod intent;
+mod issuer_list;
 mod limit_headers;
 pub mod log;
 pub(crate) mod mask;

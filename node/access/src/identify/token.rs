@@ -96,8 +96,10 @@ pub(super) fn identify<'r>(
     let may_ask = |asked: &CompiledIntrospection| introspected::may_ask(rules, (route, method), asked, text);
     let now = now();
     let known_to = |of_guests: bool| {
-        let is_trusted =
-            |name: &Name| only.is_none_or(|only| name == only) && teams::has_issuer(compiled, route, name, of_guests);
+        let is_trusted = |name: &Name| {
+            only.map_or_else(|| route.authenticate.may_trust(name), |only| name == only)
+                && teams::has_issuer(compiled, route, name, of_guests)
+        };
         let issuers = compiled.issuers.iter().filter(|issuer| is_trusted(&issuer.settings.name));
         known(rules, (text, matches!(scheme, Scheme::Saml)), issuers, &may_ask, now)
     };

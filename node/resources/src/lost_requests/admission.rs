@@ -87,7 +87,9 @@ pub fn lost_admissions(
         let is_kept = |old: &&Method| {
             methods.iter().any(|new| new.each().iter().all(|part| old.each().iter().any(|one| covers(part, one))))
         };
-        for method in old_methods.iter().filter(|old| !is_kept(old) && !new.authenticate.is_open()) {
+        for method in
+            old_methods.iter().filter(|old| !new.authenticate.has(old) && !is_kept(old) && !new.authenticate.is_open())
+        {
             lose(None, format!("requests that authenticate with `{method}`"));
         }
         if document.body_bytes_max.is_none() && may_shrink(was.body_bytes_max, body_bytes_max) {

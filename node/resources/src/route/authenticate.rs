@@ -1,16 +1,19 @@
 //! `authenticate`: the methods by which a route identifies its callers.
 
-use super::credential_place::CredentialPlace;
+use super::{
+    credential_place::CredentialPlace,
+    issuer_list::{IssuerList, METHODS_MAX},
+};
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
-    read::{DocumentReader, Path, header::header_name},
+    read::{DocumentReader, LIST_MAX, Path, header::header_name},
     tree::{Value, YamlNode},
 };
 use http::{HeaderName, header};
 use machine::{Feature, Name};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 /// Separates a method from the place of its credential.
 const IN_HEADER: &str = " in ";
@@ -32,17 +35,19 @@ pub(crate) const ALL_OF: FieldTable = FieldTable::new(
 pub struct Authenticate {
     methods: Vec<Method>,
     admits_anonymous: bool,
+    /// An index of `methods`, if there are very many.
+    long: Option<Arc<IssuerList>>,
 }
 
 impl Authenticate {
     /// Authenticates by these methods, in order. Without any, the route is open.
     pub const fn by(methods: Vec<Method>) -> Self {
-        Self { methods, admits_anonymous: false }
+        Self { methods, admits_anonymous: false, long: None }
     }
 
     /// Like [`Self::by`], and a request without any credential is anonymous.
     pub const fn or_anonymous(methods: Vec<Method>) -> Self {
-        Self { methods, admits_anonymous: true }
+        Self { methods, admits_anonymous: true, long: None }
     }
 
     /// Whether the route has `none`: it identifies no caller, and evaluates no policy.
@@ -70,6 +75,22 @@ impl Authenticate {
         &self.methods
     }
 
+    /// What a request tries, in order. Unlike in [`Self::methods`], a token without an issuer may stand for all that the
+    /// route names, so its issuer must also pass [`Self::may_trust`].
+    pub fn attempts(&self) -> &[Method] {
+        self.long.as_ref().map_or(&self.methods, |long| &long.attempts)
+    }
+
+    /// Whether [`Self::attempts`] may accept this issuer's tokens.
+    pub fn may_trust(&self, issuer: &Name) -> bool {
+        self.long.as_ref().is_none_or(|long| long.issuers.contains(issuer))
+    }
+
+    /// Whether this is one of the methods.
+    pub fn has(&self, method: &Method) -> bool {
+        self.long.as_ref().map_or_else(|| self.methods.contains(method), |long| long.has(method))
+    }
+
     /// Whether any method accepts a token.
     pub fn takes_tokens(&self) -> bool {
         self.methods.iter().flat_map(Method::each).any(Method::is_token)
@@ -77,12 +98,13 @@ impl Authenticate {
 
     /// Whether any method accepts this issuer's tokens.
     pub fn takes_tokens_of(&self, issuer: &Name) -> bool {
-        self.methods.iter().flat_map(Method::each).any(|method| method.takes_tokens_of(issuer))
+        self.may_trust(issuer)
+            && self.attempts().iter().flat_map(Method::each).any(|method| method.takes_tokens_of(issuer))
     }
 
     /// The query parameters and cookies that carry credentials.
     pub fn places(&self) -> impl Iterator<Item = &CredentialPlace> {
-        self.methods.iter().flat_map(Method::each).filter_map(Method::place)
+        self.attempts().iter().flat_map(Method::each).filter_map(Method::place)
     }
 
     /// Whether a cookie carries a credential.
@@ -92,7 +114,7 @@ impl Authenticate {
 
     /// The headers other than `Authorization` that carry tokens.
     pub fn token_headers(&self) -> impl Iterator<Item = &HeaderName> {
-        self.methods.iter().flat_map(Method::each).filter_map(|method| match method {
+        self.attempts().iter().flat_map(Method::each).filter_map(|method| match method {
             Method::TokenIn(_, name) => Some(name),
             _ => None,
         })
@@ -118,7 +140,9 @@ impl Authenticate {
         let members = methods.iter().filter_map(|method| method.get("all")?.as_array()).flatten();
         let has_place = |text: &str| text.split_once(IN_HEADER).is_some_and(|(_, place)| place.contains(':'));
         let mut texts = methods.iter().chain(members).filter_map(serde_json::Value::as_str);
-        if texts.any(|text| text == ANONYMOUS || has_place(text)) {
+        if methods.len() > LIST_MAX {
+            Feature::StrictTokens.level()
+        } else if texts.any(|text| text == ANONYMOUS || has_place(text)) {
             Feature::AnonymousCallers.level()
         } else if methods.iter().any(is_new) {
             Feature::CredentialForms.level()
@@ -348,13 +372,14 @@ impl DocumentReader<'_> {
         if matches!(node.value, Value::Map(_)) {
             return Some(Authenticate::by(vec![self.all_of(node, path)?]));
         }
-        let entries = self.list(node, path, |reader, node, path| match &node.value {
+        let entries = self.list_up_to(METHODS_MAX, node, path, |reader, node, path| match &node.value {
             Value::Map(_) => reader.all_of(node, path).map(AuthenticateEntry::Method),
             Value::Text(text) if text == NONE => Some(AuthenticateEntry::Word(NONE)),
             Value::Text(text) if text == ANONYMOUS => Some(AuthenticateEntry::Word(ANONYMOUS)),
             _ => reader.parsed(node, path, Method::parse).map(AuthenticateEntry::Method),
         })?;
-        self.reject_duplicates(node, path, &entries, |entry| match entry {
+        let is_long = entries.len() > LIST_MAX;
+        self.reject_duplicates(node, path, if is_long { &[] } else { entries.as_slice() }, |entry| match entry {
             AuthenticateEntry::Method(method) => method.to_string(),
             AuthenticateEntry::Word(word) => (*word).to_owned(),
         });
@@ -374,7 +399,17 @@ impl DocumentReader<'_> {
         }
         let admits_anonymous = entries.contains(&anonymous);
         let method = |entry| if let AuthenticateEntry::Method(method) = entry { Some(method) } else { None };
-        Some(Authenticate { methods: entries.into_iter().filter_map(method).collect(), admits_anonymous })
+        let methods = Vec::from_iter(entries.into_iter().filter_map(method));
+        let long = is_long.then(|| IssuerList::of(&methods)).flatten().map(Arc::new);
+        if is_long && long.is_none() {
+            let message = format!(
+                "a list of more than {LIST_MAX} entries must name each issuer once for each place of a token, and can \
+                 have neither `all` nor a plain `token`"
+            );
+            self.wrong(node.position, path, message);
+            return None;
+        }
+        Some(Authenticate { methods, admits_anonymous, long })
     }
 
     /// `{ all: [client_certificate, token] }`

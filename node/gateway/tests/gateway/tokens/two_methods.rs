@@ -183,3 +183,25 @@ routes: { r: { paths: [/r], upstream: u, policies: off, authenticate: ['token:co
         assert_eq!(reply.received(spare.0).is_some(), stays, "{spare:?}");
     }
 }
+
+#[tokio::test]
+async fn a_long_list_of_issuers_accepts_only_those_that_it_names() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = super::start(&upstream).await;
+    let issuer = |number| {
+        format!(
+            "  i{number}: {{ issuer: i{number}, shared_secret: 'env:{SECRET}', any_audience: true, any_lifetime: true }}\n"
+        )
+    };
+    let listed: String = (0..200).map(|number| format!("'token:i{number}', 'token:i{number} in X-App', ")).collect();
+    let route = format!("routes: {{ r: {{ paths: [/r], upstream: u, policies: off, authenticate: [{listed}] }} }}");
+    cluster.apply(&format!("issuers:\n{}{route}", (0..=200).map(issuer).collect::<String>())).await;
+    for (issuer, status) in [("i0", 200), ("i199", 200), ("i200", 401)] {
+        let token = format!("Bearer {}", signed(SECRET, &json!({ "iss": issuer, "sub": "s" })));
+        for header in ["authorization", "x-app"] {
+            let reply = ask(cluster.address(), request(&[(header, &token)])).await;
+            assert_eq!(reply.status, status, "{issuer} in {header}");
+            assert!(status == 401 || reply.received(header).is_none());
+        }
+    }
+}
