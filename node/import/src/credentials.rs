@@ -9,6 +9,7 @@ use crate::{
     yaml,
 };
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 use std::fmt;
 use units::Span;
 
@@ -127,7 +128,24 @@ impl Draft {
 
     /// Adds an issuer for each JWT credential, and returns the methods that accept their tokens in these headers.
     pub fn jwt_methods(&mut self, claim: &str, is_base64: bool, headers: &[String]) -> Vec<String> {
+        // A route lists them all, within the size of one resource.
+        let listed: usize = self.jwts.iter().map(|jwt| jwt.consumer.len() + "\"token:\",".len()).sum();
+        let key = (claim.to_owned(), is_base64, listed * headers.len() > machine::cap::DOCUMENT_BYTES_MAX / 2);
+        let issuers = self.jwt_issuers.remove(&key).unwrap_or_else(|| self.put_jwt_issuers(claim, is_base64, key.2));
         let mut methods = Vec::new();
+        for issuer in issuers.iter().take_while(|issuer| self.budget.spend(headers.len(), issuer.len())) {
+            methods.extend(headers.iter().map(|header| match header.to_ascii_lowercase().as_str() {
+                "authorization" => format!("token:{issuer}"),
+                _ => format!("token:{issuer} in {header}"),
+            }));
+        }
+        self.jwt_issuers.insert(key, issuers);
+        methods
+    }
+
+    /// The issuers are named after their consumers, or else briefly after their keys.
+    fn put_jwt_issuers(&mut self, claim: &str, is_base64: bool, are_names_short: bool) -> Vec<String> {
+        let mut issuers = Vec::new();
         for JwtCredential { consumer, mut fields, secret_bytes, is_base64: is_own_base64 } in self.jwts.clone() {
             let is_base64 = is_base64 || is_own_base64;
             let is_short = secret_bytes.is_some_and(
@@ -143,16 +161,15 @@ impl Draft {
             if let Some(fields) = fields.as_object_mut().filter(|_| claim != "iss") {
                 fields.insert("issuer_claim".to_owned(), json!(claim));
             }
-            if !self.budget.spend(headers.len() + 1, fields.to_string().len()) {
+            if !self.budget.spend(1, fields.to_string().len()) {
                 break;
             }
-            let issuer = self.shared(Section::Issuers, &consumer, fields, Vec::new());
-            methods.extend(headers.iter().map(|header| match header.to_ascii_lowercase().as_str() {
-                "authorization" => format!("token:{issuer}"),
-                _ => format!("token:{issuer} in {header}"),
-            }));
+            let digest =
+                || hex::encode(Sha256::digest(fields.get("issuer").and_then(Value::as_str).unwrap_or_default()));
+            let name = if are_names_short { "j".chars().chain(digest().chars().take(7)).collect() } else { consumer };
+            issuers.push(self.shared(Section::Issuers, &name, fields, Vec::new()));
         }
-        methods
+        issuers
     }
 
     /// Records a consumer's user name, and its password unless that is hashed. Returns a remark if it is not imported.

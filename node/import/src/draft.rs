@@ -109,6 +109,8 @@ pub struct Draft {
     /// User names that need passwords, with their consumers. A configuration has either keys or users.
     pub users: Vec<(String, String)>,
     pub jwts: Vec<JwtCredential>,
+    /// Their issuers, by the claim that names one, whether secrets are in Base64, and whether names are short.
+    pub jwt_issuers: BTreeMap<(String, bool, bool), Vec<String>>,
     pub secrets: Vec<CarriedSecret>,
     /// The names of OpenID Connect client secrets, by endpoint, client and value.
     pub client_secrets: BTreeMap<(String, String, Option<String>), String>,
@@ -220,6 +222,7 @@ impl Draft {
             keys: Vec::new(),
             users: Vec::new(),
             jwts: Vec::new(),
+            jwt_issuers: BTreeMap::new(),
             secrets: Vec::new(),
             client_secrets: BTreeMap::new(),
             header_secrets: BTreeMap::new(),

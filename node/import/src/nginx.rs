@@ -61,7 +61,7 @@ const BLOCKS: [&str; 3] = ["location", "server", "upstream"];
 /// The blocks around a directive, the outermost first.
 #[derive(Clone, Default)]
 struct BlockScope<'a> {
-    /// Each block's own directives, without its locations and servers, of which there can be thousands.
+    /// Each block's own directives, without its locations, servers and rewrites, of which there can be thousands.
     levels: Vec<Arc<[&'a Directive]>>,
     innermost: &'a [Directive],
     /// The blocks themselves.
@@ -81,7 +81,7 @@ impl<'a> BlockScope<'a> {
 
     fn with(&self, inner: &'a [Directive]) -> Self {
         let mut levels = self.levels.clone();
-        levels.push(inner.iter().filter(|one| !BLOCKS.contains(&one.name.as_str())).collect());
+        levels.push(inner.iter().filter(|one| !BLOCKS.contains(&one.name.as_str()) && one.name != "rewrite").collect());
         let origins = self.origins.iter().copied().chain([origin_of(inner)]).collect();
         Self { levels, origins, innermost: inner, variables: Rc::clone(&self.variables), ..*self }
     }

@@ -4,6 +4,7 @@
 mod bundle;
 mod fields;
 mod queries;
+mod reduce;
 mod security;
 mod segments;
 mod swagger;
@@ -33,6 +34,8 @@ const HOPS_MAX: usize = 8;
 /// Maximum errors reported per document.
 const MISTAKES_MAX: usize = 5;
 
+/// Enough to name a schema, or the body of an operation.
+const PLACE_STEPS_MAX: usize = 4;
 const UNCHECKED: &str = "requests are not validated against the document";
 
 /// The name of an upstream, and the base path of the document's paths on it.
@@ -213,14 +216,24 @@ fn attached_api(draft: &mut Draft, text: &str, document: Value, title: &str) -> 
 /// Adds a converted document as an API resource. `None` if it cannot be used for validation.
 fn inline_api(draft: &mut Draft, mut document: Value, title: &str) -> Option<String> {
     bundle::remove_prose(&mut document);
+    reduce::join_paths(&mut document);
+    let lacks_responses = reduce::shrink(&mut document);
     let removed = unchecked::remove(&mut document);
     let faults = faults(draft, &document, None)?;
     for place in faults.iter().take(MISTAKES_MAX) {
-        let field = place.field.trim_start_matches("apis.it").trim_start_matches('.');
+        let mut field = place.field.trim_start_matches("apis.it").trim_start_matches('.').to_owned();
+        // The copy is too deep to be parsed, and its lines are not those of the user's file.
+        if place.field.is_empty() && place.line > 0 {
+            field = Vec::from_iter(reduce::deepest(&document).into_iter().rev().take(PLACE_STEPS_MAX)).join(".");
+        }
         draft.remarks.push(draft.remark(RemarkKind::Missing, 0, format!("{UNCHECKED}: {field}: {}", place.message)));
     }
     if !faults.is_empty() {
         return None;
+    }
+    if lacks_responses {
+        let message = "the document is too large, so its copy describes only requests: do not set `validate.responses`";
+        draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
     }
     for unchecked::RemovedKeyword { pointer, is_constraint } in removed {
         let (kind, result) = if is_constraint {

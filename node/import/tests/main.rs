@@ -9,6 +9,7 @@ mod error_pages;
 mod exposure;
 mod idioms;
 mod in_flight;
+mod large;
 mod listeners;
 mod ordered_rules;
 mod partial_matches;
