@@ -1,0 +1,159 @@
+"""One node with one worker and an nginx as its upstream, and the CPU time of each way to use them."""
+
+import contextlib
+import http.client
+import json
+import os
+import resource
+import socket
+import ssl
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+RULES = Path("/usr/share/modsecurity-crs")
+# How long an operation is repeated.
+ROUND_SECONDS = 0.3
+
+
+class Unavailable(Exception):
+    """A row needs a program that is not installed."""
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return server.getsockname()[1]
+
+
+def process_seconds(process: subprocess.Popen) -> float:
+    # The clock that clock_getcpuclockid(3) returns.
+    return time.clock_gettime(~process.pid * 8 + 2)
+
+
+def repeated(clock: Callable[[], float], operation: Callable[[], object]) -> float:
+    """The time of one repetition. The first ones fill caches, and do not count."""
+    operation()
+    operation()
+    count, start, end = 0, clock(), time.monotonic() + ROUND_SECONDS
+    while count == 0 or time.monotonic() < end:
+        operation()
+        count += 1
+    return (clock() - start) / count
+
+
+def exchange(connection: http.client.HTTPConnection, path: str, body: str | None, headers: dict, status=200):
+    typed = {"content-type": "application/json"} if body else {}
+    connection.request("POST" if body else "GET", path, body, typed | headers)
+    response = connection.getresponse()
+    text = response.read()
+    assert status in (None, response.status), f"{path}: {response.status} {text[:300]!r}"
+    return response
+
+
+class Site(contextlib.ExitStack):
+    def __init__(self, programs: Path) -> None:
+        super().__init__()
+        self.programs = programs
+        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
+        self.ports = {name: free_port() for name in ("gateway", "cluster", "ops", "console")}
+        self.node: subprocess.Popen | None = None
+
+    def write(self, name: str, content: object) -> str:
+        (self.folder / name).write_text(content if isinstance(content, str) else json.dumps(content))
+        return str(self.folder / name)
+
+    def spawn(self, port: int, *command: object) -> subprocess.Popen:
+        log = self.enter_context((self.folder / f"{port}.log").open("w"))
+        process = self.enter_context(subprocess.Popen(list(map(str, command)), stdout=log, stderr=log))
+        self.callback(process.kill)
+        while process.poll() is None:
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
+                return process
+            time.sleep(0.05)
+        raise RuntimeError((self.folder / f"{port}.log").read_text())
+
+    def nginx(self, server: str, main: str = "", http_block: str = "") -> tuple[int, subprocess.Popen]:
+        port = free_port()
+        kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+        paths = " ".join(f"{kind}_temp_path {self.folder}/{kind};" for kind in kinds)
+        settings = f"""{main} daemon off; master_process off; pid {self.folder}/{port}.pid; events {{}}
+            http {{ {paths} access_log off; keepalive_requests 1000000; client_body_buffer_size 1m; {http_block}
+                server {{ listen 127.0.0.1:{port}; {server} }} }}"""
+        return port, self.spawn(port, "nginx", "-e", "stderr", "-c", self.write(f"{port}.conf", settings))
+
+    def start(self, resources: dict, has_firewall: bool = False) -> None:
+        """Starts the node. The upstream `u` responds to `/files/NAME` with that file, to `/v1/` with
+        `events.sse`, and else with `{}`."""
+        if has_firewall and not RULES.exists():
+            raise Unavailable(RULES)
+        self.upstream, _ = self.nginx(
+            f"""types {{ text/event-stream sse; }} default_type application/json; error_page 405 =200 $uri;
+            location / {{ return 200 '{{}}'; }} location /files/ {{ alias {self.folder}/; }}
+            location /v1/ {{ rewrite ^ /files/events.sse last; }}"""
+        )
+        binds = {name: f'[{name}]\nbind = "127.0.0.1:{port}"\n' for name, port in self.ports.items()}
+        binds["gateway"] += 'workers = 1\nlag_max = "30s"\n' + f'firewall_rules = "{RULES}"\n' * has_firewall
+        top = 'name = "n"\ndata_dir = "data"\nvoters = 1\naccess_log = "off"\n'
+        settings, program = self.write("node.toml", top + "".join(binds.values())), self.programs / "quorate"
+        self.command(program, "init", "--config", settings, "--context-dir", self.folder / "context")
+        self.context = next((self.folder / "context").glob("*.toml"))
+        self.node = self.spawn(self.ports["ops"], program, "run", "--config", settings)
+        while exchange(self.connect(self.ports["ops"]), "/readyz", None, {}, None).status != 200:
+            time.sleep(0.1)
+        upstreams = {"u": {"targets": [f"http://127.0.0.1:{self.upstream}"]}} | resources.get("upstreams", {})
+        self.ctl("apply", "-f", self.write("start.json", resources | {"upstreams": upstreams}))
+
+    def command(self, *words: object, text: str = "", environment: dict | None = None) -> str:
+        options = {"cwd": self.folder, "env": os.environ | (environment or {}), "input": text, "text": True}
+        done = subprocess.run(list(map(str, words)), capture_output=True, check=False, **options)
+        assert done.returncode == 0, f"{words}: {done.stdout[-500:]} {done.stderr[-900:]}"
+        return done.stdout
+
+    def ctl(self, *words: object, text: str = "") -> str:
+        program = self.programs / "quoratectl"
+        return self.command(program, "--context", self.context, "--timeout", "5min", *words, text=text)
+
+    def seconds(self) -> float:
+        """The CPU time so far of the node and of all commands."""
+        commands = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return commands.ru_utime + commands.ru_stime + (process_seconds(self.node) if self.node else 0)
+
+    def once(self, operation: Callable, *arguments: object, **options: object) -> float:
+        start = self.seconds()
+        operation(*arguments, **options)
+        return self.seconds() - start
+
+    def again(self, *words: object) -> float:
+        """The time of a command of quoratectl that has run before."""
+        self.ctl(*words)
+        return self.once(self.ctl, *words)
+
+    def connect(self, port: int) -> http.client.HTTPConnection:
+        return self.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port)))
+
+    def request(self, path: str, body: str | None = None, headers: dict | None = None, to: str = "gateway") -> float:
+        connection = self.connect(self.ports[to])
+        return repeated(self.seconds, lambda: exchange(connection, path, body, headers or {}))
+
+    def json_api(self) -> Callable[..., float]:
+        """Creates an operator, and returns a function that times a call of its."""
+        self.ctl("operators", "create", "program", "--role", "admin", "--pem-dir", "pem", "--out", "program.toml")
+        tls = ssl.create_default_context(cafile=self.folder / "pem/ca.pem")
+        tls.load_cert_chain(self.folder / "pem/operator.pem", self.folder / "pem/operator.key")
+        connection = self.connect(self.ports["cluster"])
+        connection.connect()
+        connection.sock = tls.wrap_socket(connection.sock, server_hostname="node.quorate.internal")
+        return lambda path, body=None: repeated(
+            self.seconds, lambda: exchange(connection, f"/v1/{path}", body and json.dumps(body), {})
+        )
+
+    def console(self) -> Callable[[str], float]:
+        """Signs in, and returns a function that times a page."""
+        code = json.loads(self.ctl("-o", "json", "console"))["address"].split("#")[1].split("=")[-1]
+        origin = f"http://127.0.0.1:{self.ports['console']}"
+        headers = {"origin": origin, "content-type": "application/x-www-form-urlencoded"}
+        response = exchange(self.connect(self.ports["console"]), "/sign-in", f"code={code}", headers, None)
+        cookie = response.getheader("set-cookie").split(";")[0]
+        return lambda page: self.request(page, headers={"cookie": cookie}, to="console")
