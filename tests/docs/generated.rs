@@ -1,6 +1,7 @@
 //! The tables of the manual that follow from tables in the code. `UPDATE_EXPECTED=1` rewrites them. The text around them
 //! is written by hand.
 
+mod excess;
 mod maxima;
 
 use machine::{Feature, feature::RELEASES};

@@ -71,9 +71,17 @@ impl JsonOperator {
         fs::write(folder.join("both.pem"), read("operator.pem") + &read("operator.key")).expect("a PEM file");
         let client = Client::new(address).tls_with_certificate(&folder.join("ca.pem"), &folder.join("both.pem"));
         Self {
-            connection: KeptConnection::new(client.asking_for("node.quorate.internal")),
+            connection: KeptConnection::new(
+                client.asking_for("node.quorate.internal").patience(Duration::from_secs(120)),
+            ),
             channel: admin::lazy(context.as_ref(), address, Duration::from_secs(60)),
         }
+    }
+
+    /// Calls a method that takes `POST` with this text, which need not be valid.
+    pub fn post(&mut self, method: &str, text: String) -> crate::Answer {
+        self.connection
+            .send(call("POST", &format!("/v1/{method}")).header("content-type", "application/json").body(text))
     }
 
     /// Calls one of [`METHODS`], and returns the status and the body. A stream becomes a list. It also calls
@@ -87,11 +95,11 @@ impl JsonOperator {
             return (200, format!("{:?}", reply.into_inner()).into());
         }
         let is_get = *METHODS.get(method).unwrap_or_else(|| panic!("there is no method {method}"));
-        let answer = self.connection.send(if is_get {
-            get(&format!("/v1/{method}?{}", query(request)))
+        let answer = if is_get {
+            self.connection.send(get(&format!("/v1/{method}?{}", query(request))))
         } else {
-            call("POST", &format!("/v1/{method}")).header("content-type", "application/json").body(request.to_string())
-        });
+            self.post(method, request.to_string())
+        };
         let body = match answer.header("content-type") {
             Some("application/x-ndjson") => {
                 answer.text().lines().map(|line| line.parse::<Value>().expect("a line of JSON")).collect()

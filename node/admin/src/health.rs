@@ -37,6 +37,8 @@ pub trait HealthSource: Send + Sync + 'static {
     fn own_outcomes(&self, routes: Vec<String>, watched_revision: u64) -> BoxFuture<'static, NodeOutcomes>;
     /// The identity of a client with this chain, or why its handshake fails. `None` if this node has no CAs for clients.
     fn identify_client(&self, chain: &[CertificateDer<'_>]) -> Option<Result<access::ClientCertificate, String>>;
+    /// How much more memory this node may use. Blocks.
+    fn free_memory_bytes(&self) -> usize;
     /// Where this node keeps its review of an upgrade.
     fn upgrade_reviews(&self) -> &UpgradeReviews;
 }

@@ -163,6 +163,8 @@ struct AdminState {
     registrar: Registrar,
     settings: NodeCapabilities,
     jobs: Jobs,
+    /// The memory that calls with resource files have claimed.
+    claimed_bytes: Arc<std::sync::atomic::AtomicUsize>,
     waiting: write::WaitingWrites,
     latest: Arc<latest::LatestResources>,
     lists: Arc<parking_lot::Mutex<lists::ListIndexes>>,
@@ -236,6 +238,7 @@ fn add(
         settings,
         registrar: registrar.clone(),
         jobs: Jobs::default(),
+        claimed_bytes: Arc::default(),
         waiting: write::WaitingWrites::default(),
         latest: Arc::default(),
         lists,

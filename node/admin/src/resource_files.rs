@@ -347,6 +347,7 @@ impl Admin {
         if bytes > most {
             return Err(Problem::invalid(format!("the files have {bytes} bytes: the maximum is {most}")));
         }
+        let (health, claimed) = (Arc::clone(&self.health), Arc::clone(&self.claimed_bytes));
         let parse = move |abandoned: &CancellationToken| {
             let attached = |name: &str, path: &str| {
                 let attached = files.iter().filter(|file| file.name == name).flat_map(|file| &file.attached);
@@ -360,7 +361,8 @@ impl Admin {
             };
             let whole = files.iter().take_while(|_| !abandoned.is_cancelled());
             let texts = whole.map(|file| (file.name.as_str(), file.text.as_str()));
-            resources::ResourceFile::parse_with(texts, attached, variables.as_ref())
+            let memory = resources::MemoryClaim::new(health.free_memory_bytes(), claimed);
+            resources::ResourceFile::parse_claiming(texts, attached, variables.as_ref(), memory)
         };
         let file = self.jobs.run(caller, parse).await?.map_err(wrong)?;
         self.check_targets(&file)?;
@@ -579,7 +581,8 @@ pub(super) fn warnings(warnings: Vec<resources::Diagnostic>) -> Vec<Place> {
 
 pub(super) fn place(place: resources::Diagnostic) -> Place {
     let resources::Diagnostic { file, line, column, field, message } = place;
-    Place { file, line, column, field: redacted(&field), message: redacted(&message) }
+    let [field, message] = [field, message].map(|text| units::text::escaped_line(&redacted(&text)));
+    Place { file, line, column, field, message }
 }
 
 /// The response for a plan. There is no plan if an earlier attempt of the request was applied.

@@ -12,10 +12,13 @@
 #[cfg(test)]
 mod growth;
 mod ledger;
+mod memory;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use ledger::{CostLedger, DocumentCost};
+pub use memory::MemoryClaim;
+pub(crate) use memory::NO_MEMORY;
 
 use crate::{
     Diagnostic, Removal, ResourceFile, ResourceKind,
@@ -25,7 +28,10 @@ use crate::{
     tree::{TEXT_BYTES_MAX, Value, YamlNode},
 };
 use machine::{Registry, resource::Kind};
-use std::{borrow::Cow, collections::BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 use validation::CompileBudget;
 
 /// Maximum charge for reading the files of one call, and for all documents of a cluster.
@@ -52,6 +58,9 @@ pub struct WorkBudget {
     pub(crate) reparsed_left: usize,
     /// The files that resources have named.
     attached: BTreeSet<String>,
+    /// The resources of each kind so far.
+    counts: BTreeMap<ResourceKind, usize>,
+    pub(crate) memory: MemoryClaim,
 }
 
 impl Default for WorkBudget {
@@ -63,6 +72,8 @@ impl Default for WorkBudget {
             descriptions,
             reparsed_left: TEXT_BYTES_MAX,
             attached,
+            counts: BTreeMap::new(),
+            memory: MemoryClaim::default(),
         }
     }
 }
@@ -71,6 +82,11 @@ impl WorkBudget {
     /// The budget for reading a stored document, which must load whichever release accepted it.
     pub(crate) fn for_stored() -> Self {
         Self { bytes_left: Some(usize::MAX), ..Self::default() }
+    }
+
+    /// The budget for reading the files of a call.
+    pub(crate) fn for_files(memory: MemoryClaim) -> Self {
+        Self { memory, ..Self::default() }
     }
 
     /// The budget for planning a change. `index` is that of `registry`, if there is one.
@@ -152,9 +168,32 @@ impl WorkBudget {
 
     /// Charges what aliases have added to a text of `bytes` bytes.
     pub(crate) fn spend_on_aliases(&mut self, root: &YamlNode, bytes: usize) -> Result<(), String> {
-        let (values, text) = expanded_size(root);
+        let (values, _, text) = expanded_size(root);
         // Without aliases, a value and a byte of text each take at least a byte.
         self.spend_on_copies(values.saturating_sub(bytes) * VALUE_BYTES + text.saturating_sub(bytes) * TEXT_BYTES)
+    }
+
+    /// Claims the memory for a tree whose aliases and variables are expanded.
+    pub(crate) fn spend_on_tree(&mut self, root: &YamlNode) -> Result<(), String> {
+        let (values, keys, text) = expanded_size(root);
+        if self.memory.take_tree(values + keys, text) { Ok(()) } else { self.end(NO_MEMORY.to_owned()) }
+    }
+
+    /// Counts the resources of a section, before they are read.
+    pub(crate) fn spend_on_section(&mut self, kind: ResourceKind, resources: usize) -> Result<(), String> {
+        let count = self.counts.entry(kind).or_default();
+        *count += resources;
+        if *count <= kind.count_max() { Ok(()) } else { self.end(crate::tree::too_many(kind.count_max())) }
+    }
+
+    /// Claims the memory for planning a resource.
+    pub(crate) fn spend_on_resource(&mut self, resource: &Resource) -> Result<(), String> {
+        if self.memory.take_resource(resource) { Ok(()) } else { self.end(NO_MEMORY.to_owned()) }
+    }
+
+    fn end(&mut self, message: String) -> Result<(), String> {
+        self.bytes_left = None;
+        Err(message)
     }
 
     /// Charges what aliases have added to the policies of a text of `bytes` bytes.
@@ -202,15 +241,17 @@ impl WorkBudget {
     }
 }
 
-/// The values in a tree, and the bytes of its text.
-fn expanded_size(node: &YamlNode) -> (usize, usize) {
-    let add = |sum: (usize, usize), (values, text): (usize, usize)| (sum.0 + values, sum.1 + text);
+/// The values in a tree, its keys, and the bytes of its text.
+pub(crate) fn expanded_size(node: &YamlNode) -> (usize, usize, usize) {
+    let add = |sum: (usize, usize, usize), (values, keys, text): (usize, usize, usize)| {
+        (sum.0 + values, sum.1 + keys, sum.2 + text)
+    };
     match &node.value {
-        Value::Text(text) | Value::Number(text) => (1, text.len()),
-        Value::List(items) => items.iter().map(expanded_size).fold((1, 0), add),
+        Value::Text(text) | Value::Number(text) => (1, 0, text.len()),
+        Value::List(items) => items.iter().map(expanded_size).fold((1, 0, 0), add),
         Value::Map(entries) => {
-            entries.iter().map(|entry| add((0, entry.key.len()), expanded_size(&entry.value))).fold((1, 0), add)
+            entries.iter().map(|entry| add((0, 1, entry.key.len()), expanded_size(&entry.value))).fold((1, 0, 0), add)
         }
-        Value::Null | Value::Bool(_) | Value::Integer(_) => (1, 0),
+        Value::Null | Value::Bool(_) | Value::Integer(_) => (1, 0, 0),
     }
 }

@@ -116,7 +116,10 @@ impl DocumentReader<'_> {
         path: &Path<'_>,
         resources: &mut Vec<(ResourceKind, Name, Resource)>,
     ) {
-        let Some(entries) = self.entries(node, path) else { return };
+        let Some(entries) = self.entries(node, path).filter(|_| !self.budget.is_spent()) else { return };
+        if let Err(message) = self.budget.spend_on_section(resource_kind, entries.len()) {
+            return self.wrong(node.position, path, message);
+        }
         for entry in entries {
             if self.budget.is_spent() {
                 break;
@@ -128,6 +131,9 @@ impl DocumentReader<'_> {
                 continue;
             };
             if let Some(resource) = self.resource(resource_kind, &entry.value, &path) {
+                if let Err(message) = self.budget.spend_on_resource(&resource) {
+                    self.wrong(entry.key_position, &path, message);
+                }
                 resources.push((resource_kind, name, resource));
             }
         }
@@ -161,10 +167,10 @@ impl DocumentReader<'_> {
             ResourceKind::Document(Kind::Listener) => self.listener(node, path).map(Resource::Listener),
             ResourceKind::Document(Kind::Team) => self.team(node, path).map(Resource::Team),
             ResourceKind::Document(Kind::Schema) => {
-                self.description(node, path, CompileBudget::check_schema).map(Resource::Schema)
+                self.description(node, path, (Kind::Schema, CompileBudget::check_schema)).map(Resource::Schema)
             }
             ResourceKind::Document(Kind::Api) => {
-                self.description(node, path, CompileBudget::check_requests).map(Resource::Api)
+                self.description(node, path, (Kind::Api, CompileBudget::check_requests)).map(Resource::Api)
             }
         }
     }

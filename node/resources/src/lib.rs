@@ -37,6 +37,7 @@ pub mod tree;
 pub mod upgrade;
 pub mod webhook;
 
+pub use budget::MemoryClaim;
 pub use export::{document_json, export};
 pub use field::{field_reference, json_schema};
 pub use kind::consumer::is_consumer_field;
@@ -59,6 +60,7 @@ use document::{Defaults, Resource};
 use field::FieldShape;
 use machine::{Name, Registry, resource::Kind, secret::SEALING_KEY_MARKER};
 use std::{fmt, str::FromStr};
+use units::text::escaped_line;
 
 /// The secret that holds the cluster's token signing keys. Operators cannot set it.
 pub const SIGNING_SECRET: &str = "cluster.signing-keys";
@@ -100,6 +102,14 @@ impl ResourceKind {
         match self {
             Self::Consumer => "consumer",
             Self::Document(kind) => kind.as_str(),
+        }
+    }
+
+    /// How many of them a cluster can have.
+    pub(crate) const fn count_max(self) -> usize {
+        match self {
+            Self::Consumer => machine::cap::CONSUMERS_MAX,
+            Self::Document(_) => machine::cap::DOCUMENTS_PER_KIND_MAX,
         }
     }
 
@@ -216,17 +226,18 @@ pub struct Diagnostic {
     pub message: String,
 }
 
+/// One line, whatever the file has in its names and values.
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.file)?;
+        f.write_str(&escaped_line(&self.file))?;
         if self.line > 0 {
             write!(f, ":{}:{}", self.line, self.column)?;
         }
         f.write_str(": ")?;
         if !self.field.is_empty() {
-            write!(f, "{}: ", self.field)?;
+            write!(f, "{}: ", escaped_line(&self.field))?;
         }
-        f.write_str(&self.message)
+        f.write_str(&escaped_line(&self.message))
     }
 }
 

@@ -4,7 +4,7 @@ mod variables;
 
 use super::{
     Diagnostic, ResourceKind,
-    budget::WorkBudget,
+    budget::{MemoryClaim, WorkBudget},
     document::Resource,
     read::{DocumentReader, PLACES_MAX, POLICY_TEXT, Path},
     tree::{self, Position, TEXT_BYTES_MAX},
@@ -38,6 +38,8 @@ pub struct ResourceFile {
     source_of: BTreeMap<(ResourceKind, Name), usize>,
     /// Warnings about variables that stay text.
     pub unfilled: Vec<Diagnostic>,
+    /// Held while the file is planned.
+    memory: Arc<MemoryClaim>,
 }
 
 /// One of the files.
@@ -78,23 +80,24 @@ pub fn parse_all<'a>(
     files: impl IntoIterator<Item = (&'a str, &'a str)>,
     attached: impl Fn(&str, &str) -> Result<AttachedFile, String>,
 ) -> Result<ResourceFile, Vec<Diagnostic>> {
-    parse_filled(files, attached, None)
+    parse_filled(files, attached, None, MemoryClaim::default())
 }
 
 fn parse_filled<'a>(
     files: impl IntoIterator<Item = (&'a str, &'a str)>,
     attached: impl Fn(&str, &str) -> Result<AttachedFile, String>,
     variables: Option<&FileVariables>,
+    memory: MemoryClaim,
 ) -> Result<ResourceFile, Vec<Diagnostic>> {
     let mut filler = variables.map(VariableFiller::new);
-    let (resources, owners, source_of) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    let mut resource_set = ResourceFile { resources, owners, sources: Vec::new(), source_of, unfilled: Vec::new() };
+    let mut resource_set = ResourceFile::of(String::new(), BTreeMap::new(), BTreeMap::new());
+    resource_set.sources.clear();
     let (mut wrong, mut unreadable) = (Vec::new(), 0);
-    let mut budget = WorkBudget::default();
+    let mut budget = WorkBudget::for_files(memory);
     let attached_bytes = Cell::new(0);
     for (whole_name, text) in files {
         let name = shown_name(whole_name);
-        let mut root = match tree::read_strictly(name, text) {
+        let mut root = match tree::read_resources(name, text, budget.memory.values_left(text.len())) {
             Ok(root) => root,
             Err(place) => {
                 // First, because the files that this one names were taken for resource files.
@@ -136,6 +139,10 @@ fn parse_filled<'a>(
             Some(Ok(retyped)) => retyped,
             None => Vec::new(),
         };
+        if let Err(message) = budget.spend_on_tree(&root) {
+            wrong.push(whole(message));
+            break;
+        }
         let mut reader = DocumentReader::with_attached(name, &attached, budget);
         let resources = reader.file(&root);
         variables::restore_messages(&mut reader.places, &retyped);
@@ -174,6 +181,7 @@ fn parse_filled<'a>(
             break;
         }
     }
+    resource_set.memory = Arc::new(budget.memory);
     if wrong.is_empty() { Ok(resource_set) } else { Err(wrong) }
 }
 
@@ -192,7 +200,20 @@ impl ResourceFile {
         attached: impl Fn(&str, &str) -> Result<AttachedFile, String>,
         variables: Option<&FileVariables>,
     ) -> Result<Self, Vec<Diagnostic>> {
-        parse_filled(files, attached, variables)
+        parse_filled(files, attached, variables, MemoryClaim::default())
+    }
+
+    /// Like [`Self::parse_with`], on a node. The result holds the memory that planning it will take.
+    ///
+    /// # Errors
+    /// Also if the node has too little.
+    pub fn parse_claiming<'a>(
+        files: impl IntoIterator<Item = (&'a str, &'a str)>,
+        attached: impl Fn(&str, &str) -> Result<AttachedFile, String>,
+        variables: Option<&FileVariables>,
+        memory: MemoryClaim,
+    ) -> Result<Self, Vec<Diagnostic>> {
+        parse_filled(files, attached, variables, memory)
     }
 
     /// A file without a text, for resources that were stored before. Its diagnostics have no lines.
@@ -202,7 +223,7 @@ impl ResourceFile {
         owners: BTreeMap<(ResourceKind, Name), Name>,
     ) -> Self {
         let sources = vec![SourceFile { name, text: Arc::from(""), positions: HashMap::new(), exported: None }];
-        Self { resources, owners, sources, source_of: BTreeMap::new(), unfilled: Vec::new() }
+        Self { resources, owners, sources, source_of: BTreeMap::new(), unfilled: Vec::new(), memory: Arc::default() }
     }
 
     /// The number of resources.

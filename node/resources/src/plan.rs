@@ -187,6 +187,9 @@ fn plan_with(
             }
         }
     }
+    if let Some(error) = draft.too_many(registry, file).filter(|_| !is_partial) {
+        return Err(PlanError::Invalid(vec![error]));
+    }
     resource_set.inherit_limits(|route| owners.after(ResourceKind::Document(Kind::Route), route));
     let conflicts = owners.conflicts(&draft.listing);
     if !conflicts.is_empty() {
@@ -399,6 +402,25 @@ impl PlanBuilder {
             |resource: Option<&Resource>| resource.map(|one| export::one(resource_kind, name, one)).unwrap_or_default();
         let diff = export::diff(&text(before.as_ref()), &text(after));
         self.listing.push(Listing { resource_kind, name: name.clone(), action, diff, keys: 0 });
+    }
+
+    /// The error if the cluster would have more resources of a kind than it can.
+    fn too_many(&self, registry: &Registry, file: &ResourceFile) -> Option<Diagnostic> {
+        let count =
+            |kind, action| self.listing.iter().filter(|it| (it.resource_kind, it.action) == (kind, action)).count();
+        let stored = |kind| match kind {
+            ResourceKind::Consumer => registry.consumers.len(),
+            // Counting one kind takes time, so it is done only near the maximum.
+            _ if registry.documents.len() + self.listing.len() <= kind.count_max() => 0,
+            ResourceKind::Document(kind) => registry.documents_of(kind).count(),
+        };
+        let mut seen = BTreeSet::new();
+        let mut created = self.listing.iter().filter(|it| it.action == Action::Create && seen.insert(it.resource_kind));
+        let Listing { resource_kind, name, .. } = created.find(|Listing { resource_kind: kind, .. }| {
+            stored(*kind) + count(*kind, Action::Create) > kind.count_max() + count(*kind, Action::Delete)
+        })?;
+        let message = format!("the cluster would have {}", crate::tree::too_many(resource_kind.count_max()));
+        Some(file.place(*resource_kind, name, "", None, message))
     }
 
     fn too_large<'a>(&'a self, file: &'a ResourceFile) -> impl Iterator<Item = Diagnostic> + 'a {

@@ -7,13 +7,14 @@ mod indentation;
 pub use causes::lookalike_note;
 pub(crate) use causes::note_lookalikes;
 
-use super::Diagnostic;
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use super::{Diagnostic, budget::NO_MEMORY};
+use machine::cap::{CONSUMERS_MAX, DOCUMENTS_PER_KIND_MAX};
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{Location, Spanned};
 use std::fmt;
 
 /// Maximum total bytes of resource files parsed at once: enough for an export of the largest reasonable cluster, about
-/// 100,000 routes. Parsing temporarily takes about twenty times as much memory.
+/// 100,000 resources. A [`crate::MemoryClaim`] bounds the memory that they take.
 pub const TEXT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum nesting depth. Resources are four levels deep, a schema needs two to four per level of a body, and an API
 /// description ten more.
@@ -98,23 +99,33 @@ impl Value {
 /// The first syntax error, or the size limit that was exceeded.
 pub fn read(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
     let mut reparsed_left = TEXT_BYTES_MAX;
-    read_within(file, text, &mut reparsed_left)
+    read_within(file, text, NODES_MAX, &mut reparsed_left)
 }
 
-/// Like [`read`]. The bytes that are parsed again with more indentation are taken from `reparsed_left`.
-pub(crate) fn read_within(file: &str, text: &str, reparsed_left: &mut usize) -> Result<YamlNode, Diagnostic> {
-    read_strictly(file, text).or_else(|error| indentation::read_indented(text, &error, reparsed_left).ok_or(error))
-}
-
-/// Parses a YAML text, which includes JSON.
-pub(crate) fn read_strictly(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
-    parse(file, text).map_err(|mut error| {
-        note_lookalikes(std::slice::from_mut(&mut error), text);
-        error
+/// Like [`read`], for at most `nodes_max` keys and values. The bytes that are parsed again with more indentation are
+/// taken from `reparsed_left`.
+pub(crate) fn read_within(
+    file: &str,
+    text: &str,
+    nodes_max: usize,
+    reparsed_left: &mut usize,
+) -> Result<YamlNode, Diagnostic> {
+    parse::<Value>(file, text, nodes_max).or_else(|error| {
+        indentation::read_indented(text, &error, nodes_max, reparsed_left).ok_or_else(|| noted(error, text))
     })
 }
 
-fn parse(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
+/// Parses a resource file of at most `nodes_max` keys and values. YAML includes JSON.
+pub(crate) fn read_resources(file: &str, text: &str, nodes_max: usize) -> Result<YamlNode, Diagnostic> {
+    parse::<FileRoot>(file, text, nodes_max).map_err(|error| noted(error, text))
+}
+
+fn noted(mut error: Diagnostic, text: &str) -> Diagnostic {
+    note_lookalikes(std::slice::from_mut(&mut error), text);
+    error
+}
+
+fn parse<T: DeserializeOwned + Into<Value>>(file: &str, text: &str, nodes_max: usize) -> Result<YamlNode, Diagnostic> {
     let place = |line, column, message: String| Diagnostic {
         file: file.to_owned(),
         line,
@@ -122,8 +133,12 @@ fn parse(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
         field: String::new(),
         message,
     };
+    let nodes_max = nodes_max.min(NODES_MAX);
     if text.len() > TEXT_BYTES_MAX {
         return Err(place(0, 0, format!("the file is too large: {} bytes (maximum {TEXT_BYTES_MAX})", text.len())));
+    }
+    if nodes_max == 0 {
+        return Err(place(0, 0, NO_MEMORY.to_owned()));
     }
     // YAML would read such a comment as part of the next key, and the field would count as absent.
     if let Some((line, column)) = causes::json_comment(text) {
@@ -135,7 +150,7 @@ fn parse(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
             max_depth: DEPTH_MAX,
             flow_nesting_limit: DEPTH_MAX,
             max_events: 4 * NODES_MAX,
-            max_nodes: NODES_MAX,
+            max_nodes: nodes_max,
             max_aliases: ALIASES_MAX,
             max_anchors: ALIASES_MAX,
             // Many routes often share one anchor.
@@ -155,11 +170,11 @@ fn parse(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
         emit_comments: false,
         with_snippet: false,
     };
-    match stacker::grow(STACK_BYTES, || serde_saphyr::from_str_with_options::<Spanned<Value>>(text, options)) {
-        Ok(root) => Ok(YamlNode { position: position(root.referenced), value: root.value }),
+    match stacker::grow(STACK_BYTES, || serde_saphyr::from_str_with_options::<Spanned<T>>(text, options)) {
+        Ok(root) => Ok(YamlNode { position: position(root.referenced), value: root.value.into() }),
         Err(error) => {
             let position = error.location().map(position).unwrap_or_default();
-            Err(place(position.line, position.column, message(error.without_snippet())))
+            Err(place(position.line, position.column, message(error.without_snippet(), nodes_max)))
         }
     }
 }
@@ -239,14 +254,21 @@ fn position(location: Location) -> Position {
     }
 }
 
-fn message(error: &serde_saphyr::Error) -> String {
+/// The message for a section with more resources than a cluster can have.
+pub(crate) fn too_many(most: usize) -> String {
+    format!("too many resources of this kind (maximum {most})")
+}
+
+fn message(error: &serde_saphyr::Error, nodes_max: usize) -> String {
+    let too_deep = || format!("is nested more than {DEPTH_MAX} levels deep");
     use serde_saphyr::{Error, budget::BudgetBreach};
     match error {
         Error::MultipleDocuments { .. } | Error::Budget { breach: BudgetBreach::Documents { .. }, .. } => {
             "the file must contain one YAML document: remove the '---' separator, or split the file".to_owned()
         }
-        Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => "is nested too deeply".to_owned(),
-        Error::AliasError { error, .. } => message(error),
+        Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => too_deep(),
+        Error::Budget { breach: BudgetBreach::Nodes { .. }, .. } if nodes_max < NODES_MAX => NO_MEMORY.to_owned(),
+        Error::AliasError { error, .. } => message(error, nodes_max),
         Error::Budget { breach: BudgetBreach::Aliases { .. } | BudgetBreach::Anchors { .. }, .. } => {
             format!("has more than {ALIASES_MAX} anchors or aliases: write the values out, or split the file")
         }
@@ -258,23 +280,62 @@ fn message(error: &serde_saphyr::Error) -> String {
         other => {
             // The parser ends its messages with ` at line L, column C`, which the diagnostic already shows.
             let text = other.to_string();
-            text.rsplit_once(" at line ").map_or(text.as_str(), |(before, _)| before).to_owned()
+            match text.rsplit_once(" at line ").map_or(text.as_str(), |(before, _)| before) {
+                // Brackets are counted by the scanner, whose errors have no variants here.
+                "recursion limit exceeded" => too_deep(),
+                text => text.to_owned(),
+            }
         }
     }
 }
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(ValueVisitor)
+        deserializer.deserialize_any(ValueVisitor::Any)
     }
 }
 
-fn node(spanned: Spanned<Value>) -> YamlNode {
-    let position = Position { offset: position(spanned.defined).offset, ..position(spanned.referenced) };
-    YamlNode { position, value: spanned.value }
+/// The root of a resource file.
+struct FileRoot(Value);
+
+/// A section of a resource file. Parsing ends at the first entry beyond the maximum.
+struct FileSection<const ENTRIES_MAX: usize>(Value);
+
+impl<'de> Deserialize<'de> for FileRoot {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(ValueVisitor::Root).map(Self)
+    }
 }
 
-struct ValueVisitor;
+impl<'de, const ENTRIES_MAX: usize> Deserialize<'de> for FileSection<ENTRIES_MAX> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(ValueVisitor::Section(ENTRIES_MAX)).map(Self)
+    }
+}
+
+impl From<FileRoot> for Value {
+    fn from(root: FileRoot) -> Self {
+        root.0
+    }
+}
+
+impl<const ENTRIES_MAX: usize> From<FileSection<ENTRIES_MAX>> for Value {
+    fn from(section: FileSection<ENTRIES_MAX>) -> Self {
+        section.0
+    }
+}
+
+fn node(spanned: Spanned<impl Into<Value>>) -> YamlNode {
+    let position = Position { offset: position(spanned.defined).offset, ..position(spanned.referenced) };
+    YamlNode { position, value: spanned.value.into() }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ValueVisitor {
+    Root,
+    Section(usize),
+    Any,
+}
 
 impl<'de> Visitor<'de> for ValueVisitor {
     type Value = Value;
@@ -323,15 +384,27 @@ impl<'de> Visitor<'de> for ValueVisitor {
         while let Some(item) = items.next_element::<Spanned<Value>>()? {
             list.push(node(item));
         }
+        list.shrink_to_fit();
         Ok(Value::List(list))
     }
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut map = Vec::new();
         // Keys are read as strings. Read as numbers, `007` would become `7` and `1.10` would become `1.1`.
         while let Some(key) = entries.next_key::<Spanned<String>>()? {
-            let value = entries.next_value::<Spanned<Value>>()?;
-            map.push(TreeEntry { key: key.value, key_position: position(key.referenced), value: node(value) });
+            if self == Self::Section(map.len()) {
+                return Err(serde::de::Error::custom(too_many(map.len())));
+            }
+            let value = match (self, key.value.as_str()) {
+                (Self::Root, "consumers" | crate::owner::SECTION) => {
+                    node(entries.next_value::<Spanned<FileSection<CONSUMERS_MAX>>>()?)
+                }
+                (Self::Root, _) => node(entries.next_value::<Spanned<FileSection<DOCUMENTS_PER_KIND_MAX>>>()?),
+                _ => node(entries.next_value::<Spanned<Value>>()?),
+            };
+            map.push(TreeEntry { key: key.value, key_position: position(key.referenced), value });
         }
+        // Most maps have fewer entries than the smallest allocation.
+        map.shrink_to_fit();
         Ok(Value::Map(map))
     }
 }
@@ -410,5 +483,30 @@ mod tests {
         assert!(read("f", &"- ".repeat(100_000)).is_err());
         assert!(read("f", &" ".repeat(TEXT_BYTES_MAX + 1)).is_err());
         assert!(read("f", "a: !ruby/object 1").is_err());
+    }
+
+    #[test]
+    fn parsing_ends_at_the_first_resource_beyond_the_maximum() {
+        let routes: String = (0..=DOCUMENTS_PER_KIND_MAX).map(|number| format!("  r{number}:\n")).collect();
+        let error = read_resources("f", &format!("routes:\n{routes}  a: b\n  c: d\n]"), NODES_MAX).unwrap_err();
+        assert_eq!(error.message, too_many(DOCUMENTS_PER_KIND_MAX));
+        assert!(error.line > 0, "{error}");
+    }
+
+    #[test]
+    fn the_error_for_deep_nesting_names_its_place_and_the_maximum() {
+        let indented: String = (0..99).map(|depth| format!("{}a:\n", " ".repeat(depth))).collect();
+        for (text, place) in [(format!("\n{}", "[".repeat(99)), "f:2:65"), (indented, "f:65:65")] {
+            assert_eq!(
+                read("f", &text).unwrap_err().to_string(),
+                format!("{place}: is nested more than 64 levels deep")
+            );
+        }
+    }
+
+    #[test]
+    fn an_error_is_one_line_whatever_a_name_contains() {
+        let errors = crate::parse("f", r#"{"a\nNo changes.\u009b": {}}"#).unwrap_err();
+        assert!(!errors[0].to_string().contains(['\n', '\u{9b}']), "{}", errors[0]);
     }
 }

@@ -143,8 +143,7 @@ fn check_resources(files: &[(&Path, String)], variables: Option<&FileVariables>)
         let file = names.iter().zip(files).find(|(known, _)| *known == name);
         attached::read(file.map_or(Path::new(name), |(_, (file, _))| *file), path)
     };
-    // Errors quote the file, and go to a terminal.
-    let line = |place: &resources::Diagnostic| units::text::escaped(&place.to_string()).replace('\n', " ");
+    let line = |place: &resources::Diagnostic| place.to_string();
     let errors = |places: Vec<_>| FileErrors(places.iter().map(line).collect());
     let resources = resources::ResourceFile::parse_with(texts, attached, variables).map_err(errors)?;
     let is_export = files.iter().any(|(_, text)| units::export::revision(text).is_some());

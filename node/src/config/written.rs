@@ -103,7 +103,7 @@ settings! {
         /// Maximum event loop lag of a worker before it rejects new requests with 503 `overloaded`.
         lag_max: Span as "TIME" = Span::from(CAPS.lag_max), positive;
         /// Maximum memory use of the process. Above it, new requests are rejected with 503 `overloaded` and new
-        /// connections are closed. [default: 80 % of the current cgroup limit, or of the machine's memory]
+        /// connections are closed. [default: 80 % of the current cgroup or `ulimit -d` limit, or of the machine's memory]
         memory_max: ByteSize as "SIZE";
         /// Minimum transfer rate of a request body in bytes per second, averaged over `idle_timeout` while the gateway
         /// waits for it. Slower clients are disconnected.

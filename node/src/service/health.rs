@@ -231,6 +231,11 @@ fn add_certificates(gateway: &GatewayHandle, report: &mut NodeHealthReport) {
 }
 
 impl HealthSource for LocalGateway {
+    fn free_memory_bytes(&self) -> usize {
+        let bytes = self.running().map_or_else(gateway::memory_default, |gateway| gateway.free_memory_bytes());
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
     fn upgrade_reviews(&self) -> &UpgradeReviews {
         &self.health.upgrade_reviews
     }

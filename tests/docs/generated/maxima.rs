@@ -44,6 +44,11 @@ const INTERNAL: &[&str] = &[
 
 #[test]
 fn the_page_of_maxima_is_current() {
+    assert_current("maxima.md", &rows());
+}
+
+/// Each row with its heading.
+pub(super) fn rows() -> Vec<(&'static str, String)> {
     let sections = [
         ("Resources", resources()),
         ("Consumers and keys", consumers_and_keys()),
@@ -55,7 +60,7 @@ fn the_page_of_maxima_is_current() {
         ("The admin API", admin_api()),
     ];
     let rows = sections.into_iter().flat_map(|(heading, rows)| rows.into_iter().map(move |text| (heading, text)));
-    assert_current("maxima.md", &Vec::from_iter(rows));
+    rows.collect()
 }
 
 #[test]
@@ -81,6 +86,11 @@ fn resources() -> Vec<String> {
         ]),
         row(&["Stored size of one resource", &bytes(cap::DOCUMENT_BYTES_MAX), "The change is rejected."]),
         row(&["Stored size of one API description", &bytes(cap::API_BYTES_MAX), "The change is rejected."]),
+        row(&[
+            "Entries of a route's `authenticate`",
+            &count(declared("node/resources/src/route/issuer_list.rs", "METHODS_MAX")),
+            "The route is rejected.",
+        ]),
         row(&["Reported addresses of one upstream", &count(cap::ADDRESSES_PER_SET_MAX), "The report is rejected."]),
         row(&["Addresses in one report", &count(cap::ADDRESSES_PER_REPORT_MAX), "The report is rejected."]),
         row(&["Reported addresses of all upstreams", &count(cap::ADDRESSES_MAX), "The report is rejected."]),

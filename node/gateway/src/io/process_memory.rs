@@ -1,4 +1,4 @@
-//! The memory use of the process, and its limit: the cgroup's limit or the machine's memory.
+//! The memory use of the process, and its limit: that of its cgroup or its data segment, or the machine's memory.
 
 use std::{
     fs::{self, File},
@@ -39,7 +39,10 @@ impl MemoryMeter {
 pub fn memory_default() -> u64 {
     let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| kib(&text, "MemTotal:"));
     let group = fs::read_to_string("/proc/self/cgroup").ok().and_then(|text| group_limit(&text, Path::new(GROUPS)));
-    machine.into_iter().chain(group).min().map_or(u64::MAX, |bytes| bytes / 100 * PERCENT)
+    let data = fs::read_to_string("/proc/self/limits").ok().and_then(|text| {
+        text.lines().find_map(|line| line.strip_prefix("Max data size"))?.split_whitespace().next()?.parse().ok()
+    });
+    machine.into_iter().chain(group).chain(data).min().map_or(u64::MAX, |bytes| bytes / 100 * PERCENT)
 }
 
 const GROUPS: &str = "/sys/fs/cgroup";

@@ -2,8 +2,8 @@
 
 mod access_log;
 mod first_checks;
-mod latencies;
 mod namesakes;
+mod readings;
 
 use super::{
     health_checks, maintenance, name_lookups,

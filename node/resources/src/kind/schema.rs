@@ -3,13 +3,15 @@
 
 use crate::{
     Diagnostic,
+    budget::expanded_size,
     read::{DocumentReader, Path},
     tree::{self, TreeEntry, Value, YamlNode},
 };
+use machine::resource::Kind;
 use validation::{CompileBudget, SchemaError};
 
-/// Compiles a description only to check that it is valid.
-type Compile = fn(&mut CompileBudget, &serde_json::Value) -> Result<(), SchemaError>;
+/// A kind of description, and how to compile one only to check that it is valid.
+type Compile = (Kind, fn(&mut CompileBudget, &serde_json::Value) -> Result<(), SchemaError>);
 
 impl DocumentReader<'_> {
     /// A JSON Schema or an OpenAPI document, or `{ file: order.json }` for one in a file of its own.
@@ -24,10 +26,16 @@ impl DocumentReader<'_> {
         };
         let Some(file) = file_of(node) else { return self.compiled(node, path, None, compile) };
         let file = self.parsed(file, &Path::Key(path, "file"), attached)?;
-        match tree::read_within(&file.name, &file.text, &mut self.budget.reparsed_left) {
+        match tree::read_within(
+            &file.name,
+            &file.text,
+            self.budget.memory.values_left(file.text.len()),
+            &mut self.budget.reparsed_left,
+        ) {
             Ok(root) => {
                 let charged = self.budget.spend_on_attached(&file.name, file.text.len());
                 let charged = charged.and_then(|()| self.budget.spend_on_aliases(&root, file.text.len()));
+                let charged = charged.and_then(|()| self.budget.spend_on_tree(&root));
                 charged.map_err(|message| self.wrong(node.position, path, message)).ok()?;
                 self.compiled(&root, path, Some(&file.name), compile)
             }
@@ -44,8 +52,15 @@ impl DocumentReader<'_> {
         node: &YamlNode,
         path: &Path<'_>,
         file: Option<&str>,
-        compile: Compile,
+        (kind, compile): Compile,
     ) -> Option<serde_json::Value> {
+        // Its JSON has at least a byte for each key and value. The plan checks the exact size.
+        let (values, keys, text) = expanded_size(node);
+        if values + keys + text > kind.bytes_max() {
+            let position = self.positions.get(&path.to_string()).copied().unwrap_or_default();
+            self.wrong(position, path, format!("is too large (maximum {} bytes)", kind.bytes_max()));
+            return None;
+        }
         let compiled = tree::to_json(node).map_err(|(position, message)| (position, String::new(), message)).and_then(
             |document| {
                 if !matches!(document, serde_json::Value::Object(_)) {

@@ -13,7 +13,12 @@ const ATTEMPTS_MAX: usize = 1_000;
 const WIDTH_MAX: usize = 256;
 
 /// Parses a text that failed with `error`, indenting each line that the parser rejects. `None` if that is not enough.
-pub(super) fn read_indented(text: &str, error: &Diagnostic, bytes_left: &mut usize) -> Option<YamlNode> {
+pub(super) fn read_indented(
+    text: &str,
+    error: &Diagnostic,
+    nodes_max: usize,
+    bytes_left: &mut usize,
+) -> Option<YamlNode> {
     let mut line = rejected_line(error)?;
     let lines = || text.split_inclusive('\n');
     let depth = |line: &str| line.len() - line.trim_start_matches([' ', '-', '?', ':']).len();
@@ -40,7 +45,7 @@ pub(super) fn read_indented(text: &str, error: &Diagnostic, bytes_left: &mut usi
         let padded = (1_u32..).zip(lines());
         let padded =
             padded.flat_map(|(at, text)| [if indented.binary_search(&at).is_ok() { &*padding } else { "" }, text]);
-        match parse("", &padded.collect::<String>()) {
+        match parse::<Value>("", &padded.collect::<String>(), nodes_max) {
             Ok(mut root) => {
                 restore_positions(&mut root, &indented, width);
                 return Some(root);

@@ -1,10 +1,24 @@
-//! Reads the workers' samples of latencies.
+//! Reads the workers' samples of latencies, and the free memory.
 
 use super::GatewayHandle;
-use crate::{io::random::Random, state::latency::LatencyReading};
+use crate::{
+    io::{
+        process_memory::{MemoryMeter, memory_default},
+        random::Random,
+    },
+    state::latency::LatencyReading,
+};
 use machine::Name;
 
 impl GatewayHandle {
+    /// The bytes that the process can add before requests are rejected. Blocks.
+    #[must_use]
+    pub fn free_memory_bytes(&self) -> u64 {
+        let caps = &self.running().shared.settings.caps;
+        let most = if caps.follows_memory_limit { memory_default() } else { caps.memory_bytes_max };
+        most.saturating_sub(MemoryMeter::open().and_then(|meter| meter.used()).unwrap_or(0))
+    }
+
     /// Takes the latencies that were recorded since the last call. Blocks.
     #[must_use]
     pub fn take_latencies(&self) -> Vec<LatencyReading> {
