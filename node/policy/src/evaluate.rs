@@ -4,8 +4,9 @@
 //! because otherwise one bad value would lift it. [`PolicyDecision::errors`] lists all failures.
 
 use super::{
-    ContextUse, StatementGroup, action_uid, anonymous_uid, consumer_uid, group::StatementSet, names_anonymous,
-    role_uid, route_uid, subject_uid,
+    ContextUse, StatementGroup, action_uid, anonymous_uid, consumer_uid,
+    group::{CallerMark, StatementSet},
+    names_anonymous, role_uid, route_uid, subject_uid,
 };
 use cedar_policy::{
     AuthorizationError, Authorizer, Context, Decision, Effect, Entities, Entity, EntityUid, PolicyId, PolicySet,
@@ -199,8 +200,13 @@ impl RoutePolicies {
         let other = self.other_environment(principal);
         let (mut permits, mut forbids, mut failed, mut errors) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let mut is_let_in = other.is_none();
-        let uids = || principal.roles.iter().map(|role| role_uid(role)).chain(request.principal().cloned());
-        for set in self.sets.iter().flat_map(|set| set.parts_for(uids)) {
+        let marks = || {
+            let uids = principal.roles.iter().map(|role| role_uid(role)).chain(request.principal().cloned());
+            let attribute =
+                |(name, value): &(&str, &str)| CallerMark::Attribute((*name).to_owned(), (*value).to_owned());
+            uids.map(CallerMark::Entity).chain(principal.attributes.iter().map(attribute))
+        };
+        for set in self.sets.iter().flat_map(|set| set.parts_for(marks)) {
             let response = Authorizer::new().is_authorized(&request, set, &entities);
             // The reasons of a denial are the `forbid`s that apply. It has none if no statement applies.
             let reasons = || response.diagnostics().reason();

@@ -2,7 +2,8 @@
 //! its own statements, however many general ones there are.
 
 use super::{ContextUse, ForbidReach, RouteOutline, Statement, action_uid, denied_paths::DeniedPath};
-use cedar_policy::{ActionConstraint, Effect, EntityUid, PolicySet, PrincipalConstraint};
+use cedar_policy::{ActionConstraint, Effect, EntityUid, PolicyId, PolicySet, PrincipalConstraint};
+use serde_json::Value;
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
     sync::{Arc, OnceLock},
@@ -13,6 +14,8 @@ const REACH_STEPS_MAX: usize = 10_000;
 
 /// A smaller set is evaluated whole, because each part has a fixed cost.
 const DIVIDED_STATEMENTS_MIN: usize = 8;
+
+type NeededAttributes = HashMap<PolicyId, (String, String)>;
 
 /// The statements for every route, or those for one route.
 #[derive(Debug, Default)]
@@ -25,6 +28,7 @@ pub struct StatementGroup {
     context_of_forbids: ContextUse,
     /// All statements but the `permit`s for any action, gathered on first use.
     explicit: OnceLock<Result<Arc<StatementSet>, String>>,
+    needed_attributes: NeededAttributes,
     forbids: Vec<Statement>,
     /// The `forbid`s for routes that need no `permit`, gathered on first use.
     forbid_groups: OnceLock<Box<ForbidGroups>>,
@@ -49,8 +53,8 @@ struct ForbidGroups {
 #[derive(Debug, Default)]
 pub(crate) struct StatementSet {
     pub(crate) cedar: PolicySet,
-    /// The statements of a large set, by the caller or role that their scope names. Empty for a small one.
-    by_principal: HashMap<Option<EntityUid>, PolicySet>,
+    /// The statements of a large set, by what a caller needs for them to apply. Empty for a small one.
+    by_principal: HashMap<Option<CallerMark>, PolicySet>,
     /// Those of the whole group, without duplicates.
     pub(crate) denied_paths: Vec<DeniedPath>,
     /// The parts for a [`crate::PolicyOutlook`], made on first use.
@@ -59,37 +63,60 @@ pub(crate) struct StatementSet {
     pub(crate) actions: OnceLock<BTreeSet<String>>,
 }
 
+/// What a caller is or has.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) enum CallerMark {
+    /// The caller itself, or one of its roles.
+    Entity(EntityUid),
+    Attribute(String, String),
+}
+
+/// The attribute and value of a statement that begins with `when { principal has a && principal.a == "b"`.
+pub(crate) fn needed_attribute(statement: &Value) -> Option<(String, String)> {
+    let first = statement.pointer("/conditions/0").filter(|first| first.get("kind").is_some_and(|it| it == "when"))?;
+    let both = std::iter::successors(first.pointer("/body/&&"), |both| both.pointer("/left/&&")).last()?;
+    let (tested, value) = (both.pointer("/left/has")?, both.pointer("/right/==/right/Value")?.as_str()?);
+    let is_same = tested.pointer("/left/Var")? == "principal" && both.pointer("/right/==/left/.")? == tested;
+    is_same.then_some((tested.get("attr")?.as_str()?.to_owned(), value.to_owned()))
+}
+
 impl StatementSet {
     pub(crate) fn shared(cedar: PolicySet) -> Arc<Self> {
         Arc::new(Self { cedar, ..Self::default() })
     }
 
     /// A set that decides requests, so that each evaluates only the statements that can apply to its caller.
-    fn divided(cedar: PolicySet, denied_paths: Vec<DeniedPath>) -> Result<Arc<Self>, String> {
+    fn divided(
+        cedar: PolicySet,
+        denied_paths: Vec<DeniedPath>,
+        attributes: &NeededAttributes,
+    ) -> Result<Arc<Self>, String> {
         let mut by_principal: HashMap<_, PolicySet> = HashMap::new();
         let is_large = cedar.num_of_policies() >= DIVIDED_STATEMENTS_MIN;
         for policy in cedar.policies().take_while(|_| is_large) {
             let named = match policy.principal_constraint() {
                 PrincipalConstraint::Eq(uid) | PrincipalConstraint::In(uid) | PrincipalConstraint::IsIn(_, uid) => {
-                    Some(uid)
+                    Some(CallerMark::Entity(uid))
                 }
-                PrincipalConstraint::Any | PrincipalConstraint::Is(_) => None,
+                PrincipalConstraint::Any | PrincipalConstraint::Is(_) => {
+                    attributes.get(policy.id()).cloned().map(|(name, value)| CallerMark::Attribute(name, value))
+                }
             };
             by_principal.entry(named).or_default().add(policy.clone()).map_err(|error| error.to_string())?;
         }
         Ok(Arc::new(Self { cedar, by_principal, denied_paths, ..Self::default() }))
     }
 
-    /// Parts that decide as the whole set does for a caller. `uids` gives the caller and its roles.
+    /// Parts that decide as the whole set does for a caller. `marks` gives all that the caller has.
     ///
-    /// INVARIANT: a role has no parents, so the scope of every other statement is false, and its conditions cannot fail.
+    /// INVARIANT: a role has no parents, so every other statement is false before any part of it can fail.
     /// `a_divided_set_decides_as_its_statements_do` watches this.
-    pub(crate) fn parts_for<I: Iterator<Item = EntityUid>>(&self, uids: impl FnOnce() -> I) -> Vec<&PolicySet> {
+    pub(crate) fn parts_for<I: Iterator<Item = CallerMark>>(&self, marks: impl FnOnce() -> I) -> Vec<&PolicySet> {
         if self.by_principal.is_empty() {
             return vec![&self.cedar];
         }
-        let named: HashSet<_> = uids().map(Some).chain([None]).collect();
-        named.iter().filter_map(|uid| self.by_principal.get(uid)).collect()
+        let named: HashSet<_> = marks().map(Some).chain([None]).collect();
+        named.iter().filter_map(|mark| self.by_principal.get(mark)).collect()
     }
 }
 
@@ -103,6 +130,9 @@ impl StatementGroup {
             let raise = |context: &mut ContextUse| *context = statement.context.max(*context);
             raise(&mut group.context);
             group.forbids.extend((!statement.permits()).then(|| statement.clone()));
+            group
+                .needed_attributes
+                .extend(statement.needed_attribute.clone().map(|it| (statement.cedar.id().clone(), it)));
             group.singles_out_subjects |= statement.singles_out_subjects;
             match statement.cedar.action_constraint() {
                 ActionConstraint::Any if statement.permits() => {}
@@ -116,7 +146,7 @@ impl StatementGroup {
                 group.error = Some(error.to_string());
             }
         }
-        match StatementSet::divided(all, Vec::from_iter(denied_paths)) {
+        match StatementSet::divided(all, Vec::from_iter(denied_paths), &group.needed_attributes) {
             Ok(all) => Self { all, ..group },
             Err(error) => Self { error: Some(error), ..group },
         }
@@ -154,7 +184,7 @@ impl StatementGroup {
                 policy.effect() == Effect::Forbid || !matches!(policy.action_constraint(), ActionConstraint::Any)
             });
             let cedar = PolicySet::from_policies(explicit.cloned()).map_err(|error| error.to_string())?;
-            StatementSet::divided(cedar, self.all.denied_paths.clone())
+            StatementSet::divided(cedar, self.all.denied_paths.clone(), &self.needed_attributes)
         });
         let named = self.context_by_action.get(&action_uid(action)).copied().unwrap_or_default();
         Ok((explicit.clone()?, named.max(self.context_of_forbids)))

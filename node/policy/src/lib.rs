@@ -82,6 +82,8 @@ pub struct Statement {
     pub reach: Option<Arc<ForbidReach>>,
     /// Whether it is a `forbid` that names a `Subject`, or reads the `issuer` or `subject` of one.
     singles_out_subjects: bool,
+    /// The name and value of an attribute without which a caller neither matches it nor makes it fail.
+    needed_attribute: Option<(String, String)>,
     denied_paths: Vec<denied_paths::DeniedPath>,
 }
 
@@ -269,6 +271,7 @@ impl Policy {
                 context: context_use(&json),
                 reach: forbids.then(reach),
                 singles_out_subjects: forbids && named::singles_out_subjects(&json),
+                needed_attribute: group::needed_attribute(&json),
                 denied_paths: denied_paths::of(&json),
                 cedar: policy.new_id(PolicyId::new(id)),
             });
@@ -606,6 +609,11 @@ mod tests {
             ("permit", "true"),
             ("forbid", "context.path == \"/no\""),
             ("forbid", "context.path == \"/fails\" && principal.absent"),
+            ("permit", "principal has t && principal.t == \"1\" && principal.absent"),
+            ("permit", "principal has t && principal.t == \"2\""),
+            ("permit", "principal has t && principal.t == \"2\" || true"),
+            ("permit", "principal has t && principal.u == \"2\""),
+            ("permit", "principal.t == \"2\""),
         ];
         let statement =
             |scope| rules.map(|(effect, when)| format!("{effect}({scope}, action, resource) when {{ {when} }};"));
@@ -622,8 +630,18 @@ mod tests {
                 .iter()
                 .flat_map(|roles| ["/", "/no", "/fails"].map(|path| (roles, path)))
             {
-                let (caller, client) =
-                    (Principal { id, roles: roles.clone(), attributes: Vec::new() }, [127, 0, 0, 1].into());
+                let (caller, client) = (
+                    Principal {
+                        id,
+                        roles: roles.clone(),
+                        attributes: roles
+                            .last()
+                            .map(|role| ("t", if *role == "x" { "1" } else { "2" }))
+                            .into_iter()
+                            .collect(),
+                    },
+                    [127, 0, 0, 1].into(),
+                );
                 let request = RequestAttributes {
                     scopes: &[],
                     claims: None,
@@ -641,7 +659,7 @@ mod tests {
                 assert_eq!(one, other, "{caller:?} {path}");
             }
         }
-        let parts = divided.sets[0].parts_for(|| [consumer_uid("a")].into_iter());
-        assert_eq!(parts.iter().map(|part| part.num_of_policies()).sum::<usize>(), 3 * rules.len());
+        let parts = divided.sets[0].parts_for(|| [group::CallerMark::Entity(consumer_uid("a"))].into_iter());
+        assert_eq!(parts.iter().map(|part| part.num_of_policies()).sum::<usize>(), 3 * rules.len() - 4);
     }
 }
