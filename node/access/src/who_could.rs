@@ -67,12 +67,18 @@ pub struct MethodsAllowed {
 }
 
 /// Finds who could call this route, or `None` if it did not exist. `stop` is polled periodically and cancels the search
-/// if it returns true.
+/// if it returns true. Only what differs from `current` is compiled.
 #[must_use]
-pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() -> bool) -> Option<RouteAccess> {
+pub fn who_could(
+    current: &Compiled,
+    past: &PastRegistry,
+    at: Wall,
+    route: &Name,
+    stop: impl Fn() -> bool,
+) -> Option<RouteAccess> {
     let registry = &past.registry;
     registry.document(Kind::Route, route)?;
-    let compiled = Compiled::new(registry, &Compiled::default());
+    let compiled = Compiled::new(registry, current);
     let mut access = RouteAccess::default();
     let found = compiled.routes.iter().find(|compiled| compiled.name == *route);
     let Some((found, side)) = found.and_then(|found| Some((found, RouteVersion::new(registry, &compiled, found)?)))
@@ -289,7 +295,7 @@ policies:
             registry.add_key(key);
         }
         let past = PastRegistry { registry, deleted: BTreeSet::new() };
-        let access = who_could(&past, Wall(at), &Name::new(route).unwrap(), || false).unwrap();
+        let access = who_could(&Compiled::default(), &past, Wall(at), &Name::new(route).unwrap(), || false).unwrap();
         let allowed = |methods: &MethodsAllowed| format!("{} ?{}", methods.always.join(","), methods.depends.join(","));
         let callers = access.callers.iter().map(|caller| {
             format!(

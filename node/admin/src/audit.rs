@@ -56,8 +56,10 @@ impl Audit for Admin {
             return Err(Problem::invalid("the time is in the future: the audit log covers only the past").into());
         }
         let past = self.raft().registry_at(at).map_err(unknown_past)?;
-        let of = route.clone();
-        let judge = move |abandoned: &CancellationToken| access::who_could(&past, at, &of, || abandoned.is_cancelled());
+        let (of, latest) = (route.clone(), std::sync::Arc::clone(&self.latest));
+        let judge = move |abandoned: &CancellationToken| {
+            access::who_could(&latest.compiled(&view.registry), &past, at, &of, || abandoned.is_cancelled())
+        };
         let found = self.jobs.run(&caller, judge).await?;
         let found = found.ok_or_else(|| {
             Problem::not_found(ObjectKind::Document(Kind::Route), route.as_str())
