@@ -58,7 +58,7 @@ fn a_document_that_is_too_large_keeps_what_requests_need() {
     for (told, unused, kept) in [(&json!({}), &large, 3), (&large, &json!({}), 2)] {
         let asked = json!({ "items": { "$ref": "#/definitions/item" } });
         let imported = copy(&paths, &json!({ "asked": asked, "item": {}, "told": told, "unused": unused }));
-        assert_eq!(imported.1["apis"]["t"]["components"]["schemas"].as_object().map(Map::len), Some(kept));
+        assert_eq!(imported.1["apis"]["t"]["definitions"].as_object().map(Map::len), Some(kept));
         assert_eq!(imported.says(RemarkKind::Changed, "describes only requests"), kept == 2);
     }
 }
@@ -67,5 +67,5 @@ fn a_document_that_is_too_large_keeps_what_requests_need() {
 fn a_schema_that_is_too_deep_for_the_copy_is_named() {
     let deep = (0..60).fold(json!({}), |inner, _| json!({ "items": inner }));
     let imported = copy(&json!({ "/a": { "get": {} } }), &json!({ "deep": deep }));
-    assert!(imported.says(RemarkKind::Missing, "components.schemas.deep.items: is nested"), "{:?}", imported.0.remarks);
+    assert!(imported.says(RemarkKind::Missing, "definitions.deep.items.items: is nested"), "{:?}", imported.0.remarks);
 }

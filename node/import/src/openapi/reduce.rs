@@ -86,8 +86,10 @@ fn remove_unused(document: &mut Value) {
             Ok(())
         });
     }
+    // A converted Swagger document keeps its parts at the top.
+    let others = [bundle::PARTS, "definitions", "parameters", "responses"].map(|list| format!("/{list}"));
     let kinds = document.get("components").and_then(Value::as_object).into_iter().flat_map(Map::keys);
-    for list in Vec::from_iter(kinds.map(|kind| format!("/components/{kind}")).chain([format!("/{}", bundle::PARTS)])) {
+    for list in Vec::from_iter(kinds.map(|kind| format!("/components/{kind}")).chain(others)) {
         if let Some(parts) = document.pointer_mut(&list).and_then(Value::as_object_mut) {
             parts.retain(|name, _| used.contains(&format!("{list}/{}", name.replace('~', "~0").replace('/', "~1"))));
         }
