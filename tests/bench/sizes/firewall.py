@@ -37,6 +37,7 @@ def compare(programs: Path, draw: Random) -> int:
 
         def cost(port: int, process, body: str | None) -> float:
             exchange(site.connect(port), "/orders", json.dumps({"q": "<script>alert(1)</script>"}), headers, 403)
+            site.settle()
             connection = site.connect(port)
             return repeated(lambda: process_seconds(process), lambda: exchange(connection, "/a?page=3", body, headers))
 

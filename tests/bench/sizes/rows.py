@@ -75,7 +75,8 @@ def routes(site: Site, draw: Random, size: int):
         yield f"console {path}", "whole", page(path)
     yield "console, one route", "one", page(f"/routes?name={first}")
     yield "apply of one", "one", site.once(site.ctl, "apply", "-f", one)
-    yield "policies delete", "one", site.once(site.ctl, "policies", "delete", every[1], "--yes")
+    # A deletion searches all resources for references.
+    yield "policies delete", "whole", site.once(site.ctl, "policies", "delete", every[1], "--yes")
 
 
 def consumers(site: Site, draw: Random, size: int):

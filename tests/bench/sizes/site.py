@@ -14,8 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 RULES = Path("/usr/share/modsecurity-crs")
-# How long an operation is repeated.
-ROUND_SECONDS = 0.3
+ROUNDS = 5
+ROUND_SECONDS = 0.1
 
 
 class Unavailable(Exception):
@@ -33,14 +33,16 @@ def process_seconds(process: subprocess.Popen) -> float:
 
 
 def repeated(clock: Callable[[], float], operation: Callable[[], object]) -> float:
-    """The time of one repetition. The first ones fill caches, and do not count."""
-    operation()
-    operation()
-    count, start, end = 0, clock(), time.monotonic() + ROUND_SECONDS
-    while count == 0 or time.monotonic() < end:
-        operation()
-        count += 1
-    return (clock() - start) / count
+    """The time of one repetition in the best round. The others fill caches, or meet the node's background work."""
+
+    def one_round() -> float:
+        count, start, end = 0, clock(), time.monotonic() + ROUND_SECONDS
+        while count == 0 or time.monotonic() < end:
+            operation()
+            count += 1
+        return (clock() - start) / count
+
+    return min(one_round() for _ in range(ROUNDS))
 
 
 def exchange(connection: http.client.HTTPConnection, path: str, body: str | None, headers: dict, status=200):
@@ -120,6 +122,14 @@ class Site(contextlib.ExitStack):
         commands = resource.getrusage(resource.RUSAGE_CHILDREN)
         return commands.ru_utime + commands.ru_stime + (process_seconds(self.node) if self.node else 0)
 
+    def settle(self) -> None:
+        """Waits up to 10 s for the end of the node's work after a change."""
+        for _ in range(50):
+            start = self.seconds()
+            time.sleep(0.2)
+            if self.seconds() - start < 0.01:
+                return
+
     def once(self, operation: Callable, *arguments: object, **options: object) -> float:
         start = self.seconds()
         operation(*arguments, **options)
@@ -134,6 +144,7 @@ class Site(contextlib.ExitStack):
         return self.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port)))
 
     def request(self, path: str, body: str | None = None, headers: dict | None = None, to: str = "gateway") -> float:
+        self.settle()
         connection = self.connect(self.ports[to])
         return repeated(self.seconds, lambda: exchange(connection, path, body, headers or {}))
 
