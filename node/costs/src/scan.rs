@@ -535,7 +535,7 @@ pub(crate) mod tests {
     #[test]
     fn a_name_in_another_case_is_ambiguous() {
         let is_ambiguous = |text: &str| {
-            let mut scanner = ValueScanner::new([&path("max_tokens")]);
+            let mut scanner = ValueScanner::new([&path("max_tokens")]).taking_largest();
             scanner.push(text.as_bytes());
             scanner.is_ambiguous()
         };

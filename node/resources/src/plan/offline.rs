@@ -53,7 +53,8 @@ mod tests {
         let route = |name: &str, more: &str| format!("{name}: {{ paths: [/a], upstream: u, {more} }}");
         let groups = Vec::from_iter((0..257).map(|n| route(&format!("g{n}"), &format!("mcp: {{ tools: [t{n}] }}"))));
         for wrong in [
-            format!("schemas: {{ s: {{ description: {} }} }}", "x".repeat(300_000)),
+            // Only its escapes make it too large.
+            format!("schemas: {{ s: {{ description: '{}' }} }}", "\"".repeat(150_000)),
             format!("routes: {{ {}, {} }}", route("base", "mcp: {}"), groups.join(", ")),
             format!("routes: {{ {}, {} }}", route("a", ""), route("b", "")),
             format!("routes: {{ {} }}", route("a", "cache: {}, translate: json")),
