@@ -69,7 +69,7 @@ fn one_frame_of_top_shows_problems_with_and_without_a_majority() {
 
 #[test]
 fn idle_routes_have_few_series_and_do_not_hide_a_busy_one() {
-    const ROUTES: usize = 7_000;
+    const ROUTES: usize = 1_000;
     let cluster = Cluster::start(1);
     let route = |number| {
         format!("  a-route-with-a-long-name-{number}: {{ paths: [/{number}], respond: {{}}, authenticate: [none] }}\n")

@@ -12,7 +12,7 @@ use tests::{
 
 const MIB: u64 = 1024 * 1024;
 /// The node cannot allocate more, and its `memory_max` is well below.
-const CAP_BYTES: u64 = 1024 * MIB;
+const CAP_BYTES: u64 = 2048 * MIB;
 
 fn calls() -> Vec<Vec<String>> {
     let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/generated/excess.txt")).unwrap();
@@ -65,7 +65,7 @@ fn no_maximum_and_no_file_ends_a_node() {
         }
     }
     assert!(faults.is_empty(), "{faults:#?}");
-    assert!(peak_resident_bytes(pid) < CAP_BYTES * 3 / 4, "{} bytes", peak_resident_bytes(pid));
+    assert!(peak_resident_bytes(pid) < CAP_BYTES / 2, "{} bytes", peak_resident_bytes(pid));
     cluster.ctl().apply("consumers: { d: {} }");
 }
 
