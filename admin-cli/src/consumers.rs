@@ -1,5 +1,9 @@
 //! `quoratectl consumers`: the common resource subcommands, and those that change one consumer.
 
+mod view;
+
+pub use view::ConsumerView;
+
 use crate::client;
 use crate::command_line::{ConsumerPage, ConsumerUpdate, ConsumersVerb, LimitUsage, NewConsumer, ResourceVerb};
 use crate::exit::Failure;

@@ -211,7 +211,10 @@ async fn bucket(session: &Session, asked: LimitUsage) -> Result<LimitUsageReques
     } else {
         // The limit's `per` defines the order of the subject's parts.
         let spec = match resources::spec(session, KindArg::Limit, &asked.name).await {
-            Err(failure) if failure.kind == "not_permitted" => return Ok(crate::consumers::bucket(asked)),
+            // A deleted quota still has a report.
+            Err(failure) if ["not_permitted", "not_found"].contains(&failure.kind.as_str()) => {
+                return Ok(crate::consumers::bucket(asked));
+            }
             spec => spec?,
         };
         let per = per(&spec).ok_or_else(|| Failure::malformed("`per` of the limit"))?;

@@ -11,7 +11,7 @@ use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use proto::admin::requests_client::RequestsClient;
 use proto::admin::{FailedRequest, FailuresReply, ListFailuresRequest, NodeFailureRecord, ShowFailureRequest};
-use proto::failures::{LISTED_MAX, parse_statuses};
+use proto::failures::{LISTED_MAX, parse_statuses, times};
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal};
 use tonic::transport::Channel;
@@ -32,30 +32,27 @@ pub async fn run(session: &Session, verb: RequestsVerb) -> Result<CommandOutput,
             });
             Ok(output(&reply, blocks, "select with --consumer").with_notices(shared).with_notices(notice))
         }
-        RequestsVerb::List { route, consumer, status, summary, slow, limit } => {
+        RequestsVerb::List { route, consumer, status, since, until, summary, slow, limit } => {
             let (route, consumer) = (route.unwrap_or_default(), consumer.unwrap_or_default());
             // People get the summary below the list, where it stays in view. Scripts get only what they ask for.
             let is_read = session.printer.format() == Format::Table && io::stdout().is_terminal();
             let summarize = summary || (is_read && !slow);
-            let request = ListFailuresRequest { route, consumer, limit, slow, status: status.join(","), summarize };
-            let (reply, notices) = list(session, request).await?;
+            let (since_ms, until_ms, status) = (since.unwrap_or(0), until.unwrap_or(0), status.join(","));
+            let request = ListFailuresRequest { route, consumer, limit, slow, status, summarize, since_ms, until_ms };
+            let (reply, mut notices) = list(session, request).await?;
+            // A restart or a flood shortens a record, and an empty list must not be taken for an absence of failures.
+            let short = reply.nodes.iter().filter(|node| node.problem.is_empty() && node.complete_since_ms > since_ms);
+            notices.extend(short.map(|node| format!("note: {} {}", node.name, node.summary)));
             if slow && !reply.has_slow {
                 return Err(too_old("--slow"));
             }
-            let (last, none) = match (slow, status.is_empty()) {
-                (true, true) => ("DURATION", "no recent request was slow"),
-                (true, false) => ("DURATION", "no recent request was slow with such a status"),
-                (false, true) => ("REASON", "no recent request has failed"),
-                (false, false) => ("REASON", "no recent request has failed with such a status"),
-            };
+            let none = if slow { "no such slow request is recorded" } else { "no such failed request is recorded" };
             if summary {
                 return Ok(summary::output(&reply, none).with_notices(notices));
             }
-            let columns = vec!["TIME", "REQUEST ID", "NODE", "ROUTE", "CALLER", "STATUS", last];
-            let mut blocks =
-                vec![Block::Table(columns, reply.requests.iter().map(|one| row(one, slow)).collect(), none)];
+            let mut blocks = vec![table(&reply.requests, slow, session.printer.is_for_terminal(), none)];
             blocks.extend(summary::below_list(&reply));
-            Ok(output(&reply, blocks, "select with --status, --route or --consumer, or raise --limit")
+            Ok(output(&reply, blocks, "select with --since, --status, --route or --consumer, or raise --limit")
                 .with_notices(notices))
         }
     }
@@ -74,14 +71,15 @@ async fn list(session: &Session, request: ListFailuresRequest) -> Result<(Failur
     };
     let (mut reply, notice) = ask(request.limit).await?;
     let mut notices = Vec::from_iter(notice);
-    if reply.has_selection || (statuses.is_empty() && !request.summarize) {
+    let begun = times(request.since_ms, request.until_ms);
+    if reply.is_selected(&statuses, &begun, request.summarize) {
         return Ok((reply, notices));
     }
     if reply.omitted > 0 && request.limit < LISTED_MAX {
         session.client.restart();
         reply = ask(LISTED_MAX).await?.0;
     }
-    if !reply.select(&statuses, request.summarize) {
+    if !reply.select(&statuses, &begun, request.summarize) {
         notices.push(format!(
             "warning: the node that was asked runs an earlier release, so only the latest {LISTED_MAX} entries were searched"
         ));
@@ -244,6 +242,22 @@ fn details(request: &FailedRequest) -> Block {
     Block::Pairs(pairs.into_iter().filter(|(_, value)| !value.is_empty()).collect())
 }
 
+/// A terminal gets the outcome next to the time, because it may have to continue the last columns below.
+fn table(requests: &[FailedRequest], is_slow: bool, is_for_terminal: bool, none: &'static str) -> Block {
+    fn arranged<T: Clone>(cells: &[T], order: [usize; 8]) -> Vec<T> {
+        order.iter().filter_map(|at| cells.get(*at).cloned()).collect()
+    }
+    let order = if is_for_terminal { [0, 5, 6, 7, 4, 3, 2, 1] } else { [0, 1, 2, 3, 4, 5, 6, 7] };
+    let last = if is_slow { "DURATION" } else { "REASON" };
+    let columns = ["TIME", "REQUEST ID", "NODE", "ROUTE", "CALLER", "STATUS", last, "LIMIT"];
+    let rows = requests.iter().map(|one| arranged(&row(one, is_slow), order));
+    Block::Table(arranged(&columns, order), rows.collect(), none)
+}
+
+fn limit_name(request: &FailedRequest) -> Option<&str> {
+    request.limit.as_ref().map(|limit| limit.name.as_str())
+}
+
 fn row(request: &FailedRequest, is_slow: bool) -> Vec<String> {
     let caller = known(&request.consumer).or_else(|| known(&request.subject)).unwrap_or(&request.client);
     vec![
@@ -254,6 +268,7 @@ fn row(request: &FailedRequest, is_slow: bool) -> Vec<String> {
         caller.to_owned(),
         status(request),
         if is_slow { format!("{} ms", request.duration_ms) } else { request.reason.clone() },
+        limit_name(request).unwrap_or("-").to_owned(),
     ]
 }
 

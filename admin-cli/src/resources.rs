@@ -3,6 +3,7 @@
 
 use crate::client;
 use crate::command_line::{ResourceVerb, RoutesVerb};
+use crate::consumers::ConsumerView;
 use crate::exit::Failure;
 use crate::moment;
 use crate::render::{Block, CommandOutput};
@@ -157,12 +158,14 @@ impl KindArg {
         }
     }
 
-    /// A last column, which a list has only if a resource has its field: the field's name, and the column.
-    fn rare_column(self) -> Option<(&'static str, WideColumn)> {
+    /// The last columns, each of which a list has only if a resource has its field: the field's name, and the column.
+    fn rare_columns(self) -> &'static [(&'static str, WideColumn)] {
         match self {
-            Self::Route => Some(("anonymous_limits", ("ANONYMOUS LIMITS", anonymous_limits))),
-            Self::Limit => Some(("in_flight", ("IN FLIGHT", |spec| cell(spec.get("in_flight"), "-")))),
-            _ => None,
+            Self::Route => &[("anonymous_limits", ("ANONYMOUS LIMITS", anonymous_limits))],
+            Self::Limit => {
+                &[("in_flight", ("IN FLIGHT", |spec| cell(spec.get("in_flight"), "-"))), ("plans", ("PLANS", plans))]
+            }
+            _ => &[],
         }
     }
 }
@@ -215,6 +218,8 @@ struct ResourceData {
     #[serde(skip_serializing_if = "Option::is_none")]
     certificate: Option<CertificateData>,
     spec: Value,
+    #[serde(flatten)]
+    view: Option<ConsumerView>,
 }
 
 /// A certificate's runtime state, as opposed to its specification.
@@ -265,6 +270,7 @@ impl ResourceData {
             keys: consumer.then_some(info.keys),
             certificate: info.certificate.map(CertificateData::of),
             spec,
+            view: None,
         })
     }
 }
@@ -320,10 +326,10 @@ pub fn listed(
 }
 
 /// The columns after those that every list of this kind has.
-fn added_columns<'a>(kind: KindArg, mut specs: impl Iterator<Item = &'a Value>, wide: bool) -> Vec<WideColumn> {
-    let rare = kind.rare_column().filter(|(field, _)| specs.any(|spec| spec.get(field).is_some()));
+fn added_columns<'a>(kind: KindArg, specs: impl Iterator<Item = &'a Value> + Clone, wide: bool) -> Vec<WideColumn> {
+    let rare = kind.rare_columns().iter().filter(|(field, _)| specs.clone().any(|spec| spec.get(field).is_some()));
     let wide = kind.wide_columns().iter().copied().filter(|_| wide);
-    wide.chain(rare.map(|(_, column)| column)).collect()
+    wide.chain(rare.map(|(_, column)| *column)).collect()
 }
 
 fn row(
@@ -356,6 +362,14 @@ fn anonymous_limits(spec: &Value) -> String {
         Some(Value::Array(names)) if names.is_empty() => "none".to_owned(),
         names => cell(names, "-"),
     }
+}
+
+/// Each plan of a limit with its amount: `pro=5000/month`.
+fn plans(spec: &Value) -> String {
+    let amount =
+        |plan: &Value| ["quota", "rate", "in_flight"].iter().find_map(|field| plan.get(field)).unwrap_or(plan).clone();
+    let listed = spec.get("plans").and_then(Value::as_object).into_iter().flatten();
+    pairs(Some(&listed.map(|(name, plan)| (name.clone(), amount(plan))).collect()), |_| true)
 }
 
 fn split(spec: &Value) -> String {
@@ -418,7 +432,14 @@ async fn find(session: &Session, kind: KindArg, name: String) -> Result<Resource
 }
 
 async fn get(session: &Session, kind: KindArg, name: String) -> Result<CommandOutput, Failure> {
-    let resource = find(session, kind, name).await?;
+    let mut resource = find(session, kind, name).await?;
+    let mut notices = Vec::new();
+    if kind == KindArg::Consumer {
+        resource.view = ConsumerView::read(session, &resource.name).await.unwrap_or_else(|failure| {
+            notices.push(format!("warning: it is unknown whether its requests pass: {}", failure.message));
+            None
+        });
+    }
     let mut pairs = vec![("name", resource.name.clone()), ("revision", resource.revision.to_string())];
     pairs.extend(resource.owner.clone().map(|owner| ("owner", owner)));
     pairs.extend(resource.enabled.map(|enabled| ("enabled", if enabled { "yes" } else { "no" }.to_owned())));
@@ -430,7 +451,10 @@ async fn get(session: &Session, kind: KindArg, name: String) -> Result<CommandOu
         Value::String(text) => text.clone(),
         spec => serde_saphyr::to_string(spec).map_err(|error| Failure::local(error.to_string()))?,
     };
-    Ok(CommandOutput::new(resource, vec![Block::Pairs(pairs), Block::Text(spec)]))
+    pairs.extend(resource.view.as_ref().map(ConsumerView::verdict));
+    let mut blocks = vec![Block::Pairs(pairs), Block::Text(spec)];
+    blocks.extend(resource.view.iter().flat_map(ConsumerView::blocks));
+    Ok(CommandOutput::new(resource, blocks).with_notices(notices))
 }
 
 async fn delete(session: &Session, kind: KindArg, name: String) -> Result<CommandOutput, Failure> {

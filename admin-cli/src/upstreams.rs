@@ -31,6 +31,9 @@ struct SeenData {
     node: u64,
     /// `well`, `unchecked` or `passed_over` for the target, or `unreachable` if the node itself did not respond.
     state: &'static str,
+    /// The node sends requests to the target, but has had no response and no passed check yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    untried: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,6 +80,7 @@ fn answer(reply: &UpstreamHealthReply, name: Option<&str>) -> CommandOutput {
         seen.extend(silent.map(|node| SeenData {
             node: node.node,
             state: "unreachable",
+            untried: false,
             reason: None,
             for_ms: None,
             exact: None,
@@ -130,6 +134,7 @@ fn seen(node: u64, target: &TargetHealth, load: Option<&UpstreamLoad>) -> SeenDa
     SeenData {
         node,
         state,
+        untried: target.untried,
         reason: is_away.then(|| target.reason.clone()),
         for_ms: is_away.then_some(target.away_ms),
         exact: (!target.cause.is_empty()).then(|| TargetCauseData {
@@ -151,6 +156,7 @@ fn state(seen: &[SeenData]) -> String {
     let well = seen.iter().filter(|seen| seen.state == "well").count();
     match (well, away) {
         (_, 0) if seen.iter().any(|seen| seen.state == "unchecked") => "unchecked".to_owned(),
+        (_, 0) if seen.iter().all(|seen| seen.untried || seen.state != "well") => "untried".to_owned(),
         (_, 0) => "healthy".to_owned(),
         (0, _) => "ejected".to_owned(),
         _ => format!("ejected by {away} of {}", well + away),

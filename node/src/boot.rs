@@ -368,7 +368,7 @@ async fn begin_consensus(
     let services = routes(&raft, &registrar, &issuers, &local, logins, allows)
         .add_service(StoredAnswersServer::new(answers.clone()));
     let console = settings.console.as_ref().map(|listener| {
-        let near = Routes::new(UpstreamsServer::new(local.clone()));
+        let near = Routes::new(UpstreamsServer::new(local.clone())).add_service(ListenersServer::new(local.clone()));
         let near = admin::add_local_services(
             near,
             &registrar,

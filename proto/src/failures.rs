@@ -1,8 +1,12 @@
-//! Selects failed requests by status, and groups them. Nodes do this in their own records. The node or `quoratectl` that
+//! Selects failed requests by status and time, and groups them. Nodes do this in their own records. The node or `quoratectl` that
 //! gets the reply of an earlier release does it afterwards, with [`FailuresReply::select`].
 
 use crate::admin::{FailedRequest, FailureGroup, FailuresReply};
-use std::{cmp::Reverse, collections::BTreeMap, ops::RangeInclusive};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    ops::{Range, RangeInclusive},
+};
 
 /// Maximum requests in a list, which keeps a node's reply below gRPC's 4 MiB.
 pub const LISTED_MAX: u32 = 500;
@@ -43,30 +47,61 @@ pub const fn group_rank(status: u32, count: u64) -> (bool, Reverse<u64>) {
     (status < 500, Reverse(count))
 }
 
+/// The times at which a selected request may have begun.
+#[must_use]
+pub const fn times(since_ms: u64, until_ms: u64) -> Range<u64> {
+    since_ms..if until_ms == 0 { u64::MAX } else { until_ms }
+}
+
+/// Orders requests, which are newest first, so that their callers take turns. A flood then cannot push the requests of
+/// another caller out of a list. `caller` gives a request's identified caller and its address. Anonymous clients take
+/// turns by address, and together count as one caller.
+pub fn in_turns<T, C: Ord, A: Ord>(requests: &mut [T], caller: impl Fn(&T) -> (Option<C>, A)) {
+    fn turn<K: Ord>(turns: &mut BTreeMap<K, usize>, key: K) -> usize {
+        *turns.entry(key).and_modify(|turn| *turn += 1).or_default()
+    }
+    let (mut of_address, mut of_caller) = (BTreeMap::new(), BTreeMap::new());
+    requests.sort_by_cached_key(|one| match caller(one) {
+        (None, address) => turn(&mut of_address, address),
+        (Some(_), _) => 0,
+    });
+    requests.sort_by_cached_key(|one| turn(&mut of_caller, caller(one).0));
+}
+
 impl FailuresReply {
+    /// Whether the node that replied has applied this selection.
+    #[must_use]
+    pub fn is_selected(&self, statuses: &[RangeInclusive<u16>], begun: &Range<u64>, summarize: bool) -> bool {
+        (self.has_selection || (statuses.is_empty() && !summarize)) && (self.has_times || *begun == times(0, 0))
+    }
+
     /// Applies the selection to the reply of an earlier release. Returns whether that reply had all of its matches. If
     /// not, the result lacks the older ones, and their number is unknown.
-    pub fn select(&mut self, statuses: &[RangeInclusive<u16>], summarize: bool) -> bool {
+    pub fn select(&mut self, statuses: &[RangeInclusive<u16>], begun: &Range<u64>, summarize: bool) -> bool {
         let is_wanted = |status: u16| statuses.is_empty() || statuses.iter().any(|range| range.contains(&status));
-        self.requests.retain(|request| u16::try_from(request.status).is_ok_and(is_wanted));
+        self.requests.retain(|one| u16::try_from(one.status).is_ok_and(is_wanted) && begun.contains(&one.time_ms));
         if summarize {
             let group =
                 |one: &FailedRequest| FailureGroup { count: 1, first_ms: one.time_ms, latest: Some(one.clone()) };
-            self.groups = self.requests.iter().map(group).collect();
+            (self.groups, self.ungrouped) = (self.requests.iter().map(group).collect(), 0);
             self.merge_groups();
         }
         let is_complete = self.omitted == 0;
-        if !statuses.is_empty() {
+        if !statuses.is_empty() || *begun != times(0, 0) {
             self.omitted = 0;
         }
-        self.has_selection = true;
+        (self.has_selection, self.has_times) = (true, true);
         is_complete
     }
 
-    /// Keeps the first `count_max` requests, and counts the others as omitted.
+    /// Keeps `count_max` requests, the newest of each caller [`in_turns`], and counts the others as omitted.
     pub fn limit(&mut self, count_max: u32) {
         let further = self.requests.len().saturating_sub(count_max as usize);
+        in_turns(&mut self.requests, |one| {
+            ([&one.consumer, &one.subject].into_iter().find(|name| !name.is_empty()).cloned(), one.client.clone())
+        });
         self.requests.truncate(count_max as usize);
+        self.requests.sort_by_key(|one| Reverse(one.time_ms));
         self.omitted = self.omitted.saturating_add(further as u64);
     }
 
@@ -75,7 +110,8 @@ impl FailuresReply {
         let mut merged: BTreeMap<_, (u64, u64, FailedRequest)> = BTreeMap::new();
         for FailureGroup { count, first_ms, latest } in self.groups.drain(..) {
             let Some(one) = latest else { continue };
-            let kind = (one.route.clone(), one.status, one.grpc_status, one.reason.clone(), one.detail.clone());
+            let limit = one.limit.as_ref().map(|limit| limit.name.clone());
+            let kind = (one.route.clone(), one.status, one.grpc_status, one.reason.clone(), one.detail.clone(), limit);
             let (sum, oldest_ms, latest) = merged.entry(kind).or_insert((0, first_ms, FailedRequest::default()));
             (*sum, *oldest_ms) = (sum.saturating_add(count), first_ms.min(*oldest_ms));
             if one.time_ms >= latest.time_ms {
@@ -112,23 +148,36 @@ mod tests {
     fn the_reply_of_an_earlier_release_is_filtered_and_grouped() {
         let requests = [401, 504, 401, 429, 504, 401].map(|status| ("a".to_owned(), status));
         let mut all = reply(requests.clone(), 0);
-        assert!(all.select(&[], true));
+        assert!(all.select(&[], &times(0, 0), true));
         let described =
             |it: &FailureGroup| it.latest.as_ref().map(|one| (one.status, it.count, it.first_ms, one.time_ms));
         let groups: Vec<_> = all.groups.iter().filter_map(described).collect();
         assert_eq!(groups, [(504, 2, 2, 5), (401, 3, 1, 6), (429, 1, 4, 4)]);
 
+        let mut timed = FailuresReply { has_selection: true, ..reply(requests.clone(), 0) };
+        assert!(timed.is_selected(&[], &times(0, 0), true) && !timed.is_selected(&[], &times(2, 4), false));
+        timed.select(&[], &times(2, 4), false);
+        assert_eq!(Vec::from_iter(timed.requests.iter().map(|one| one.time_ms)), [2, 3]);
+
         let mut part = reply(requests, 70);
-        assert!(!part.select(&parse_statuses("5xx").unwrap(), false));
+        assert!(!part.select(&parse_statuses("5xx").unwrap(), &times(0, 0), false));
         part.limit(1);
         assert_eq!((part.requests.len(), part.requests[0].status, part.omitted), (1, 504, 1));
+    }
+
+    #[test]
+    fn floods_leave_room_in_a_list_for_every_other_caller() {
+        let floods = (0..100).flat_map(|address| [(Some("noisy"), 0), (None, address % 2)]);
+        let mut requests = Vec::from_iter(floods.chain([(Some("acme"), 0), (None, 7)]));
+        in_turns(&mut requests, |one| *one);
+        assert!(requests[..3].contains(&(Some("acme"), 0)) && requests[..7].contains(&(None, 7)), "{requests:?}");
     }
 
     #[test]
     fn a_full_summary_keeps_server_errors_and_counts_the_rest() {
         let rejected = (0..GROUPS_MAX).flat_map(|route| [(route.to_string(), 401), (route.to_string(), 401)]);
         let mut all = reply(rejected.chain([("z".to_owned(), 504)]), 0);
-        all.select(&[], true);
+        all.select(&[], &times(0, 0), true);
         assert_eq!((all.groups.len(), all.groups[0].count, all.ungrouped), (GROUPS_MAX, 1, 2));
     }
 }

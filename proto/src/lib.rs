@@ -16,6 +16,7 @@ pub mod describe;
 pub mod failures;
 pub mod health;
 pub mod slowness;
+mod usage;
 
 /// Domain separation prefix for signing a [`admin::MembershipStatement`]: the same keys also sign TLS handshakes and
 /// certificates.

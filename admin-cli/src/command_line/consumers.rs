@@ -11,7 +11,7 @@ pub enum ConsumersVerb {
     Update(ConsumerUpdate),
     /// List consumers.
     List(ConsumerPage),
-    /// Show a consumer in resource file format.
+    /// Show a consumer: whether its requests pass now, every reason why not, and the use of its limits.
     Get {
         /// Name of the consumer.
         name: String,

@@ -139,6 +139,9 @@ pub struct LimitReport {
     /// RFC 3339 time.
     #[arg(long, value_name = "current|previous|all|DATE", default_value = "current")]
     pub window: String,
+    /// Report on this subject only, written as for `limits usage`. Its consumer or key may have been deleted.
+    #[arg(long, value_name = "S", allow_hyphen_values = true)]
+    pub subject: Vec<String>,
     /// Print CSV, whatever the output format.
     #[arg(long)]
     pub csv: bool,

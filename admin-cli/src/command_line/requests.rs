@@ -1,5 +1,6 @@
 //! The subcommands of `requests`.
 
+use crate::moment;
 use clap::{Subcommand, builder::NonEmptyStringValueParser, value_parser};
 
 /// `requests`.
@@ -24,13 +25,19 @@ pub enum RequestsVerb {
         /// List only requests with these statuses or classes, such as 504 or 5xx,429.
         #[arg(long, value_name = "STATUS", value_delimiter = ',', value_parser = status)]
         status: Vec<String>,
-        /// Count all recorded requests by route, status and reason, in place of listing the latest.
+        /// List only requests that began at or after this time, such as 2h or 2026-01-31T14:00:00Z.
+        #[arg(long, value_name = "TIME", value_parser = moment::parse_since)]
+        since: Option<u64>,
+        /// List only requests that began before this time.
+        #[arg(long, value_name = "TIME", value_parser = moment::parse_since)]
+        until: Option<u64>,
+        /// Count all recorded requests by route, status, reason and limit, in place of listing the latest.
         #[arg(long, conflicts_with = "limit")]
         summary: bool,
         /// List the requests that succeeded but took a second or more, in place of those that failed.
         #[arg(long)]
         slow: bool,
-        /// Maximum number of requests, up to 500.
+        /// Maximum number of requests, up to 500. If more match, each caller gets an equal share.
         #[arg(long, value_name = "N", default_value_t = 50, value_parser = value_parser!(u32).range(1..=500))]
         limit: u32,
     },

@@ -1,7 +1,7 @@
 //! `quoratectl limits report`. JSON and CSV are printed page by page, so a million subjects need no more memory than a
 //! thousand. A report that fails part of the way leaves its JSON array open, and exits with an error.
 
-use crate::command_line::LimitReport;
+use crate::command_line::{LimitReport, LimitUsage};
 use crate::exit::Failure;
 use crate::moment;
 use crate::render::{Block, CommandOutput, Format, one_line};
@@ -36,7 +36,10 @@ struct PrintedUsage {
 /// Reads and prints all pages.
 pub async fn run(session: &Session, asked: LimitReport) -> Result<CommandOutput, Failure> {
     let is_json = !asked.csv && session.printer.format() == Format::Json;
-    let mut request = LimitReportRequest { name: asked.name, window: asked.window, ..LimitReportRequest::default() };
+    let only = LimitUsage { name: asked.name.clone(), subject: asked.subject, overflow: false };
+    let subject = if only.subject.is_empty() { Vec::new() } else { super::bucket(session, only).await?.subject };
+    let mut request =
+        LimitReportRequest { name: asked.name, window: asked.window, subject, ..LimitReportRequest::default() };
     let (mut kept, mut warnings, mut separator) = (Vec::new(), Vec::new(), "[\n");
     loop {
         let page =
@@ -69,9 +72,28 @@ pub async fn run(session: &Session, asked: LimitReport) -> Result<CommandOutput,
     }
     let mut columns = vec!["SUBJECT", "PLAN", "FROM", "UNTIL", "USED", "UNCONFIRMED", "GRANTED", "FINAL"];
     columns.extend(["CONSUMER", "UNIT", "AMOUNT", "ESTIMATED", "OVERAGE", "CREDIT"]);
-    let table =
-        Block::Table(columns, kept.iter().map(PrintedUsage::cells).collect(), "no subject had use in this window");
+    let mut rows: Vec<Vec<String>> = kept.iter().map(PrintedUsage::cells).collect();
+    if session.printer.is_for_terminal() {
+        narrow(&mut columns, &mut rows);
+    }
+    let table = Block::Table(columns, rows, "no subject had use in this window");
     Ok(CommandOutput::new(kept, vec![table]).with_notices(warnings))
+}
+
+/// Keeps a row on one line of a terminal. Midnight becomes its date, and a column after `USED` is left out if it has no
+/// value or repeats the subject.
+fn narrow(columns: &mut Vec<&'static str>, rows: &mut [Vec<String>]) {
+    for (at, column) in columns.clone().into_iter().enumerate().rev() {
+        let is_idle = |row: &Vec<String>| {
+            row.get(at).is_none_or(|cell| ["0", "-", "no"].contains(&cell.as_str()) || Some(cell) == row.first())
+        };
+        if ["FROM", "UNTIL"].contains(&column) {
+            rows.iter_mut().filter_map(|row| row.get_mut(at)).for_each(|cell| *cell = cell.replace("T00:00:00Z", ""));
+        } else if !["SUBJECT", "PLAN", "USED"].contains(&column) && rows.iter().all(is_idle) {
+            columns.remove(at);
+            rows.iter_mut().for_each(|row| drop(row.remove(at)));
+        }
+    }
 }
 
 impl From<SubjectUsage> for PrintedUsage {

@@ -1,6 +1,6 @@
-//! The summary of `requests list`: the recorded requests by route, status and reason, and the causes of server errors.
+//! The summary of `requests list`: the recorded requests by route, status, reason and limit, and the causes of 5xx.
 
-use super::{data, known, node_warnings, nodes, status};
+use super::{data, known, limit_name, node_warnings, nodes, status};
 use crate::moment;
 use crate::render::{Block, CommandOutput, one_line};
 use proto::admin::{FailedRequest, FailureGroup, FailuresReply};
@@ -19,6 +19,7 @@ pub(super) fn output(reply: &FailuresReply, none: &'static str) -> CommandOutput
             "status": latest.status,
             "reason": latest.reason,
             "detail": known(&latest.detail),
+            "limit": limit_name(latest),
             "count": group.count,
             "first": moment::text(group.first_ms),
             "latest": data(latest),
@@ -56,9 +57,10 @@ fn blocks(reply: &FailuresReply, rows_max: usize, none: &'static str) -> Vec<Blo
             group.count.to_string(),
             age(now_ms, group.first_ms),
             age(now_ms, latest.time_ms),
+            limit_name(latest).unwrap_or("-").to_owned(),
         ]
     };
-    let columns = vec!["ROUTE", "STATUS", "REASON", "COUNT", "FIRST", "LAST"];
+    let columns = vec!["ROUTE", "STATUS", "REASON", "COUNT", "FIRST", "LAST", "LIMIT"];
     let mut blocks = vec![Block::Table(columns, groups(reply).take(rows_max).map(row).collect(), none)];
     // The record holds a day, and the incident at hand is the one that is still going on.
     let mut errors: Vec<&FailedRequest> =

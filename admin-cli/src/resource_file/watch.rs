@@ -240,10 +240,12 @@ impl TrafficWatch {
                     self.has_later_change |= !reply.touched_later.is_empty();
                     self.ledger.add(&reply);
                     let after = self.ledger.sums();
-                    progress.show(&pooled(&after, touched.iter().map(|one| &one.route)), end);
-                    // Requests that were served while the change was being applied must not hide a later silence.
+                    // Requests that ended while the change was being applied must neither hide a later silence nor be
+                    // shown as its failures.
                     let (at, earlier) = first.get_or_insert_with(|| (Instant::now(), after.clone()));
-                    let vanished = self.before.vanished(&touched, &since(&after, earlier), at.elapsed());
+                    let in_force = since(&after, earlier);
+                    progress.show(&pooled(&in_force, touched.iter().map(|one| &one.route)), end);
+                    let vanished = self.before.vanished(&touched, &in_force, at.elapsed());
                     let verdict = self.verdict(&touched, &untouched, &after, vanished);
                     // A second count lets an outage show on the routes that it is compared with.
                     let is_broken = matches!(verdict, TrafficVerdict::Broken(_));

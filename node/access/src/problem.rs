@@ -350,6 +350,7 @@ impl Rejection {
     pub const fn title(&self) -> &'static str {
         match self.reason {
             _ if self.is_aborted => "The request was aborted, and the upstream may have applied it",
+            _ if self.spent_quota.is_some() => "A quota is used up",
             Reason::AnswerNotMaskable
             | Reason::AnswerNotDecodable
             | Reason::AnswerPartial

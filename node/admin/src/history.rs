@@ -183,12 +183,8 @@ impl Admin {
 }
 
 fn filter(request: &ListHistoryRequest) -> Result<HistoryFilter, Problem> {
-    let (resource_kind, name) = match (request.kind.as_str(), request.name.as_str()) {
-        ("", "") => (None, None),
-        ("", _) => return Err(Problem::invalid("`name` needs `kind`")),
-        (kind, "") => (Some(object(kind)?), None),
-        (kind, text) => (Some(object(kind)?), Some(name(text)?)),
-    };
+    let resource_kind = (!request.kind.is_empty()).then(|| object(&request.kind)).transpose()?;
+    let name = (!request.name.is_empty()).then(|| name(&request.name)).transpose()?;
     let ListHistoryRequest { without_consumers, without_sign_ups, .. } = *request;
     Ok(HistoryFilter { resource_kind, name, without_consumers, without_sign_ups })
 }

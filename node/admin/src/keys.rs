@@ -38,6 +38,16 @@ const OVERLAP_MAX_MS: u64 = 366 * 24 * 60 * 60 * 1000;
 /// Maximum retries of one creation that each replace the secret.
 const REPLACEMENTS_MAX: usize = 32;
 
+/// The id of the key that `Keys.Create` makes with these options. `None` if they are invalid.
+#[must_use]
+pub fn created_key_id(options: proto::admin::WriteOptions) -> Option<String> {
+    Some(new_id(&Write::new(Some(options)).ok()?).to_string())
+}
+
+fn new_id(write: &Write) -> KeyId {
+    KeyId(write.derive("key id"))
+}
+
 #[tonic::async_trait]
 impl Keys for Admin {
     async fn create(&self, request: Request<CreateKeyRequest>) -> Result<Response<CreateKeyReply>, Status> {
@@ -46,7 +56,7 @@ impl Keys for Admin {
         let write = Write::new(request.write)?;
         let consumer = name(&request.consumer)?;
         self.check_consumer(&caller, &consumer).await?;
-        let (id, owner) = (KeyId(write.derive("key id")), consumer.clone());
+        let (id, owner) = (new_id(&write), consumer.clone());
         let not_after = (request.ttl_ms != 0).then(|| self.expiry_after(request.ttl_ms));
         let scopes = scopes(&request.scopes)?;
         self.raft().view().registry.check_scopes(&scopes).map_err(Problem::from)?;

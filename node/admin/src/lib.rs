@@ -55,6 +55,8 @@ mod write;
 pub use health::{ClusterHealth, HealthSource, cluster_health};
 pub use json_api::{JsonApi, JsonCall, OwnResponseObserver, WithJson};
 pub use key_uses::{KeyUseSource, NodeKeyUse};
+pub use keys::created_key_id;
+pub use limits::{check_override, earlier_grant};
 pub use operators::admins_end;
 pub use request_bounds::bounded_body;
 pub use upgrade::UpgradeReviews;

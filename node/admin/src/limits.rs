@@ -1,5 +1,6 @@
 //! Overrides, grants and credit for one subject of a limit, and the reports on its subjects.
 
+mod obstacles;
 mod of_consumer;
 mod of_team;
 pub(super) mod places;
@@ -131,13 +132,7 @@ impl Limits for Admin {
         request: Request<ConsumerLimitsRequest>,
     ) -> Result<Response<ConsumerLimitsReply>, Status> {
         let caller = caller(&request)?;
-        let request = request.into_inner();
-        self.read().await?;
-        let (state, latest) = (self.raft().state(), Arc::clone(&self.latest));
-        let at = state.at.max(self.raft().time());
-        let reader = caller.clone();
-        let limits = move |_: &_| of_consumer::limits(&reader, &state, &latest.compiled(&state.registry), at, &request);
-        Ok(Response::new(self.jobs.run(&caller, limits).await??))
+        Ok(Response::new(self.view_of_consumer(&caller, request.into_inner()).await?))
     }
 }
 
@@ -175,6 +170,27 @@ impl Admin {
             action,
         })))
     }
+}
+
+/// Checks the amount of an override without setting it.
+///
+/// # Errors
+/// Those of `Limits.Override`.
+pub fn check_override(registry: &Registry, request: &OverrideLimitRequest) -> Result<(), Problem> {
+    override_action(request, &find(registry, &name(&request.name)?)?).map(drop)
+}
+
+/// The amount that the subject was granted with the request's id, if that id counts already.
+#[must_use]
+pub fn earlier_grant(registry: &Registry, now: Wall, request: &GrantLimitRequest) -> Option<u64> {
+    let limit = name(&request.name).ok()?;
+    let asked = LimitUsageRequest {
+        subject: request.subject.clone(),
+        overflow: request.overflow,
+        ..LimitUsageRequest::default()
+    };
+    let subject = subject_of(&limit, &find(registry, &limit).ok()?, &asked, registry).ok()?;
+    registry.adjustments.get(&limit, &subject.bytes)?.receipt(&request.id, now)
 }
 
 /// The write of one request. An idempotency key that is reused for another request must not make that one a retry.
@@ -280,7 +296,13 @@ fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitRe
         Some(subject) => report_on(state, &name, &subject, wanted, at),
         None => state.usage_report(&name, wanted, after.as_deref(), most as usize, at),
     };
+    let records = |encoded: &[u8], window: std::ops::Range<Wall>| {
+        let id = BucketId { limit: name.clone(), subject: encoded.into() };
+        let own = state.usage_records_of(&id).filter(|record| window.contains(&record.from));
+        own.map(|record| crate::usage_records::info(state, &id, &record)).collect()
+    };
     let rows = page.rows.into_iter().map(|(encoded, usage)| SubjectUsage {
+        records: if request.with_records { records(&encoded, usage.start..usage.end) } else { Vec::new() },
         subject: subject::text(&encoded),
         window_start_ms: usage.start.0,
         window_end_ms: usage.end.0,

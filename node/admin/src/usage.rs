@@ -11,7 +11,7 @@ use super::{
 };
 use allowances::CallTokens;
 use machine::{
-    At, Command, Feature, Name, Registry, Wall,
+    At, Command, Feature, Name, Registry, View, Wall,
     adjustment::AdjustmentAction,
     allowance::BucketId,
     cap::LIMIT_TOKENS_MAX,
@@ -46,19 +46,37 @@ impl Admin {
             check_counted(&name, &limit)?;
         }
         let subject = subject_of(&name, &limit, &request, &view.registry)?;
-        let id = BucketId { limit: name.clone(), subject: subject.bytes.into() };
-        if request.rule_only {
-            return self.amount_of(&id, subject.text, &limit, now(&view, self.raft()));
+        let id = BucketId { limit: name, subject: subject.bytes.into() };
+        self.usage_of(&view, (id, subject.text), &limit, request.rule_only).await
+    }
+
+    /// The amount of a subject, which comes with its canonical text, and its counts unless `rule_only`.
+    pub(super) async fn usage_of(
+        &self,
+        view: &View,
+        (id, subject): (BucketId, String),
+        limit: &LimitDocument,
+        rule_only: bool,
+    ) -> Result<LimitUsageReply, Problem> {
+        let name = &id.limit;
+        if rule_only {
+            return self.amount_of(&id, subject, limit, now(view, self.raft()));
         }
         // `read` has already waited for every acknowledged write, if this service must.
-        let usage = self.raft().usage_here(&id);
+        let mut usage = self.raft().usage_here(&id);
+        // Query the nodes second: tokens that a node reports in between then count as held, not as spent twice.
+        let mut calls = self.calls(&id).await;
+        let later = self.raft().usage_here(&id);
+        if later.outstanding != usage.outstanding {
+            // Those may have been the subject's last tokens, which must not be shown as left.
+            usage = later;
+            calls = self.calls(&id).await;
+        }
         if usage.limit_value == 0 && usage.window_end.is_none() {
             // The limit was deleted after the lookup above. Only a quota can have an amount of 0.
-            return Err(missing(&name));
+            return Err(missing(name));
         }
-        let now = now(&view, self.raft());
-        // Query the nodes second: tokens that a node reports in between then count as held, not as spent twice.
-        let calls = self.calls(&id).await;
+        let now = now(view, self.raft());
         if let Some(holders) = &usage.places {
             let outstanding = places::by_node(holders, &calls, self.raft().time().tick);
             return Ok(LimitUsageReply {
@@ -66,7 +84,7 @@ impl Admin {
                 available: usage.available,
                 in_use: Some(places::in_use(&outstanding)),
                 outstanding,
-                ..self.amount_of(&id, subject.text, &limit, now)?
+                ..self.amount_of(&id, subject, limit, now)?
             });
         }
         let mut outstanding: BTreeMap<u64, Outstanding> = BTreeMap::new();
@@ -82,9 +100,9 @@ impl Admin {
             confirmed = confirmed.saturating_add(unreported.min(held.amount));
             held.amount = held.amount.saturating_sub(unreported);
         }
-        let amount = self.amount_of(&id, subject.text, &limit, now)?;
+        let amount = self.amount_of(&id, subject, limit, now)?;
         let at = At { wall: now, ..self.raft().time() };
-        let report = |_| report_on(&self.raft().state(), &name, &id.subject, ReportedWindow::Containing(now), at);
+        let report = |_| report_on(&self.raft().state(), name, &id.subject, ReportedWindow::Containing(now), at);
         let row = usage.quota.map(report).and_then(|mut page| page.rows.pop());
         let overage = row.map_or(0, |(_, row)| row.extra.overage);
         Ok(LimitUsageReply {
@@ -137,6 +155,7 @@ impl Admin {
             source: source_text(own.source),
             plan: own.plan.as_ref().map(Name::to_string).unwrap_or_default(),
             granted: own.granted,
+            prepaid: included.window().is_some() && own.included == own.granted && own.overage == 0,
             override_rule: override_rule.map(|rule| amount_text(&rule, AmountSource::Override)).unwrap_or_default(),
             override_until_ms: adjustment.and_then(|it| it.rule_until).filter(|end| now < *end).map(|end| end.0),
             ..LimitUsageReply::default()
@@ -239,7 +258,7 @@ pub(super) fn subject_of(
     request: &LimitUsageRequest,
     registry: &Registry,
 ) -> Result<Named, Problem> {
-    subject_with(name, limit, request, |parts| subject::read(limit, parts, registry))
+    subject_with(name, limit, request, |parts| subject::read(name, limit, parts, registry))
 }
 
 /// Like [`subject_of`], with another reader of the subject's parts.

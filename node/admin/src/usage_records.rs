@@ -106,7 +106,7 @@ fn cursor_problem(error: &CursorError) -> Problem {
     Problem::refused(kind, format!("after: {error}")).hint(hint)
 }
 
-fn info(state: &State, bucket: &BucketId, record: &UsageRecord) -> UsageRecordInfo {
+pub(super) fn info(state: &State, bucket: &BucketId, record: &UsageRecord) -> UsageRecordInfo {
     let text = |name: Option<&Name>| name.map(Name::to_string).unwrap_or_default();
     let (labels, figures) = (&record.labels, &record.figures);
     UsageRecordInfo {

@@ -3,19 +3,32 @@
 
 // Signs in with the code behind the # of the address, and takes it out of the address and the history first.
 const signIn = document.getElementById("sign-in");
-if (signIn && location.hash.length > 1) {
+function useCode() {
+  if (!signIn || location.hash.length <= 1) return;
   signIn.elements.code.value = location.hash.slice(1);
   history.replaceState(null, "", location.pathname);
   signIn.submit();
 }
+useCode();
+// A new address differs only behind the #, so it does not load the page again.
+addEventListener("hashchange", useCode);
 
 // A double click sends a form once. The browser would drop the first response, and with it a new key's secret.
 const RESEND_MS = 2000;
 let sentAt = -RESEND_MS;
-document.addEventListener("submit", (event) => {
-  if (event.target.getAttribute("method") !== "post") return;
-  if (event.timeStamp - sentAt < RESEND_MS) event.preventDefault();
-  else sentAt = event.timeStamp;
+/** Whether the editor is being sent after the node has confirmed the session. */
+let isConfirmed = false;
+document.addEventListener("submit", async (event) => {
+  const form = event.target;
+  if (form.getAttribute("method") !== "post" || isConfirmed) return;
+  if (event.timeStamp - sentAt < RESEND_MS) return event.preventDefault();
+  sentAt = event.timeStamp;
+  if (!form.querySelector("textarea")) return;
+  // Without a session, the sign-in page would replace the text.
+  event.preventDefault();
+  isConfirmed = await update();
+  if (isConfirmed) setTimeout(() => (form.requestSubmit(event.submitter), (isConfirmed = false)));
+  else sentAt = -RESEND_MS;
 });
 
 // Copies a new key. If the browser refuses, the key is selected instead.
@@ -89,41 +102,59 @@ document.addEventListener("keydown", (event) => {
   choose(all[Math.max(0, Math.min(all.length - 1, (index < 0 ? all.length : index) + step))].tick);
 });
 
-// Keeps the parts marked data-live up to date. A part in which somebody works is left alone.
+// Keeps the parts marked data-live up to date. A part with the keyboard's focus or a selection is left alone, and the page says so.
 const EVERY_MS = 3000;
 const lost = document.getElementById("lost");
 let seen = new Date();
+/** Whether the page has something that a reload would lose. */
+let hasWork = Boolean(document.querySelector("textarea, .secret"));
+document.addEventListener("input", ({ target }) => (hasWork ||= target.form?.getAttribute("method") === "post"));
 
 const isInUse = (part) => {
   const selection = getSelection();
-  // A click or a tap on a graph must not stop its updates.
-  const hasFocus = part.contains(document.activeElement) && !document.activeElement.matches(".plot:not(:focus-visible)");
+  // A click or a tap on a graph or a link must not stop the updates.
+  const hasFocus = part.matches(":focus-visible") || part.querySelector(":focus-visible");
   return hasFocus || (!selection.isCollapsed && part.contains(selection.anchorNode));
 };
 
+/** Returns whether the session is still valid. */
 async function refresh() {
-  if (document.hidden) return;
   // A page that answers a form cannot be asked for again, and some cost too much: then only the state of the cluster is kept up to date.
   const answer = await fetch(document.body.dataset.refresh || location.href, { signal: AbortSignal.timeout(8000), headers: { accept: "text/html", "quorate-refresh": "1" } });
-  if (answer.status === 401) return location.reload();
+  if (answer.status === 401) return false;
+  let isPaused = false;
   const page = new DOMParser().parseFromString(await answer.text(), "text/html");
   for (const part of document.querySelectorAll("[data-live]")) {
     const next = page.getElementById(part.id);
-    if (next && next.outerHTML !== part.outerHTML && !isInUse(part)) part.replaceWith(document.adoptNode(next));
+    if (!next || next.outerHTML === part.outerHTML) continue;
+    if (isInUse(part)) isPaused = true;
+    else part.replaceWith(document.adoptNode(next));
   }
+  document.getElementById("paused").hidden = !isPaused;
   if (chosen !== undefined && !document.querySelector(".plot:focus-visible")) choose(chosen);
   seen = new Date();
-  lost.hidden = true;
+  return true;
+}
+
+/** Refreshes the page, or says why it cannot. Returns whether it could. */
+async function update() {
+  let problem = "";
+  try {
+    if (!(await refresh())) {
+      if (!hasWork) location.reload();
+      problem = "You are signed out. Run quoratectl console, open its address in another tab, and then continue here.";
+    }
+  } catch {
+    const node = document.querySelector(".where b").textContent;
+    problem = `${node} does not respond. The data shown is from ${seen.toLocaleTimeString()}. Run quoratectl console to open the console of another node.`;
+  }
+  if (lost.textContent !== problem) lost.textContent = problem;
+  lost.hidden = !problem;
+  return !problem;
 }
 
 async function keep() {
-  try {
-    await refresh();
-  } catch {
-    const node = document.querySelector(".where b").textContent;
-    lost.textContent = `${node} does not respond. The data shown is from ${seen.toLocaleTimeString()}. Run quoratectl console to open the console of another node.`;
-    lost.hidden = false;
-  }
+  if (!document.hidden) await update();
   setTimeout(keep, EVERY_MS);
 }
 

@@ -240,7 +240,7 @@ pub(crate) fn latency_graph(axis: &GraphAxis, samples: &VecDeque<Sample>) -> Htm
         caption.push(&html!(" <b class=\"key {}\"><small>{}</small> {}</b>", name, name, now));
         let _ = write!(summary, " {name} {now}");
     }
-    let labels = [scale, scale / 2.0].map(|seconds| latency(Some(f64::from(seconds))));
+    let labels = [scale, scale / 2.0].map(|seconds| time_text(seconds.into()));
     let value = |sample: &Sample| {
         let each = PERCENTILES.iter().zip(sample.latency);
         each.map(|((name, _), seconds)| format!("{name} {}", latency(Some(seconds.into()))))
@@ -294,14 +294,21 @@ pub(crate) fn percent(share: f32) -> String {
     format!("{}%", rate(share * 100.0))
 }
 
-/// Formats a latency in seconds: `0.4 ms`, `120 ms`, `2.5 s`.
-pub(crate) fn latency(seconds: Option<f64>) -> String {
-    match seconds {
-        None => "–".to_owned(),
-        Some(seconds) if seconds > SLOWEST => format!(">{SLOWEST} s"),
-        Some(seconds) if seconds >= 1.0 => format!("{} s", short(seconds)),
-        Some(seconds) => format!("{} ms", rate((seconds * 1e3) as f32)),
+/// Formats a percentile, which is a bound in seconds, as its whole bucket: `25–50 ms`, `2.5–5 s`.
+pub(crate) fn latency(bound: Option<f64>) -> String {
+    let Some(bound) = bound else { return "–".to_owned() };
+    // Samples round a bound to `f32`.
+    let lower = LATENCY_BOUNDS.into_iter().rfind(|lower| *lower < bound * 0.99).unwrap_or(0.0);
+    match bound {
+        _ if bound > SLOWEST => format!(">{SLOWEST} s"),
+        _ if lower < 0.001 => "<1 ms".to_owned(),
+        _ => format!("{}–{}", short(if bound >= 1.0 { lower } else { lower * 1e3 }), time_text(bound)),
     }
+}
+
+/// Formats seconds: `0.4 ms`, `120 ms`, `2.5 s`.
+fn time_text(seconds: f64) -> String {
+    if seconds >= 1.0 { format!("{} s", short(seconds)) } else { format!("{} ms", rate((seconds * 1e3) as f32)) }
 }
 
 /// One decimal below 10, and none from there on.

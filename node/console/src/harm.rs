@@ -5,7 +5,7 @@ use crate::history::{INTERVAL, Sample, TrafficSeries};
 use std::collections::BTreeMap;
 
 /// The samples that count as now: 15 s.
-const NOW_TICKS: u64 = 3;
+pub(crate) const NOW_TICKS: u64 = 3;
 /// A route whose last requests all failed stays failing for this many samples without further requests: 5 minutes.
 const QUIET_TICKS: u64 = 60;
 /// A route is failing from this share of failed requests.
@@ -18,6 +18,8 @@ const NOTABLE_RATE: f32 = 1.0;
 const ABANDONED_SHARE: f32 = 0.5;
 /// Fewer disconnects or denials a second are single clients.
 const CLIENTS_RATE_MIN: f32 = 0.3;
+/// So many rejections in a row show that no caller is served, however slowly they come.
+const REJECTIONS_MIN: f32 = 5.0;
 /// The share of rejected requests that suggests a wrong policy or limit.
 const REJECTED_SHARE: f32 = 0.95;
 
@@ -30,7 +32,7 @@ pub(crate) enum HarmKind {
     Degraded,
     /// Most clients disconnect before the response.
     Stalling,
-    /// The route served callers in the last minutes, and now its policies deny all of them.
+    /// The route has served callers, and now accepts no credential or denies all of them.
     Closed,
     /// Nearly all requests are rejected. This is no outage.
     Rejecting,
@@ -103,10 +105,8 @@ fn judge(series: &TrafficSeries, tick: u64) -> Option<(HarmKind, f32, f32)> {
         return Some((HarmKind::Stalling, rate(|one| one.abandoned), share(abandoned, served)));
     }
     let denied = sum(|one| one.denied);
-    if denied / NOW_TICKS as f32 >= CLIENTS_RATE_MIN
-        && !within(NOW_TICKS).any(has_successes)
-        && series.samples.iter().any(has_successes)
-    {
+    let is_unusual = |usual: f32| denied / NOW_TICKS as f32 >= 2.0 * usual + CLIENTS_RATE_MIN;
+    if series.usual_denials.is_some_and(is_unusual) && !within(NOW_TICKS).any(has_successes) {
         return Some((HarmKind::Closed, rate(|one| one.denied), share(denied, served + rejected)));
     }
     let (rejected_rate, rejected_share) = (rate(|one| one.rejected), share(rejected, served + rejected));
@@ -115,6 +115,26 @@ fn judge(series: &TrafficSeries, tick: u64) -> Option<(HarmKind, f32, f32)> {
         rejected_rate,
         rejected_share,
     ))
+}
+
+/// The lowest recent rate of denials, if the sample `tick` has successes. A steady flood without keys is no outage.
+pub(crate) fn usual_denials(series: &TrafficSeries, tick: u64) -> Option<f32> {
+    series.samples.back().filter(|sample| has_successes(sample))?;
+    let recent = series.samples.iter().rev().take_while(|sample| sample.tick + NOW_TICKS >= tick);
+    let rates = Vec::from_iter(recent.map(|sample| sample.denied));
+    Some(if rates.len() as u64 > NOW_TICKS { rates.into_iter().fold(f32::MAX, f32::min) } else { 0.0 })
+}
+
+/// The age of the last sample in which a request succeeded, in samples.
+pub(crate) fn ticks_since_success(series: &TrafficSeries, tick: u64) -> Option<u64> {
+    Some(tick.saturating_sub(series.samples.iter().rfind(|sample| has_successes(sample))?.tick))
+}
+
+/// Whether several requests were rejected in the last minutes, and none has succeeded since.
+pub(crate) fn rejects_all(series: &TrafficSeries, tick: u64) -> bool {
+    let recent = series.samples.iter().rev().take_while(|sample| sample.tick + QUIET_TICKS > tick);
+    let rejected: f32 = recent.take_while(|sample| !has_successes(sample)).map(|sample| sample.rejected).sum();
+    (rejected * INTERVAL.as_secs_f32()).round() >= REJECTIONS_MIN
 }
 
 fn has_successes(sample: &Sample) -> bool {
@@ -203,6 +223,16 @@ mod tests {
         assert_eq!(last(vec![counts(9, &[]), denied(0), denied(0), denied(0)]), Some(HarmKind::Closed));
         assert_eq!(last(vec![counts(9, &[]), denied(0), denied(0), denied(0), denied(9)]), None);
         assert_eq!(last(vec![denied(0); 4]), Some(HarmKind::Rejecting));
+    }
+
+    #[test]
+    fn a_route_that_finds_no_credential_any_more_stays_closed_but_a_steady_flood_closes_none() {
+        let keyless = |good| counts(good, &[("401", "no-credential", 9)]);
+        let last = |first, then, count| states([first, vec![then; count]].concat()).pop().unwrap();
+        assert_eq!(last(vec![counts(9, &[])], keyless(0), 3), Some(HarmKind::Closed));
+        assert_eq!(last(vec![counts(9, &[])], keyless(0), 400), Some(HarmKind::Closed));
+        assert_eq!(last(vec![keyless(9); 4], keyless(0), 9), Some(HarmKind::Rejecting));
+        assert_eq!(last(vec![counts(9, &[])], counts(0, &[("401", "unknown-key", 9)]), 9), Some(HarmKind::Rejecting));
     }
 
     #[test]

@@ -2,10 +2,9 @@
 
 use crate::{
     html::{Html, html},
-    pages::{PAGES, PageContent, Visit, attention},
+    pages::{PAGES, PageContent, Visit},
     parts::notice,
 };
-use proto::admin::HealthReply;
 
 /// A cheap page, polled in place of a form's result or a costly page to refresh the cluster state in the header.
 const REFRESHED: &str = "/policies";
@@ -15,7 +14,7 @@ pub(crate) fn inside(
     visit: &Visit,
     path: &str,
     title: &str,
-    health: Option<&HealthReply>,
+    (kind, state): (&'static str, String),
     shown: &PageContent,
 ) -> Html {
     let mut group = "";
@@ -28,7 +27,6 @@ pub(crate) fn inside(
         let current = if page.path == path { html!(" aria-current=\"page\"") } else { Html::default() };
         pages.push(&html!("<li><a href=\"{}\"{}>{}</a></li>", page.path, current, page.title));
     }
-    let (kind, state) = attention::state(visit, health);
     let body = html!(
         "<a class=\"skip\" href=\"#main\">Skip to content</a>\
          <header class=\"top\"><a class=\"brand\" href=\"/\"><img src=\"/icon.svg\" alt=\"\" width=\"22\" height=\"22\">Quorate</a>\
@@ -37,7 +35,8 @@ pub(crate) fn inside(
          <form class=\"who\" method=\"post\" action=\"/sign-out\"><span><b>{}</b> {}{}</span><button>Sign out</button></form>\
          <button class=\"menu\" popovertarget=\"menu\">Menu</button></header>\
          <nav id=\"menu\" popover aria-label=\"Pages\"><ul>{}</ul></nav>\
-         <main id=\"main\" tabindex=\"-1\"><div id=\"lost\" role=\"alert\" hidden></div><h1>{}</h1>{}</main>",
+         <main id=\"main\" tabindex=\"-1\"><div id=\"lost\" role=\"alert\" hidden></div><h1>{}</h1>{}\
+         <div id=\"paused\" role=\"status\" hidden>Updates are paused where you have the focus or a selection.</div></main>",
         visit.here.cluster,
         visit.here.name,
         kind,

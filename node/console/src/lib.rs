@@ -133,8 +133,6 @@ pub struct NodeReport {
 pub struct ApplicablePolicy {
     /// The policy's name.
     pub name: String,
-    /// The revision of its last change.
-    pub revision: u64,
     /// Whether it has a `permit` for the route.
     pub permits: bool,
     /// Whether it has a `forbid` for the route.
@@ -143,6 +141,17 @@ pub struct ApplicablePolicy {
     pub names_route: bool,
     /// The team that owns it.
     pub team: Option<String>,
+}
+
+/// A change of a route, or of a resource that applied to it before or afterwards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RouteChange {
+    /// The revision that made it.
+    pub revision: u64,
+    /// The resource's kind.
+    pub kind: String,
+    /// The resource's name.
+    pub name: String,
 }
 
 /// The interface that the console needs from the node that serves it.
@@ -168,6 +177,17 @@ pub trait ConsoleHost: Send + Sync + 'static {
     fn is_sign_up(&self, consumer: &str) -> bool;
     /// The policies whose scope includes the route. May block.
     fn policies(&self, route: &str) -> Vec<ApplicablePolicy>;
+    /// The newest changes that bear on the route. Unless it `needs_permit`, a `permit` does not. May block.
+    fn route_changes(&self, route: &str, needs_permit: bool) -> Vec<RouteChange>;
+    /// Checks the amount of an override without setting it.
+    ///
+    /// # Errors
+    /// Those that the write would get.
+    fn check_override(&self, request: &proto::admin::OverrideLimitRequest) -> Result<(), tonic::Status>;
+    /// The amount that the subject was granted with the request's id, if that id counts already.
+    fn earlier_grant(&self, request: &proto::admin::GrantLimitRequest) -> Option<u64>;
+    /// The id of the key that a write with these options creates.
+    fn created_key_id(&self, write: proto::admin::WriteOptions) -> Option<String>;
 }
 
 /// The console of a node. Clones share state.

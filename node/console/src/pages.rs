@@ -1,7 +1,7 @@
 //! The table of pages and forms. A new page needs its own file and one entry here.
 
 mod adjust;
-pub(crate) mod attention;
+mod attention;
 mod audit;
 mod backups;
 mod certificates;
@@ -32,9 +32,9 @@ mod usage;
 
 use crate::{
     ConsoleState, LocalNode, SignedInOperator,
-    api::{Api, ApiFailure},
+    api::{Api, ApiFailure, write_options},
     history::ClusterTraffic,
-    html::Html,
+    html::{Html, html},
     layout,
     request::FormFields,
     respond::{PageResponse, page},
@@ -70,6 +70,20 @@ impl Visit {
         self.team().is_none() || !CLUSTER_WIDE.contains(&path)
     }
 
+    /// Rejects an operator who could not submit a form. The services check the role again.
+    fn check_role(&self) -> Result<(), ApiFailure> {
+        if self.operator.may_write {
+            return Ok(());
+        }
+        Err(ApiFailure::new(StatusCode::FORBIDDEN, "This needs the role operator", "Viewers can change nothing."))
+    }
+
+    /// The options of the write that a submitted form asks for.
+    fn write_options(&self) -> proto::admin::WriteOptions {
+        let fields = &self.fields;
+        write_options(fields.get("request"), fields.number("issued").unwrap_or_default(), fields.number("revision"))
+    }
+
     /// Locks the traffic that the operator may see.
     fn traffic(&self) -> MappedMutexGuard<'_, ClusterTraffic> {
         self.console.history.of(self.team())
@@ -101,10 +115,19 @@ impl PageContent {
     }
 
     /// The page that follows a write. While a node is pending, neither its title nor its status reports success.
-    fn written(title: impl Into<String>, result: &proto::admin::WriteResult, content: Html) -> Self {
+    /// A form that is sent again gets its first result, which later changes may have undone.
+    fn written(here: &LocalNode, title: impl Into<String>, result: &proto::admin::WriteResult, content: Html) -> Self {
         if result.fence.iter().any(proto::admin::FenceNode::is_pending) {
             let page = Self::titled("The change is not in force on every node yet", content);
             return Self { status: StatusCode::GATEWAY_TIMEOUT, ..page };
+        }
+        if result.revision < here.revision {
+            let text = html!("Nothing was changed now, and the cluster has moved on to revision {}.", here.revision);
+            let old = crate::parts::notice("warn", "This is an earlier result", &text);
+            return Self::titled(
+                format!("At revision {}: {}", result.revision, title.into()),
+                html!("{}{}", old, content),
+            );
         }
         Self::titled(title, content)
     }
@@ -308,7 +331,8 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
             ("Not found", "", Box::pin(std::future::ready(Err(missing))) as PageFuture<'_>)
         }
     };
-    let (health, content) = futures::join!(visit.console.recent.health(&visit.admin), content);
+    let (health, stranded, content) =
+        futures::join!(visit.console.recent.health(&visit.admin), upstreams::stranded(&visit), content);
     let content = match content {
         Err(denied) if denied.status == StatusCode::FORBIDDEN && !is_form => {
             resource::shared(&visit, path).await.ok_or(denied)
@@ -317,5 +341,8 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
     };
     let shown = content.unwrap_or_else(|trouble| PageContent::from(trouble.to_html()).failed(Some(&trouble)));
     let title = shown.title.as_deref().unwrap_or(title);
-    page(shown.status, layout::inside(&visit, place, title, health.as_deref(), &shown))
+    page(
+        shown.status,
+        layout::inside(&visit, place, title, attention::state(&visit, health.as_deref(), &stranded), &shown),
+    )
 }

@@ -206,12 +206,16 @@ impl RequestCounts {
         self.count(ErrorClass::Failed)
     }
 
-    /// Requests that the policies denied. Their callers had a valid credential.
+    /// Requests that the configuration locks out: by a policy, or because it does not find or accept their credential.
+    /// A key or token that is invalid in any configuration does not count.
     pub(crate) fn denied(&self) -> u64 {
-        self.each_error()
-            .filter(|error| error.reason == reasons::Reason::NotPermitted.code())
-            .map(|error| error.count)
-            .sum()
+        use reasons::Reason as R;
+        let is_denied = |error: &CountedError<'_>| match R::find(error.reason, error.status.parse().ok()) {
+            Some(R::UnknownKey | R::WrongSecret | R::UnknownUser | R::RevokedKey | R::ExpiredKey) => false,
+            Some(R::DisabledConsumer | R::RevokedToken | R::ExpiredToken) | None => false,
+            Some(reason) => reason == R::NotPermitted || error.status == "401",
+        };
+        self.each_error().filter(is_denied).map(|error| error.count).sum()
     }
 
     pub(crate) fn count(&self, class: ErrorClass) -> u64 {
@@ -225,17 +229,15 @@ impl RequestCounts {
         })
     }
 
-    /// The latency in seconds that this share of the requests stays below, interpolated within its bucket. Infinite
+    /// The least bound that this share of the requests stays below: where they lie within a bucket is unknown. Infinite
     /// above the last bound, and `None` without requests.
     pub(crate) fn percentile(&self, share: f64) -> Option<f64> {
-        let rank = self.requests() as f64 * share;
-        let (mut below, mut lower) = (0.0, 0.0);
+        let (rank, mut below) = (self.requests() as f64 * share, 0.0);
         for (count, upper) in self.latency.iter().zip(LATENCY_BOUNDS) {
-            let count = *count as f64;
-            if count > 0.0 && below + count >= rank {
-                return Some(lower + (upper - lower) * (rank - below) / count);
+            below += *count as f64;
+            if *count > 0 && below >= rank {
+                return Some(upper);
             }
-            (below, lower) = (below + count, upper);
         }
         (rank > 0.0).then_some(f64::INFINITY)
     }
@@ -341,6 +343,8 @@ pub(crate) mod tests {
         (slow.latency[15], slow.latency[19]) = (8, 2);
         all.add(&slow);
         let ms = |share| (all.percentile(share).unwrap() * 1e3).round();
-        assert_eq!([ms(0.45), ms(0.94), ms(0.99)], [8.0, 750.0, f64::INFINITY]);
+        assert_eq!([ms(0.45), ms(0.94), ms(0.99)], [10.0, 1_000.0, f64::INFINITY]);
+        let shown = |share| crate::graph::latency(all.percentile(share));
+        assert_eq!([shown(0.45), shown(0.94), shown(0.99)], ["5–10 ms", "0.5–1 s", ">10 s"]);
     }
 }

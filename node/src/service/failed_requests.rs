@@ -17,7 +17,7 @@ use proto::{
         FailedRequest, FailureGroup, FailuresReply, ListFailuresRequest, NodeFailureRecord, RejectingLimit,
         ShowFailureRequest, requests_server::Requests,
     },
-    failures::{GROUPS_MAX, LISTED_MAX, group_rank, parse_statuses},
+    failures::{GROUPS_MAX, LISTED_MAX, group_rank, in_turns, parse_statuses, times},
     peer::FailureSearch,
 };
 use reasons::Reason;
@@ -52,7 +52,8 @@ impl Requests for LocalGateway {
 
     async fn list(&self, request: Request<ListFailuresRequest>) -> Result<Response<FailuresReply>, Status> {
         let team = team_of(&request)?;
-        let ListFailuresRequest { route, consumer, limit, slow, status, summarize } = request.into_inner();
+        let ListFailuresRequest { route, consumer, limit, slow, status, summarize, since_ms, until_ms } =
+            request.into_inner();
         let count_max = match limit {
             0 => LISTED_DEFAULT,
             1..=LISTED_MAX => limit,
@@ -60,8 +61,12 @@ impl Requests for LocalGateway {
         };
         let (route, consumer) = (checked_name("route", route)?, checked_name("consumer", consumer)?);
         parse_statuses(&status).map_err(|error| Problem::invalid(format!("status: {error}")))?;
+        if times(since_ms, until_ms).is_empty() {
+            return Err(Problem::invalid("the end of the time range must be after its start").into());
+        }
+        let request_id = String::new();
         let search =
-            FailureSearch { route, consumer, count_max, team, slow, status, summarize, ..FailureSearch::default() };
+            FailureSearch { request_id, route, consumer, count_max, team, slow, status, summarize, since_ms, until_ms };
         let mut reply = self.search_all(&search).await;
         if reply.requests.is_empty() {
             check_exist(&self.registrar.raft().view().registry, &search)?;
@@ -132,7 +137,8 @@ impl LocalGateway {
     }
 
     async fn search_all(&self, search: &FailureSearch) -> FailuresReply {
-        let mut all = FailuresReply { has_slow: true, has_selection: true, ..FailuresReply::default() };
+        let mut all =
+            FailuresReply { has_slow: true, has_selection: true, has_times: true, ..FailuresReply::default() };
         for (member, reply) in ask_members(&self.registrar, PATIENCE, |channel| self.search_one(channel, search)).await
         {
             let reply = match reply {
@@ -158,14 +164,16 @@ impl LocalGateway {
     async fn search_one(&self, channel: Option<Channel>, search: &FailureSearch) -> Result<FailuresReply, Status> {
         let Some(channel) = channel else { return Ok(self.own_failures(search)) };
         let mut reply = ask_for_failures(channel.clone(), search.clone()).await?;
-        if reply.has_selection || (search.status.is_empty() && !search.summarize) {
+        let (statuses, begun) =
+            (parse_statuses(&search.status).unwrap_or_default(), times(search.since_ms, search.until_ms));
+        if reply.is_selected(&statuses, &begun, search.summarize) {
             return Ok(reply);
         }
-        // An earlier release has applied the limit to all statuses.
+        // An earlier release has applied the limit before the selection.
         if reply.omitted > 0 && search.count_max < LISTED_MAX {
             reply = ask_for_failures(channel, FailureSearch { count_max: LISTED_MAX, ..search.clone() }).await?;
         }
-        if !reply.select(&parse_statuses(&search.status).unwrap_or_default(), search.summarize) {
+        if !reply.select(&statuses, &begun, search.summarize) {
             let summary = format!("runs an earlier release, so only its latest {LISTED_MAX} entries were searched");
             reply.nodes = not_searched("earlier-release", &summary).nodes;
         }
@@ -178,15 +186,26 @@ impl LocalGateway {
             let starting = not_searched("starting", "is starting, and has lost its earlier record");
             return FailuresReply { has_slow: true, ..starting };
         };
-        let FailureSearch { request_id, route, consumer, count_max, team, slow, status, summarize } = search;
+        let FailureSearch { request_id, route, consumer, count_max, team, slow, status, summarize, since_ms, until_ms } =
+            search;
         // The node that asks has checked them.
         let statuses = &parse_statuses(status).unwrap_or_default();
         let count_max = LISTED_MAX.min(*count_max) as usize;
         let state = self.registrar.raft().state();
         gateway.forget_erased(&state);
         let filter = FailureFilter { request_id, route, consumer, team, slow: *slow, statuses, count_max };
-        let report =
-            gateway.failures(if *summarize { FailureFilter { count_max: usize::MAX, ..filter } } else { filter });
+        let is_list = request_id.is_empty();
+        let mut report =
+            gateway.failures(if is_list { FailureFilter { count_max: usize::MAX, ..filter } } else { filter });
+        if is_list {
+            let mut found = std::mem::take(&mut report.failures);
+            found.retain(|one| times(*since_ms, *until_ms).contains(&report.wall_ms(one.began_us)));
+            found.sort_by_key(|one| Reverse(one.began_us));
+            in_turns(&mut found, |one| {
+                (one.consumer.as_ref().map(Name::as_str).or(one.subject.as_deref()).map(str::to_owned), one.client)
+            });
+            report.failures = found;
+        }
         let (groups, ungrouped) = if *summarize { grouped(&report, &state.registry) } else { (Vec::new(), 0) };
         let listed = report.failures.iter().take(count_max);
         let complete_since_ms = report.wall_ms(report.complete_since_us);
@@ -208,6 +227,7 @@ impl LocalGateway {
             groups,
             ungrouped,
             has_selection: true,
+            has_times: true,
         }
     }
 }
@@ -224,7 +244,8 @@ fn grouped(report: &FailureReport, registry: &Registry) -> (Vec<FailureGroup>, u
     let mut groups: BTreeMap<_, (u64, u64, &RequestFailure)> = BTreeMap::new();
     for one in &report.failures {
         let detail = one.connect_cause.as_ref().and_then(ConnectCause::code);
-        let kind = (&one.route, one.status, one.grpc_status, one.reason, detail);
+        let kind =
+            (&one.route, one.status, one.grpc_status, one.reason, detail, one.limit.as_ref().map(|limit| &limit.name));
         let (count, first_us, latest) = groups.entry(kind).or_insert((0, one.began_us, &**one));
         (*count, *first_us) = (*count + 1, one.began_us.min(*first_us));
         if one.began_us > latest.began_us {
@@ -272,6 +293,9 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
         ..FailedRequest::default()
     };
     advice::add(&mut request, failure.limit.as_ref().map(|limit| limit.rule), || origin(failure, registry));
+    if failure.reason == Reason::UsedUp && failure.limit.as_ref().is_some_and(|limit| limit.is_prepaid) {
+        advice::add_spent_credit(&mut request);
+    }
     cure::add(&mut request, failure.reason, failure.clue);
     if let Some(policy) = &failure.failed_forbid {
         request.cause = format!("A `forbid` of the policy {policy} could not be evaluated.");

@@ -75,7 +75,7 @@ impl LocalGateway {
 
     pub(crate) fn own_targets(&self) -> TargetsReport {
         let Some(gateway) = self.running() else { return TargetsReport::default() };
-        let target = |TargetStatus { upstream, target, away, cause, is_unchecked }| {
+        let target = |TargetStatus { upstream, target, away, cause, is_unchecked, is_untried }| {
             let detail = cause.as_ref().and_then(gateway::ConnectCause::code).unwrap_or_default().to_owned();
             let (cause, remedy) =
                 cause.map(|it| super::unreachable_target::in_words(&it, &upstream)).unwrap_or_default();
@@ -91,6 +91,7 @@ impl LocalGateway {
                 detail,
                 cause,
                 remedy,
+                untried: is_untried,
             }
         };
         let load = |gateway::UpstreamLoad { upstream, requests_max, in_flight, refused }| UpstreamLoad {

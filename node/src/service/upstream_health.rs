@@ -16,14 +16,8 @@ use tonic::{Request, Response, Status};
 impl Upstreams for LocalGateway {
     async fn health(&self, request: Request<UpstreamHealthRequest>) -> Result<Response<UpstreamHealthReply>, Status> {
         let caller = admin::caller(&request)?;
-        let target = |peer::TargetHealth { upstream, target, reason, away_ms, detail, cause, remedy }| TargetHealth {
-            upstream,
-            target,
-            reason,
-            away_ms,
-            detail,
-            cause,
-            remedy,
+        let target = |peer::TargetHealth { upstream, target, reason, away_ms, detail, cause, remedy, untried }| {
+            TargetHealth { upstream, target, reason, away_ms, detail, cause, remedy, untried }
         };
         let load = |peer::UpstreamLoad { upstream, requests_max, in_flight, refused }| UpstreamLoad {
             upstream,

@@ -7,19 +7,20 @@ use crate::{
     config::ListenerSettings,
     service::{
         local_gateway::LocalGateway,
+        route_changes,
         route_policies::PolicyScopes,
         traffic::{self, reports::ReportCollector},
     },
 };
 use console::{
     ApplicablePolicy, Browser, BrowserAction, Console, ConsoleHost, EndOfRequest, GatedServices, LocalNode, NodeReport,
-    OperatorProof, ReportCursor, SignedInOperator,
+    OperatorProof, ReportCursor, RouteChange, SignedInOperator,
 };
 use futures::future::BoxFuture;
 use machine::{Name, operator::Role, resource::Kind};
 use pki::problem::Problem;
 use proto::admin::{
-    ConsoleSignInReply, ConsoleSignInRequest, Slowness,
+    ConsoleSignInReply, ConsoleSignInRequest, GrantLimitRequest, OverrideLimitRequest, Slowness, WriteOptions,
     console_server::{self, ConsoleServer},
 };
 use std::collections::BTreeMap;
@@ -133,6 +134,24 @@ impl ConsoleHost for Host {
 
     fn policies(&self, route: &str) -> Vec<ApplicablePolicy> {
         Name::new(route).map(|route| self.policies.of_route(&self.raft.view().registry, &route)).unwrap_or_default()
+    }
+
+    fn route_changes(&self, route: &str, needs_permit: bool) -> Vec<RouteChange> {
+        let (view, history) = (self.raft.view(), self.raft.history());
+        let of = |route| route_changes::find(&view.registry, &history, &self.policies, &route, needs_permit);
+        Name::new(route).map(of).unwrap_or_default()
+    }
+
+    fn check_override(&self, request: &OverrideLimitRequest) -> Result<(), Status> {
+        Ok(admin::check_override(&self.raft.view().registry, request)?)
+    }
+
+    fn earlier_grant(&self, request: &GrantLimitRequest) -> Option<u64> {
+        admin::earlier_grant(&self.raft.view().registry, self.raft.time().wall, request)
+    }
+
+    fn created_key_id(&self, write: WriteOptions) -> Option<String> {
+        admin::created_key_id(write)
     }
 }
 

@@ -144,6 +144,15 @@ pub fn without_url_secrets(text: &str) -> String {
     out
 }
 
+/// One word for a POSIX shell.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.,:/@+".contains(&byte)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -452,7 +452,9 @@ impl Allowances {
         let tokens = &lock(&self.inner).tokens;
         let (reserved, owed) = tokens.calls(id);
         let places = tokens.find(id).and_then(|slot| slot.places()).map_or(0, |places| places.used);
-        CallTokens { reserved: reserved.saturating_add(places), owed, unreported: tokens.unreported(id) }
+        let taken = tokens.find(id).map_or(0, |slot| slot.taken_of_rate_share(self.clock.boot_us()));
+        let unreported = tokens.unreported(id).saturating_add(taken);
+        CallTokens { reserved: reserved.saturating_add(places), owed, unreported }
     }
 
     /// Current counts, for metrics. Iterates over all slots.

@@ -208,6 +208,12 @@ impl Adjustment {
         self.rule.filter(|_| self.rule_until.is_none_or(|until| now < until))
     }
 
+    /// The amount of the earlier grant with this id, for as long as the id counts once.
+    #[must_use]
+    pub fn receipt(&self, id: &str, now: Wall) -> Option<u64> {
+        self.receipts.iter().find(|(known, _, until)| known == id && now < *until).map(|(_, amount, _)| *amount)
+    }
+
     /// The tokens granted for the window that contains `now`.
     #[must_use]
     pub fn granted_at(&self, now: Wall) -> u64 {

@@ -1,10 +1,20 @@
-//! Finds the limits that apply to one consumer, and its subjects in each. The cost follows the number of routes, and
-//! never that of consumers or buckets.
+//! The one view of a customer: the routes that it may call, the limits that apply to it, and its subjects in each.
+//! `obstacles` says which of its requests are rejected. The cost follows the number of routes, and never that of
+//! consumers or buckets.
 
-use super::running_out::rank;
-use crate::{CallingOperator, keys::key_id, lists::plan_attribute, name, usage::find};
+use super::{
+    obstacles::{CallableRoute, ConsumerSituation},
+    running_out::rank,
+};
+use crate::{Admin, CallingOperator, cluster::now, keys::key_id, lists::plan_attribute, name, usage::find};
+use futures::future::join_all;
 use machine::{
-    At, Name, State, allowance::BucketId, consumer::Consumer, outcome::ObjectKind, plan::SUBJECT_SEPARATOR,
+    At, Name, State,
+    allowance::BucketId,
+    consumer::Consumer,
+    key::KeyId,
+    outcome::ObjectKind,
+    plan::{SUBJECT_SEPARATOR, attribute_part},
     resource::Kind,
 };
 use pki::problem::Problem;
@@ -12,7 +22,7 @@ use policy::{Outlook, PolicyOutlook, Principal, PrincipalId};
 use proto::admin::{ConsumerLimit, ConsumerLimitsReply, ConsumerLimitsRequest};
 use resources::{
     compile::{Compiled, CompiledLimit, CompiledRoute},
-    document::{Method, Per, RequiredCredential},
+    document::{LimitDocument, Method, Per, RequiredCredential, Scope},
     subject,
 };
 use std::{
@@ -26,31 +36,110 @@ const ROUTES_EVALUATED_MAX: usize = 200;
 const COMPARED_MAX: usize = 1_000;
 /// Subjects returned for one limit.
 const SUBJECTS_MAX: usize = 5;
+/// Subjects about which every node is asked at the same time.
+const ASKED_MAX: usize = 32;
 
-/// A team gets only its own limits, as its own routes use them.
-pub(super) fn limits(
+/// A limit of the reply, before the use of its subjects is read.
+struct FoundLimit {
+    listed: ConsumerLimit,
+    document: LimitDocument,
+    buckets: Vec<BucketId>,
+}
+
+impl Admin {
+    pub(super) async fn view_of_consumer(
+        &self,
+        caller: &CallingOperator,
+        request: ConsumerLimitsRequest,
+    ) -> Result<ConsumerLimitsReply, Problem> {
+        let view = self.read().await?;
+        let (state, latest, reader) = (self.raft().state(), Arc::clone(&self.latest), caller.clone());
+        let at = At { wall: now(&view, self.raft()), ..state.at.max(self.raft().time()) };
+        let search = move |_: &_| {
+            let compiled = latest.compiled(&state.registry);
+            let mut situation = situation(&reader, &state, &compiled, &request)?;
+            situation.check_access(&reader, &state.registry, &compiled, at.wall);
+            limits(&reader, &state, &compiled, at, &situation).map(|found| (situation, found))
+        };
+        let (mut situation, (mut reply, found)) = self.jobs.run(caller, search).await??;
+        let mut questions = Vec::new();
+        for FoundLimit { document, buckets, .. } in &found {
+            for id in buckets {
+                let subject = (id.clone(), subject::text(&id.subject));
+                questions.push(self.usage_of(&view, subject, document, document.scope == Scope::Node));
+            }
+        }
+        let mut replies = Vec::new();
+        while !questions.is_empty() {
+            let rest = questions.split_off(ASKED_MAX.min(questions.len()));
+            replies.extend(join_all(std::mem::replace(&mut questions, rest)).await);
+        }
+        drop(questions);
+        let mut replies = replies.into_iter();
+        for FoundLimit { mut listed, buckets, .. } in found {
+            for (id, usage) in buckets.iter().zip(&mut replies) {
+                let usage = usage?;
+                situation.check_limit(id, &usage);
+                listed.usage.push(usage);
+            }
+            reply.limits.push(listed);
+        }
+        (reply.passing, reply.obstacles) = situation.conclude();
+        Ok(reply)
+    }
+}
+
+/// The consumer, its keys or the one that is asked about, and the routes that it may call.
+fn situation(
     caller: &CallingOperator,
     state: &State,
     compiled: &Compiled,
-    at: At,
     request: &ConsumerLimitsRequest,
-) -> Result<ConsumerLimitsReply, Problem> {
+) -> Result<ConsumerSituation, Problem> {
     let (registry, name) = (&state.registry, name(&request.consumer)?);
     caller.check_consumer(registry, &name)?;
     let consumer =
         registry.consumers.get(&name).ok_or_else(|| Problem::not_found(ObjectKind::Consumer, name.as_str()))?;
-    let keys: Vec<String> = match request.key.as_str() {
-        "" => registry.keys_of(&name).take(COMPARED_MAX + 1).map(|key| key.id.to_string()).collect(),
-        text => {
-            let key = registry.keys.get(&key_id(text)?).filter(|key| *key.consumer() == name);
-            vec![key.ok_or_else(|| Problem::not_found(ObjectKind::Key, text))?.id.to_string()]
-        }
-    };
+    let only_key = (!request.key.is_empty()).then(|| key_id(&request.key)).transpose()?;
+    if only_key.is_some_and(|id| registry.keys.get(&id).is_none_or(|key| *key.consumer() != name)) {
+        return Err(Problem::not_found(ObjectKind::Key, &request.key));
+    }
+    let accepting = compiled.routes.iter().filter(|route| compiled.accepts_consumer(route, &name));
+    let identifying = accepting.map(|route| CallableRoute {
+        is_seen: caller.sees(registry.team_of_document(Kind::Route, &route.name)),
+        takes_keys: first_methods(route).any(|method| method.requires() == RequiredCredential::Key),
+        takes_passwords: first_methods(route).any(|method| method.requires() == RequiredCredential::Password),
+        takes_others: only_key.is_none() && identifies_without_key(compiled, route, consumer),
+        route: Arc::clone(route),
+    });
+    // An open route does not count, because a key gives no access to it.
+    let identifying = identifying.filter(|one| one.takes_keys || one.takes_passwords || one.takes_others).enumerate();
+    let routes =
+        identifying.filter(|(place, one)| *place >= ROUTES_EVALUATED_MAX || may_call(compiled, &one.route, consumer));
+    Ok(ConsumerSituation::new(Arc::clone(consumer), only_key, routes.map(|(_, one)| one).collect()))
+}
+
+/// A team gets only its own limits, as its own routes use them.
+fn limits(
+    caller: &CallingOperator,
+    state: &State,
+    compiled: &Compiled,
+    at: At,
+    ConsumerSituation { consumer, only_key, routes, .. }: &ConsumerSituation,
+) -> Result<(ConsumerLimitsReply, Vec<FoundLimit>), Problem> {
+    let registry = &state.registry;
+    let all_keys = || registry.keys_of(&consumer.name).take(COMPARED_MAX + 1).map(|key| key.id).collect();
+    let keys: Vec<KeyId> = only_key.map_or_else(all_keys, |id| vec![id]);
     let is_seen = |kind, name: &Name| caller.sees(registry.team_of_document(kind, name));
-    let routes = routes_by_limit(compiled, consumer, |route| is_seen(Kind::Route, route));
+    let seen_routes = compiled.routes.iter().filter(|route| is_seen(Kind::Route, &route.name));
+    let mut callable: BTreeMap<&Name, Vec<&Name>> =
+        seen_routes.flat_map(|route| &route.limits).map(|limit| (&limit.name, Vec::new())).collect();
+    for route in routes.iter().filter(|one| one.is_seen).map(|one| &one.route) {
+        route.limits.iter().for_each(|limit| callable.entry(&limit.name).or_default().push(&route.name));
+    }
     let mut reply = ConsumerLimitsReply {
         plan_attribute: plan_attribute(caller, registry)?.to_string(),
-        calls_no_route: calls_no_route(compiled, consumer),
+        calls_no_route: routes.is_empty(),
         ..ConsumerLimitsReply::default()
     };
     let (quotas, rates): (Vec<_>, Vec<_>) = compiled
@@ -58,74 +147,51 @@ pub(super) fn limits(
         .iter()
         .filter(|limit| is_seen(Kind::Limit, &limit.name))
         .partition(|limit| limit.rule.window().is_some());
+    let mut found = Vec::new();
     for limit in quotas.into_iter().chain(rates) {
-        let callable = routes.get(&limit.name);
-        let on_routes = callable.is_some_and(|routes| !routes.is_empty());
-        if !limit.per.iter().any(|part| matches!(part, Per::Consumer | Per::Key)) {
+        let routes = callable.get(&limit.name);
+        let on_routes = routes.is_some_and(|routes| !routes.is_empty());
+        let names_caller = caller_part(&limit.per).or_else(|| attribute_place(&limit.per)).is_some();
+        let is_counted_for_all = on_routes && limit.scope == Scope::Cluster && limit.per.iter().all(is_known);
+        if !names_caller && !is_counted_for_all {
             reply.shared.extend(on_routes.then(|| limit.name.to_string()));
             continue;
         }
-        let (mut subjects, more_subjects) =
-            emptiest(state, at, limit, &name, &keys, callable.map_or(&[], Vec::as_slice));
         let amount = limit.amount(Some(consumer), None, None);
-        if !on_routes && subjects.is_empty() && (callable.is_some() || amount.plan.is_none()) {
+        let is_listed = on_routes || (routes.is_none() && amount.plan.is_some());
+        let own = OwnSubjects { limit, consumer, keys: &keys, routes: routes.map_or(&[], Vec::as_slice) };
+        let (mut subjects, more_subjects) = own.emptiest(state, at, on_routes && amount.is_prepaid);
+        if !is_listed && subjects.is_empty() {
             continue;
         }
-        match limit.per.as_slice() {
-            [Per::Consumer] => subjects = vec![name.to_string()],
-            [Per::Key] if keys.len() == 1 => subjects.clone_from(&keys),
-            _ => {}
+        if let Some([only]) = own.all().as_deref() {
+            subjects = vec![only.as_slice().into()];
         }
-        reply.limits.push(ConsumerLimit {
+        let document = find(registry, &limit.name)?;
+        let listed = ConsumerLimit {
             name: limit.name.to_string(),
-            per: find(registry, &limit.name)?.per_text(),
+            per: document.per_text(),
             scope: limit.scope.as_str().to_owned(),
             rule: amount.text(),
             plan: limit.plan_name(&amount).map(ToString::to_string).unwrap_or_default(),
             on_routes,
-            subjects,
+            subjects: subjects.iter().map(|subject| subject::text(subject)).collect(),
             more_subjects,
-        });
+            usage: Vec::new(),
+        };
+        let buckets = subjects.into_iter().map(|subject| BucketId { limit: limit.name.clone(), subject }).collect();
+        found.push(FoundLimit { listed, document, buckets });
     }
-    Ok(reply)
+    Ok((reply, found))
 }
 
-/// For each limit that a route uses, routes with it that the consumer may call. One is enough, unless the limit counts
-/// by route.
-fn routes_by_limit<'c>(
-    compiled: &'c Compiled,
-    consumer: &Consumer,
-    is_seen: impl Fn(&Name) -> bool,
-) -> BTreeMap<&'c Name, Vec<&'c Name>> {
-    let (mut by_limit, mut evaluated) = (BTreeMap::<&Name, Vec<&Name>>::new(), 0);
-    for route in compiled.routes.iter().filter(|route| is_seen(&route.name)) {
-        let mut is_callable = None;
-        for limit in &route.limits {
-            let routes = by_limit.entry(&limit.name).or_default();
-            let mut evaluate = || {
-                evaluated += 1;
-                evaluated > ROUTES_EVALUATED_MAX || may_call(compiled, route, consumer)
-            };
-            if (routes.is_empty() || limit.per.contains(&Per::Route)) && *is_callable.get_or_insert_with(&mut evaluate)
-            {
-                routes.push(&route.name);
-            }
-        }
-    }
-    by_limit
+/// The methods of a route that name the caller.
+fn first_methods(route: &CompiledRoute) -> impl Iterator<Item = &Method> {
+    route.authenticate.methods().iter().filter_map(|method| method.each().first())
 }
 
-/// An open route does not count, because a key gives no access to it.
-fn calls_no_route(compiled: &Compiled, consumer: &Consumer) -> bool {
-    let routes = compiled
-        .routes
-        .iter()
-        .filter(|route| compiled.accepts_consumer(route, &consumer.name) && identifies(compiled, route, consumer));
-    routes.enumerate().all(|(place, route)| place < ROUTES_EVALUATED_MAX && !may_call(compiled, route, consumer))
-}
-
-/// Whether the route accepts a credential that can stand for the consumer, which may yet get a key or a password.
-fn identifies(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> bool {
+/// Whether the route accepts a token or a certificate that can stand for the consumer.
+fn identifies_without_key(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> bool {
     let has_token = |method: &Method| {
         compiled.issuers.iter().map(|issuer| &issuer.settings).any(|issuer| {
             (issuer.is_cluster || issuer.consumer.is_some() || issuer.as_consumer.as_ref() == Some(&consumer.name))
@@ -133,12 +199,10 @@ fn identifies(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -
                 && compiled.may_stand_for(route, &issuer.name, &consumer.name)
         })
     };
-    route.authenticate.methods().iter().filter_map(|method| method.each().first()).any(|method| {
-        match method.requires() {
-            RequiredCredential::Key | RequiredCredential::Password => true,
-            RequiredCredential::Certificate => !consumer.certificates.is_empty(),
-            RequiredCredential::Nothing => has_token(method),
-        }
+    first_methods(route).any(|method| match method.requires() {
+        RequiredCredential::Key | RequiredCredential::Password => false,
+        RequiredCredential::Certificate => !consumer.certificates.is_empty(),
+        RequiredCredential::Nothing => has_token(method),
     })
 }
 
@@ -158,56 +222,97 @@ fn may_call(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> 
     access::tested_methods(compiled, route).iter().any(|method| outlook.of(&principal, method).0 != Outlook::Denied)
 }
 
-/// The consumer's subjects that have a bucket or an adjustment, emptiest first, and whether there may be more.
-fn emptiest(
-    state: &State,
-    at: At,
-    limit: &CompiledLimit,
-    consumer: &Name,
-    keys: &[String],
-    routes: &[&Name],
-) -> (Vec<String>, bool) {
-    let compared = keys.iter().take(COMPARED_MAX).cloned();
-    let Some(prefixes) = subject_prefixes(&limit.per, consumer, compared, Some(routes), COMPARED_MAX) else {
-        return (Vec::new(), true);
-    };
-    let adjustments = state.registry.adjustments.of_limit(&limit.name);
-    let adjusted = |prefix: &'_ Vec<u8>| {
-        let from = adjustments.into_iter().flat_map(|all| all.range(Arc::<[u8]>::from(prefix.as_slice())..));
-        let own = from.map(|(subject, _)| subject).take_while(|subject| has_parts(subject, prefix));
-        own.take(COMPARED_MAX).cloned().collect::<Vec<_>>()
-    };
-    let subjects =
-        prefixes.iter().flat_map(|prefix| stored_subjects(state, &limit.name, prefix).chain(adjusted(prefix)));
-    let ranked = subjects.take(COMPARED_MAX).filter_map(|subject| {
-        let id = BucketId { limit: limit.name.clone(), subject };
-        // The cluster does not know which places are in use, so such subjects keep their own order.
-        let rank = if limit.rule.is_in_flight() { 0 } else { rank(&state.buckets.peek(&state.registry, at, &id)?) };
-        Some((rank, id.subject))
-    });
-    let ranked: BTreeSet<_> = ranked.collect();
-    let has_more = ranked.len() > SUBJECTS_MAX || (keys.len() > COMPARED_MAX && limit.per.contains(&Per::Key));
-    (ranked.iter().take(SUBJECTS_MAX).map(|(_, subject)| subject::text(subject)).collect(), has_more)
+/// The subjects that one consumer can have in a limit.
+struct OwnSubjects<'a> {
+    limit: &'a CompiledLimit,
+    consumer: &'a Consumer,
+    keys: &'a [KeyId],
+    routes: &'a [&'a Name],
 }
 
-/// The encoded first parts of all subjects of a consumer, up to the part that names it or its key. `None` if an unknown
-/// part comes before that one, or if there are more than `most` combinations.
-pub(super) fn subject_prefixes(
+impl OwnSubjects<'_> {
+    /// `None` if a part depends on the request, or there are too many.
+    fn all(&self) -> Option<Vec<Vec<u8>>> {
+        let mut all = self.first_parts(&self.limit.per)?;
+        for subject in &mut all {
+            // This replaces a long subject by its hash.
+            let text = String::from_utf8_lossy(subject).into_owned();
+            subject::encode_parts(
+                text.split(char::from(SUBJECT_SEPARATOR)).map(subject::SubjectPart::Subject),
+                subject,
+            );
+        }
+        Some(all)
+    }
+
+    fn first_parts(&self, per: &[Per]) -> Option<Vec<Vec<u8>>> {
+        let keys = self.keys.iter().take(COMPARED_MAX).map(ToString::to_string);
+        combinations(per, (&self.consumer.name, Some(self.consumer)), keys, Some(self.routes), COMPARED_MAX)
+    }
+
+    /// Those that have a bucket or an adjustment, emptiest first, and whether there may be more. A prepaid subject is
+    /// empty without either, so `with_unused` adds the others.
+    fn emptiest(&self, state: &State, at: At, with_unused: bool) -> (Vec<Arc<[u8]>>, bool) {
+        let Self { limit, keys, .. } = self;
+        let last = caller_part(&limit.per).or_else(|| attribute_place(&limit.per));
+        let Some(prefixes) = self.first_parts(last.and_then(|last| limit.per.get(..=last)).unwrap_or(&limit.per))
+        else {
+            return (Vec::new(), true);
+        };
+        let adjustments = state.registry.adjustments.of_limit(&limit.name);
+        let adjusted = |prefix: &'_ Vec<u8>| {
+            let from = adjustments.into_iter().flat_map(|all| all.range(Arc::<[u8]>::from(prefix.as_slice())..));
+            let own = from.map(|(subject, _)| subject).take_while(|subject| has_parts(subject, prefix));
+            own.take(COMPARED_MAX).cloned().collect::<Vec<_>>()
+        };
+        let unused = with_unused.then(|| self.all()).flatten().into_iter().flatten().map(Arc::from);
+        let subjects =
+            prefixes.iter().flat_map(|prefix| stored_subjects(state, &limit.name, prefix).chain(adjusted(prefix)));
+        let ranked = subjects.chain(unused).take(COMPARED_MAX).filter_map(|subject| {
+            let id = BucketId { limit: limit.name.clone(), subject };
+            // The cluster does not know which places are in use, so such subjects keep their own order.
+            let rank =
+                if limit.rule.is_in_flight() { 0 } else { rank(&state.buckets.peek(&state.registry, at, &id)?) };
+            Some((rank, id.subject))
+        });
+        let ranked: BTreeSet<_> = ranked.collect();
+        let has_more = ranked.len() > SUBJECTS_MAX || (keys.len() > COMPARED_MAX && limit.per.contains(&Per::Key));
+        (ranked.into_iter().take(SUBJECTS_MAX).map(|(_, subject)| subject).collect(), has_more)
+    }
+}
+
+/// Whether a part of a subject follows from the consumer, its key and the route.
+pub(super) const fn is_known(per: &Per) -> bool {
+    matches!(per, Per::Consumer | Per::Key | Per::Attribute(_) | Per::Route | Per::All)
+}
+
+/// The place of the part that names a key, or else a consumer.
+pub(super) fn caller_part(per: &[Per]) -> Option<usize> {
+    per.iter().position(|part| *part == Per::Key).or_else(|| per.iter().position(|part| *part == Per::Consumer))
+}
+
+fn attribute_place(per: &[Per]) -> Option<usize> {
+    per.iter().rposition(|part| matches!(part, Per::Attribute(_)))
+}
+
+/// The encoded combinations of these parts for a consumer, which is given by its name and its record. `None` if a part
+/// is unknown, or if there are more than `most` combinations.
+pub(super) fn combinations(
     per: &[Per],
-    consumer: &Name,
+    (name, consumer): (&Name, Option<&Consumer>),
     keys: impl Iterator<Item = String>,
     routes: Option<&[&Name]>,
     most: usize,
 ) -> Option<Vec<Vec<u8>>> {
-    let own =
-        per.iter().position(|part| *part == Per::Key).or_else(|| per.iter().position(|part| *part == Per::Consumer))?;
     let keys: Vec<String> = keys.take(if per.contains(&Per::Key) { most + 1 } else { 0 }).collect();
     let mut prefixes = vec![Vec::new()];
-    for (place, part) in per.iter().enumerate().take(own + 1) {
-        let values: Vec<&str> = match part {
-            Per::Consumer => vec![consumer.as_str()],
-            Per::Key => keys.iter().map(String::as_str).collect(),
-            Per::Route => routes?.iter().map(|route| route.as_str()).collect(),
+    for (place, part) in per.iter().enumerate() {
+        let values: Vec<String> = match part {
+            Per::Consumer => vec![name.to_string()],
+            Per::Attribute(attribute) => vec![attribute_part(consumer?, attribute).into_owned()],
+            Per::All => vec![subject::SubjectPart::ALL.to_string()],
+            Per::Key => keys.clone(),
+            Per::Route => routes?.iter().map(ToString::to_string).collect(),
             _ => return None,
         };
         if prefixes.len().saturating_mul(values.len()) > most {

@@ -7,7 +7,7 @@
 //! INVARIANT: a call reads a bounded number of buckets, and warns whenever a subject may be missing
 //! (`a_call_that_reaches_its_bound_warns_and_the_next_one_continues`).
 
-use super::of_consumer::{stored_subjects, subject_prefixes};
+use super::of_consumer::{caller_part, combinations, stored_subjects};
 use crate::{
     lists::page_size,
     name,
@@ -172,7 +172,8 @@ impl LowSubjectIndex {
         if plans.is_some_and(|plans| plans.reads_consumers()) {
             for (count, consumer) in now.consumers_changed_since(then).iter().enumerate() {
                 let keys = now.keys_of(consumer).chain(then.keys_of(consumer)).map(|key| key.id.to_string());
-                for prefix in subject_prefixes(&limit.per, consumer, keys, None, most)? {
+                let per = limit.per.get(..=caller_part(&limit.per)?)?;
+                for prefix in combinations(per, (consumer, None), keys, None, most)? {
                     subjects.extend(stored_subjects(state, name, &prefix).take(most + 1));
                 }
                 if subjects.len().max(count) > most {

@@ -2,7 +2,7 @@
 //! the confirmation, whose request id makes a repeated submission count once.
 
 use super::{
-    Visit,
+    PageContent, Visit,
     change::Proposed,
     limits::{self, LimitSubject},
     resource,
@@ -53,7 +53,10 @@ fn is_in_flight(limit: &ResourceInfo) -> bool {
 }
 
 /// Renders the forms for the subject that `usage` describes. `subject` is as the operator wrote it.
-pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply) -> Html {
+/// A form that was sent keeps what was typed into it.
+pub(super) fn forms(visit: &Visit, limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply) -> Html {
+    let typed = |form, field| if visit.fields.get("do") == form { visit.fields.get(field) } else { "" };
+    let text = |form, label, field, hint: &str| input(label, field, typed(form, field), hint);
     let form = |what: &str, inputs: Html, text: &str| {
         html!(
             "<form class=\"filter adjust\" method=\"get\" action=\"/change\">{}{}{}{}<button>{}</button></form>",
@@ -66,25 +69,25 @@ pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply
     };
     let example = |field| format!("such as {}, or unlimited", resource::field(limit, field));
     let amount = match resource::field(limit, "quota").as_str() {
-        "" if is_in_flight(limit) => input("Requests at once", "amount", "", &example("in_flight")),
+        "" if is_in_flight(limit) => text("override", "Requests at once", "amount", &example("in_flight")),
         "" => html!(
             "{}{}",
-            input("Rate", "amount", "", &example("rate")),
-            input("Burst", "burst", "", "one second's worth")
+            text("override", "Rate", "amount", &example("rate")),
+            text("override", "Burst", "burst", "one second's worth")
         ),
-        _ => input("Quota", "amount", "", &example("quota")),
+        _ => text("override", "Quota", "amount", &example("quota")),
     };
     let grant = usage.window_end_ms.filter(|_| takes_grants(usage)).map(|end| {
         let inputs = html!(
             "{}{}",
-            input("More in this window", "amount", "", "such as 1000"),
-            input("Order id", "id", "", "optional: one id counts once")
+            text("grant", "More in this window", "amount", "such as 1000"),
+            text("grant", "Order id", "id", "optional: one id counts once")
         );
         let about = html!("<p class=\"about\">Adds to the quota until this window ends, at {}.</p>", moment(end));
         let credit = html!(
             "{}{}",
-            input("Amount of credit", "amount", "", "such as 1000"),
-            input("Order id", "id", "", "optional: one id counts once")
+            text("credit", "Amount of credit", "amount", "such as 1000"),
+            text("credit", "Order id", "id", "optional: one id counts once")
         );
         let credit = html!(
             "<p class=\"about\">Credit is spent after the quota is used up, and does not end with the window.</p>{}",
@@ -98,7 +101,11 @@ pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply
     });
     let mut replace = html!(
         "<p class=\"about\">Replaces the amount of the plan for this subject. What it has used still counts.</p>{}",
-        form("override", html!("{}{}", amount, choice("Lasts", "lasts", "", &DURATIONS)), "Override…")
+        form(
+            "override",
+            html!("{}{}", amount, choice("Lasts", "lasts", typed("override", "lasts"), &DURATIONS)),
+            "Override…"
+        )
     );
     if !usage.override_rule.is_empty() {
         let query = [("do", "remove-override"), ("name", limit.name.as_str()), ("subject", subject)];
@@ -108,11 +115,30 @@ pub(super) fn forms(limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply
     html!("<div id=\"adjust-title\">{}{}</div>", grant, still("override", "Override the amount", &replace))
 }
 
+/// Shows the forms again, below the failure of one of them. Passes on the failure of any other change.
+pub(super) async fn correct(visit: &Visit, failure: ApiFailure) -> Result<PageContent, ApiFailure> {
+    // After a server error, only the same confirmation is safe to repeat.
+    if !["grant", "credit", "override"].contains(&visit.fields.get("do")) || failure.status.is_server_error() {
+        return Err(failure);
+    }
+    let Ok((limit, usage)) = current(visit).await else { return Err(failure) };
+    let forms = visit.operator.may_write.then(|| forms(visit, &limit, visit.fields.get("subject"), &usage));
+    let title = format!("Limit {} for {}", limit.name, usage.subject);
+    Ok(PageContent::titled(title, html!("{}{}", failure.to_html(), forms)).failed(Some(&failure)).not_refreshed())
+}
+
+/// The limit that a form names, and the use of its subject.
+async fn current(visit: &Visit) -> Result<(ResourceInfo, LimitUsageReply), ApiFailure> {
+    let limit = resource::get(visit, ReadAt::Cluster, "limit", visit.fields.get("name")).await?;
+    let usage = LimitSubject::of(&limit, visit.fields.get("subject")).usage(visit, ReadAt::Cluster).await?;
+    Ok((limit, usage))
+}
+
 /// Describes the change that one of the forms asks for.
 pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
     let (name, subject) = (visit.fields.get("name"), visit.fields.get("subject"));
-    let limit = resource::get(visit, ReadAt::Cluster, "limit", name).await?;
-    let now = LimitSubject::of(&limit, subject).usage(visit, ReadAt::Cluster).await?;
+    let (limit, now) = current(visit).await?;
+    checked(visit, &limit)?;
     let who = &now.subject;
     let before = match now.override_rule.as_str() {
         "" => format!(" amount: {}\n", now.rule),
@@ -120,7 +146,7 @@ pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
     };
     let (title, lines, consequence) = match visit.fields.get("do") {
         "grant" => {
-            let (amount, left) = (required_amount(visit)?, limits::left(&now));
+            let (amount, left) = (required_amount(visit)?, now.left());
             (
                 format!("Grant {who} {amount} more of {name}"),
                 format!(" amount: {}\n left: {left}\n+granted: {amount}\n", now.rule),
@@ -160,6 +186,7 @@ pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
         title,
         diff: format!(" limit: {name}\n subject: {who}\n{lines}"),
         consequence,
+        remaining: Html::default(),
         revision: None,
         path: "/limits",
         query: vec![("name", name.to_owned()), ("subject", subject.to_owned())],
@@ -168,23 +195,40 @@ pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
 
 /// Makes the confirmed change.
 pub(super) async fn make(visit: &Visit, options: Option<WriteOptions>) -> Result<WriteResult, ApiFailure> {
-    let fields = &visit.fields;
-    let limit = resource::get(visit, ReadAt::Cluster, "limit", fields.get("name")).await?;
-    let LimitSubject { limit: name, parts: subject, overflow, .. } = LimitSubject::of(&limit, fields.get("subject"));
+    // Reading the subject as the operator checks that it may know of an earlier grant.
+    let (limit, _) = current(visit).await?;
     let mut client = visit.admin.limits(ReadAt::Cluster);
+    match checked(visit, &limit)? {
+        AdjustingCall::Grant(request) => write(client.grant(GrantLimitRequest { write: options, ..request })).await,
+        AdjustingCall::Override(request) => {
+            write(client.r#override(OverrideLimitRequest { write: options, ..request })).await
+        }
+    }
+}
+
+/// The call that a form asks for.
+enum AdjustingCall {
+    Grant(GrantLimitRequest),
+    Override(OverrideLimitRequest),
+}
+
+/// Fails if the call would be rejected for its amount, or would add nothing.
+fn checked(visit: &Visit, limit: &ResourceInfo) -> Result<AdjustingCall, ApiFailure> {
+    let (fields, host) = (&visit.fields, &visit.console.host);
+    let LimitSubject { limit: name, parts: subject, overflow, .. } = LimitSubject::of(limit, fields.get("subject"));
     if let what @ ("grant" | "credit") = fields.get("do") {
         let (amount, id) = (required_amount(visit)?, fields.get("id").to_owned());
-        let request =
-            GrantLimitRequest { write: options, name, subject, overflow, amount, id, credit: what == "credit" };
-        return write(client.grant(request)).await;
+        let request = GrantLimitRequest { write: None, name, subject, overflow, amount, id, credit: what == "credit" };
+        let Some(earlier) = host.earlier_grant(&request) else { return Ok(AdjustingCall::Grant(request)) };
+        let hint = format!("The order {} added {earlier} earlier. It counts once, so nothing is added", request.id);
+        return Err(ApiFailure::new(StatusCode::CONFLICT, "Already granted", &hint));
     }
-    let mut request =
-        OverrideLimitRequest { write: options, name, subject, overflow, ..OverrideLimitRequest::default() };
+    let mut request = OverrideLimitRequest { name, subject, overflow, ..OverrideLimitRequest::default() };
     if fields.get("do") == "override" {
         match amount(visit)? {
-            limits::UNLIMITED if is_in_flight(&limit) => request.unlimited = true,
-            _ if is_in_flight(&limit) => request.in_flight = number(visit, "amount")?,
-            rate if resource::field(&limit, "quota").is_empty() => rate.clone_into(&mut request.rate),
+            limits::UNLIMITED if is_in_flight(limit) => request.unlimited = true,
+            _ if is_in_flight(limit) => request.in_flight = number(visit, "amount")?,
+            rate if resource::field(limit, "quota").is_empty() => rate.clone_into(&mut request.rate),
             quota => quota.clone_into(&mut request.quota),
         }
         request.burst = number(visit, "burst")?.unwrap_or_default();
@@ -192,7 +236,8 @@ pub(super) async fn make(visit: &Visit, options: Option<WriteOptions>) -> Result
     } else {
         request.remove = true;
     }
-    write(client.r#override(request)).await
+    host.check_override(&request)?;
+    Ok(AdjustingCall::Override(request))
 }
 
 fn amount(visit: &Visit) -> Result<&str, ApiFailure> {
@@ -213,5 +258,5 @@ fn number(visit: &Visit, field: &str) -> Result<Option<u64>, ApiFailure> {
 }
 
 fn invalid(title: &str) -> ApiFailure {
-    ApiFailure::new(StatusCode::BAD_REQUEST, title, "Nothing was changed. Go back and correct the form.")
+    ApiFailure::new(StatusCode::BAD_REQUEST, title, "Nothing was changed. Correct the form.")
 }

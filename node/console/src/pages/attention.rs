@@ -6,7 +6,7 @@ use super::{Visit, resource, route, slow, traffic, upstreams};
 use crate::{
     api::{ReadAt, read, sentence},
     graph::{percent, rate},
-    harm::{HarmKind, RouteHarm},
+    harm::{HarmKind, RouteHarm, rejects_all},
     html::{Html, html},
     parts::{count, link, notice, span},
     report::ErrorClass,
@@ -15,6 +15,7 @@ use proto::{
     admin::{HealthProblem, HealthReply, ListSuspensionsRequest, UpstreamHealthReply},
     health::HealthCode,
 };
+use std::collections::BTreeSet;
 
 /// Maximum notices of one urgency. A node that loses its network ejects every target.
 const NOTICES_MAX: usize = 5;
@@ -50,7 +51,12 @@ impl Concern {
 }
 
 /// The colour and the text of the badge in the header.
-pub(crate) fn state(visit: &Visit, health: Option<&HealthReply>) -> (&'static str, String) {
+/// `stranded` are the upstreams that have no healthy target on some node.
+pub(super) fn state(
+    visit: &Visit,
+    health: Option<&HealthReply>,
+    stranded: &BTreeSet<String>,
+) -> (&'static str, String) {
     let problem = health.and_then(|health| health.problems.first());
     if let Some(problem) = problem.filter(|problem| problem.is_critical()) {
         return ("bad", title(problem).to_owned());
@@ -61,6 +67,9 @@ pub(crate) fn state(visit: &Visit, health: Option<&HealthReply>) -> (&'static st
     }
     let harmed = harmed(visit);
     let Some(worst) = harmed.iter().map(|harm| harm.kind).min().filter(|kind| *kind != HarmKind::Rejecting) else {
+        if !stranded.is_empty() {
+            return ("bad", format!("{} down", count(stranded.len() as u64, "upstream")));
+        }
         if let Some(slow) = slow::summary(visit) {
             return ("warn", slow);
         }
@@ -76,12 +85,15 @@ pub(crate) fn state(visit: &Visit, health: Option<&HealthReply>) -> (&'static st
     (kind, format!("{what} {}", word.to_lowercase()))
 }
 
-/// Says whose traffic is unknown. Requests may fail there, so the cluster cannot be called healthy.
+/// Says whose traffic is unknown, or that no request is served. Either way, the cluster cannot be called healthy.
 fn unmeasured(visit: &Visit) -> Option<String> {
     let counted = visit.traffic();
     let silent = counted.nodes.values().filter(|node| node.silence.is_some()).count();
     match silent {
-        0 => counted.ticks.is_empty().then(|| "Measuring traffic".to_owned()),
+        0 => match counted.ticks.back() {
+            Some((tick, _)) => rejects_all(&counted.total, *tick).then(|| "All requests rejected".to_owned()),
+            None => Some("Measuring traffic".to_owned()),
+        },
         _ => Some(format!("Traffic of {} unknown", count(silent as u64, "node"))),
     }
 }
@@ -118,7 +130,9 @@ pub(super) async fn notices(
     }
     concerns.sort_by_key(|concern| concern.urgency);
     let mut shown = Html::default();
-    if state(visit, health).0 == "good" && concerns.iter().all(|concern| concern.urgency == Urgency::Harmless) {
+    // An upstream without a healthy target is among the concerns.
+    let is_calm = concerns.iter().all(|concern| concern.urgency == Urgency::Harmless);
+    if is_calm && state(visit, health, &BTreeSet::new()).0 == "good" {
         let text = match visit.team() {
             Some(team) => format!("No route of {team} is failing or slower than usual."),
             None => "The cluster is healthy, and no route is failing or slower than usual.".to_owned(),
@@ -212,7 +226,7 @@ pub(super) fn with_code(text: &str) -> Html {
 }
 
 /// Explains how losing the leader affects this node, and how stale its pages are.
-fn cut_off(visit: &Visit) -> Html {
+pub(super) fn cut_off(visit: &Visit) -> Html {
     if visit.here.authority_ms > 0 {
         return Html::default();
     }

@@ -19,6 +19,8 @@ use wording::CONTINUED;
 
 /// Maximum entries on a page.
 const ENTRIES_MAX: usize = 200;
+/// Maximum updates of consumers whose changes a list reads from the history: the newest.
+const DESCRIBED_MAX: usize = 10;
 /// Maximum time spent searching the log.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 const HOUR_MS: u64 = 60 * 60 * 1_000;
@@ -38,6 +40,8 @@ pub(super) struct AuditFilter {
     pub actor: String,
     /// The consumer that the entry must name; empty for any.
     pub consumer: String,
+    /// The resource that the entry must name exactly, as `KIND/NAME`; empty for any.
+    pub object: String,
     /// Lower-case words that must all occur in the entry.
     pub about: String,
     /// Whether to show only the first entry of a change that has several.
@@ -51,8 +55,9 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         since_ms: visit.here.now_ms.saturating_sub(hours.saturating_mul(HOUR_MS)),
         actor: visit.fields.get("actor").to_owned(),
         consumer: String::new(),
+        object: visit.fields.get("object").to_owned(),
         about: visit.fields.get("about").to_lowercase(),
-        is_brief: visit.fields.get("about").is_empty(),
+        is_brief: visit.fields.count(&["about", "object"]) == 0,
     };
     let found = newest(visit, &wanted, ENTRIES_MAX).await;
     let options = SINCE.map(|(name, text, _)| (name, text));
@@ -60,11 +65,12 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         "/audit",
         &input("What", "about", visit.fields.get("about"), "route, key, a name"),
         &html!(
-            "{}{}",
+            "{}{}{}",
             choice("When", "since", name, &options),
-            input("Who", "actor", &wanted.actor, "an operator's name")
+            input("Who", "actor", &wanted.actor, "an operator's name"),
+            input("Resource", "object", &wanted.object, "such as consumer/acme")
         ),
-        visit.fields.count(&["since", "actor"]),
+        visit.fields.count(&["since", "actor", "object"]),
     );
     let content = match found {
         Ok(found) if found.is_empty() => empty("No change found", &format!("No entry of {text} matches.")),
@@ -84,7 +90,7 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
     let mut client = visit.admin.audit(ReadAt::Here);
     // Without a search, older entries cannot be among the results. A change can have several entries, of which a brief
     // list shows one.
-    let is_search = !wanted.actor.is_empty() || !wanted.about.is_empty() || !wanted.consumer.is_empty();
+    let is_search = [&wanted.actor, &wanted.about, &wanted.consumer, &wanted.object].iter().any(|it| !it.is_empty());
     let last = if is_search { 0 } else { ENTRIES_MAX as u64 };
     let status = visit.console.recent.status(&visit.admin).await;
     let nodes = status.map(|status| status.answer.nodes.clone()).unwrap_or_default();
@@ -98,7 +104,13 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
     };
     let stream = read(client.read(request)).await?.map_ok(move |entry| wording::with_node_names(entry, &nodes));
     let stream = stream.try_filter(move |entry| std::future::ready(shown.is_empty() || entry.actor == shown));
-    newest_of(stream, wanted, most, SEARCH_TIMEOUT).await
+    let mut found = newest_of(stream, wanted, most, SEARCH_TIMEOUT).await?;
+    // The entry of an update names only the consumer.
+    for entry in found.iter_mut().filter(|entry| entry.action == "consumer.update").take(DESCRIBED_MAX) {
+        let lines = history::changed_lines(visit, entry.to_revision).await;
+        entry.subject.extend(lines.map(|lines| format!(" {lines}")));
+    }
+    Ok(found)
 }
 
 /// The actor that an entry must have in the log, and on the page; empty for any. The log knows a member only by its id.
@@ -129,7 +141,8 @@ async fn newest_of(
                 continue;
             }
             let text = wording::searched(&entry);
-            if wanted.about.split_whitespace().all(|word| text.contains(word)) {
+            let is_named = wanted.object.is_empty() || wording::names(&entry, &wanted.object);
+            if is_named && wanted.about.split_whitespace().all(|word| text.contains(word)) {
                 found.push_front(entry);
                 found.truncate(most);
             }

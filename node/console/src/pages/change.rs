@@ -2,17 +2,18 @@
 //! that has a revision is changed only if it is still at the previewed one. Rollbacks take the same two steps, in
 //! `history.rs`.
 
-use super::{PageContent, Visit, adjust, history, resource};
+use super::{PageContent, Visit, adjust, history, limits::CallerLimits, resource};
 use crate::{
-    api::{ApiFailure, ReadAt, read, write, write_options},
+    api::{ApiFailure, ReadAt, read, write},
     html::{Html, html},
-    parts::{diff, hidden, link, list, notice, still},
+    parts::{diff, hidden, link, list, moment, notice, still},
 };
 use http::StatusCode;
 use proto::admin::{
     LiftSuspensionRequest, ListSuspensionsRequest, RevokeKeyRequest, SetConsumerEnabledRequest, ShowKeyRequest,
-    WriteResult,
+    Suspension, WriteResult,
 };
+use reasons::Reason;
 
 /// A change that the operator is asked to confirm.
 pub(super) struct Proposed {
@@ -22,6 +23,8 @@ pub(super) struct Proposed {
     pub diff: String,
     /// The effect of the change, in words.
     pub consequence: &'static str,
+    /// The reasons why the caller's requests will still be rejected.
+    pub remaining: Html,
     /// The object's revision at the time of the preview.
     pub revision: Option<u64>,
     /// The path of the object's page, for the link back.
@@ -33,15 +36,19 @@ pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
     if visit.fields.get("do") == "rollback" {
         return history::review(visit).await;
     }
-    let proposed = propose(visit).await?;
+    let proposed = match propose(visit).await {
+        Ok(proposed) => proposed,
+        Err(failure) => return adjust::correct(visit, failure).await,
+    };
     let random = request_random()?;
     let query: Vec<(&str, &str)> = proposed.query.iter().map(|(field, value)| (*field, value.as_str())).collect();
     let carried = ["do", "id", "name"].into_iter().chain(adjust::FIELDS);
     let carried: Html = carried.map(|field| hidden(field, visit.fields.get(field))).collect();
     let form = html!(
-        "{}<p>{}</p><form method=\"post\" action=\"/change\">{}{}{}{}<p class=\"actions\"><button class=\"danger\">{}</button>{}</p></form>",
+        "{}<p>{}</p>{}<form method=\"post\" action=\"/change\">{}{}{}{}<p class=\"actions\"><button class=\"danger\">{}</button>{}</p></form>",
         diff(&proposed.diff),
         proposed.consequence,
+        proposed.remaining,
         carried,
         hidden("revision", &proposed.revision.map_or_else(String::new, |revision| revision.to_string())),
         hidden("request", &random),
@@ -63,11 +70,18 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
                 title: format!("{verb} the consumer {name}"),
                 diff: format!(" consumer: {name}\n-state: {from}\n+state: {to}\n"),
                 consequence: match what {
-                    "enable" => "Its keys are accepted again on every node.",
+                    "enable" => "Every node accepts its valid keys again.",
                     _ => {
                         "Every node rejects all its keys once this is applied. The keys are kept, \
                          and work again if the consumer is enabled."
                     }
+                },
+                remaining: match what {
+                    "enable" => {
+                        let limits = CallerLimits::read(visit, &name, "").await;
+                        limits.remaining(visit, |one| Reason::DisabledConsumer == one.reason.as_str())
+                    }
+                    _ => Html::default(),
                 },
                 revision: Some(info.revision),
                 path: "/consumers",
@@ -80,6 +94,7 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
                 title: format!("Revoke the key {id}"),
                 diff: format!(" key: {id}\n consumer: {}\n-state: {}\n+state: revoked\n", key.consumer, key.state),
                 consequence: "Every node rejects the key once this is applied. This cannot be undone.",
+                remaining: Html::default(),
                 revision: Some(key.revision),
                 path: "/keys",
                 query: vec![("id", id)],
@@ -91,16 +106,17 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
             let found = all.suspensions.iter().find(|one| one.id.to_string() == id);
             let one = found.ok_or_else(|| ApiFailure::not_found("such suspension any more"))?;
             let (by, consequence) = match one.rule.as_str() {
-                "" => (one.by.as_str(), "Every node admits the caller again once this is applied."),
+                "" => (one.by.as_str(), "This suspension ends on every node."),
                 rule if one.shadow => {
                     (rule, "The rule is in shadow mode, so this only removes the caller from the list.")
                 }
-                rule => (rule, "Every node admits the caller again once this is applied. The rule keeps counting."),
+                rule => (rule, "This suspension ends on every node. The rule keeps counting."),
             };
             Proposed {
                 title: format!("Lift the suspension of {}", one.caller),
                 diff: format!(" {}: {}\n-suspended by: {by}\n+suspension lifted\n", one.kind, one.caller),
                 consequence,
+                remaining: remaining(visit, one, &all.suspensions).await,
                 revision: None,
                 path: "/suspensions",
                 query: Vec::new(),
@@ -110,16 +126,28 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
     })
 }
 
+/// What still rejects a caller without this suspension.
+async fn remaining(visit: &Visit, lifted: &Suspension, all: &[Suspension]) -> Html {
+    let (consumer, key) = match lifted.kind.as_str() {
+        "consumer" => (lifted.caller.clone(), ""),
+        "key" => {
+            let key = read(visit.admin.keys(ReadAt::Here).show(ShowKeyRequest { id: lifted.caller.clone() })).await;
+            (key.unwrap_or_default().consumer, lifted.caller.as_str())
+        }
+        _ if all.iter().any(|one| one.caller == lifted.caller && one.id != lifted.id && !one.shadow) => {
+            return notice("warn", "Requests will still be rejected", &"The caller has another suspension.");
+        }
+        _ => return Html::default(),
+    };
+    CallerLimits::read(visit, &consumer, key).await.remaining(visit, |one| one.suspension == lifted.id)
+}
+
 pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let fields = &visit.fields;
     if fields.get("do") == "rollback" {
         return history::roll_back(visit).await;
     }
-    let options = Some(write_options(
-        fields.get("request"),
-        fields.number("issued").unwrap_or_default(),
-        fields.number("revision"),
-    ));
+    let options = Some(visit.write_options());
     let (id, name) = (fields.get("id").to_owned(), fields.get("name").to_owned());
     let (title, back, made) = match fields.get("do") {
         what @ ("enable" | "disable") => {
@@ -144,7 +172,10 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
                 _ => "The override is removed",
             };
             let back = link("/limits", &[("name", &name), ("subject", fields.get("subject"))], "Back to the limit");
-            (title.to_owned(), back, adjust::make(visit, options).await)
+            match adjust::make(visit, options).await {
+                Err(failure) => return adjust::correct(visit, failure).await,
+                made => (title.to_owned(), back, made),
+            }
         }
         "lift" => {
             let request = LiftSuspensionRequest { write: options, id: fields.number("id").unwrap_or_default() };
@@ -154,7 +185,12 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
         _ => return Err(ApiFailure::not_found("such change")),
     };
     match made {
-        Ok(result) => Ok(PageContent::written(title, &result, html!("{}<p>{}</p>", done(visit, &result).await, back))),
+        Ok(result) => Ok(PageContent::written(
+            &visit.here,
+            title,
+            &result,
+            html!("{}<p>{}</p>", done(visit, &result).await, back),
+        )),
         Err(trouble) if trouble.is_conflict => Err(ApiFailure {
             hint: "It has changed since you opened it, so nothing was done. Go back and review it again.".to_owned(),
             ..trouble
@@ -166,7 +202,8 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
 /// Renders the result of a write.
 pub(super) async fn done(visit: &Visit, result: &WriteResult) -> Html {
     let notices: Html = result.notices.iter().map(|text| html!("<p>{}</p>", text)).collect();
-    html!("{}{}", outcome(result, visit.node_names().await), notices)
+    let shown = html!("<p class=\"quiet\">As of {}.</p>", moment(visit.here.now_ms));
+    html!("{}{}{}", outcome(result, visit.node_names().await), notices, shown)
 }
 
 /// Says whether a write is in force. Only the nodes that have not confirmed it are named.
@@ -230,7 +267,7 @@ mod tests {
             let shown = outcome(&result, |id| format!("n{id}")).into_string();
             assert!(shown.contains(title) && !shown.contains("n1"), "{shown}");
             assert_eq!(shown.contains("<p>n2 "), state != "applied");
-            let page = PageContent::written("Revoked", &result, html!("the new key"));
+            let page = PageContent::written(&crate::LocalNode::default(), "Revoked", &result, html!("the new key"));
             let is_success = state != "pending";
             assert_eq!((page.status.is_success(), page.title.as_deref() == Some("Revoked")), (is_success, is_success));
             assert_eq!(page.content.into_string(), "the new key");

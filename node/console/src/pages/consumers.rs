@@ -23,19 +23,20 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     }
     let info = resource::get(visit, ReadAt::Here, "consumer", name).await?;
     let (limits, keys, failures, changes) = futures::join!(
-        CallerLimits::read(visit, name, ""),
+        CallerLimits::with_history(visit, name, ""),
         keys::of_consumer(visit, name),
         requests::recent(visit, "", name),
         changes(visit, name)
     );
     let (state, what, text) = match info.enabled {
-        true => (badge("good", "Enabled"), "disable", "Disable…"),
-        false => (badge("bad", "Disabled: keys rejected"), "enable", "Enable…"),
+        true => (html!("Enabled"), "disable", "Disable…"),
+        false => (badge("bad", "Disabled"), "enable", "Enable…"),
     };
     let or_none = |text: &str| html!("{}", if text.is_empty() { "none" } else { text });
     let about = html!(
         "{}<p class=\"actions\">{}</p>",
         facts(&[
+            ("Requests", limits.verdict()),
             ("State", state),
             ("Plan", or_none(&resource::field(&info, limits.plan_attribute()))),
             ("Roles", or_none(&resource::field(&info, "roles"))),
@@ -84,6 +85,10 @@ async fn changes(visit: &Visit, name: &str) -> Result<Html, ApiFailure> {
         "{}<p class=\"links\">{}{}</p>",
         audit::changes(&rows, &html!("<p class=\"quiet\">No change of it is recorded.</p>")),
         link("/history", &[("kind", "consumer"), ("name", name)], "All changes"),
-        link("/audit", &[("since", "all"), ("about", name)], "All events of its keys and limits")
+        link(
+            "/audit",
+            &[("since", "all"), ("object", &format!("consumer/{name}"))],
+            "All events of its keys and limits"
+        )
     ))
 }

@@ -7,10 +7,11 @@ use super::{
     owned, resource,
 };
 use crate::{
-    api::{ApiFailure, ReadAt, read, sentence, write, write_options},
+    api::{ApiFailure, ReadAt, read, sentence, write},
     html::{Html, html},
     parts::{diff, hidden, link, notice, still, table_with_caption},
 };
+use aws_lc_rs::digest::{SHA256, digest};
 use proto::admin::{AccessChange, ApplyReply, ApplyRequest, Place, ResourceChange, ResourceFile};
 
 /// The file name that error messages use for the text.
@@ -18,6 +19,7 @@ const FILE: &str = "the text";
 const EXAMPLE: &str = "routes:\n  orders: { paths: [\"/orders/{*rest}\"], upstream: orders }\n";
 
 pub(super) async fn edit(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    visit.check_role()?;
     let (kind, name) = (visit.fields.get("kind"), visit.fields.get("name"));
     if name.is_empty() {
         let intro = "Resources in the file are created or updated. All others stay unchanged.";
@@ -35,22 +37,27 @@ pub(super) async fn edit(visit: &Visit) -> Result<PageContent, ApiFailure> {
     ))
 }
 
+/// `before` is part of the form, so that the button of a preview sends the text as it is then.
 fn editor(visit: &Visit, text: &str, seen: &str, before: &Html) -> Html {
     let rows = text.lines().count().clamp(12, 40).to_string();
     // After a comparison the primary action is to apply, not to compare again.
     let button = if visit.is_form { "again" } else { "primary" };
-    let form = html!(
-        "<form method=\"post\" action=\"/review\">{}{}{}<label>Resource file (YAML or JSON)\
+    let area = html!(
+        "<label>Resource file (YAML or JSON)\
          <textarea name=\"text\" rows=\"{}\" spellcheck=\"false\" autocapitalize=\"off\">\n{}</textarea></label>\
-         <p class=\"actions\"><button class=\"{}\">Review the change…</button> <span class=\"quiet\">Nothing is changed yet.</span></p></form>",
-        hidden("kind", visit.fields.get("kind")),
-        hidden("name", visit.fields.get("name")),
-        hidden("seen", seen),
+         <p class=\"actions\"><button class=\"{}\">Review the change…</button> <span class=\"quiet\">Nothing is changed yet.</span></p>",
         rows,
         text,
         button
     );
-    html!("{}{}", before, still("editor", "Text", &form))
+    html!(
+        "<form method=\"post\" action=\"/review\">{}{}{}{}{}</form>",
+        hidden("kind", visit.fields.get("kind")),
+        hidden("name", visit.fields.get("name")),
+        hidden("seen", seen),
+        before,
+        still("editor", "Text", &area)
+    )
 }
 
 /// The submitted text. Browsers submit CRLF line endings.
@@ -62,20 +69,30 @@ fn files(text: &str) -> Vec<ResourceFile> {
     vec![ResourceFile { name: FILE.to_owned(), text: text.to_owned(), attached: Vec::new() }]
 }
 
+fn digest_of(text: &str) -> String {
+    hex::encode(digest(&SHA256, text.as_bytes()))
+}
+
 pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
-    let text = submitted(visit);
-    // The editor is always shown again, so that the text is not lost.
-    let editor = |before: &Html| editor(visit, &text, visit.fields.get("seen"), before);
-    Ok(match preview(visit, &text).await {
-        Ok(Some(preview)) => editor(&html!("{}{}", crossed(visit).await, preview)).into(),
+    visit.check_role()?;
+    Ok(match preview(visit, &submitted(visit)).await {
+        Ok(Some(preview)) => again(visit, &preview).await.into(),
         Ok(None) => {
-            editor(&notice("idle", "This changes nothing", &"The cluster already has this configuration.")).into()
+            let same = notice("idle", "This changes nothing", &"The cluster already has this configuration.");
+            editor(visit, &submitted(visit), visit.fields.get("seen"), &same).into()
         }
-        Err(trouble) => PageContent::titled("Not applied", editor(&trouble.to_html())),
+        Err(trouble) => PageContent::titled("Not applied", again(visit, &trouble.to_html()).await),
     })
 }
 
-/// What a resource file would change, with the button that applies it. `None` if it changes nothing.
+/// The editor with the submitted text, so that it is not lost.
+async fn again(visit: &Visit, before: &Html) -> Html {
+    let crossed = crossed(visit).await;
+    editor(visit, &submitted(visit), visit.fields.get("seen"), &html!("{}{}", crossed, before))
+}
+
+/// What a resource file would change, with the button that applies it. It belongs in a form with the field `text`.
+/// `None` if it changes nothing.
 pub(super) async fn preview(visit: &Visit, text: &str) -> Result<Option<Html>, ApiFailure> {
     let files = files(text);
     let request =
@@ -86,8 +103,8 @@ pub(super) async fn preview(visit: &Visit, text: &str) -> Result<Option<Html>, A
     }
     let revision = reply.result.as_ref().map_or(0, |result| result.revision);
     let form = html!(
-        "<form method=\"post\" action=\"/apply\">{}{}{}{}<p class=\"actions\"><button class=\"primary\">Apply</button> <a href=\"/\">Cancel</a></p></form>",
-        hidden("text", text),
+        "{}{}{}{}<p class=\"actions\"><button class=\"primary\" formaction=\"/apply\">Apply</button> <a href=\"/\">Cancel</a></p>",
+        hidden("reviewed", &digest_of(text)),
         hidden("revision", &revision.to_string()),
         hidden("request", &request_random()?),
         hidden("issued", &visit.here.now_ms.to_string()),
@@ -100,17 +117,14 @@ pub(super) async fn preview(visit: &Visit, text: &str) -> Result<Option<Html>, A
 async fn crossed(visit: &Visit) -> Html {
     let (kind, name) = (visit.fields.get("kind"), visit.fields.get("name"));
     let Some(seen) = visit.fields.number("seen") else { return Html::default() };
-    match resource::get(visit, ReadAt::Cluster, kind, name).await {
-        Ok(info) if info.revision != seen => {
-            let who = link("/history", &[("kind", kind), ("name", name)], "See who changed it");
-            notice(
-                "warn",
-                &format!("The {kind} {name} has changed since you opened it"),
-                &html!("Your text would undo that. {}.", who),
-            )
-        }
-        _ => Html::default(),
-    }
+    let what = match resource::get(visit, ReadAt::Cluster, kind, name).await {
+        Ok(info) if info.revision != seen => "changed",
+        Err(failure) if failure.status == http::StatusCode::NOT_FOUND => "been deleted",
+        _ => return Html::default(),
+    };
+    let who = link("/history", &[("kind", kind), ("name", name)], "See who changed it");
+    let title = format!("The {kind} {name} has {what} since you opened it");
+    notice("warn", &title, &html!("Your text would undo that. {}.", who))
 }
 
 /// The warnings of a plan, if it has any.
@@ -165,11 +179,13 @@ pub(super) fn changes(reply: &ApplyReply) -> Html {
 }
 
 pub(super) async fn apply(visit: &Visit) -> Result<PageContent, ApiFailure> {
-    let fields = &visit.fields;
-    let options =
-        write_options(fields.get("request"), fields.number("issued").unwrap_or_default(), fields.number("revision"));
+    if visit.fields.get("reviewed") != digest_of(&submitted(visit)) {
+        let page = review(visit).await?;
+        let changed = notice("warn", "The text has changed since its review", &"Nothing was applied. Review it again.");
+        return Ok(PageContent::titled("Review the change", html!("{}{}", changed, page.content)));
+    }
     let request = ApplyRequest {
-        write: Some(options),
+        write: Some(visit.write_options()),
         files: files(&submitted(visit)),
         keep_owners: true,
         ..ApplyRequest::default()
@@ -178,6 +194,7 @@ pub(super) async fn apply(visit: &Visit) -> Result<PageContent, ApiFailure> {
         Ok(reply) => {
             let result = reply.result.clone().unwrap_or_default();
             Ok(PageContent::written(
+                &visit.here,
                 "Applied",
                 &result,
                 html!("{}{}", done(visit, &result).await, still("changes", "What has changed", &changes(&reply))),
@@ -192,7 +209,7 @@ pub(super) async fn apply(visit: &Visit) -> Result<PageContent, ApiFailure> {
                 },
                 false => trouble,
             };
-            Ok(PageContent::titled("Not applied", editor(visit, &submitted(visit), "", &trouble.to_html())))
+            Ok(PageContent::titled("Not applied", again(visit, &trouble.to_html()).await))
         }
     }
 }

@@ -2,7 +2,7 @@
 //! nothing.
 
 use super::{
-    PageContent, Visit,
+    PageContent, Visit, attention,
     limits::{self, LimitSubject},
     resource,
 };
@@ -12,6 +12,7 @@ use crate::{
     parts::{badge, choice, code, facts, input, link, notice, section, still, table_with_caption},
 };
 use proto::admin::{ExplainReply, ExplainRequest, LimitUse};
+use units::credentials;
 
 const METHODS: [(&str, &str); 7] = [
     ("GET", "GET"),
@@ -35,17 +36,40 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 
 /// The form, filled in with the previous input. Credentials are sent in the body, and only a key id is shown again.
 pub(super) fn form(visit: &Visit) -> Html {
-    let id = visit.fields.get("credential");
-    let id = if kind(id) == CredentialKind::KeyId { id } else { "" };
+    let (credential, headers) = credential_and_headers(visit);
+    let id = credential.strip_prefix("qk_").and_then(|rest| rest.split('_').next()).unwrap_or(credential);
+    let (id, hint) = match kind(id) {
+        CredentialKind::None | CredentialKind::KeyId if id != credential || visit.fields.get("credential") == id => {
+            (id, "the id of a key, a whole key, or a token")
+        }
+        _ => ("", "paste it again: a secret is not kept"),
+    };
     html!(
         "<form class=\"filter\" method=\"post\" action=\"/explain\">{}{}{}{}{}{}<button class=\"primary\">Explain</button></form>",
-        input("Key or token", "credential", id, "the id of a key, a whole key, or a token"),
+        input("Key or token", "credential", id, hint),
         choice("Method", "method", visit.fields.get("method"), &METHODS),
-        input("URL or path", "url", visit.fields.get("url"), "/orders/42"),
+        input("URL or path", "url", &credentials::without_secrets(visit.fields.get("url")), "/orders/42"),
         input("Client address", "client", visit.fields.get("client"), "127.0.0.1"),
-        input("Headers", "headers", visit.fields.get("headers"), "X-Version: 2 | X-Env: test"),
+        input("Headers", "headers", &headers.join(" | "), "X-Version: 2 | X-Env: test"),
         input("Listener", "listener", visit.fields.get("listener"), "default"),
     )
+}
+
+fn headers(visit: &Visit) -> impl Iterator<Item = &str> {
+    visit.fields.get("headers").split(" | ").map(str::trim).filter(|header| !header.is_empty())
+}
+
+/// The credential, which may have been given as a header, and the headers that hold none.
+fn credential_and_headers(visit: &Visit) -> (&str, Vec<&str>) {
+    let is_secret = |header: &&str| {
+        let name = header.split(':').next().unwrap_or_default().to_lowercase();
+        ["x-api-key", "authorization"].contains(&name.trim()) || credentials::whole(header).next().is_some()
+    };
+    let (secret, others): (Vec<&str>, _) = headers(visit).partition(is_secret);
+    let given = secret
+        .first()
+        .and_then(|header| credentials::whole(header).next().or_else(|| header.rsplit([' ', ':']).next()));
+    (Some(visit.fields.get("credential")).filter(|own| !own.is_empty()).or(given).unwrap_or_default(), others)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,12 +92,16 @@ fn kind(text: &str) -> CredentialKind {
 }
 
 async fn answer(visit: &Visit, url: &str) -> Result<Html, ApiFailure> {
-    let credential = visit.fields.get("credential");
-    let of = |wanted: CredentialKind| if kind(credential) == wanted { credential.to_owned() } else { String::new() };
+    let (credential, _) = credential_and_headers(visit);
+    // A header has a whole key, however short.
+    let is_in_header = credential != visit.fields.get("credential");
+    let kind = Some(kind(credential)).filter(|kind| !is_in_header || *kind != CredentialKind::KeyId);
+    let of = |wanted: CredentialKind| {
+        if kind.unwrap_or(CredentialKind::Key) == wanted { credential.to_owned() } else { String::new() }
+    };
     let method = Some(visit.fields.get("method")).filter(|method| !method.is_empty()).unwrap_or("GET");
-    let headers = visit.fields.get("headers").split(" | ").map(str::trim).filter(|header| !header.is_empty());
     let request = ExplainRequest {
-        headers: headers.map(str::to_owned).collect(),
+        headers: headers(visit).map(str::to_owned).collect(),
         key: of(CredentialKind::Key),
         key_id: of(CredentialKind::KeyId),
         token: of(CredentialKind::Token),
@@ -87,9 +115,11 @@ async fn answer(visit: &Visit, url: &str) -> Result<Html, ApiFailure> {
     let next = match (reply.allowed, reply.stage.as_str()) {
         (false, "authorize") => denied_caller_roles(visit, &reply).await,
         (false, "limit") => used_up(visit, &reply).await,
+        (true, _) => attention::cut_off(visit),
         _ => Html::default(),
     };
-    Ok(explained(&format!("{method} {url}"), &reply, &next))
+    let request = format!("{method} {}", credentials::without_secrets(url));
+    Ok(explained(&request, outcome(&reply, visit.here.authority_ms > 0), &reply, &next))
 }
 
 /// Shows the caller's roles, which policies match on, when policies deny the request.
@@ -113,9 +143,9 @@ async fn used_up(visit: &Visit, reply: &ExplainReply) -> Html {
     subject.usage(visit, ReadAt::Here).await.map(|usage| limits::shortage(visit, &subject, &usage)).unwrap_or_default()
 }
 
-/// The colour and the words of the result. It is green only if every quota was checked. A rate, whose rule names its
-/// burst, refills by itself, and places become free.
-fn outcome(reply: &ExplainReply) -> (&'static str, &'static str) {
+/// The colour and the words of the result. It is green only if the node has its lease, and every quota was checked. A
+/// rate, whose rule names its burst, refills by itself, and places become free.
+fn outcome(reply: &ExplainReply, has_lease: bool) -> (&'static str, &'static str) {
     let is_unchecked = |used: &LimitUse| {
         let is_quota =
             used.rule != limits::UNLIMITED && !used.rule.contains("burst") && !used.rule.ends_with(limits::IN_FLIGHT);
@@ -123,13 +153,16 @@ fn outcome(reply: &ExplainReply) -> (&'static str, &'static str) {
     };
     match (reply.allowed, reply.limits.iter().any(is_unchecked)) {
         (false, _) => ("bad", "is rejected"),
+        (true, _) if !has_lease && reply.opt_outs.iter().any(|setting| setting.contains("isolated")) => {
+            ("warn", "is allowed, for as long as this node may serve it without the cluster")
+        }
+        (true, _) if !has_lease => ("bad", "is allowed, but this node is cut off and responds with 503"),
         (true, true) => ("warn", "is allowed, unless a quota that could not be checked is used up"),
         (true, false) => ("good", "is allowed"),
     }
 }
 
-fn explained(request: &str, reply: &ExplainReply, next: &Html) -> Html {
-    let (kind, verdict) = outcome(reply);
+fn explained(request: &str, (kind, verdict): (&'static str, &str), reply: &ExplainReply, next: &Html) -> Html {
     let verdict = notice(kind, &format!("{request} {verdict}"), &crate::api::sentence(&reply.reason));
     let named =
         |path: &str, name: &str| if name.is_empty() { Html::default() } else { link(path, &[("name", name)], name) };
@@ -192,7 +225,7 @@ mod tests {
     fn the_result_is_green_only_if_every_quota_was_checked() {
         let colour = |allowed, rule: &str, scope: &str, remaining| {
             let used = LimitUse { rule: rule.to_owned(), scope: scope.to_owned(), remaining, ..LimitUse::default() };
-            outcome(&ExplainReply { allowed, limits: vec![used], ..ExplainReply::default() }).0
+            outcome(&ExplainReply { allowed, limits: vec![used], ..ExplainReply::default() }, true).0
         };
         assert_eq!(colour(false, "5/day", "cluster", Some(0)), "bad");
         assert_eq!(colour(true, "5/day", "cluster", Some(1)), "good");

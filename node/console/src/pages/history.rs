@@ -6,7 +6,7 @@ use super::{
     edit, owned, resource,
 };
 use crate::{
-    api::{ApiFailure, ReadAt, read, write, write_options},
+    api::{ApiFailure, ReadAt, read, write},
     html::{Html, html},
     parts::{ago, button, choice, count, diff, empty, facts, hidden, input, link, moment, notice, section, still},
 };
@@ -81,9 +81,16 @@ pub(super) async fn recent(visit: &Visit, kind: &str, name: &str) -> Html {
     section("recent-changes", "Recent changes", &content)
 }
 
-/// The newest change of a resource, if the history has it.
-pub(super) async fn last_change(visit: &Visit, kind: &str, name: &str) -> Option<RevisionInfo> {
-    newest(visit, kind, name, 1).await.ok()?.pop()
+/// What a revision changed in its first resource, such as `from plan: free to plan: pro`.
+pub(super) async fn changed_lines(visit: &Visit, revision: u64) -> Option<String> {
+    let info = read(visit.admin.history(ReadAt::Here).get(GetRevisionRequest { revision, skip: 0 })).await.ok()?;
+    let lines = &info.changes.first()?.diff;
+    // Fields are indented, unlike the headers of the diff.
+    let [old, new] = ["- ", "+ "].map(|sign| {
+        let changed = Vec::from_iter(lines.lines().filter_map(|line| line.strip_prefix(sign)).map(str::trim));
+        if changed.is_empty() { "nothing".to_owned() } else { changed.join(", ") }
+    });
+    (old != new).then(|| format!("from {old} to {new}"))
 }
 
 /// The newest revisions of a resource or, if `kind` is empty, of all.
@@ -218,8 +225,7 @@ pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
 pub(super) async fn roll_back(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let fields = &visit.fields;
     let revision = number(fields.get("id"))?;
-    let options =
-        write_options(fields.get("request"), fields.number("issued").unwrap_or_default(), fields.number("revision"));
+    let options = visit.write_options();
     let deletions_agreed = fields.number("deletions").unwrap_or(0);
     let request = RollbackRequest { write: Some(options), revision, deletions_agreed, ..RollbackRequest::default() };
     let reply = write(visit.admin.history(ReadAt::Cluster).rollback(request)).await.map_err(|trouble| {
@@ -229,7 +235,7 @@ pub(super) async fn roll_back(visit: &Visit) -> Result<PageContent, ApiFailure> 
     let result = reply.result.clone().unwrap_or_default();
     let links = html!("<p>See {}, or {}.</p>", to(result.revision), link("/", &[], "the overview"));
     let content = html!("{}{}{}", done(visit, &result).await, edit::warnings(&reply), links);
-    Ok(PageContent::written(format!("Revision {revision} is rolled back"), &result, content))
+    Ok(PageContent::written(&visit.here, format!("Revision {revision} is rolled back"), &result, content))
 }
 
 fn number(revision: &str) -> Result<u64, ApiFailure> {

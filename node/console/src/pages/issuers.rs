@@ -72,10 +72,11 @@ fn fetched(visit: &Visit, issuer: &str) -> Html {
     let when = at_ms.map(|at_ms| html!(", fetched {}", ago((*at_ms).min(visit.here.now_ms), visit.here.now_ms)));
     match gauges().find_map(|gauges| gauges.issuer_errors.get(issuer)) {
         Some(error) => html!(
-            "Published keys{} {}<p class=\"problem\">{}. Keys that were fetched earlier stay in force.</p>",
+            "Published keys{} {}<p class=\"problem\">{}.{}</p>",
             when,
             badge("bad", "Fetch fails"),
-            error
+            error,
+            at_ms.map(|_| " Keys that were fetched earlier stay in force.")
         ),
         None if when.is_some() => html!("Published keys{}", when),
         None => html!("Published keys {}", badge("idle", "Not fetched by this leader yet")),

@@ -17,9 +17,9 @@ const OF_CONSUMER_MAX: u32 = 20;
 /// The fields of the list's form.
 const FIELDS: [&str; 4] = ["search", "consumer", "state", "sort"];
 const SORTS: [(&str, &str); 5] = [
-    ("", "Id"),
+    ("", "Newest first"),
+    ("id", "Id"),
     ("consumer", "Consumer"),
-    ("-created", "Newest first"),
     ("created", "Oldest first"),
     ("expires", "Earliest expiry"),
 ];
@@ -45,7 +45,11 @@ async fn list(visit: &Visit) -> Result<Html, ApiFailure> {
         ));
     }
     let paged = Paged { visit, path: "/keys", fields: &FIELDS, plural: "keys" };
-    let (sort, descending) = paged.sort();
+    let (sort, descending) = match asked("sort").as_str() {
+        "" => ("created".to_owned(), true),
+        "id" => Default::default(),
+        _ => paged.sort(),
+    };
     let request = KeyPageRequest {
         search: asked("search"),
         consumer: asked("consumer"),
@@ -174,10 +178,11 @@ fn last_use_of(nodes: &[NodeKeyUses], now_ms: u64) -> Html {
     html!("{}{}", used, (!silent.is_empty()).then(|| html!(" <small>(unknown on {})</small>", silent.join(", "))))
 }
 
+/// Never green, because a valid key can be suspended, or belong to a consumer that is rejected.
 fn state(state: &str) -> Html {
     match state {
-        "active" => badge("good", "Active"),
-        "rotating" => badge("good", "Active, rotating"),
+        "active" => html!("Active"),
+        "rotating" => html!("Active, rotating"),
         "expired" => badge("warn", "Expired"),
         "revoked" => badge("bad", "Revoked"),
         other => badge("idle", other),
@@ -193,8 +198,10 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
         (_, true) => "imported",
         _ => "",
     };
-    let (used, limits) = futures::join!(last_use(visit, &key), CallerLimits::read(visit, &key.consumer, &key.id));
+    let (used, limits) =
+        futures::join!(last_use(visit, &key), CallerLimits::with_history(visit, &key.consumer, &key.id));
     let about = facts(&[
+        ("Requests", limits.verdict()),
         ("State", state(&key.state)),
         ("Consumer", link("/consumers", &[("name", &key.consumer)], &key.consumer)),
         ("Name", html!("{}", key.name)),

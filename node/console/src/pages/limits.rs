@@ -6,7 +6,7 @@ mod running_out;
 mod subject;
 
 pub(super) use of_caller::{CallerLimits, access_warning};
-pub(super) use subject::{LimitSubject, left, shortage};
+pub(super) use subject::{LimitSubject, shortage};
 
 use super::{PageContent, Visit, adjust, resource};
 use crate::{
@@ -34,7 +34,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         let content = html!("{}{}{}{}", subject_form(&info), low, plans(&info), resource::file(visit, &info).await?);
         return Ok(PageContent::titled(format!("Limit {name}"), content));
     }
-    let subject = LimitSubject::of(&info, written);
+    let subject = LimitSubject::searched(visit, &info, written).await;
     let (usage, windows) = futures::join!(subject.usage(visit, ReadAt::Here), subject.closed_windows(visit));
     let usage = match usage {
         Ok(usage) => usage,
@@ -51,7 +51,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         "<div id=\"spent\" data-live>{}</div>{}{}{}{}",
         subject::alert(visit, &subject, &usage),
         section("left", "Usage", &details(visit, &info, &subject, &usage).await),
-        visit.operator.may_write.then(|| adjust::forms(&info, written, &usage)),
+        visit.operator.may_write.then(|| adjust::forms(visit, &info, &subject.written, &usage)),
         (!history.is_empty()).then(|| section("history", "Usage history", &history)),
         plans(&info)
     );
@@ -65,6 +65,7 @@ fn subject_form(limit: &ResourceInfo) -> Html {
         "consumer" => "a consumer's name",
         "ip" => "an address",
         "route" => "a route's name",
+        part if part.starts_with("attribute:") => "a value, or a consumer that has it",
         _ => "a value",
     });
     let form = html!(

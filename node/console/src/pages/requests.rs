@@ -4,29 +4,47 @@ use super::{PageContent, Visit};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, badge, code, empty, facts, input, link, moment, notice, search, section, span, table, url},
+    parts::{ago, badge, button, code, empty, facts, input, link, moment, notice, search, section, span, table, url},
 };
+use jiff::{Timestamp, civil, tz::TimeZone};
 use percent_encoding::percent_decode_str;
 use proto::admin::{FailedRequest, FailuresReply, ListFailuresRequest, RejectingLimit, ShowFailureRequest};
 use reasons::Reason;
 
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The number of failures on the list's own page.
 const LISTED: u32 = 50;
 /// The number of failures on the page of a route or consumer.
 const RECENT: u32 = 5;
+/// The commands in remedies that the console has a page for: their first words, and the page's path and title.
+const COMMAND_PAGES: [(&str, &str, &str); 6] = [
+    ("quoratectl suspensions", "/suspensions", "Suspensions"),
+    ("quoratectl upstreams", "/upstreams", "Upstreams"),
+    ("quoratectl keys", "/keys", "Keys"),
+    ("quoratectl consumers", "/consumers", "Consumers"),
+    ("quoratectl history", "/history", "History"),
+    ("quoratectl cluster", "/", "Overview"),
+];
 
 /// `/requests`. The look-up form leads to `/requests?id=ID`.
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
-    let (id, route, consumer) = (visit.fields.get("id"), visit.fields.get("route"), visit.fields.get("consumer"));
+    let id = visit.fields.get("id");
     if !id.is_empty() {
         return one(visit, id).await;
     }
-    let (first, more) = (input("Route", "route", route, "any"), input("Consumer", "consumer", consumer, "any"));
-    let filter = search("/requests", &first, &more, visit.fields.count(&["consumer"]));
-    let found = match list(visit, route, consumer, LISTED).await {
+    let text = |label, field, hint| input(label, field, visit.fields.get(field), hint);
+    let more = [
+        text("Route", "route", "any"),
+        text("Status", "status", "such as 429 or 5xx"),
+        text("From (UTC)", "since", "14:00, or 2026-01-31 14:00"),
+        text("Until (UTC)", "until", "now"),
+    ];
+    let set = visit.fields.count(&["route", "status", "since", "until"]);
+    let filter = search("/requests", &text("Consumer", "consumer", "any"), &more.into_iter().collect(), set);
+    let found = match filtered(visit).await {
         Ok(reply) => {
             let more = (reply.omitted > 0)
-                .then(|| html!("<p class=\"quiet\">Older failures that are not shown: {}.</p>", reply.omitted));
+                .then(|| html!("<p class=\"quiet\">Failures that are not shown: {}. Each caller gets an equal share of the list.</p>", reply.omitted));
             html!("{}{}{}", failures(visit, &reply), more, reach(&reply))
         }
         Err(trouble) => trouble.to_html(),
@@ -42,23 +60,55 @@ pub(super) async fn at(visit: &Visit, path: &str) -> Result<PageContent, ApiFail
 
 /// The section "Recent failures" for the page of a route or a consumer. An empty name matches all.
 pub(super) async fn recent(visit: &Visit, route: &str, consumer: &str) -> Html {
-    let content = match list(visit, route, consumer, RECENT).await {
+    let request = ListFailuresRequest {
+        route: route.to_owned(),
+        consumer: consumer.to_owned(),
+        limit: RECENT,
+        ..ListFailuresRequest::default()
+    };
+    let content = match list(visit, request).await {
         Ok(reply) => {
-            let more = link("/requests", &[("route", route), ("consumer", consumer)], "Show more failures");
-            html!("{}{}", failures(visit, &reply), (reply.omitted > 0).then(|| html!("<p>{}</p>", more)))
+            let more = link("/requests", &[("route", route), ("consumer", consumer)], "Search by time and status");
+            let reach = reply.requests.is_empty().then(|| reach(&reply));
+            html!("{}{}<p>{}</p>", failures(visit, &reply), reach, more)
         }
         Err(trouble) => trouble.to_html(),
     };
     section("failures", "Recent failures", &content)
 }
 
-async fn list(visit: &Visit, route: &str, consumer: &str, limit: u32) -> Result<FailuresReply, ApiFailure> {
-    let request = ListFailuresRequest {
-        route: route.to_owned(),
-        consumer: consumer.to_owned(),
-        limit,
-        ..ListFailuresRequest::default()
+/// The failures that the page's form selects.
+async fn filtered(visit: &Visit) -> Result<FailuresReply, ApiFailure> {
+    let time = |field| {
+        let hint = "Write 14:00, 2026-01-31 14:00, or a time with an offset such as 2026-01-31T15:00+01:00";
+        let wrong = || ApiFailure::new(http::StatusCode::BAD_REQUEST, "The time cannot be read", hint);
+        read_time(visit.fields.get(field), visit.here.now_ms).ok_or_else(wrong)
     };
+    let [route, consumer, status] = ["route", "consumer", "status"].map(|field| visit.fields.get(field).to_owned());
+    let (since_ms, mut until_ms) = (time("since")?, time("until")?);
+    // A time of day that is still to come was taken for yesterday's.
+    if until_ms != 0 && until_ms <= since_ms && visit.fields.get("until").len() <= "14:00:00".len() {
+        until_ms += DAY_MS;
+    }
+    list(
+        visit,
+        ListFailuresRequest { route, consumer, status, since_ms, until_ms, limit: LISTED, ..Default::default() },
+    )
+    .await
+}
+
+/// Reads a time in UTC, unless it has an offset. A time of day means its last occurrence, and an empty text 0.
+fn read_time(text: &str, now_ms: u64) -> Option<u64> {
+    let dated = || Some(text.parse::<civil::DateTime>().ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp());
+    if let Some(time) = text.parse::<Timestamp>().ok().or_else(dated) {
+        return u64::try_from(time.as_millisecond()).ok();
+    }
+    let Ok(time) = text.parse::<civil::Time>() else { return text.is_empty().then_some(0) };
+    let of_day = u64::try_from(time.duration_since(civil::Time::midnight()).as_millis()).ok()?;
+    now_ms.checked_sub((now_ms + DAY_MS - of_day) % DAY_MS)
+}
+
+async fn list(visit: &Visit, request: ListFailuresRequest) -> Result<FailuresReply, ApiFailure> {
     // This service needs no majority.
     read(visit.admin.requests(ReadAt::Cluster).list(request)).await
 }
@@ -112,22 +162,37 @@ fn details(visit: &Visit, request: &FailedRequest) -> Html {
         ("Reason", code(&request.reason)),
         ("Firewall rules", text(&rules.join(", "))),
     ];
-    let lacked_place = Reason::find(&request.reason, Some(request.status)) == Some(Reason::NoPlace);
     if let Some(limit) = &request.limit {
         shown.push(("Limit", html!("<a href=\"{}\">{}</a>", limit_url(limit), limit.name)));
         shown.push(("Limit subject", text(&limit.subject.join(","))));
-        shown.extend((!lacked_place).then(|| ("Refills", ago(limit.refills_ms, visit.here.now_ms))));
+        shown.push(("Refills", ago(limit.refills_ms, visit.here.now_ms)));
     }
-    let command = Some(&request.command).filter(|command| !command.is_empty());
-    let command = command.map(|command| html!("<p>{}</p>", code(command)));
-    let adjust = request.limit.as_ref().filter(|limit| (limit.refills_ms != 0 || lacked_place) && !limit.overflow);
-    let adjust = adjust.filter(|_| visit.operator.may_write).map(|limit| {
-        let (form, text) =
-            if limit.grantable { ("grant", "Grant more…") } else { ("override", "Override the limit…") };
-        html!("<p class=\"actions\"><a class=\"button\" href=\"{}#{}-title\">{}</a></p>", limit_url(limit), form, text)
-    });
     let advice = notice(severity(request), &request.cause, &super::attention::with_code(&request.remedy));
-    html!("<section>{}{}{}{}</section>", advice, facts(&shown), command, adjust)
+    html!("<section>{}{}<p class=\"actions\">{}</p></section>", advice, facts(&shown), next_steps(visit, request))
+}
+
+/// The pages that do what the remedy advises, or else its command.
+fn next_steps(visit: &Visit, request: &FailedRequest) -> Html {
+    let FailedRequest { command, remedy, limit, key_id, method, client, .. } = request;
+    if let Some(limit) = limit.as_ref().filter(|_| command.starts_with("quoratectl limits")) {
+        let (form, text) = match (limit.grantable, limit.refills_ms) {
+            (true, 0) => ("credit", "Grant credit…"),
+            (true, _) => ("grant", "Grant more…"),
+            (false, _) => ("override", "Override the limit…"),
+        };
+        return super::adjust::form_link(visit, &limit.name, &limit.subject.join(","), form, text);
+    }
+    if command.starts_with("quoratectl explain") {
+        // Only the command has the URL's scheme and host.
+        let url = command.rsplit(' ').next().unwrap_or_default().trim_matches('\'');
+        let query = [("credential", key_id.as_str()), ("method", method), ("url", url), ("client", client)];
+        return button("/explain", &query, "Explain this request");
+    }
+    let advised = COMMAND_PAGES.iter().filter(|(start, ..)| command.contains(start) || remedy.contains(start));
+    let pages: Html = advised.map(|(_, path, title)| button(path, &[], title)).collect();
+    // No page creates a password.
+    let has_page = command.is_empty() || command.starts_with("quoratectl upstreams");
+    html!("{}{}", (!has_page).then(|| code(command)), pages)
 }
 
 /// The limit's page for the subject, which has the forms for a grant and an override.
@@ -144,8 +209,7 @@ fn failures(visit: &Visit, reply: &FailuresReply) -> Html {
         };
         vec![
             request_link(&request.request_id),
-            // A request can fail after the page has read the time.
-            ago(request.time_ms.min(visit.here.now_ms), visit.here.now_ms),
+            super::audit::when(request.time_ms, visit.here.now_ms),
             named("/routes", "name", &request.route),
             caller,
             status(request),
@@ -153,19 +217,17 @@ fn failures(visit: &Visit, reply: &FailuresReply) -> Html {
         ]
     };
     let rows: Vec<Vec<Html>> = reply.requests.iter().map(row).collect();
-    let none = empty("No recent failures", &"Rejected requests, upstream errors and broken responses appear here.");
+    let none =
+        empty("No such failure is recorded", &"Rejected requests, upstream errors and broken responses appear here.");
     let columns = ["Request", "Time", "Route", "Caller", "Status", "Cause"];
     html!("{}{}", not_searched(reply), table("Failed requests, newest first", &columns, &rows, &none))
 }
 
-/// A link that shows the beginning of an id.
+/// A link that shows the whole id, so that it can be copied and looked up.
 fn request_link(id: &str) -> Html {
-    const SHOWN_CHARS: usize = 12;
     // A browser would resolve these two as path segments.
     let href = if matches!(id, "." | "..") { url("/requests", &[("id", id)]) } else { format!("/requests/{id}") };
-    let rest = id.chars().nth(SHOWN_CHARS).map(|_| "…");
-    let start: String = id.chars().take(SHOWN_CHARS).collect();
-    html!("<a href=\"{}\" title=\"{}\"><code>{}{}</code></a>", href, id, start, rest)
+    html!("<a href=\"{}\"><code>{}</code></a>", href, id)
 }
 
 /// A warning for each node whose failures are missing.
@@ -198,4 +260,16 @@ fn severity(request: &FailedRequest) -> &'static str {
 /// A link to a resource's page, or nothing for an empty name.
 fn named(path: &str, field: &str, name: &str) -> Html {
     if name.is_empty() { Html::default() } else { link(path, &[(field, name)], name) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_of_day_means_its_last_occurrence_in_utc() {
+        let hours = |text| read_time(text, 2 * DAY_MS + 7_200_000).map(|ms| ms / 3_600_000);
+        let read = ["", "01:00", "03:00", "1970-01-02 05:00", "1970-01-02T05:00+01:00", "soon"].map(hours);
+        assert_eq!(read, [Some(0), Some(49), Some(27), Some(29), Some(28), None]);
+    }
 }

@@ -189,6 +189,15 @@ pub(super) async fn list_with(
     kind: &'static str,
     more: impl Fn(&ResourceInfo) -> Vec<(&'static str, Html)> + Send,
 ) -> Result<Html, ApiFailure> {
+    form_and_list(visit, kind, more).await.map(|(form, list)| html!("{}{}", form, list))
+}
+
+/// The two parts of [`list_with`], for a page that shows more results of the search between them.
+pub(super) async fn form_and_list(
+    visit: &Visit,
+    kind: &'static str,
+    more: impl Fn(&ResourceInfo) -> Vec<(&'static str, Html)> + Send,
+) -> Result<(Html, Html), ApiFailure> {
     let view = view(kind)?;
     let paged = Paged { visit, path: view.path, fields: &FIELDS, plural: view.plural };
     let (sort, descending) = paged.sort();
@@ -208,8 +217,9 @@ pub(super) async fn list_with(
     let reply = read(visit.admin.lists(ReadAt::Here).resources(request)).await?;
     let page = reply.page.unwrap_or_default();
     if page.total == 0 {
-        let none = empty(&format!("No {} yet", view.plural), &html!("{} {}", view.none, write_more(visit, view)));
-        return Ok(section("list", view.title, &none));
+        let title = format!("No {} yet", view.title.to_lowercase());
+        let none = empty(&title, &html!("{} {}", view.none, write_more(visit, view)));
+        return Ok((Html::default(), section("list", view.title, &none)));
     }
     let specs: Vec<Value> =
         reply.resources.iter().map(|info| serde_json::from_str(&info.json).unwrap_or_default()).collect();
@@ -231,7 +241,7 @@ pub(super) async fn list_with(
     };
     let (columns, rows) = paging::split_columns(reply.resources.iter().zip(&specs).map(row).collect());
     let listed = html!("{}<p>{}</p>", paged.table(&page, &columns, &rows), write_more(visit, view));
-    Ok(html!("{}{}", list_form(visit, view), section("list", view.title, &listed)))
+    Ok((list_form(visit, view), section("list", view.title, &listed)))
 }
 
 fn list_form(visit: &Visit, view: &ResourceView) -> Html {
@@ -258,7 +268,8 @@ fn may_edit(visit: &Visit, view: &ResourceView) -> bool {
 }
 
 fn consumer_cells(info: &ResourceInfo, plan: Option<&Value>) -> [(&'static str, Html); 3] {
-    let state = if info.enabled { badge("good", "Enabled") } else { badge("bad", "Disabled") };
+    // Only the consumer's own page knows whether its requests pass.
+    let state = if info.enabled { html!("Enabled") } else { badge("bad", "Disabled") };
     let keys = format!("{}{}", info.keys, if info.keys >= KEYS_COUNTED_MAX { "+" } else { "" });
     [("Plan", html!("{}", cell(plan))), ("State", state), ("Keys", link("/keys", &[("consumer", &info.name)], &keys))]
 }
@@ -309,7 +320,7 @@ pub(super) fn file_alone(visit: &Visit, info: &ResourceInfo) -> Result<Html, Api
     } else {
         Html::default()
     };
-    let history = url("/audit", &[("since", "all"), ("about", &in_audit(kind, name))]);
+    let history = url("/audit", &[("since", "all"), ("object", &format!("{kind}/{name}"))]);
     let actions = html!(
         "<p class=\"actions\">{}<a class=\"button\" href=\"{}\">Who changed it</a> <span class=\"quiet\">revision {}{}</span></p>",
         edit,
@@ -318,12 +329,6 @@ pub(super) fn file_alone(visit: &Visit, info: &ResourceInfo) -> Result<Html, Api
         (!info.owner.is_empty()).then(|| format!(", owner {}", info.owner))
     );
     Ok(still("text", "As a resource file", &html!("<pre tabindex=\"0\">{}</pre>{}", text(view, info), actions)))
-}
-
-/// The search text that finds a resource in the audit log. Consumers use the bare name, because that is how the log
-/// records disabling one.
-pub(super) fn in_audit(kind: &str, name: &str) -> String {
-    if kind == "consumer" { name.to_owned() } else { format!("{kind}/{name}") }
 }
 
 /// A resource file with this one resource.

@@ -15,59 +15,35 @@ use crate::{
     parts::{ago, badge, code, count, facts, link, section, span, table, table_with_caption},
 };
 use futures::future::join_all;
-use proto::admin::{ResourceInfo, RevisionInfo};
+use proto::admin::{ResourceChange, ResourceInfo, RevisionInfo};
 use serde_json::Value;
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 /// Maximum policies on the page. Those that name the route come first.
 const POLICIES_MAX: usize = 20;
 /// Longer policies are cut. Their own page has the whole text.
 const POLICY_CHARS_MAX: usize = 400;
-/// Maximum rows of the latest changes, besides the route and its upstreams.
-const CHANGES_MAX: usize = 3;
-/// Maximum resources whose revisions the graphs mark: those that were changed last.
-const MARKED_MAX: usize = 10;
+/// Maximum revisions in the table of the latest changes.
+const CHANGES_MAX: usize = 6;
 /// The owner of the routes from Kubernetes, which inherit no limits.
 const CONTROLLER_OWNER: &str = "kubernetes";
 
 /// A route's document.
 pub(super) struct RouteSpec(Value);
 
-/// The last change of the route or of a resource that it depends on.
-struct LatestChange {
-    kind: &'static str,
-    name: String,
-    revision: u64,
-}
-
 pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFailure> {
     let info = resource::get(visit, ReadAt::Here, "route", name).await?;
     let mut route = RouteSpec::of(&info);
     route.resolve_limits(visit, &info.owner).await;
     let names = route.all_upstreams();
-    let (upstreams, limits, issuers, targets, policies, failures) = futures::join!(
-        each(visit, "upstream", names.clone()),
+    let (limits, targets, policies, failures, revisions) = futures::join!(
         each(visit, "limit", [route.texts("limits"), route.texts("anonymous_limits")].concat()),
-        each(visit, "issuer", route.issuers()),
-        upstreams::targets(visit, Some(&names)),
+        upstreams::targets(visit, |upstream, _| names.contains(&upstream)),
         applicable_policies(visit, name, &route),
         requests::recent(visit, name, ""),
+        revisions(visit, name, route.has_policies()),
     );
-    let changed = |kind: &'static str| {
-        move |info: &ResourceInfo| LatestChange { kind, name: info.name.clone(), revision: info.revision }
-    };
-    let own: Vec<_> =
-        std::iter::once(&info).map(changed("route")).chain(upstreams.iter().map(changed("upstream"))).collect();
-    let others: Vec<_> = (policies.iter())
-        .map(|policy| LatestChange { kind: "policy", name: policy.name.clone(), revision: policy.revision })
-        .chain(limits.iter().map(changed("limit")))
-        .chain(issuers.iter().map(changed("issuer")))
-        .collect();
-    let mut used: Vec<&LatestChange> = own.iter().chain(&others).collect();
-    used.sort_by_key(|change| Reverse(change.revision));
-    let used: Vec<_> = used.iter().take(MARKED_MAX).map(|change| (change.kind, change.name.as_str())).collect();
-    let revisions = traffic::revisions_of(visit, &used).await;
-    let (changes, policies) = futures::join!(changes(visit, own, others), policy_table(visit, &route, &policies));
+    let (changes, policies) = (changes(visit, &revisions), policy_table(visit, &route, &policies).await);
     let targets = if names.is_empty() { Html::default() } else { section("health", "Targets", &targets) };
     let content = html!(
         "{}{}{}{}{}{}{}{}{}",
@@ -246,49 +222,29 @@ fn measured(visit: &Visit, name: &str, revisions: &[RevisionInfo]) -> Html {
     )
 }
 
-/// The last change of each of `own`, and the newest of `others`, newest first.
-async fn changes(visit: &Visit, mut own: Vec<LatestChange>, mut others: Vec<LatestChange>) -> Html {
-    others.sort_by_key(|change| Reverse(change.revision));
-    own.extend(others.into_iter().take(CHANGES_MAX));
-    own.sort_by_key(|change| Reverse(change.revision));
-    let actors = actors(visit, &own).await;
-    let row = |change: &LatestChange| {
-        let LatestChange { kind, name, revision } = change;
-        let (at, actor) = match actors.get(revision) {
-            Some((at_ms, actor)) => (ago(*at_ms, visit.here.now_ms), html!("{}", actor)),
-            None => (Html::default(), Html::default()),
-        };
-        vec![
-            html!("<span class=\"quiet\">{}</span> {}", kind, name),
-            link(&format!("/history/{revision}"), &[], &format!("Revision {revision}")),
-            at,
-            actor,
-            link("/history", &[("kind", kind), ("name", name)], &format!("History of {kind} {name}")),
-        ]
-    };
-    let rows: Vec<Vec<Html>> = own.iter().map(row).collect();
-    let caption = "The route and what it depends on, newest first. A revision shows its diff and can be rolled back.";
-    html!(
-        "{}<p>A deleted policy appears only in the {}.</p>",
-        table_with_caption(
-            caption,
-            &["Resource", "Last change", "When", "By", "Earlier changes"],
-            &rows,
-            &Html::default()
-        ),
-        link("/history", &[], "history of all resources")
-    )
+/// The revisions that changed the route, or what applied to it before or after them, newest first.
+async fn revisions(visit: &Visit, name: &str, needs_permit: bool) -> Vec<RevisionInfo> {
+    let (console, name) = (Arc::clone(&visit.console), name.to_owned());
+    let changes = tokio::task::spawn_blocking(move || console.host.route_changes(&name, needs_permit)).await;
+    traffic::revisions_of(visit, &changes.unwrap_or_default()).await
 }
 
-/// The time and the actor of each change that the history still has, by revision.
-async fn actors(visit: &Visit, changes: &[LatestChange]) -> BTreeMap<u64, (u64, String)> {
-    let mut found = BTreeMap::new();
-    for change in changes {
-        if let Some(info) = history::last_change(visit, change.kind, &change.name).await {
-            found.insert(info.revision, (info.at_ms, history::actor(&info).to_owned()));
-        }
-    }
-    found
+fn changes(visit: &Visit, revisions: &[RevisionInfo]) -> Html {
+    let resource = |ResourceChange { kind, name, .. }: &ResourceChange| {
+        html!("<div>{}</div>", link("/history", &[("kind", kind), ("name", name)], &format!("{kind} {name}")))
+    };
+    let row = |info: &RevisionInfo| {
+        vec![
+            info.changes.iter().map(resource).collect(),
+            link(&history::path(info.revision), &[], &format!("Revision {}", info.revision)),
+            ago(info.at_ms, visit.here.now_ms),
+            html!("{}", history::actor(info)),
+        ]
+    };
+    let rows: Vec<Vec<Html>> = revisions.iter().take(CHANGES_MAX).map(row).collect();
+    let caption = "The route and what applied to it, newest first. A revision shows its diff and can be rolled back.";
+    let none = html!("<p class=\"quiet\">The history has no change of it.</p>");
+    table_with_caption(caption, &["Resources", "Change", "When", "By"], &rows, &none)
 }
 
 fn limit_table(route: &RouteSpec, limits: &[ResourceInfo]) -> Html {

@@ -3,15 +3,18 @@
 use super::{
     PageContent, Visit, resource,
     route::{self, RouteSpec},
-    traffic,
+    traffic, upstreams,
 };
 use crate::{
     api::{ApiFailure, ReadAt, read},
     graph::{latency, rate},
+    harm::{NOW_TICKS, ticks_since_success},
+    history::INTERVAL,
     html::{Html, html},
-    parts::{badge, link, table_with_caption},
+    parts::{badge, link, span, table_with_caption},
 };
 use proto::admin::{ListResourcesRequest, ResourceInfo};
+use std::collections::BTreeSet;
 
 /// The columns that [`cells`] fills.
 const COLUMNS: [&str; 2] = ["State", "Traffic"];
@@ -21,7 +24,8 @@ const USING_MAX: usize = 50;
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match visit.fields.get("name") {
         "" => {
-            let more = |info: &ResourceInfo| COLUMNS.into_iter().zip(cells(visit, info)).collect();
+            let stranded = upstreams::stranded(visit).await;
+            let more = |info: &ResourceInfo| COLUMNS.into_iter().zip(cells(visit, info, &stranded)).collect();
             Ok(resource::list_with(visit, "route", more).await?.into())
         }
         name => route::show(visit, name).await,
@@ -29,18 +33,28 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 }
 
 /// A route's state with the marker of an open route, and its traffic in the last minutes.
-pub(super) fn cells(visit: &Visit, info: &ResourceInfo) -> [Html; 2] {
-    let counted = visit.traffic();
+/// It is green only while requests succeed: a route that a mistyped path has cut off gets none.
+fn cells(visit: &Visit, info: &ResourceInfo, stranded: &BTreeSet<String>) -> [Html; 2] {
+    let (counted, route) = (visit.traffic(), RouteSpec::of(info));
+    let now = counted.ticks.back().map_or(0, |(tick, _)| *tick);
+    let idle_ticks = counted.routes.get(&info.name).and_then(|series| ticks_since_success(series, now));
     let counts = counted.routes.get(&info.name).map(|series| series.lately()).unwrap_or_default();
     let state = match traffic::harm_badge(visit, &counted, &info.name) {
         harm if !harm.is_empty() => harm,
-        _ if counts.requests() > 0 => badge("good", "Healthy"),
-        _ => html!("<span class=\"quiet\">No requests</span>"),
+        _ if route.upstreams().iter().any(|name| stranded.contains(*name)) => badge("bad", "No healthy target"),
+        _ => match idle_ticks {
+            Some(..NOW_TICKS) => badge("good", "Healthy"),
+            Some(ticks) => {
+                html!("<span class=\"quiet\">Last served {} ago</span>", span(ticks * INTERVAL.as_secs() * 1_000))
+            }
+            None if counts.requests() > 0 => badge("idle", "None served"),
+            None => html!("<span class=\"quiet\">No requests</span>"),
+        },
     };
     let rate = rate(counts.requests() as f32 * 1e3 / counted.lately_ms().max(1) as f32);
     let traffic =
         counts.percentile(0.95).map(|p95| html!("{}/s, p95\u{a0}{}", rate, latency(Some(p95)).replace(' ', "\u{a0}")));
-    [html!("{} {}", state, RouteSpec::of(info).open_badge()), traffic.unwrap_or_default()]
+    [html!("{} {}", state, route.open_badge()), traffic.unwrap_or_default()]
 }
 
 /// A table of the routes that use a resource, harmed ones first.
@@ -50,10 +64,13 @@ pub(super) async fn using(visit: &Visit, uses: impl Fn(&RouteSpec) -> bool) -> H
         Err(trouble) => return trouble.to_html(),
     };
     routes.retain(|info| uses(&RouteSpec::of(info)));
+    let stranded = upstreams::stranded(visit).await;
     let harmed = visit.traffic().harmed.clone();
     routes.sort_by_cached_key(|info| harmed.iter().position(|harm| harm.route == info.name).unwrap_or(usize::MAX));
     let row = |info: &ResourceInfo| {
-        std::iter::once(link("/routes", &[("name", &info.name)], &info.name)).chain(cells(visit, info)).collect()
+        std::iter::once(link("/routes", &[("name", &info.name)], &info.name))
+            .chain(cells(visit, info, &stranded))
+            .collect()
     };
     let rows: Vec<Vec<Html>> = routes.iter().take(USING_MAX).map(row).collect();
     let caption = match routes.len() {

@@ -7,12 +7,11 @@ pub(super) mod sign_up;
 
 use super::{Visit, change::request_random};
 use crate::{
-    api::{ApiFailure, write_options},
+    api::ApiFailure,
     html::{Html, html},
     parts::hidden,
 };
 use http::StatusCode;
-use proto::admin::WriteOptions;
 
 /// A form that makes one write.
 struct WriteForm {
@@ -26,18 +25,13 @@ struct WriteForm {
 }
 
 impl WriteForm {
-    /// Renders the form, below the failure of its last submission. Its field `seen` is the revision at which it was
-    /// opened.
+    /// Renders the form, below the failure of its last submission.
     fn render(&self, visit: &Visit, failure: Option<&ApiFailure>) -> Result<Html, ApiFailure> {
         // If the outcome is unknown, the next submission must be a retry. After a rejection it must not be, because the
         // cluster would repeat the rejection.
         let identity = match failure.filter(|failure| failure.status.is_server_error()) {
-            Some(_) => ["request", "issued", "seen"].map(|field| hidden(field, visit.fields.get(field))),
-            None => [
-                hidden("request", &request_random()?),
-                hidden("issued", &visit.here.now_ms.to_string()),
-                hidden("seen", &visit.here.revision.to_string()),
-            ],
+            Some(_) => ["request", "issued"].map(|field| hidden(field, visit.fields.get(field))),
+            None => [hidden("request", &request_random()?), hidden("issued", &visit.here.now_ms.to_string())],
         };
         Ok(html!(
             "{}<section><form class=\"fields\" method=\"post\" action=\"{}\" autocomplete=\"off\">{}{}\
@@ -50,20 +44,6 @@ impl WriteForm {
             self.cancel
         ))
     }
-}
-
-/// Rejects an operator who could not submit a form. The services check the role again.
-fn check_role(visit: &Visit) -> Result<(), ApiFailure> {
-    if visit.operator.may_write {
-        return Ok(());
-    }
-    Err(ApiFailure::new(StatusCode::FORBIDDEN, "This needs the role operator", "Viewers can change nothing."))
-}
-
-/// The options of the write that a submitted form asks for.
-fn options(visit: &Visit) -> WriteOptions {
-    let fields = &visit.fields;
-    write_options(fields.get("request"), fields.number("issued").unwrap_or_default(), fields.number("revision"))
 }
 
 /// The items of a field that separates them by commas.

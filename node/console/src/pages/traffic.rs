@@ -3,10 +3,10 @@
 
 use super::{PageContent, Visit, history, slow};
 use crate::{
-    NoReport,
+    NoReport, RouteChange,
     api::ApiFailure,
     graph::{GraphAxis, clock, latency, latency_graph, percent, rate_graph},
-    history::{ClusterTraffic, INTERVAL, LONG_RANGES, PERCENTILES, SAMPLES_MAX},
+    history::{ClusterTraffic, INTERVAL, LONG_RANGES, PERCENTILES},
     html::{Html, html},
     parts::{ago, badge, code, count, empty, link, list, section, span, table, table_with_caption, tabs, url},
     report::{CountedError, ErrorClass, RequestCounts},
@@ -22,6 +22,8 @@ use std::{
 const ROWS_MAX: usize = 50;
 /// Maximum revisions that are marked in a graph: the newest.
 const MARKS_MAX: u32 = 50;
+/// Maximum resources whose revisions are read for a route: those that were changed last.
+const RESOURCES_MAX: usize = 12;
 /// Maximum revisions that are described below the graphs.
 const DESCRIBED_MAX: usize = 3;
 
@@ -65,17 +67,16 @@ pub(super) async fn revisions(visit: &Visit) -> Vec<RevisionInfo> {
     history::newest_of_documents(visit, MARKS_MAX).await.unwrap_or_default()
 }
 
-/// The revisions in a route's graphs that changed one of these resources, each with only those changes. `resources` are
-/// kind and name, the last changed first.
-pub(super) async fn revisions_of(visit: &Visit, resources: &[(&str, &str)]) -> Vec<RevisionInfo> {
-    let mut found = recent_revisions(visit, "defaults", "").await;
-    for (kind, name) in resources {
-        let more = recent_revisions(visit, kind, name).await;
-        // The remaining resources were changed even earlier.
-        if more.is_empty() {
-            break;
+/// The revisions of these changes that the operator may see, newest first. Each has only those of its changes.
+pub(super) async fn revisions_of(visit: &Visit, changes: &[RouteChange]) -> Vec<RevisionInfo> {
+    let (mut found, mut asked) = (Vec::new(), BTreeSet::new());
+    for RouteChange { kind, name, .. } in changes {
+        if asked.len() < RESOURCES_MAX && asked.insert((kind, name)) {
+            let applies = |info: &RevisionInfo| {
+                changes.iter().any(|one| (one.revision, &one.kind, &one.name) == (info.revision, kind, name))
+            };
+            found.extend(history::newest(visit, kind, name, MARKS_MAX).await.into_iter().flatten().filter(applies));
         }
-        found.extend(more);
     }
     let mut merged: BTreeMap<u64, RevisionInfo> = BTreeMap::new();
     for mut info in found {
@@ -86,13 +87,6 @@ pub(super) async fn revisions_of(visit: &Visit, resources: &[(&str, &str)]) -> V
         merged.insert(info.revision, info);
     }
     merged.into_values().rev().take(MARKS_MAX as usize).collect()
-}
-
-async fn recent_revisions(visit: &Visit, kind: &str, name: &str) -> Vec<RevisionInfo> {
-    let since_ms = visit.here.now_ms.saturating_sub(SAMPLES_MAX * INTERVAL.as_secs() * 1_000);
-    let mut all = history::newest(visit, kind, name, MARKS_MAX).await.unwrap_or_default();
-    all.retain(|info| info.at_ms >= since_ms);
-    all
 }
 
 /// The graphs, the revisions that they mark, and which nodes they cover. `revisions` are newest first.

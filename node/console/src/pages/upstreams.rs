@@ -23,6 +23,8 @@ const NODES_NAMED_MAX: usize = 3;
 #[derive(Default)]
 struct TargetReports {
     well: Vec<String>,
+    /// Whether a node has had a response from it, or a passed check.
+    is_tried: bool,
     /// Whether a node still waits for the target's first check.
     is_unchecked: bool,
     /// The nodes that consider the target unhealthy: node name, reason, and duration in ms.
@@ -34,12 +36,16 @@ struct TargetReports {
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
     if name.is_empty() {
-        let (health, all) = futures::join!(targets(visit, None), resource::list(visit, "upstream"));
-        return Ok(html!("{}{}", section("health", "Targets", &health), all?).into());
+        let search = visit.fields.get("search").to_lowercase();
+        let is_found =
+            |upstream: &str, target: &str| [upstream, target].iter().any(|it| it.to_lowercase().contains(&search));
+        let (health, all) =
+            futures::join!(targets(visit, is_found), resource::form_and_list(visit, "upstream", |_| Vec::new()));
+        let (form, all) = all?;
+        return Ok(html!("{}{}{}", form, section("health", "Targets", &health), all).into());
     }
-    let names = [name];
     let (health, routes, text) = futures::join!(
-        targets(visit, Some(&names)),
+        targets(visit, |upstream, _| upstream == name),
         routes::using(visit, |route| route.all_upstreams().contains(&name)),
         resource::one(visit, "upstream", name)
     );
@@ -54,10 +60,24 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     Ok(PageContent::titled(format!("Upstream {name}"), content))
 }
 
-/// The health of the targets of these upstreams, or of all.
-pub(super) async fn targets(visit: &Visit, upstreams: Option<&[&str]>) -> Html {
+/// The upstreams that have no healthy target on some node.
+pub(super) async fn stranded(visit: &Visit) -> BTreeSet<String> {
+    let Some(reply) = visit.console.recent.targets(&visit.admin).await else { return BTreeSet::new() };
+    let seen: Vec<_> = seen(&reply.answer).into_iter().collect();
+    let stranded = seen.chunk_by(|(a, _), (b, _)| a.0 == b.0).filter(|targets| !stranded_nodes(targets).is_empty());
+    stranded.filter_map(|targets| Some(targets.first()?.0.0.to_owned())).collect()
+}
+
+/// The nodes on which one upstream has an ejected target and no healthy one.
+fn stranded_nodes(targets: &[((&str, &str), TargetReports)]) -> Vec<String> {
+    let ejecting: BTreeSet<&String> = targets.iter().flat_map(|(_, seen)| &seen.away).map(|(node, ..)| node).collect();
+    ejecting.into_iter().filter(|node| targets.iter().all(|(_, seen)| !seen.well.contains(node))).cloned().collect()
+}
+
+/// The health of the targets that are wanted, by their upstream and their URL.
+pub(super) async fn targets(visit: &Visit, is_wanted: impl Fn(&str, &str) -> bool) -> Html {
     match visit.console.recent.targets(&visit.admin).await {
-        Some(targets) => health(&targets.answer, upstreams, &slow::findings(visit, |found| !found.target.is_empty())),
+        Some(targets) => health(&targets.answer, is_wanted, &slow::findings(visit, |found| !found.target.is_empty())),
         None => html!("<p class=\"quiet\">The nodes have not responded yet.</p>"),
     }
 }
@@ -68,9 +88,7 @@ pub(super) fn concerns(reply: &UpstreamHealthReply) -> Vec<Concern> {
     let concern = |targets: &[((&str, &str), TargetReports)]| {
         let ejected: Vec<_> = targets.iter().filter(|(_, seen)| !seen.away.is_empty()).collect();
         let ((upstream, target), first) = ejected.first()?;
-        let has_healthy = |node: &String| targets.iter().any(|(_, seen)| seen.well.contains(node));
-        let stranded: Vec<String> =
-            first.away.iter().map(|(node, ..)| node.clone()).filter(|node| !has_healthy(node)).collect();
+        let stranded = stranded_nodes(targets);
         let see = link("/upstreams", &[("name", upstream)], "See its upstream");
         let text = html!("{} on {}.{} {}", code(target), reasons(first), causes(first), see);
         if stranded.is_empty() {
@@ -97,6 +115,7 @@ fn seen(reply: &UpstreamHealthReply) -> BTreeMap<(&str, &str), TargetReports> {
     for node in &reply.nodes {
         for target in &node.targets {
             let seen = targets.entry((&target.upstream, &target.target)).or_default();
+            seen.is_tried |= target.reason.is_empty() && !target.untried;
             match target.reason.as_str() {
                 "" => seen.well.push(node.name.clone()),
                 "unchecked" => seen.is_unchecked = true,
@@ -108,14 +127,14 @@ fn seen(reply: &UpstreamHealthReply) -> BTreeMap<(&str, &str), TargetReports> {
     targets
 }
 
-fn health(reply: &UpstreamHealthReply, upstreams: Option<&[&str]>, slow: &[SharedSlowness]) -> Html {
+fn health(reply: &UpstreamHealthReply, is_wanted: impl Fn(&str, &str) -> bool, slow: &[SharedSlowness]) -> Html {
     // Reversed, so that a target's entry is that of its worst route.
     let slow: BTreeMap<_, _> =
         slow.iter().rev().map(|it| ((&*it.found.upstream, &*it.found.target), &it.found)).collect();
     let mut targets: Vec<_> = seen(reply).into_iter().collect();
-    targets.retain(|((upstream, _), _)| upstreams.is_none_or(|wanted| wanted.contains(upstream)));
     let serving: BTreeSet<&str> =
         targets.iter().filter(|(_, seen)| !seen.well.is_empty()).map(|((upstream, _), _)| *upstream).collect();
+    targets.retain(|((upstream, target), _)| is_wanted(upstream, target));
     targets.sort_by_key(|(key, seen)| (serving.contains(key.0), seen.away.is_empty(), !slow.contains_key(key)));
     let row = |((upstream, target), seen): &((&str, &str), TargetReports)| {
         if let Some(found) = slow.get(&(*upstream, *target)).filter(|_| seen.away.is_empty()) {
@@ -124,6 +143,7 @@ fn health(reply: &UpstreamHealthReply, upstreams: Option<&[&str]>, slow: &[Share
         }
         let state = match (seen.well.len(), seen.away.len()) {
             (_, 0) if seen.is_unchecked => badge("idle", "Unchecked"),
+            (_, 0) if !seen.is_tried => badge("idle", "Not tried yet"),
             (_, 0) => badge("good", "Healthy"),
             (0, _) => badge(if serving.contains(upstream) { "warn" } else { "bad" }, "Ejected"),
             (well, away) => badge("warn", &format!("Ejected by {away} of {}", well + away)),

@@ -1,17 +1,23 @@
-//! What the subjects of a quota have used in one window: the report that `quoratectl limits report` prints, and the
+//! What the subjects of a quota have used: the records as they are billed, with the periods that are still open, and the
 //! consumers that used the most. Both read many subjects, so they are not refreshed.
 
-use super::{PageContent, Visit, resource, resource::paging::split_columns, routes};
+use super::{
+    PageContent, Visit,
+    limits::{self, LimitSubject},
+    resource,
+    resource::paging::split_columns,
+    routes,
+};
 use crate::{
     api::{ApiFailure, ReadAt, read, sentence},
     graph::{bar, percent},
     html::{Html, html},
-    parts::{button, choice, count, empty, link, moment, notice, still, table_with_caption, tabs, url},
+    parts::{button, choice, code, count, empty, input, link, moment, notice, still, table_with_caption, tabs, url},
     respond::{self, PageResponse},
 };
 use http::StatusCode;
 use jiff::Timestamp;
-use proto::admin::{LimitReportReply, LimitReportRequest, SubjectUsage};
+use proto::admin::{LimitReportReply, LimitReportRequest, SubjectUsage, UsageRecordInfo};
 use std::{cmp::Reverse, collections::BTreeMap};
 use units::text::csv_field;
 
@@ -21,7 +27,7 @@ pub(super) const FILE: &str = "/usage.csv";
 /// INVARIANT: the file is that of `quoratectl limits report --csv`. Watched by `support_staff_see_all_that_applies`.
 const FILE_HEADER: &str = "subject,plan,window_start,window_end,used,unconfirmed,final,held,granted,forgiven,\
                            consumer,unit,amount,estimated,overage,credit_used\n";
-const WINDOWS: [(&str, &str); 2] = [("current", "current"), ("previous", "previous")];
+const WINDOWS: [(&str, &str); 3] = [("current", "current"), ("previous", "previous"), ("all", "all that are kept")];
 /// Subjects that one page of the report reads.
 const PAGE_SUBJECTS: u32 = 100;
 /// The service's largest page.
@@ -35,7 +41,12 @@ const TOP_ROWS: usize = 25;
 struct UsageQuery {
     quotas: Vec<String>,
     quota: String,
-    window: &'static str,
+    /// As the service takes it: a word, or a date within the window.
+    window: String,
+    /// The consumer or subject that is searched for; empty for all.
+    customer: String,
+    /// The customer's only subject, if it is known. Otherwise all subjects are searched.
+    subject: Vec<String>,
 }
 
 /// The use of one consumer in all its subjects, or of one subject without a consumer.
@@ -49,32 +60,59 @@ struct CallerUse {
 pub(super) async fn report(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let Some(query) = UsageQuery::read(visit).await? else { return Ok(no_quotas()) };
     let token = visit.fields.get("page");
-    let mut reply = query.page(visit, token, PAGE_SUBJECTS).await?;
+    let size = if query.customer.is_empty() { PAGE_SUBJECTS } else { SCAN_SUBJECTS };
+    let mut reply = query.page(visit, token, size, true).await?;
     // A page may have no rows and still not be the last.
     for _ in 0..SCANS_MAX {
         if !reply.rows.is_empty() || reply.next_page_token.is_empty() {
             break;
         }
-        reply = query.page(visit, &reply.next_page_token, PAGE_SUBJECTS).await?;
+        reply = query.page(visit, &reply.next_page_token, size, true).await?;
     }
-    let (columns, rows) = split_columns(reply.rows.iter().map(report_row).collect());
-    let caption = "Use that the nodes have confirmed. It grows until the window is final.";
+    let (columns, rows) = split_columns(reply.rows.iter().flat_map(period_rows).collect());
+    let caption = "The records as they are billed. An open period has none yet, and its confirmed use still grows.";
     let is_whole = token.is_empty() && reply.next_page_token.is_empty();
     let none = if is_whole { no_use() } else { empty("No use on this page", &"Other pages may have some.") };
-    let to =
-        |token: &str, text| button(REPORT, &[("quota", &query.quota), ("window", query.window), ("page", token)], text);
+    let to = |token: &str, text| button(REPORT, &[query.fields().as_slice(), &[("page", token)]].concat(), text);
     let content = html!(
         "{}{}<p class=\"actions\">{}{}{}</p>",
         warnings(&reply.warnings),
         table_with_caption(caption, &columns, &rows, &none),
         (!token.is_empty()).then(|| to("", "First page")),
         (!reply.next_page_token.is_empty()).then(|| to(&reply.next_page_token, "Next page")),
-        button(FILE, &[("quota", &query.quota), ("window", query.window)], "Download as CSV")
+        button(FILE, &query.fields(), "Download as CSV")
     );
     Ok(query.frame(REPORT, "Usage report", &content))
 }
 
-fn report_row(usage: &SubjectUsage) -> Vec<(&'static str, Html)> {
+/// A row for each record of a subject's window, and one for the use that no record has yet.
+fn period_rows(usage: &SubjectUsage) -> Vec<Vec<(&'static str, Html)>> {
+    let rest = |whole: u64, part: fn(&UsageRecordInfo) -> i64| {
+        usage.records.iter().map(part).fold(i64::try_from(whole).unwrap_or(i64::MAX), i64::saturating_sub)
+    };
+    let open = UsageRecordInfo {
+        plan: usage.plan.clone(),
+        unit: usage.unit.clone(),
+        amount: usage.amount,
+        from_ms: usage.records.iter().map(|record| record.until_ms).fold(usage.window_start_ms, u64::max),
+        until_ms: usage.window_end_ms,
+        used: rest(usage.used, |record| record.used),
+        credit_used: rest(usage.credit_used, |record| record.credit_used),
+        overage: rest(usage.overage, |record| record.overage),
+        unconfirmed: rest(usage.unconfirmed, |record| record.unconfirmed - record.forgiven),
+        ..UsageRecordInfo::default()
+    };
+    let has_open = usage.records.is_empty() || open.used > 0 || open.unconfirmed > 0;
+    usage.records.iter().chain(has_open.then_some(&open)).map(|record| period_row(usage, record)).collect()
+}
+
+fn period_row(usage: &SubjectUsage, record: &UsageRecordInfo) -> Vec<(&'static str, Html)> {
+    let signed = |number: i64| html!("{}{}", (number < 0).then_some("-"), number.unsigned_abs());
+    let kind = match (record.id.as_str(), &record.corrects) {
+        ("", _) => html!("Open"),
+        (id, None) => code(id),
+        (id, Some(_)) => html!("{} <small>Correction. {}</small>", code(id), record.reason),
+    };
     let subject = match usage.consumer.as_str() {
         "" => html!("{}", if usage.subject.is_empty() { "(no value)" } else { &usage.subject }),
         same if same == usage.subject => link("/consumers", &[("name", same)], same),
@@ -82,13 +120,14 @@ fn report_row(usage: &SubjectUsage) -> Vec<(&'static str, Html)> {
     };
     vec![
         ("Subject", subject),
-        ("Plan", html!("{}", if usage.plan.is_empty() { "–" } else { &usage.plan })),
-        ("Used", html!("{} {}", usage.used, usage.unit)),
-        ("Amount", usage.amount.map_or_else(|| html!("–"), |amount| html!("{}", amount))),
-        ("From credit", html!("{}", usage.credit_used)),
-        ("Overage", html!("{}", usage.overage)),
-        ("Unconfirmed", html!("{}", usage.unconfirmed)),
-        ("Window ends", html!("{}{}", moment(usage.window_end_ms), usage.r#final.then_some(" (final)"))),
+        ("Plan", html!("{}", if record.plan.is_empty() { "–" } else { &record.plan })),
+        ("Period", html!("{}<br>{}", moment(record.from_ms), moment(record.until_ms))),
+        ("Used", html!("{} {}", signed(record.used), record.unit)),
+        ("Amount", record.amount.map_or_else(|| html!("–"), |amount| html!("{}", amount))),
+        ("From credit", signed(record.credit_used)),
+        ("Overage", signed(record.overage)),
+        ("Unconfirmed", signed(record.unconfirmed)),
+        ("Record", kind),
     ]
 }
 
@@ -97,7 +136,7 @@ pub(super) async fn file(visit: &Visit) -> Result<PageResponse, ApiFailure> {
     let query = UsageQuery::read(visit).await?.ok_or_else(|| ApiFailure::not_found("quota"))?;
     let (mut text, mut token) = (FILE_HEADER.to_owned(), String::new());
     for _ in 0..SCANS_MAX {
-        let reply = query.page(visit, &token, SCAN_SUBJECTS).await?;
+        let reply = query.page(visit, &token, SCAN_SUBJECTS, false).await?;
         text.extend(reply.rows.iter().map(file_row));
         token = reply.next_page_token;
         if token.is_empty() {
@@ -139,7 +178,7 @@ pub(super) async fn top(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let mut callers: BTreeMap<(String, bool), CallerUse> = BTreeMap::new();
     let (mut token, mut notes) = (String::new(), Vec::new());
     for _ in 0..SCANS_MAX {
-        let reply = query.page(visit, &token, SCAN_SUBJECTS).await?;
+        let reply = query.page(visit, &token, SCAN_SUBJECTS, false).await?;
         for usage in reply.rows.into_iter().filter(|usage| usage.used > 0) {
             let name = if usage.consumer.is_empty() { (usage.subject, false) } else { (usage.consumer, true) };
             let caller = callers.entry(name).or_default();
@@ -177,40 +216,75 @@ impl UsageQuery {
         limits.retain(|it| !resource::field(it, "quota").is_empty() && resource::field(it, "scope") != "node");
         // The quota with plans is the one that is billed.
         limits.sort_by_key(|limit| resource::field(limit, "plans").is_empty());
-        let mut quotas: Vec<String> = limits.into_iter().map(|limit| limit.name).collect();
+        let mut quotas: Vec<String> = limits.iter().map(|limit| limit.name.clone()).collect();
         let asked = visit.fields.get("quota").to_owned();
         // A deleted quota still has a report.
         if !asked.is_empty() && !quotas.contains(&asked) {
             quotas.push(asked.clone());
         }
-        let quota = Some(asked).filter(|asked| !asked.is_empty()).or_else(|| quotas.first().cloned());
-        let window = if visit.fields.get("window") == "previous" { "previous" } else { "current" };
-        Ok(quota.map(|quota| Self { quotas, quota, window }))
+        let Some(quota) = Some(asked).filter(|asked| !asked.is_empty()).or_else(|| quotas.first().cloned()) else {
+            return Ok(None);
+        };
+        let window = ["date", "window"].into_iter().map(|field| visit.fields.get(field)).find(|it| !it.is_empty());
+        let customer = visit.fields.get("customer").to_owned();
+        let limit = limits.iter().find(|limit| limit.name == quota && !customer.is_empty());
+        let subject = match limit.map(|limit| (limit, limits::per(&limit.json))) {
+            Some((limit, per)) if per.len() == 1 && per != ["key"] => {
+                LimitSubject::searched(visit, limit, &customer).await.parts
+            }
+            _ => Vec::new(),
+        };
+        Ok(Some(Self { quotas, quota, window: window.unwrap_or("current").to_owned(), customer, subject }))
     }
 
-    async fn page(&self, visit: &Visit, token: &str, page_size: u32) -> Result<LimitReportReply, ApiFailure> {
+    fn fields(&self) -> [(&str, &str); 3] {
+        [("quota", &self.quota), ("window", &self.window), ("customer", &self.customer)]
+    }
+
+    async fn page(
+        &self,
+        visit: &Visit,
+        token: &str,
+        page_size: u32,
+        with_records: bool,
+    ) -> Result<LimitReportReply, ApiFailure> {
         let request = LimitReportRequest {
             name: self.quota.clone(),
-            window: self.window.to_owned(),
+            window: self.window.clone(),
             page_token: token.to_owned(),
+            subject: self.subject.clone(),
+            overflow: false,
             page_size,
-            ..LimitReportRequest::default()
+            with_records,
         };
-        read(visit.admin.limits(ReadAt::Here).report(request)).await
+        let mut reply = read(visit.admin.limits(ReadAt::Here).report(request)).await?;
+        if !self.customer.is_empty() && self.subject.is_empty() {
+            reply
+                .rows
+                .retain(|row| row.consumer == self.customer || row.subject.split(',').any(|it| it == self.customer));
+        }
+        Ok(reply)
     }
 
     /// The page at `path`: the links to both pages, their form, and its content.
     fn frame(&self, path: &'static str, title: &str, content: &Html) -> PageContent {
         let pages = [(REPORT, "Usage report"), (TOP, "Top consumers")]
-            .map(|(to, text)| (url(to, &[("quota", &self.quota), ("window", self.window)]), text, to == path));
+            .map(|(to, text)| (url(to, &self.fields()), text, to == path));
         let quotas: Vec<(&str, &str)> = self.quotas.iter().map(|name| (name.as_str(), name.as_str())).collect();
+        let is_date = WINDOWS.iter().all(|(word, _)| *word != self.window);
         let form = html!(
-            "<form class=\"filter find pair\" method=\"get\" action=\"{}\">{}{}<button>Show</button></form>",
+            "<form class=\"filter\" method=\"get\" action=\"{}\">{}{}{}{}<button>Show</button></form>",
             path,
             choice("Quota", "quota", &self.quota, &quotas),
-            choice("Window", "window", self.window, &WINDOWS)
+            input("Customer", "customer", &self.customer, "all"),
+            choice("Window", "window", &self.window, &WINDOWS),
+            input("Or a day in it", "date", if is_date { &self.window } else { "" }, "such as 2026-01-31")
         );
-        let heading = format!("{} in the {} window", self.quota, self.window);
+        let heading = match self.window.as_str() {
+            "all" => format!("{} in all windows", self.quota),
+            day if is_date => format!("{} in the window of {day}", self.quota),
+            word => format!("{} in the {word} window", self.quota),
+        };
         PageContent::titled(title, html!("{}{}{}", tabs(&pages), form, still("usage", &heading, content)))
             .not_refreshed()
     }

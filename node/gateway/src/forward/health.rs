@@ -127,6 +127,8 @@ pub struct TargetStatus {
     pub cause: Option<ConnectCause>,
     /// Whether the target waits for its first check.
     pub is_unchecked: bool,
+    /// Whether the target gets requests, but has not responded to one or passed a check yet.
+    pub is_untried: bool,
 }
 
 impl NodeTargets {
@@ -218,12 +220,16 @@ impl NodeTargets {
                 away,
                 cause,
                 is_unchecked,
+                is_untried: false,
             };
             for (index, (target, health)) in of.each().enumerate() {
                 let lasted = |since| Duration::from_micros(now_us.saturating_sub(since));
                 let away = health.away.lock().map(|(why, since)| (of.hosts.explain(index, why), lasted(since)));
                 let cause = away.and_then(|(why, _)| of.cause(index, why));
-                all.push(status(Arc::clone(&target.text), away, cause, health.rank() == TargetRank::Unchecked));
+                let is_untried =
+                    away.is_none() && health.verdict.load(Relaxed) == PRESUMED && health.answered_us.load(Relaxed) == 0;
+                let known = status(Arc::clone(&target.text), away, cause, health.rank() == TargetRank::Unchecked);
+                all.push(TargetStatus { is_untried, ..known });
             }
             for (name, lasted) in of.hosts.unresolved(&of.upstream) {
                 let cause = ConnectCause::Unresolved(Arc::clone(&name));

@@ -114,6 +114,8 @@ pub struct LimitRejection {
     pub is_overflow: bool,
     /// The caller's quota or rate.
     pub rule: Rule,
+    /// Whether the caller has only what it bought.
+    pub is_prepaid: bool,
     /// Whether the cluster counts the limit, and not each node.
     pub is_global: bool,
     /// When the limit admits the subject again, by the boot clock. `None` unless it is used up.

@@ -290,7 +290,8 @@ async fn a_spent_quota_says_until_when() {
         let body = scene.client().await.get(path, &scene.key.text()).await.json();
         let detail = until.map(|day| format!("the quota is used up until {day}T00:00:00Z"));
         assert_eq!(body["detail"].as_str(), detail.as_deref(), "{body}");
-        assert_eq!([&body["type"], &body["title"]], ["rate-limited", "A rate limit is exceeded"]);
+        let title = if until.is_some() { "A quota is used up" } else { "A rate limit is exceeded" };
+        assert_eq!([&body["type"], &body["title"]], ["rate-limited", title]);
     }
 }
 

@@ -21,7 +21,8 @@ impl Route {
     ///
     /// INVARIANT: every field is named, so that a new one does not compile until it is decided whether it refers to
     /// anything. A team's boundary depends on this list.
-    pub(crate) fn references(&self) -> Vec<(String, Kind, &Name)> {
+    #[must_use]
+    pub fn references(&self) -> Vec<(String, Kind, &Name)> {
         let Self {
             destination,
             validate,

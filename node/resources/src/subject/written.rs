@@ -48,13 +48,18 @@ pub enum WrongSubject {
 
 /// Parses a subject of a limit. Messages echo the text only if it cannot be a secret, because an operator may have
 /// entered a whole key instead of its id.
-pub fn read(limit: &LimitDocument, written: &[String], registry: &Registry) -> Result<Named, WrongSubject> {
-    SubjectReader { limit, registry, accepts_deleted: false }.read(written)
+pub fn read(
+    name: &Name,
+    limit: &LimitDocument,
+    written: &[String],
+    registry: &Registry,
+) -> Result<Named, WrongSubject> {
+    SubjectReader { limit, registry, must_exist_in: Some(name) }.read(written)
 }
 
 /// Like [`read`], but what the parts name need not exist any more. For reports on a customer who has left.
 pub fn read_any(limit: &LimitDocument, written: &[String], registry: &Registry) -> Result<Named, WrongSubject> {
-    SubjectReader { limit, registry, accepts_deleted: true }.read(written)
+    SubjectReader { limit, registry, must_exist_in: None }.read(written)
 }
 
 /// A parsed part.
@@ -89,7 +94,8 @@ impl ParsedPart<'_> {
 struct SubjectReader<'r> {
     limit: &'r LimitDocument,
     registry: &'r Registry,
-    accepts_deleted: bool,
+    /// The limit's name, unless the parts may name what has been deleted.
+    must_exist_in: Option<&'r Name>,
 }
 
 impl SubjectReader<'_> {
@@ -103,11 +109,8 @@ impl SubjectReader<'_> {
         let mut bytes = Vec::new();
         encode_parts(parts(), &mut bytes);
         // An organisation keeps its credit and overrides when its last consumer leaves, so they must stay in reach.
-        let is_adjusted = || self.registry.limits.keys().any(|it| self.registry.adjustments.get(it, &bytes).is_some());
-        for (per, part) in per.iter().zip(&named) {
-            if let (Per::Attribute(attribute), ParsedPart::Value(value)) = (per, part) {
-                self.require("attribute value", value, self.is_in_use(attribute, value) || is_adjusted())?;
-            }
+        if self.must_exist_in.is_some_and(|limit| self.registry.adjustments.get(limit, &bytes).is_none()) {
+            per.iter().zip(&named).try_for_each(|(per, part)| self.check_in_use(per, part))?;
         }
         let texts: Vec<String> = parts().map(|part| part.to_string()).collect();
         Ok(Named { bytes, text: texts.join(",") })
@@ -168,14 +171,31 @@ impl SubjectReader<'_> {
         }
     }
 
-    fn is_in_use(&self, attribute: &Name, part: &str) -> bool {
-        self.registry.sharers_of(attribute, part).next().is_some()
+    /// Rejects a part for an attribute that no request has: an unknown value, or a member in place of its organisation.
+    fn check_in_use(&self, per: &Per, part: &ParsedPart<'_>) -> Result<(), WrongSubject> {
+        let Per::Attribute(attribute) = per else { return Ok(()) };
+        match part {
+            ParsedPart::Value(value) => {
+                self.require("attribute value", value, self.registry.sharers_of(attribute, value).next().is_some())
+            }
+            ParsedPart::OwnSubject(own) => {
+                let value = self.registry.consumers.get(*own).and_then(|it| it.attributes.get(attribute));
+                if value.is_some_and(|value| !value.is_empty()) {
+                    return Err(WrongSubject::Part(format!(
+                        "{own} counts under its attribute {attribute}: write its value"
+                    )));
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
     }
 
     fn token_subject<'a>(&self, text: &'a str) -> Result<&'a str, WrongSubject> {
         let issuer = text.split_once('/').and_then(|(issuer, _)| Name::new(issuer).ok());
-        let is_there = issuer
-            .is_some_and(|issuer| self.accepts_deleted || self.registry.document(Kind::Issuer, &issuer).is_some());
+        let is_there = issuer.is_some_and(|issuer| {
+            self.must_exist_in.is_none() || self.registry.document(Kind::Issuer, &issuer).is_some()
+        });
         let wrong = "unknown issuer: write a token's subject as ISSUER/SUBJECT";
         is_there.then_some(text).ok_or_else(|| WrongSubject::Part(wrong.to_owned()))
     }
@@ -191,7 +211,7 @@ impl SubjectReader<'_> {
     }
 
     fn require(&self, what: &'static str, name: &str, exists: bool) -> Result<(), WrongSubject> {
-        if exists || self.accepts_deleted {
+        if exists || self.must_exist_in.is_none() {
             Ok(())
         } else {
             Err(WrongSubject::NotFound { what, name: name.to_owned() })
@@ -243,7 +263,9 @@ mod tests {
 
     #[test]
     fn a_claim_can_be_named_by_the_hash_that_reports_show() {
-        let named = |text: &str| read(&limit(r#""claim:org""#), &[text.to_owned()], &registry()).unwrap();
+        let named = |text: &str| {
+            read(&Name::new("l").unwrap(), &limit(r#""claim:org""#), &[text.to_owned()], &registry()).unwrap()
+        };
         assert_eq!(named("x").text, "2d711642b726b04401627ca9fbac32f5");
         assert_eq!(named("hash:2d711642b726b04401627ca9fbac32f5"), named("x"));
         assert_ne!(named("2d711642b726b04401627ca9fbac32f5"), named("x"));
@@ -268,7 +290,7 @@ mod tests {
 
     fn read_texts(per: &str, written: &[&str]) -> Result<Named, String> {
         let written: Vec<String> = written.iter().map(|text| (*text).to_owned()).collect();
-        read(&limit(per), &written, &registry()).map_err(|error| error.to_string())
+        read(&Name::new("l").unwrap(), &limit(per), &written, &registry()).map_err(|error| error.to_string())
     }
 
     /// A subject written by an operator names the same bucket that the request is counted in.

@@ -5,7 +5,7 @@ use machine::{limit::Rule, plan::AmountSource};
 use proto::admin::{FailedRequest, RejectingLimit};
 use reasons::Reason;
 use resources::document::amount_text;
-use units::markdown::plain;
+use units::{markdown::plain, text::shell_word as quoted};
 
 /// A recorded path of this length may have been cut, at a character boundary.
 const PATH_CUT_BYTES_MIN: usize = 253;
@@ -64,6 +64,16 @@ pub(super) fn add(request: &mut FailedRequest, rule: Option<Rule>, origin: impl 
     }
 }
 
+/// Replaces the words of a quota that is used up, if the caller has only its credit.
+pub(super) fn add_spent_credit(request: &mut FailedRequest) {
+    let Some(limit) = request.limit.as_ref().filter(|it| it.grantable && it.refills_ms == 0 && !it.overflow) else {
+        return;
+    };
+    request.cause = format!("The credit of {} is spent{}.", limit.name, for_subject(limit));
+    "Waiting does not help: grant credit.".clone_into(&mut request.remedy);
+    request.command.push_str(" --credit");
+}
+
 /// Says where the time of a slow request went.
 pub(super) fn slow(request: &RequestFailure) -> String {
     let RequestFailure { began_us, decided_us, answered_us, ended_us, .. } = *request;
@@ -105,12 +115,15 @@ fn used_up(limit: &RejectingLimit, rule: Rule) -> (String, String, String) {
         (false, true) => ("raise the subject's quota", "override", "--quota QUOTA"),
         (false, false) => ("raise the subject's rate", "override", "--rate RATE"),
     };
-    let wait = format!("Wait until it refills at {}", utc(limit.refills_ms));
+    let wait = match limit.refills_ms {
+        0 => "Waiting does not help, so".to_owned(),
+        at_ms => format!("Wait until it refills at {}, or", utc(at_ms)),
+    };
     if limit.overflow {
-        return (cause, format!("{wait}, or raise max_subjects."), String::new());
+        return (cause, format!("{wait} raise max_subjects."), String::new());
     }
     let command = format!("quoratectl limits {verb} {}{} {amount}", quoted(name), subject_options(&limit.subject));
-    (cause, format!("{wait}, or {other}."), command)
+    (cause, format!("{wait} {other}."), command)
 }
 
 /// The cause, the remedy and the command for a limit on requests in flight that had no free place.
@@ -142,14 +155,6 @@ fn subject_options(parts: &[String]) -> String {
         return parts.iter().map(option).collect();
     }
     option(&parts.join(","))
-}
-
-/// One word for a POSIX shell. A token's subject is text that its owner may have chosen.
-fn quoted(text: &str) -> String {
-    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.,:/@+".contains(&byte)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// A time in RFC 3339, rounded up to the second.

@@ -57,7 +57,7 @@ pub(super) struct RouteWatch {
 struct RouteActivity {
     /// All requests since the process started.
     total: u64,
-    /// The requests of the last `WINDOW` and since the route was last narrowed, oldest first.
+    /// The requests of the last `WINDOW` and since the route last lost all of them, oldest first.
     recent: VecDeque<(Instant, u64)>,
     /// The requests in `recent` when the route was last narrowed while it had any, and the time of that.
     former: Option<(u64, Wall)>,
@@ -170,18 +170,29 @@ impl RouteActivity {
         }
     }
 
-    /// Forgets the requests of a route that was narrowed. Otherwise the change that corrects a mistyped path would be
-    /// warned of too, although that path never had a request.
+    /// Forgets the requests of a route that keeps none of its paths, hosts or methods. Otherwise the change that corrects
+    /// a mistyped path would be warned of too, although that path never had a request.
     fn follow(&mut self, name: &Name, [before, after]: [Option<&Document>; 2], now: Wall) {
         if self.requests() == 0 || before.map(|it| it.revision) == after.map(|it| it.revision) {
             return;
         }
         let [before, after] = [before, after].map(|it| stored_route(name, it?));
-        if before.is_some_and(|before| is_narrowed(&before, after.as_ref())) {
-            self.former = Some((self.requests(), now));
+        let Some(before) = before.filter(|before| is_narrowed(before, after.as_ref())) else { return };
+        self.former = Some((self.requests(), now));
+        let keeps_some = after.is_some_and(|after| {
+            overlap(&before.paths, &after.paths)
+                && overlap(&before.hosts, &after.hosts)
+                && overlap(&before.methods, &after.methods)
+        });
+        if !keeps_some {
             self.recent.clear();
         }
     }
+}
+
+/// An empty list matches all.
+fn overlap<T: PartialEq>(one: &[T], other: &[T]) -> bool {
+    one.is_empty() || other.is_empty() || one.iter().any(|item| other.contains(item))
 }
 
 /// The former routes since a time whose requests `table` does not route, newest first. `table` is of `revision`.

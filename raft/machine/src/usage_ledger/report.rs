@@ -70,6 +70,11 @@ impl UsageLedger {
 }
 
 impl State {
+    /// The records of one subject, oldest first.
+    pub fn usage_records_of(&self, id: &BucketId) -> impl Iterator<Item = UsageRecord> + use<'_> {
+        self.buckets.ledger.records.of(id)
+    }
+
     /// A subject's credit, less what its open window has taken.
     #[must_use]
     pub fn credit_left(&self, id: &BucketId) -> u64 {

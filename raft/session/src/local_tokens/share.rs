@@ -153,6 +153,11 @@ impl LocalShare {
         self.reserved.load(Ordering::Relaxed) / self.token.max(1)
     }
 
+    /// Tokens that a rate's share has yet to refill. 0 for a quota's share.
+    pub(super) fn lacking(&self, now_us: u64) -> u64 {
+        if self.refills { self.burst.saturating_sub(self.level(now_us)) } else { 0 }
+    }
+
     /// Tokens permanently spent from a quota's share. 0 for a rate's share, which refills.
     pub(super) fn spent(&self) -> u64 {
         match self.used() {

@@ -237,6 +237,12 @@ impl Slot {
         self.share.load().as_ref().map_or_else(|| self.standing_left(now_us), |share| share.level(now_us))
     }
 
+    /// Tokens that the standing share of a rate lacks. The cluster counts such a share as full.
+    #[must_use]
+    pub fn taken_of_rate_share(&self, now_us: u64) -> u64 {
+        self.share.load().as_ref().map_or(0, |share| share.lacking(now_us))
+    }
+
     pub(super) fn standing_left(&self, now_us: u64) -> u64 {
         if self.check_requests.get().is_none() {
             return 0;

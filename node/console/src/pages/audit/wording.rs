@@ -20,7 +20,7 @@ enum SubjectForm {
     Text,
     /// Not at all, because the words say everything.
     Omitted,
-    /// A consumer's name, possibly after a sign and `consumer/`.
+    /// A consumer's name, possibly after a sign and `consumer/`, and before what has changed.
     Consumer,
     /// A key's id. The entry names its consumer.
     Key,
@@ -105,7 +105,10 @@ pub(in crate::pages) fn told(entry: &AuditEntry) -> Html {
         Code => html!("{} {}", words, code(subject)),
         Text => html!("{} {}", words, subject),
         Omitted => html!("{}", words),
-        Consumer => html!("{} {}", words, consumer(entry, subject.rsplit('/').next().unwrap_or(subject))),
+        Consumer => {
+            let (name, changes) = subject.split_at(subject.find(' ').unwrap_or(subject.len()));
+            html!("{} {}{}", words, consumer(entry, name.rsplit('/').next().unwrap_or(name)), changes)
+        }
         Key => html!("{} {}", words, key(entry)),
         Adjustment => html!("{} {}", words, adjustment(subject)),
         Resources => resources(subject),
@@ -140,6 +143,13 @@ pub(super) fn with_node_names(mut entry: AuditEntry, nodes: &[NodeStatus]) -> Au
 pub(super) fn searched(entry: &AuditEntry) -> String {
     let AuditEntry { action, subject, consumer, message, .. } = entry;
     format!("{action} {} {subject} {consumer} {message}", words(action).0).to_lowercase()
+}
+
+/// Whether the entry is about the resource `KIND/NAME`.
+pub(super) fn names(entry: &AuditEntry, object: &str) -> bool {
+    let is_own = |name| entry.consumer == name || (words(&entry.action).1 == Consumer && entry.subject == name);
+    entry.subject.split([' ', ',']).any(|item| item.trim_start_matches('-') == object)
+        || object.strip_prefix("consumer/").is_some_and(is_own)
 }
 
 /// An action of a later release is shown by its name.

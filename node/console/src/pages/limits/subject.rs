@@ -1,6 +1,6 @@
 //! One subject of a limit: how the services and the URLs name it, and how its amount, use and history are shown.
 
-use super::{UNLIMITED, per};
+use super::{CallerLimits, UNLIMITED, per};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     graph::bar,
@@ -38,6 +38,17 @@ impl LimitSubject {
         Self::new(&limit.name, per(&limit.json).len(), &resource::field(limit, "scope"), written.to_owned())
     }
 
+    /// Like [`Self::of`], but the name of an organisation's member stands for its organisation, unless it is a subject.
+    pub(in crate::pages) async fn searched(visit: &Visit, limit: &ResourceInfo, written: &str) -> Self {
+        let own = Self::of(limit, written);
+        let is_shared = matches!(per(&limit.json).as_slice(), [only] if only.starts_with("attribute:"));
+        if !is_shared || own.usage(visit, ReadAt::Here).await.is_ok() {
+            return own;
+        }
+        let member = written.strip_prefix("consumer:").unwrap_or(written);
+        CallerLimits::read(visit, member, "").await.subject_in(&limit.name).unwrap_or(own)
+    }
+
     /// A subject in the canonical form that the services return. `per` has commas between its parts.
     pub(in crate::pages) fn listed(limit: &str, per: &str, scope: &str, canonical: &str) -> Self {
         let count = per.split(',').count();
@@ -47,7 +58,8 @@ impl LimitSubject {
             if is_hash { format!("hash:{part}") } else { part.to_owned() }
         });
         // A long subject is known only by its hash, and `<ip>` stands for a part that only a real request has.
-        let is_opaque = canonical.starts_with("sha256:") || canonical.split(',').any(|part| part.starts_with('<'));
+        let is_hash = canonical.starts_with("sha256:") && (count > 1 || !per.starts_with("attribute:"));
+        let is_opaque = is_hash || canonical.split(',').any(|part| part.starts_with('<'));
         Self::new(limit, count, scope, if is_opaque { String::new() } else { parts.collect::<Vec<_>>().join(",") })
     }
 
@@ -84,29 +96,29 @@ impl LimitSubject {
     }
 }
 
-/// Tokens that nodes hold count as left, because they can still be spent there.
-pub(in crate::pages) fn left(usage: &LimitUsageReply) -> u64 {
-    let held = usage.outstanding.iter().map(|node| node.amount).fold(usage.available, u64::saturating_add);
-    usage.outstanding.iter().map(|node| node.owed).fold(held, u64::saturating_sub)
-}
-
 /// Renders a notice if the subject has used up a quota.
 pub(super) fn alert(visit: &Visit, subject: &LimitSubject, usage: &LimitUsageReply) -> Html {
-    if left(usage) == 0 { shortage(visit, subject, usage) } else { Html::default() }
+    if usage.left() == 0 { shortage(visit, subject, usage) } else { Html::default() }
 }
 
 /// Renders a notice that says until when a quota rejects requests. Empty for a rate, which refills by itself.
 pub(in crate::pages) fn shortage(visit: &Visit, subject: &LimitSubject, usage: &LimitUsageReply) -> Html {
-    let Some(end) = usage.window_end_ms else { return Html::default() };
+    if usage.window_end_ms.is_none() {
+        return Html::default();
+    }
     let (kind, effect) = match usage.mode.as_str() {
         "shadow" => ("warn", "It is a shadow limit. Otherwise it would reject requests"),
         _ => ("bad", "It rejects requests with 429"),
     };
     let links = adjust::links(visit, &subject.written, usage);
     let links = (!links.is_empty()).then(|| html!("<p class=\"actions\">{}</p>", links));
-    let text = html!("{} until {} ({}).{}", effect, moment(end), ago(end, visit.here.now_ms), links);
-    let state = if left(usage) == 0 { "used up" } else { "nearly used up" };
-    notice(kind, &format!("The quota {} is {state} for {}", usage.limit, usage.subject), &text)
+    let end = usage.refills_ms().map_or_else(|| html!(" until credit is granted"), |end| until(visit, end));
+    notice(kind, &usage.shortage(), &html!("{}{}.{}", effect, end, links))
+}
+
+/// The end of a sentence that says how long something lasts.
+pub(super) fn until(visit: &Visit, end_ms: u64) -> Html {
+    html!(" until {} ({})", moment(end_ms), ago(end_ms, visit.here.now_ms))
 }
 
 /// Renders the usage bar and its caption.
@@ -129,7 +141,7 @@ pub(super) fn gauge(usage: &LimitUsageReply) -> Html {
             bar
         );
     }
-    let left = left(usage);
+    let left = usage.left();
     let (state, bar) = level(left, usage.limit_value);
     html!("<p class=\"level\"><span><b>{}</b> of {} left</span>{}</p>{}", left, usage.limit_value, state, bar)
 }

@@ -1,7 +1,7 @@
 //! The form that creates an API key. The secret appears only in the response to the form, which no cache may store. The
 //! console keeps no copy of it.
 
-use super::{WriteForm, check_role, helped, invalid, items, options};
+use super::{WriteForm, helped, invalid, items};
 use crate::{
     api::{ApiFailure, ReadAt, read, write},
     html::html,
@@ -9,7 +9,7 @@ use crate::{
     parts::{button, choice, facts, input, link, moment, notice, still},
 };
 use aws_lc_rs::digest::{SHA256, digest};
-use proto::admin::{CreateKeyReply, CreateKeyRequest, KeyInfo, KeyPageRequest};
+use proto::admin::{CreateKeyReply, CreateKeyRequest, KeyInfo, ShowKeyRequest, WriteOptions};
 
 pub(in crate::pages) const PATH: &str = "/keys/new";
 /// How long a key can be valid, in milliseconds.
@@ -20,11 +20,9 @@ const LIVES: [(&str, &str); 5] = [
     ("7776000000", "in 90 days"),
     ("31536000000", "in 365 days"),
 ];
-/// How far this node's estimate of the cluster's time may be ahead.
-const CLOCK_SLACK_MS: u64 = 5_000;
 
 pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
-    check_role(visit)?;
+    visit.check_role()?;
     if !visit.is_form {
         return form(visit, None);
     }
@@ -54,14 +52,14 @@ async fn submit(visit: &Visit) -> Result<PageContent, ApiFailure> {
         return Err(invalid("The consumer is missing", "Enter the name of the consumer that gets the key."));
     }
     let ttl_ms = visit.fields.number("life").ok_or_else(|| invalid("The expiry is missing", "Choose one."))?;
-    if let Some(key) = created_already(visit).await? {
-        return Ok(repeated(&key));
-    }
     // A form that is sent again for another consumer or name must not be a retry, which would replace the first secret.
-    let mut options = options(visit);
+    let mut options = visit.write_options();
     let identity = [options.request_random.as_slice(), consumer.as_bytes(), b"/", name.as_bytes()].concat();
     options.request_random =
         digest(&SHA256, &identity).as_ref().iter().take(options.request_random.len()).copied().collect();
+    if let Some(key) = created_already(visit, options.clone()).await? {
+        return Ok(repeated(&key));
+    }
     let request = CreateKeyRequest {
         write: Some(options),
         consumer: consumer.to_owned(),
@@ -74,23 +72,16 @@ async fn submit(visit: &Visit) -> Result<PageContent, ApiFailure> {
     Ok(created(visit, reply).await)
 }
 
-/// The key of this consumer and name that was created since the form was opened.
+/// The key that an earlier submission of this form has created.
 ///
 /// INVARIANT: a form whose key exists is not passed on. The service would take it for the retry of a lost response, and
 /// replace a secret that the customer may have already. Watched by `a_form_that_is_sent_twice_acts_once`.
-async fn created_already(visit: &Visit) -> Result<Option<KeyInfo>, ApiFailure> {
-    let fields = &visit.fields;
-    let (seen, issued_ms) = (fields.number("seen").unwrap_or(0), fields.number("issued").unwrap_or(0));
-    let request = KeyPageRequest {
-        consumer: fields.get("consumer").to_owned(),
-        sort: "created".to_owned(),
-        descending: true,
-        page_size: 200,
-        ..KeyPageRequest::default()
-    };
-    let newest = read(visit.admin.lists(ReadAt::Cluster).keys(request)).await?.keys;
-    let is_new = |key: &KeyInfo| key.revision > seen && key.created_at_ms.saturating_add(CLOCK_SLACK_MS) >= issued_ms;
-    Ok(newest.into_iter().find(|key| key.name == fields.get("name") && is_new(key)))
+async fn created_already(visit: &Visit, options: WriteOptions) -> Result<Option<KeyInfo>, ApiFailure> {
+    let Some(id) = visit.console.host.created_key_id(options) else { return Ok(None) };
+    match read(visit.admin.keys(ReadAt::Cluster).show(ShowKeyRequest { id })).await {
+        Err(failure) if failure.status == http::StatusCode::NOT_FOUND => Ok(None),
+        key => key.map(Some),
+    }
 }
 
 async fn created(visit: &Visit, reply: CreateKeyReply) -> PageContent {
@@ -110,12 +101,12 @@ async fn created(visit: &Visit, reply: CreateKeyReply) -> PageContent {
     let done = done(visit, &result).await;
     let warning = access_warning(visit, &reply.consumer).await;
     let content = html!("{}{}{}", warning, still("secret", "The new key", &secret), done);
-    PageContent::written(format!("{} has a new key", reply.consumer), &result, content)
+    PageContent::written(&visit.here, format!("{} has a new key", reply.consumer), &result, content)
 }
 
 fn repeated(key: &KeyInfo) -> PageContent {
     let text = html!(
-        "The key {} was created after this form was opened, so nothing was done. Its secret cannot be shown again. \
+        "This form has created the key {} already, so nothing was done. Its secret cannot be shown again. \
          If you do not have it, revoke the key and create another.<p class=\"actions\">{}{}</p>",
         link("/keys", &[("id", &key.id)], &key.id),
         button("/change", &[("do", "revoke"), ("id", &key.id)], "Revoke…"),

@@ -1,6 +1,6 @@
 //! The form that changes a consumer's plan, and the plans that it offers: those that the limits list.
 
-use super::{WriteForm, check_role, helped, options};
+use super::{WriteForm, helped};
 use crate::{
     api::{ApiFailure, ReadAt, read, write},
     html::{Html, html},
@@ -27,15 +27,18 @@ pub(super) struct OfferedPlans {
 }
 
 pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
-    check_role(visit)?;
+    visit.check_role()?;
     let info = resource::get(visit, ReadAt::Cluster, "consumer", visit.fields.get("name")).await?;
     let plans = OfferedPlans::read(visit).await?;
-    if !visit.is_form {
-        return form(visit, &info, &plans, None);
-    }
-    let changed =
-        if is_direct(visit, &info) { update(visit, &plans).await } else { review(visit, &info, &plans).await };
-    changed.or_else(|failure| form(visit, &info, &plans, Some(&failure)))
+    let overrides = limits::CallerLimits::read(visit, &info.name, "").await.overrides();
+    let page = if visit.is_form {
+        let changed =
+            if is_direct(visit, &info) { update(visit, &plans).await } else { review(visit, &info, &plans).await };
+        changed.or_else(|failure| form(visit, &info, &plans, Some(&failure)))?
+    } else {
+        form(visit, &info, &plans, None)?
+    };
+    Ok(PageContent { content: html!("{}{}", overrides, page.content), ..page })
 }
 
 /// Whether the consumers service lets this operator change the consumer: it has no owner, or is a sign-up of the
@@ -72,7 +75,7 @@ fn form(
 async fn update(visit: &Visit, plans: &OfferedPlans) -> Result<PageContent, ApiFailure> {
     let (name, plan) = (visit.fields.get("name"), visit.fields.get("plan"));
     let mut request =
-        UpdateConsumerRequest { write: Some(options(visit)), name: name.to_owned(), ..Default::default() };
+        UpdateConsumerRequest { write: Some(visit.write_options()), name: name.to_owned(), ..Default::default() };
     let title = if plan.is_empty() {
         request.unset.push(plans.attribute.clone());
         format!("{name} has no plan")
@@ -83,7 +86,7 @@ async fn update(visit: &Visit, plans: &OfferedPlans) -> Result<PageContent, ApiF
     let reply = write(visit.admin.consumers(ReadAt::Cluster).update(request)).await?;
     let back = html!("<p class=\"actions next\">{}</p>", button("/consumers", &[("name", name)], "Open the consumer"));
     let result = reply.result.unwrap_or_default();
-    Ok(PageContent::written(title, &result, html!("{}{}", back, done(visit, &result).await)))
+    Ok(PageContent::written(&visit.here, title, &result, html!("{}{}", back, done(visit, &result).await)))
 }
 
 /// Only a resource file can change the consumer of another owner, so the change is previewed and applied as one.
@@ -94,7 +97,9 @@ async fn review(visit: &Visit, info: &ResourceInfo, plans: &OfferedPlans) -> Res
         plan => spec.insert(plans.attribute.clone(), plan.into()),
     };
     let changed = ResourceInfo { json: Value::Object(spec).to_string(), ..info.clone() };
-    let preview = edit::preview(visit, &resource::text(resource::view("consumer")?, &changed)).await?;
+    let text = resource::text(resource::view("consumer")?, &changed);
+    let form = |preview| html!("<form method=\"post\" action=\"/apply\">{}{}</form>", hidden("text", &text), preview);
+    let preview = edit::preview(visit, &text).await?.map(form);
     let same = || notice("idle", "This changes nothing", &"The consumer already has this plan.");
     Ok(PageContent::titled(format!("Change the plan of {}?", info.name), preview.unwrap_or_else(same)))
 }

@@ -1,6 +1,6 @@
 //! The form that signs up a customer: it creates a consumer that no resource file owns.
 
-use super::{WriteForm, check_role, helped, invalid, items, options, plan::OfferedPlans};
+use super::{WriteForm, helped, invalid, items, plan::OfferedPlans};
 use crate::{
     api::{ApiFailure, ReadAt, write},
     html::{Html, html},
@@ -15,7 +15,7 @@ pub(in crate::pages) const PATH: &str = "/consumers/new";
 const ROLES_MAX: usize = 40;
 
 pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
-    check_role(visit)?;
+    visit.check_role()?;
     let plans = OfferedPlans::read(visit).await?;
     if !visit.is_form {
         return form(visit, &plans, None).await;
@@ -33,7 +33,7 @@ pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFail
     let result = reply.result.unwrap_or_default();
     let done = done(visit, &result).await;
     let warning = access_warning(visit, name).await;
-    Ok(PageContent::written(format!("{name} is signed up"), &result, html!("{}{}{}", warning, next, done)))
+    Ok(PageContent::written(&visit.here, format!("{name} is signed up"), &result, html!("{}{}{}", warning, next, done)))
 }
 
 async fn form(visit: &Visit, plans: &OfferedPlans, failure: Option<&ApiFailure>) -> Result<PageContent, ApiFailure> {
@@ -91,7 +91,7 @@ async fn create(visit: &Visit, plans: &OfferedPlans) -> Result<ConsumerReply, Ap
     }
     let roles: BTreeSet<String> = visit.fields.all("role").map(str::to_owned).chain(items(visit, "roles")).collect();
     let request = CreateConsumerRequest {
-        write: Some(options(visit)),
+        write: Some(visit.write_options()),
         name: visit.fields.get("name").to_owned(),
         roles: roles.into_iter().collect(),
         attributes,

@@ -111,6 +111,7 @@ pub(super) fn describe(
         subject,
         is_overflow,
         rule: attempt.amounts.at(place, compiled).rule,
+        is_prepaid: attempt.amounts.at(place, compiled).is_prepaid,
         is_global,
         refills_us: retry_us.map(|retry_us| attempt.worker.shared.clock.boot_us().saturating_add(retry_us)),
     }))
