@@ -9,6 +9,7 @@ mod command_line;
 mod compliance;
 mod console;
 mod cures;
+mod customer_view;
 mod disclosure;
 mod first_steps;
 mod gitops;
@@ -27,3 +28,10 @@ mod team_reads;
 mod team_requests;
 mod teams;
 mod top;
+
+/// Runs checks that share a cluster, and fails with the names of all that do.
+fn rows(rows: &[(&str, &dyn Fn())]) {
+    let fails = |check: &dyn Fn()| std::panic::catch_unwind(std::panic::AssertUnwindSafe(check)).is_err();
+    let failed = Vec::from_iter(rows.iter().filter(|(_, check)| fails(check)).map(|(name, _)| name));
+    assert!(failed.is_empty(), "these checks failed: {failed:?}");
+}

@@ -3,7 +3,7 @@
 mod completion;
 mod import;
 mod pem_files;
-mod terminal;
+pub mod terminal;
 
 use crate::shared::{ctl, dev};
 use std::{path::Path, process::Command};

@@ -3,8 +3,10 @@
 mod admin_log;
 mod incident;
 mod lists;
+mod outages;
 mod slow;
 mod support;
+mod truth;
 
 use crate::shared::{Corner, ctl, dev};
 use std::{
@@ -285,7 +287,7 @@ fn plans_are_shown_and_operators_set_overrides_and_grants() {
         assert_eq!(answer.status, 200, "{answer}");
     }
     assert_eq!(browser.get(&format!("/change?do=grant&{subject}&amount=many")).status, 400);
-    assert_eq!(browser.confirm(&format!("/change?do=override&{subject}&amount=9/day")).status, 400);
+    assert_eq!(browser.get(&format!("/change?do=override&{subject}&amount=9/day")).status, 400);
     assert_eq!(ctl().json(["limits", "usage", name, "--subject", name])["rule"], "95/month");
 
     shows(&format!("/limits?{subject}"), &["Remove the override…"]);

@@ -4,7 +4,7 @@ use std::process::Command;
 use tests::{Cluster, Ctl, json::text, programs};
 
 /// The output on a terminal of 80 columns, with these variables.
-fn shown(ctl: &Ctl, variables: &str, line: &str) -> Option<String> {
+pub fn shown(ctl: &Ctl, variables: &str, line: &str) -> Option<String> {
     let (program, context) = (programs::quoratectl().display(), ctl.context().display());
     let line = format!("stty cols 80 rows 24; {variables} {program} --context {context} {line}");
     let mut command = Command::new(programs::installed("script")?);

@@ -77,7 +77,7 @@ impl Company {
 
 impl Browser {
     /// Opens a form and returns its hidden fields followed by `typed`.
-    fn filled(&self, path: &str, typed: &str) -> String {
+    pub(super) fn filled(&self, path: &str, typed: &str) -> String {
         let page = self.get(path);
         assert_eq!(page.status, 200, "{page}");
         format!("{}&{typed}", form(&page))
@@ -85,11 +85,11 @@ impl Browser {
 }
 
 #[track_caller]
-fn assert_page(page: &Answer, status: u16, texts: &[&str]) {
+pub(super) fn assert_page(page: &Answer, status: u16, texts: &[&str]) {
     assert!(page.status == status && texts.iter().all(|text| page.text().contains(text)), "{texts:?}: {page}");
 }
 
-fn secret(page: &Answer) -> Option<String> {
+pub(super) fn secret(page: &Answer) -> Option<String> {
     Some(page.text().split_once("class=\"secret\"")?.1.split(['>', '<']).nth(1)?.to_owned())
 }
 
@@ -302,7 +302,9 @@ fn no_page_shows_a_team_the_data_of_others() {
         let page = browser.get(&path).text();
         assert!(!page.contains("zebra"), "{path}: {page}");
         // A rollback may be refused for its own reasons.
-        assert!(!page.contains("notice bad") || path.contains("do=rollback"), "{path}: {page}");
+        let errors =
+            page.matches("notice bad").count() - page.matches("<strong>The consumer shop-filed is suspended").count();
+        assert!(errors == 0 || path.contains("do=rollback"), "{path}: {page}");
         for link in links(&page) {
             if !paths.contains(&link) {
                 paths.push(link);

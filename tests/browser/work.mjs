@@ -1,0 +1,120 @@
+// Opens every menu entry in each role, and checks that pages lose no typed work and do not stand still in silence.
+// tests/admin/console/truth.rs sets the cluster up. See session.mjs.
+//
+//   node work.mjs CONTEXT…
+//
+// Each CONTEXT is the file of an operator with another role than that of QUORATE_CONTEXT.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { address, context, heading, page, sees, signIn, walk, wrong } from "./session.mjs";
+
+const { QUORATECTL, QUORATE_CONTEXT: admin } = process.env;
+const ctl = (line) => execFileSync(QUORATECTL, ["--context", admin, "--yes", ...line.split(" ")], { stdio: "pipe" }).toString();
+const go = (path) => page.goto(new URL(path, page.url()).href);
+const press = (name, on = page) => on.getByRole("button", { name }).click();
+const route = (path) => `routes: { alpha: { paths: [/${path}], upstream: alpha } }`;
+const editor = page.getByLabel("Resource file");
+
+async function everyMenuEntry() {
+  for (const operator of [...process.argv.slice(2), admin]) {
+    process.env.QUORATE_CONTEXT = operator;
+    await context.clearCookies();
+    await signIn();
+    const paths = await page.locator("nav a").evaluateAll((links) => links.map((link) => link.pathname));
+    assert.ok(paths.length >= 18, `${paths}`);
+    for (const path of paths) {
+      const status = (await go(path)).status();
+      assert.deepEqual([status, await page.locator("main .notice.bad").allInnerTexts()], [200, []], `${operator}: ${path}`);
+    }
+  }
+}
+
+async function updatesOrSaysThatItIsPaused() {
+  ctl("suspensions add --consumer acme --for 1h");
+  await go("/");
+  await page.getByRole("link", { name: "See who, and why" }).click({ modifiers: ["Control"] });
+  await page.bringToFront();
+  ctl("suspensions add --ip 192.0.2.1 --for 1h");
+  await sees("2 callers suspended");
+  await page.getByText("2 callers suspended").selectText();
+  ctl("suspensions add --ip 192.0.2.2 --for 1h");
+  await sees("Updates are paused");
+  await page.evaluate(() => getSelection().removeAllRanges());
+  await sees("3 callers suspended");
+}
+
+async function correctedTextIsReviewedAgain() {
+  await go("/edit?kind=route&name=alpha");
+  await editor.fill(route("first"));
+  await press("Review the change…");
+  await sees("What changes");
+  await editor.fill(route("second"));
+  await press("Apply");
+  await sees("The text has changed since its review");
+  await press("Apply");
+  await heading("Applied");
+  assert.match(ctl("routes get alpha"), /second/);
+}
+
+async function diffsWrapOnAPhone() {
+  await go("/edit");
+  await editor.fill(route("x".repeat(200)));
+  await press("Review the change…");
+  await page.setViewportSize({ width: 390, height: 900 });
+  assert.ok(await page.locator(".diff").evaluate((diff) => diff.scrollWidth <= diff.clientWidth));
+}
+
+async function aLongNameLeavesOtherColumnsInView() {
+  await go("/consumers");
+  assert.ok(await page.locator("#list").evaluate((list) => list.scrollWidth <= list.clientWidth));
+}
+
+/** A restart ends a session as signing out does, because sessions are only in the node's memory. */
+async function typedTextOutlastsItsSession() {
+  await go("/edit");
+  await editor.fill(route("kept"));
+  const other = await context.newPage();
+  await other.goto(page.url());
+  await press("Sign out", other);
+  await other.getByRole("button", { name: "Sign in" }).waitFor();
+  await page.bringToFront();
+  await press("Review the change…");
+  await sees("You are signed out");
+  assert.equal(await editor.inputValue(), route("kept"));
+  await other.goto("about:blank");
+  await other.goto(address());
+  await other.getByRole("heading", { name: "Overview" }).waitFor();
+  await other.close();
+  await press("Review the change…");
+  await sees("What changes");
+}
+
+async function aNewAddressSignsInAfterSigningOut() {
+  await press("Sign out");
+  await page.getByRole("button", { name: "Sign in" }).waitFor();
+  await signIn();
+}
+
+await walk(async () => {
+  context.setDefaultTimeout(30_000);
+  const failures = [];
+  for (const check of [
+    everyMenuEntry,
+    updatesOrSaysThatItIsPaused,
+    correctedTextIsReviewedAgain,
+    diffsWrapOnAPhone,
+    aLongNameLeavesOtherColumnsInView,
+    typedTextOutlastsItsSession,
+    aNewAddressSignsInAfterSigningOut,
+  ]) {
+    await page.setViewportSize({ width: 1280, height: 900 });
+    await check().catch(async (error) => {
+      failures.push(`${check.name}: ${error.message}`);
+      process.env.QUORATE_CONTEXT = admin;
+      await page.goto("about:blank");
+      await signIn();
+    });
+  }
+  // The browser logs the requests of the ended session as errors.
+  wrong.splice(0, wrong.length, ...wrong.filter((error) => !error.includes("status of 401")), ...failures);
+});
