@@ -3,7 +3,7 @@
 //! A tour is a section with code blocks. A line that starts with `$ ` is a command, and the lines below it are its
 //! expected output, in which `…` matches anything. `$ cat FILE` shows a file that the reader creates first. The ports
 //! are those of `quorate dev --base-port 18080`, `$KEY` is the key that it prints, and `$LEADER` is the
-//! process id of node 1. The billing guide runs on a cluster whose date the test sets, so that months can pass.
+//! process id of node 1. The guide to a paid API runs on a cluster whose date the test sets, so that months can pass.
 
 use crate::dated::{DatedCluster, faults};
 use regex::Regex;
@@ -19,6 +19,8 @@ const TOURS: [(&str, &str); 6] = [
     ("firewall.md", "## Example"),
     ("suspensions.md", "## Example"),
 ];
+/// The guide whose sections are one tour.
+const PAID_API: &str = "paid-api.md";
 /// Separates the outputs of two commands.
 const SEPARATOR: char = '\x1e';
 /// Matches output that differs between runs.
@@ -41,11 +43,11 @@ static CHANGING: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&patterns.join("|")).unwrap()
 });
 
-/// The comment with which the billing guide waits until the nodes have reported their use, and what the test runs for it.
+/// The comment with which that guide waits until the nodes have reported their use, and what the test runs for it.
 const REPORTS_ARRIVE: &str = "# Wait for the reports.";
 const REPORTS_ARRIVE_SCRIPT: &str =
     "for try in $(seq 100); do quoratectl limits report monthly --csv | grep -q 'Z,3,' && break; sleep 0.2; done";
-/// The comment with which the billing guide lets a month end.
+/// The comment with which that guide lets a month end.
 const MONTH_ENDS: &str = "# Wait until the 17th.";
 /// Moves all clocks, also that of `quoratectl`, to 01:00 on the next 17th, and waits for the month's record. The step
 /// skips the 10 s in which nodes report on a window, so a fenced change without effect first recalls what they hold.
@@ -104,8 +106,8 @@ fn the_five_minute_tour_works_as_described() {
 }
 
 #[test]
-fn the_billing_guide_works_as_described() {
-    let Some(_) = programs::installed("faketime") else { return };
+fn the_guide_to_a_paid_api_works_as_described() {
+    let Some(_) = programs::installed("faketime").and_then(|_| programs::installed("openssl")) else { return };
     let (dated, echo) = (DatedCluster::start(3), Upstream::echo());
     let nodes = &dated.cluster.nodes;
     let environment = vec![
@@ -114,10 +116,7 @@ fn the_billing_guide_works_as_described() {
         ("OFFSET", (dated.offset_ms / 1000).to_string()),
     ];
     let addresses = nodes.iter().map(|node| node.gateway.clone()).chain([echo.url()]).collect();
-    type_tours(
-        Stage { addresses, environment, prelude: MONTH_ENDS_SCRIPT },
-        &[("billing.md", "## From sign-up to invoice")],
-    );
+    type_tours(Stage { addresses, environment, prelude: MONTH_ENDS_SCRIPT }, &[(PAID_API, "# A paid API")]);
 }
 
 #[test]
@@ -181,11 +180,6 @@ fn the_guide_to_teams_works_as_described() {
 }
 
 #[test]
-fn the_guide_to_leaving_works_as_described() {
-    type_tours(&Dev::start(), &[("leaving.md", "## Example")]);
-}
-
-#[test]
 fn the_guide_to_changes_through_git_works_as_described() {
     let (production, staging, echo) = (Cluster::first(""), Cluster::first_beside(""), Upstream::echo());
     let home = tempfile::tempdir().unwrap();
@@ -233,7 +227,8 @@ fn type_tours(stage: impl Into<Stage>, tours: &[(&str, &str)]) {
 fn steps(page: &str, heading: &str) -> Vec<Step> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
     let text = fs::read_to_string(file).unwrap();
-    let lines = text.lines().skip_while(|line| *line != heading).skip(1).take_while(|line| !line.starts_with('#'));
+    let is_within = |line: &&str| page == PAID_API || !line.starts_with('#');
+    let lines = text.lines().skip_while(|line| *line != heading).skip(1).take_while(is_within);
     let mut steps: Vec<Step> = Vec::new();
     let mut is_session = false;
     for line in lines {
