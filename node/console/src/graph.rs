@@ -326,8 +326,8 @@ mod tests {
             [0.0, 0.01, 0.4, 1.0, 9.84, 12.3, 3_100.0].map(rate),
             ["0", "<0.1", "0.4", "1", "9.8", "12", "3100"]
         );
-        let latencies = [None, Some(0.000_4), Some(0.12), Some(2.5), Some(f64::INFINITY)];
-        assert_eq!(latencies.map(latency), ["–", "0.4 ms", "120 ms", "2.5 s", ">10 s"]);
+        let latencies = [None, Some(0.000_4), Some(0.25), Some(2.5), Some(f64::INFINITY)];
+        assert_eq!(latencies.map(latency), ["–", "<1 ms", "100–250 ms", "1–2.5 s", ">10 s"]);
     }
 
     #[test]
@@ -369,9 +369,9 @@ mod tests {
     fn each_point_has_its_clock_time_and_its_value() {
         let axis = GraphAxis::new(&[(4, true), (5, false), (7, true)].into(), 5_000, 3_600_000).unwrap();
         assert_eq!(axis.times(), "4 450 00:59:45 UTC|5 500 00:59:50 UTC, incomplete|7 600 01:00:00 UTC");
-        let samples = [Sample { tick: 5, latency: [0.002, 0.3, 8.0], ..Sample::default() }].into();
+        let samples = [Sample { tick: 5, latency: [0.0025, 0.5, 10.0], ..Sample::default() }].into();
         let drawn = latency_graph(&axis, &samples).into_string();
-        assert!(drawn.contains("\"no requests|p50 2 ms, p95 300 ms, p99 8 s|no requests\""), "{drawn}");
+        assert!(drawn.contains("\"no requests|p50 1–2.5 ms, p95 250–500 ms, p99 5–10 s|no requests\""), "{drawn}");
         assert!(drawn.contains("<span>00:59:00</span><span>00:59:30</span><span>01:00:00 UTC</span>"), "{drawn}");
         let day = GraphAxis::new(&[(0, true), (287, true)].into(), 300_000, 90_000_000).unwrap();
         assert!(day.times().ends_with("|287 600 Jan 2, 01:00 UTC"), "{}", day.times());
