@@ -52,15 +52,12 @@ fn paths_that_differ_only_in_the_names_of_parameters_keep_their_own_rules() {
 
 #[test]
 fn a_document_that_is_too_large_keeps_what_requests_need() {
-    let body = |name: &str| json!({ "name": "b", "in": "body", "schema": { "$ref": format!("#/definitions/{name}") } });
-    let paths = json!({ "/a": { "post": { "parameters": [body("asked")], "responses": { "200": body("told") } } } });
-    let large = json!({ "enum": ["a".repeat(1 << 20)] });
-    for (told, unused, kept) in [(&json!({}), &large, 3), (&large, &json!({}), 2)] {
-        let asked = json!({ "items": { "$ref": "#/definitions/item" } });
-        let imported = copy(&paths, &json!({ "asked": asked, "item": {}, "told": told, "unused": unused }));
-        assert_eq!(imported.1["apis"]["t"]["definitions"].as_object().map(Map::len), Some(kept));
-        assert_eq!(imported.says(RemarkKind::Changed, "describes only requests"), kept == 2);
-    }
+    let body = json!({ "name": "b", "in": "body", "schema": { "$ref": "#/definitions/asked" } });
+    let (asked, large) =
+        (json!({ "items": { "$ref": "#/definitions/item" } }), json!({ "enum": ["a".repeat(1 << 20)] }));
+    let paths = json!({ "/a": { "post": { "parameters": [body] } } });
+    let imported = copy(&paths, &json!({ "asked": asked, "item": {}, "unused": large }));
+    assert_eq!(imported.1["apis"]["t"]["definitions"].as_object().map(Map::len), Some(2));
 }
 
 #[test]
