@@ -88,7 +88,7 @@ impl Checkpoint {
         if tree::exists(dir) {
             match SledTree::open(dir)? {
                 Ok(tree) => checkpoint.tree = Some(tree),
-                Err(why) => checkpoint.discard(why)?,
+                Err(why) => checkpoint.discard(why.to_string())?,
             }
         }
         Ok(checkpoint)
@@ -117,7 +117,7 @@ impl Checkpoint {
                         return Ok(Some(read));
                     }
                     Ok((found, _)) => format!("it should hold {total}, but holds {found}"),
-                    Err(why) => why,
+                    Err(why) => why.to_string(),
                 }
             }
             Ok(None) => "it was never finished".to_owned(),
@@ -166,10 +166,7 @@ impl Checkpoint {
     /// Replaces the whole checkpoint. Each key must occur once. Until this returns, there is no checkpoint.
     pub fn replace(&mut self, records: impl IntoIterator<Item = KeyValue>, marker: Bytes) -> Result<(), Error> {
         self.clear()?;
-        let tree = match SledTree::open(&self.dir)? {
-            Ok(tree) => tree,
-            Err(why) => return Err(Error::io(&self.dir, "open the new checkpoint in", std::io::Error::other(why))),
-        };
+        let tree = SledTree::open(&self.dir)?.map_err(|fault| fault.in_dir(&self.dir, "open the new checkpoint in"))?;
         let written = match &mut self.ranges {
             Some(ranges) => fill_encrypted(&tree, ranges, records, &marker),
             None => fill(&tree, records, &marker),

@@ -111,7 +111,7 @@ impl RangeWriter {
     ) -> Result<(), Error> {
         let mut scan = tree.scan();
         let stored = read(&mut scan, &mut self.decryptor, number);
-        scan.finish().map_err(|why| tree.damaged(why))?;
+        scan.finish().map_err(|fault| tree.error("read", fault))?;
         // Each value, and whether it is already stored.
         let mut records: BTreeMap<&[u8], (&[u8], bool)> =
             stored.iter().map(|(key, value)| (key.as_slice(), (value.as_slice(), true))).collect();

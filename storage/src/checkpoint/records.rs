@@ -8,7 +8,7 @@ use crc32fast::Hasher;
 
 use super::cipher::{RecordDecryptor, RecordEncryptor};
 use super::ranges::{RangeReader, RangeTable};
-use super::tree::guarded;
+use super::tree::{SledError, guarded};
 use crate::{Error, KeyValue};
 
 const MARKER: u8 = 0;
@@ -174,7 +174,7 @@ impl Records {
     }
 
     /// Reads the remaining records. Returns their total and their ranges, or the reason why a record is unreadable.
-    pub(super) fn finish(mut self) -> Result<(Total, RangeTable), String> {
+    pub(super) fn finish(mut self) -> Result<(Total, RangeTable), SledError> {
         self.by_ref().for_each(drop);
         Ok((self.scan.finish()?, self.ranges.map(|ranges| ranges.table).unwrap_or_default()))
     }
@@ -202,7 +202,7 @@ pub(super) struct VerifiedScan {
     db: sled::Db,
     iter: sled::Iter,
     total: Total,
-    failed: Option<String>,
+    failed: Option<SledError>,
 }
 
 impl VerifiedScan {
@@ -225,26 +225,27 @@ impl VerifiedScan {
     }
 
     /// The total of the records read, or the reason why a record is unreadable.
-    pub(super) fn finish(self) -> Result<Total, String> {
+    pub(super) fn finish(self) -> Result<Total, SledError> {
         self.failed.map_or(Ok(self.total), Err)
     }
 
-    fn step<T>(&mut self, decode: impl FnOnce(&[u8], Cow<'_, [u8]>) -> Option<T>) -> Result<Option<T>, String> {
-        let Some((stored, head)) = guarded(|| self.iter.next().transpose()).map_err(|error| error.to_string())? else {
+    fn step<T>(&mut self, decode: impl FnOnce(&[u8], Cow<'_, [u8]>) -> Option<T>) -> Result<Option<T>, SledError> {
+        let Some((stored, head)) = guarded(|| self.iter.next().transpose())? else {
             return Ok(None);
         };
         let key = stored.get(1..).unwrap_or_default();
-        let stamp = RecordChecksum::stored(key, &head).ok_or("a record is too short for its header")?;
+        let stamp =
+            RecordChecksum::stored(key, &head).ok_or(SledError::BadRecord("a record is too short for its header"))?;
         let mut value = Cow::Borrowed(head.get(RECORD_HEADER..).unwrap_or_default());
         for part in 1..=stamp.parts() {
-            let stored = guarded(|| self.db.get(part_key(key, part))).map_err(|error| error.to_string())?;
-            value.to_mut().extend_from_slice(&stored.ok_or("a part of a value is missing")?);
+            let stored = guarded(|| self.db.get(part_key(key, part)))?;
+            value.to_mut().extend_from_slice(&stored.ok_or(SledError::BadRecord("a part of a value is missing"))?);
         }
         if RecordChecksum::of(key, &value) != stamp {
-            return Err("a record does not match its checksum".to_owned());
+            return Err(SledError::BadRecord("a record does not match its checksum"));
         }
         self.total.add(stamp);
-        Ok(Some(decode(key, value).ok_or("a record fails authentication")?))
+        Ok(Some(decode(key, value).ok_or(SledError::BadRecord("a record fails authentication"))?))
     }
 }
 

@@ -85,6 +85,18 @@ pub(super) enum SledError {
     Sled(sled::Error),
     #[error("sled panicked: {0}")]
     Panic(String),
+    #[error("{0}")]
+    BadRecord(&'static str),
+}
+
+impl SledError {
+    /// Only this converts a failure. Even a read can find the disk full, because sled writes when it evicts a page.
+    pub(super) fn in_dir(self, dir: &Path, action: &'static str) -> Error {
+        match self {
+            SledError::Sled(sled::Error::Io(error)) => Error::io(dir, action, error),
+            other => Error::corrupt(dir, 0, other.to_string()),
+        }
+    }
 }
 
 /// Whether the directory has files that could be a checkpoint.
@@ -111,13 +123,13 @@ pub(super) fn delete(dir: &Path) -> Result<(), Error> {
 impl SledTree {
     /// Opens or creates the database. The outer error is a failure of this machine. The inner error says what is wrong
     /// with the files.
-    pub(super) fn open(dir: &Path) -> Result<Result<SledTree, String>, Error> {
+    pub(super) fn open(dir: &Path) -> Result<Result<SledTree, SledError>, Error> {
         crate::fs::Fs::create_dir(&crate::fs::Real, dir).map_err(|error| Error::io(dir, "create", error))?;
         remove_leftovers(dir)?;
         wait_for_lock(dir)?;
         // No background flushing: each commit flushes and then syncs.
         let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
-        Ok(guarded(|| config.open()).map(|db| SledTree { dir: dir.to_owned(), db }).map_err(|fault| fault.to_string()))
+        Ok(guarded(|| config.open()).map(|db| SledTree { dir: dir.to_owned(), db }))
     }
 
     /// The stored marker, with the expected total.
@@ -189,15 +201,8 @@ impl SledTree {
         drop(catch_unwind(AssertUnwindSafe(move || drop(self.db))));
     }
 
-    pub(super) fn damaged(&self, why: String) -> Error {
-        Error::corrupt(&self.dir, 0, why)
-    }
-
-    fn error(&self, action: &'static str, fault: SledError) -> Error {
-        match fault {
-            SledError::Sled(sled::Error::Io(error)) => Error::io(&self.dir, action, error),
-            other => Error::corrupt(&self.dir, 0, other.to_string()),
-        }
+    pub(super) fn error(&self, action: &'static str, fault: SledError) -> Error {
+        fault.in_dir(&self.dir, action)
     }
 }
 
