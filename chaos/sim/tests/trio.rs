@@ -152,7 +152,15 @@ impl Trio {
 
     pub(crate) fn enter(&mut self, proposals: Vec<Proposal>, acquires: Vec<Acquire>) -> Effects {
         self.entries += 1;
-        self.state.apply_entry(self.entries, &Entry { at: self.at(), terms: TERMS, proposals, acquires })
+        let (entry, mut twin) = (Entry { at: self.at(), terms: TERMS, proposals, acquires }, self.state.clone());
+        let effects = self.state.apply_entry(self.entries, &entry);
+        let mut reports = entry.acquires.iter().flat_map(|acquire| &acquire.reports);
+        if reports.any(|(_, report)| matches!(report, BucketReport::Used { .. })) {
+            let in_full = twin.apply_entry_in_full(self.entries, &entry);
+            assert_eq!(self.state.changes_since(&twin), [], "a plain report has left other records: {entry:?}");
+            assert_eq!(in_order(effects.clone()), in_order(in_full), "a plain report got another reply: {entry:?}");
+        }
+        effects
     }
 
     pub(crate) fn propose(&mut self, actor: Actor, command: Command) {
@@ -322,9 +330,17 @@ impl Trio {
 impl TrioNode {
     fn new(id: u64, process: u64) -> Self {
         let tokens = LocalTokens::new(id, process, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
+        // Some processes have too little room for their rows.
+        let tokens = if process.is_multiple_of(4) { tokens.with_rows_max(1) } else { tokens };
         let (sent, mail) = Default::default();
         Self { id, process, tokens, enforced: State::default(), enforces_us: 0, muted_us: 0, sent, mail }
     }
+}
+
+/// The order of a reply's grants matters only within one bucket.
+fn in_order(mut effects: Effects) -> Effects {
+    effects.answers.iter_mut().for_each(|answer| answer.grants.sort_by(|one, other| one.bucket.cmp(&other.bucket)));
+    effects
 }
 
 pub(crate) fn name(text: &str) -> Name {

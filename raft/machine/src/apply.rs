@@ -254,6 +254,21 @@ impl State {
 
     /// Books the nodes' reports in the ledger, and serves their requests.
     pub(crate) fn acquire(&mut self, terms: Terms, acquires: &[Acquire]) -> Served {
+        let keeper = Bookkeeper::of(&mut self.registry, &mut self.buckets, self.at);
+        let Some(rest) = keeper.and_then(|mut keeper| keeper.book_plain_reports(acquires)) else {
+            return self.acquire_in_full(terms, acquires);
+        };
+        let mut served = self.acquire_in_full(terms, &rest.acquires);
+        for (request, remainder) in rest.remainders {
+            if let Some(answer) = served.answers.get_mut(request) {
+                answer.grants.push(remainder);
+            }
+        }
+        served
+    }
+
+    /// The same without the short way for plain reports.
+    pub(crate) fn acquire_in_full(&mut self, terms: Terms, acquires: &[Acquire]) -> Served {
         if acquires.is_empty() {
             return Served::default();
         }

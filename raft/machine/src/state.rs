@@ -1,8 +1,9 @@
 //! The whole replicated state: the registry, plus the data that only `apply` needs.
 
 use crate::{
-    allowance::{AcquireReply, BucketId, Buckets, Recall, Served},
+    allowance::{Acquire, AcquireReply, BucketId, Buckets, Recall, Served},
     audit::AuditEntry,
+    bucket::Terms,
     command::{Entry, Proposal},
     history::ResourceHistory,
     outcome::Applied,
@@ -58,10 +59,24 @@ impl State {
     /// Applies one log entry: each proposal in order, then all acquires together. It then suspends callers that those
     /// acquires show to have exceeded a rule, and sweeps a bounded number of expired items.
     pub fn apply_entry(&mut self, index: u64, entry: &Entry) -> Effects {
+        self.apply_entry_with(index, entry, Self::acquire)
+    }
+
+    /// Like [`State::apply_entry`], without the short way for plain reports. For tests that compare the two.
+    pub fn apply_entry_in_full(&mut self, index: u64, entry: &Entry) -> Effects {
+        self.apply_entry_with(index, entry, Self::acquire_in_full)
+    }
+
+    fn apply_entry_with(
+        &mut self,
+        index: u64,
+        entry: &Entry,
+        acquire: fn(&mut Self, Terms, &[Acquire]) -> Served,
+    ) -> Effects {
         let (before, buckets_before) = (self.at, self.buckets.buckets.len());
         let applied = entry.proposals.iter().map(|proposal| self.apply(index, entry.at, proposal)).collect();
         self.advance(entry.at);
-        let Served { answers, recalls } = self.acquire(entry.terms, &entry.acquires);
+        let Served { answers, recalls } = acquire(self, entry.terms, &entry.acquires);
         self.suspend(&entry.acquires, &answers);
         self.sweep(before, buckets_before);
         Effects { applied, answers, recalls }

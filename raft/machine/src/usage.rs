@@ -257,9 +257,14 @@ impl UsageBook {
         }
     }
 
+    /// Whether a window has closed so recently that reports can still change it.
+    pub(crate) fn awaits_late_reports(&self, now: Wall) -> bool {
+        now < self.counters.late_until
+    }
+
     /// Books the reports about allowances of windows that have just closed.
     pub(crate) fn book_late(&mut self, acquire: &Acquire, reports_max: usize, now: Wall) {
-        if now >= self.counters.late_until {
+        if !self.awaits_late_reports(now) {
             return;
         }
         for (id, report) in acquire.reports.iter().take(reports_max) {

@@ -28,7 +28,7 @@
 //!   *corrects* one of them.
 //! - The *account* (`booked`) is the book, its spans and the periods that can still change.
 //!
-//! Only the nodes' reports (`booking`, `uncovered`) and operators' corrections write use. Operators' other commands are
+//! Only the nodes' reports (`booking`, `plain`, `uncovered`) and operators' corrections write use. Operators' other commands are
 //! in `steps`, and `upkeep` follows edits and the time. All reach an account through `account`, which alone knows that
 //! feature levels below 21 count in another way.
 //!
@@ -49,6 +49,7 @@ mod number_index;
 mod opening;
 mod packed;
 mod period;
+mod plain;
 mod record;
 mod report;
 mod restore;
@@ -82,14 +83,15 @@ use crate::{allowance::BucketId, name::Name, time::Wall};
 use account::UsageAccount;
 use imbl::{OrdMap, OrdSet};
 use period::AccountPeriods;
+use plain::StoredAccount;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 use store::RecordStore;
 
 /// The open periods and the records of all quotas. A subject's id is in several maps, which share one copy of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UsageLedger {
-    accounts: OrdMap<Arc<BucketId>, UsageAccount>,
+    accounts: OrdMap<Arc<BucketId>, StoredAccount>,
     /// How many of them have no book yet.
     without_book: usize,
     records: RecordStore,
@@ -178,6 +180,16 @@ impl UsageLedger {
         self.counters.importing.as_ref().is_some_and(|next| next <= id) && !self.accounts.contains_key(id)
     }
 
+    /// A subject's account.
+    fn account(&self, id: &BucketId) -> Option<Cow<'_, UsageAccount>> {
+        self.accounts.get(id).map(StoredAccount::read)
+    }
+
+    /// See [`StoredAccount::without_use`].
+    fn account_without_use(&self, id: &BucketId) -> Option<&UsageAccount> {
+        self.accounts.get(id).map(StoredAccount::without_use)
+    }
+
     /// The ledger's copy of an id, if the subject has an account or records.
     fn known_id(&self, id: &BucketId) -> Option<Arc<BucketId>> {
         let of_records = || Some(self.records.subjects.get_key_value(id)?.0);
@@ -195,10 +207,11 @@ impl UsageLedger {
         let lacks_book = |account: Option<&UsageAccount>| usize::from(account.is_some_and(|it| it.booked().is_none()));
         self.without_book = self.without_book.saturating_add(lacks_book(after.as_ref()));
         let replaced = match after {
-            Some(after) => self.accounts.insert(id.clone(), after),
+            Some(after) => self.accounts.insert(id.clone(), after.into()),
             None => self.accounts.remove(id),
         };
-        self.without_book = self.without_book.saturating_sub(lacks_book(replaced.as_ref()));
+        self.without_book =
+            self.without_book.saturating_sub(lacks_book(replaced.as_ref().map(StoredAccount::without_use)));
     }
 
     /// Lets a new account use the labels of its neighbour, if they are equal. Subjects without a consumer, such as those
@@ -206,7 +219,9 @@ impl UsageLedger {
     fn share_labels(&self, id: &BucketId, periods: &mut AccountPeriods) {
         for period in periods.list.iter_mut().filter(|period| period.terms.labels.consumer.is_none()) {
             let neighbour = self.accounts.get_prev(id).or_else(|| self.accounts.get_next(id));
-            let known = neighbour.and_then(|(_, account)| account.periods().list.last()).map(|it| &it.terms.labels);
+            let known = neighbour
+                .and_then(|(_, account)| account.without_use().periods().list.last())
+                .map(|it| &it.terms.labels);
             if let Some(equal) = known.filter(|known| **known == period.terms.labels) {
                 period.terms.labels = Arc::clone(equal);
             }

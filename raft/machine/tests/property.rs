@@ -117,6 +117,13 @@ proptest! {
     }
 
     #[test]
+    fn the_short_way_for_plain_reports_changes_no_record(entries in histories()) {
+        let mut in_full = State::default();
+        (0..).zip(&entries).for_each(|(index, entry)| drop(in_full.apply_entry_in_full(index, entry)));
+        prop_assert_eq!(digest(&run(&entries)), digest(&in_full));
+    }
+
+    #[test]
     fn the_same_log_makes_the_same_state(entries in histories()) {
         let (one, other) = (run(&entries), run(&entries));
         prop_assert_eq!(&one, &other);

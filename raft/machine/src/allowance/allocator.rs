@@ -5,7 +5,7 @@
 
 use super::{Acquire, BucketId, Buckets, Grant, Recall, Tenancies, insert_shared, tenancy::Tenant};
 use crate::{
-    bucket::{ASK_AGAIN_US, AllowanceId, AllowanceUse, Bucket, BucketReport, CrowdReport, Limit, QuotaReport, Terms},
+    bucket::{ASK_AGAIN_US, AllowanceUse, Bucket, BucketReport, CrowdReport, Limit, QuotaReport, Terms},
     cap::{
         ACQUIRES_PER_ENTRY_MAX, LIMIT_TOKENS_MAX, NO_ROOM_DUE_US, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX,
         WAITING_MAX, WANTS_PER_ACQUIRE_MAX,
@@ -450,12 +450,8 @@ impl<'a> Allocator<'a> {
     pub(super) fn remainders(&self) -> impl Iterator<Item = (usize, Grant)> {
         self.reports.iter().filter_map(|report| {
             let (entry, allowance) = (self.entries.get(report.entry)?, report.content.allowance_use()?.allowance);
-            let bucket = entry.bucket.as_ref().filter(|bucket| bucket.is_standing(allowance))?;
-            let left = bucket.left_for(self.acquires.get(report.acquire)?);
-            Some((
-                report.acquire,
-                Grant { bucket: entry.id.clone(), allowance: AllowanceId::MAX, amount: 0, ttl_us: 0, left },
-            ))
+            let asker = self.acquires.get(report.acquire)?;
+            Some((report.acquire, entry.bucket.as_ref()?.remainder(entry.id, asker, allowance)?))
         })
     }
 

@@ -15,7 +15,7 @@ use crate::{
     usage::WindowUsage,
     usage_ledger,
 };
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 /// Carries out [`crate::Command::ForgiveUnconfirmed`]. The buckets change only if it succeeds.
 pub(crate) fn forgive_unconfirmed(
@@ -51,6 +51,21 @@ impl Buckets {
     #[must_use]
     pub fn peek_quota(&self, limits: &impl LimitSource, at: At, id: &BucketId) -> Option<Bucket> {
         self.current_quota(limits, at, id).map(|current| current.bucket)
+    }
+
+    /// Like [`Buckets::peek_quota`], for a reader of all held and unconfirmed tokens. Most stored buckets have these
+    /// right, which saves a look at their accounts.
+    #[must_use]
+    pub fn peek_holdings<'b>(
+        &self,
+        limits: &impl LimitSource,
+        at: At,
+        (id, stored): (&BucketId, &'b Bucket),
+    ) -> Option<Cow<'b, Bucket>> {
+        if stored.quota_use().unconfirmed == 0 && self.is_held_throughout(limits, at, id, stored) {
+            return Some(Cow::Borrowed(stored));
+        }
+        self.current_quota_of(limits, at, (id, Some(stored))).map(|current| Cow::Owned(current.bucket))
     }
 
     /// The limit of a bucket as it applies to its subject now; `None` if the limit does not exist.

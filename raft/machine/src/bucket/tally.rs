@@ -13,7 +13,7 @@
 use super::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Meter, Terms};
 use crate::{
     Feature,
-    allowance::{Acquire, Tenancies},
+    allowance::{Acquire, BucketId, Grant, Tenancies},
     cap::{LIMIT_TOKENS_MAX, QUOTA_SHARE_PART},
     limit::Rule,
     member::NodeId,
@@ -169,6 +169,12 @@ impl Bucket {
         }
         let of_others = self.left_in(|it| !it.expired && !it.is_of(asker));
         self.rule().burst().saturating_add(of_others).saturating_sub(self.meter.gone())
+    }
+
+    /// The reply to a report on an allowance of the bucket `id`, if that is a standing share.
+    pub(crate) fn remainder(&self, id: &BucketId, asker: &Acquire, allowance: AllowanceId) -> Option<Grant> {
+        let left = self.is_standing(allowance).then(|| self.left_for(asker))?;
+        Some(Grant { bucket: id.clone(), allowance: AllowanceId::MAX, amount: 0, ttl_us: 0, left })
     }
 
     pub(super) fn left_in(&self, which: impl Fn(&Allowance) -> bool) -> u64 {

@@ -108,7 +108,7 @@ impl Bookkeeper<'_> {
         if !self.keeps_books() {
             legacy::prepare(self, id);
         } else if (ledger.without_book > 0 || ledger.is_importing())
-            && ledger.accounts.get(id).map_or_else(|| ledger.awaits_import(id), |it| it.booked().is_none())
+            && ledger.account_without_use(id).map_or_else(|| ledger.awaits_import(id), |it| it.booked().is_none())
         {
             self.touch(id);
         }
@@ -140,7 +140,7 @@ impl Bookkeeper<'_> {
     pub(super) fn find(&self, id: &BucketId) -> (Arc<BucketId>, Option<UsageAccount>) {
         let ledger = &self.buckets.ledger;
         match ledger.accounts.get_key_value(id) {
-            Some((id, account)) => (Arc::clone(id), Some(account.clone())),
+            Some((id, account)) => (Arc::clone(id), Some(account.read().into_owned())),
             None => {
                 let known = ledger.records.subjects.get_key_value(id).map(|(id, _)| Arc::clone(id));
                 (known.unwrap_or_else(|| Arc::new(self.registry.shared_id(id))), None)
@@ -186,7 +186,7 @@ impl Buckets {
         subject: &mut SubjectLimit,
         now: Wall,
     ) {
-        match subject.limit.rule.window().and_then(|_| self.ledger.accounts.get(id)) {
+        match subject.limit.rule.window().and_then(|_| self.ledger.account(id)).as_deref() {
             Some(UsageAccount::Booked(account)) => {
                 let Some(registry) = limits.with_accounts() else { return };
                 self.consult_book(registry, (id, bucket, account), subject, now);
@@ -201,7 +201,7 @@ impl UsageLedger {
     /// A subject's measured and estimated use of the window that ends at `end`, since its last reset.
     #[must_use]
     pub fn counted(&self, id: &BucketId, end: Wall) -> Option<u64> {
-        match self.accounts.get(id) {
+        match self.account(id).as_deref() {
             Some(UsageAccount::Booked(it)) => {
                 Some(if it.spans.open.terms.end == end { it.spans.book().count.used } else { 0 })
             }
@@ -212,7 +212,7 @@ impl UsageLedger {
 
     /// The credit that a subject has taken, but that is not yet deducted in the registry.
     pub(crate) fn credit_taken(&self, id: &BucketId) -> u64 {
-        self.accounts.get(id).map_or(0, |account| match account {
+        self.account(id).map_or(0, |account| match &*account {
             UsageAccount::Booked(it) => it.spans.book().credit,
             UsageAccount::Counted(it) => it.credit_taken(),
         })
@@ -225,7 +225,7 @@ impl UsageLedger {
         let next = self.counters.reviewing.iter().find(|next| next.limit == *limit && registry.has(Feature::Accounts));
         next.is_some_and(|next| {
             let mut unseen = self.accounts.range(next.clone()..).take_while(|(id, _)| id.limit == *limit);
-            unseen.any(|(_, account)| account.booked().is_none())
+            unseen.any(|(_, account)| account.without_use().booked().is_none())
         })
     }
 }

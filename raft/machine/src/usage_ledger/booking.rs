@@ -174,7 +174,7 @@ impl BookedAllowance {
     }
 
     /// Takes a report, and returns the measured and the estimated use that are new in it.
-    fn book(&mut self, report: BucketReport) -> (u64, u64) {
+    pub(super) fn book(&mut self, report: BucketReport) -> (u64, u64) {
         let before = *self;
         match report {
             BucketReport::Closed { spent: BucketReport::NEVER_HELD, .. } => {}

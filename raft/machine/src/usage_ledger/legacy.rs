@@ -71,7 +71,7 @@ fn counted(account: &UsageAccount) -> Option<&CountedAccount> {
 pub(super) fn prepare(keeper: &mut Bookkeeper<'_>, id: &BucketId) {
     let ledger = &keeper.buckets.ledger;
     let is_stale = |account: &UsageAccount| !account.periods().open().is_some_and(|open| keeper.is_current(id, open));
-    if ledger.accounts.get(id).map_or_else(|| ledger.awaits_import(id), is_stale) {
+    if ledger.account_without_use(id).map_or_else(|| ledger.awaits_import(id), is_stale) {
         edit(keeper, id, |keeper, account| account.open(keeper, id));
     }
 }
@@ -99,8 +99,7 @@ pub(super) fn adjust(
         window_end: buckets.open_window_end(registry, at, id).unwrap_or(at.wall),
         quota: buckets
             .ledger
-            .accounts
-            .get(id)
+            .account_without_use(id)
             .and_then(counted)
             .and_then(CountedAccount::quota_left)
             .unwrap_or(u64::MAX),
@@ -176,7 +175,12 @@ pub(super) fn follow_deletion(keeper: &mut Bookkeeper<'_>, name: &Name, before: 
 /// can change the plan of a shared account.
 pub(super) fn follow_sign_up(keeper: &mut Bookkeeper<'_>, name: &Name) {
     for id in keeper.accounts_of(name, keeper.registry) {
-        if keeper.buckets.ledger.accounts.get(&id).is_some_and(|account| account.periods().consumer() == Some(name)) {
+        if keeper
+            .buckets
+            .ledger
+            .account_without_use(&id)
+            .is_some_and(|account| account.periods().consumer() == Some(name))
+        {
             keeper.buckets.restart(&*keeper.registry, keeper.at, &id);
         } else if keeper.registry.has(crate::Feature::PlansOfNewMembers) {
             keeper.follow_plan(&id);

@@ -48,7 +48,7 @@ impl UsageLedger {
             }
         }
         let marks = self.marks.get(&id.limit).cloned().unwrap_or_default();
-        for period in self.accounts.get(id).iter().flat_map(|account| &account.periods().list) {
+        for period in self.account(id).iter().flat_map(|account| &account.periods().list) {
             let until = if period.edits < marks.edits { period.until().min(marks.edited_at) } else { period.until() };
             let unwritten = period.next_record().map(|record| UsageRecord { until, ..record });
             let is_unwritten = unwritten.is_some();

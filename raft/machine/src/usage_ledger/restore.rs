@@ -25,6 +25,7 @@ use crate::{
     time::Wall,
 };
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -111,7 +112,7 @@ impl State {
     ) -> (BTreeSet<BucketId>, LostOrders) {
         let (mut reopened, mut lost, registry) = (BTreeSet::new(), LostOrders::new(), &mut self.registry);
         for (id, account) in &later.buckets.ledger.accounts {
-            let closed = account.booked().into_iter().flat_map(|it| &it.notes.closed);
+            let closed = account.without_use().booked().into_iter().flat_map(|it| &it.notes.closed);
             for closed in closed.filter(|closed| !earlier.has_closed(id, closed)) {
                 let mut adjustment = closed.adjustment();
                 // A balance that was closed after its consumer's deletion is a namesake's.
@@ -138,6 +139,7 @@ impl State {
     /// sign-up will be repeated.
     fn take_accounts(&mut self, later: &Self, earlier: &UsageLedger, deleted: &BTreeMap<Name, Wall>) {
         for (id, before) in &later.buckets.ledger.accounts {
+            let before = &*before.read();
             let keeps_book = before.booked().is_some() && self.registry.has(Feature::Accounts);
             let has_ended =
                 |name: &Name| deleted.contains_key(name) || !(keeps_book || self.registry.consumers.contains_key(name));
@@ -169,7 +171,7 @@ impl State {
     fn note_lost_orders(&mut self, lost: LostOrders, now: Wall) {
         let ledger = &mut self.buckets.ledger;
         for (id, orders) in lost.into_iter().filter(|(_, orders)| !orders.is_empty()) {
-            let before = ledger.accounts.get(&id).cloned();
+            let before = ledger.account(&id).map(Cow::into_owned);
             let mut account = before.clone().unwrap_or_else(|| BookedAccount::default().into());
             if let UsageAccount::Booked(account) = &mut account {
                 Arc::make_mut(account).spans.past.lost_orders = orders;
@@ -216,7 +218,8 @@ impl State {
     /// For a restore that resets a quota: its windows count from 0 again. Their use stays in the ledger.
     pub fn restart_windows(&mut self, limit: &Name) {
         let accounts = self.buckets.ledger.accounts.range(first_of(limit)..).take_while(|(id, _)| id.limit == *limit);
-        let counted = accounts.filter(|(_, it)| !matches!(it, UsageAccount::Counted(it) if !it.has_counts()));
+        let counted =
+            accounts.filter(|(_, it)| !matches!(it.without_use(), UsageAccount::Counted(it) if !it.has_counts()));
         let ids: Vec<BucketId> = counted.map(|(id, _)| BucketId::clone(id)).collect();
         if let Some(mut keeper) = Bookkeeper::of(&mut self.registry, &mut self.buckets, self.at) {
             for id in &ids {
@@ -237,6 +240,7 @@ impl Bookkeeper<'_> {
         let ledger = &mut self.buckets.ledger;
         ledger.counters.earlier_clusters.push((old_cluster, ledger.counters.next_record));
         for (id, before) in ledger.accounts.clone() {
+            let before = before.read().into_owned();
             let mut account = before.clone();
             let periods = account.periods_mut().list.iter_mut();
             let lost = Vec::from_iter(periods.flat_map(|period| {
@@ -327,7 +331,7 @@ impl Registry {
 
 impl UsageLedger {
     fn has_closed(&self, id: &BucketId, closed: &ClosedBalance) -> bool {
-        let account = self.accounts.get(id).and_then(UsageAccount::booked);
+        let account = self.account_without_use(id).and_then(UsageAccount::booked);
         account.is_some_and(|it| it.notes.closed.iter().any(|known| known.at == closed.at))
     }
 
@@ -335,7 +339,7 @@ impl UsageLedger {
     fn lasting_credit_taken(&self, id: &BucketId) -> u64 {
         let deleted = self.marks.get(&id.limit).map_or(0, |marks| marks.deleted);
         let is_deleted =
-            self.accounts.get(id).and_then(UsageAccount::booked).is_some_and(|it| it.spans.edits < deleted);
+            self.account_without_use(id).and_then(UsageAccount::booked).is_some_and(|it| it.spans.edits < deleted);
         if is_deleted { 0 } else { self.credit_taken(id) }
     }
 
@@ -350,8 +354,8 @@ impl UsageLedger {
 
     /// The credit up to `end` that no record has yet, less what the registry has yet to deduct.
     fn deducted_unwritten(&self, id: &BucketId, end: Wall) -> i64 {
-        let Some(account) = self.accounts.get(id) else { return 0 };
-        let undeducted = match account {
+        let Some(account) = self.account(id) else { return 0 };
+        let undeducted = match &*account {
             UsageAccount::Booked(it) if end == Wall(u64::MAX) => it.spans.book().credit,
             UsageAccount::Booked(_) => 0,
             UsageAccount::Counted(it) => {

@@ -25,6 +25,10 @@ macro_rules! shared_default {
 pub(super) use shared_default;
 
 impl<T: SharedDefault> Sparse<T> {
+    pub(super) fn is_default(&self) -> bool {
+        self.0.as_deref().is_none_or(|value| value == T::shared())
+    }
+
     /// Frees the memory of a value that is the default again.
     pub(super) fn shrink(&mut self) {
         self.0.take_if(|value| **value == *T::shared());

@@ -114,6 +114,17 @@ impl Buckets {
     ) {
         let (ledger, next) = (&self.ledger, self.next_allowance);
         let spans = AccountSight { registry, ledger, id, subject: Some(subject), bucket, next, now }.followed(account);
+        self.adopt_book(registry, (id, account, &spans), subject, now);
+    }
+
+    /// The same, given the account's spans after the steps that it has missed.
+    pub(super) fn adopt_book(
+        &self,
+        registry: &Registry,
+        (id, account, spans): (&BucketId, &Arc<BookedAccount>, &AccountSpans),
+        subject: &mut SubjectLimit,
+        now: Wall,
+    ) {
         let (book, terms) = (spans.book(), &spans.open.terms);
         let Some(window) = terms.window else { return };
         subject.included = terms.amount.saturating_add(book.granted).min(LIMIT_TOKENS_MAX);
@@ -134,7 +145,7 @@ impl Buckets {
             lost: book.count.lost,
             balance: book.balance,
             debt: book.debt(terms),
-            claims: spans.claims(&book, &self.awaited(registry, &account.periods, &spans), now),
+            claims: spans.claims(&book, &self.awaited(registry, &account.periods, spans), now),
             account: Arc::clone(account),
         }));
     }

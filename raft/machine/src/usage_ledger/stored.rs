@@ -7,6 +7,7 @@ use super::{
     booking::{BOOKED_MAX, USE_RECEIPTS_MAX},
     packed::SubjectRecords,
     period::{AccountPeriods, PERIODS_MAX},
+    plain::StoredAccount,
     record::PeriodLabels,
 };
 use crate::{
@@ -70,7 +71,8 @@ impl UsageLedger {
             }
             (BillingKey::Records(id), BillingRecord::Records(mut it) | BillingRecord::PackedRecords(mut it)) => {
                 // In a file, the accounts come first.
-                let (known, account) = self.accounts.get_key_value(&id).map(|(id, it)| (Arc::clone(id), it)).unzip();
+                let (known, account) =
+                    self.accounts.get_key_value(&id).map(|(id, it)| (Arc::clone(id), it.without_use())).unzip();
                 Arc::make_mut(&mut it).share_labels(|labels| Self::shared_labels(&id, account, labels, registry));
                 self.records.subjects.insert(known.unwrap_or_else(|| Arc::new(registry.shared_id(&id))), it).is_none()
             }
@@ -115,7 +117,7 @@ impl UsageLedger {
         next < u64::MAX / 2
             && self.jumps.is_bounded()
             && self.accounts.len() == self.by_due.len()
-            && self.accounts.iter().all(|(id, account)| is_sound(id) && account.check())
+            && self.accounts.iter().all(|(id, account)| is_sound(id) && account.without_use().check())
             && self.records.subjects.iter().all(|(id, records)| is_sound(id) && records.check(next))
     }
 
@@ -144,8 +146,8 @@ impl UsageAccount {
     }
 }
 
-fn account((id, it): (&Arc<BucketId>, &UsageAccount)) -> (RecordKey, Record) {
-    (RecordKey::Billing(BillingKey::Account(BucketId::clone(id))), Record::Billing(it.to_record()))
+fn account((id, it): (&Arc<BucketId>, &StoredAccount)) -> (RecordKey, Record) {
+    (RecordKey::Billing(BillingKey::Account(BucketId::clone(id))), Record::Billing(it.read().to_record()))
 }
 
 fn records((id, it): (&Arc<BucketId>, &Arc<SubjectRecords>), packs: bool) -> (RecordKey, Record) {

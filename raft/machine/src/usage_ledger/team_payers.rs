@@ -18,7 +18,7 @@ impl Registry {
         }
     }
 
-    fn team_payer(&self, id: &BucketId) -> Option<&Name> {
+    pub(super) fn team_payer(&self, id: &BucketId) -> Option<&Name> {
         let Some(part @ ConsumerPart::Attribute(..)) = &self.terms_of(&id.limit).consumer_part else { return None };
         let name = &self.consumers.get(part.named(&id.subject)?)?.name;
         (!self.may_share_in(&id.limit, name)).then_some(name)

@@ -90,7 +90,7 @@ impl Bookkeeper<'_> {
     /// Ends the accounts that were a deleted consumer's alone, so that a namesake starts afresh.
     pub(super) fn end_payer(&mut self, name: &Name, before: &Registry) {
         for id in self.accounts_of(name, before) {
-            let last = self.buckets.ledger.accounts.get(&id).and_then(|account| account.periods().consumer());
+            let last = self.buckets.ledger.account_without_use(&id).and_then(|account| account.periods().consumer());
             if before.payer_or(&id.limit, &id.subject, last) != Some(name) {
                 self.follow_plan(&id);
                 continue;
