@@ -27,10 +27,18 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// the disk is no longer low.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(60);
 
+/// A timed checkpoint waits for this multiple of what the last one took beyond [`CHECKPOINT_QUICK`]. Writing the
+/// records of many light callers costs more than applying their reports again, and the log's growth bounds that work.
+const CHECKPOINT_REST: u32 = 200;
+const CHECKPOINT_QUICK: Duration = Duration::from_millis(200);
+const CHECKPOINT_DELAY_MAX: Duration = Duration::from_secs(300);
+
 /// The log's byte count at the last checkpoint and the last snapshot, and the time of the last checkpoint.
 struct UnsavedChanges {
     checkpoint_bytes: u64,
     checkpoint_at: Instant,
+    /// The least interval that follows from the last checkpoint's duration.
+    checkpoint_delay: Duration,
     snapshot_bytes: u64,
     /// The applied index at the last checkpoint.
     checkpoint_index: u64,
@@ -44,6 +52,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
     let mut gathered = UnsavedChanges {
         checkpoint_bytes: 0,
         checkpoint_at: Instant::now(),
+        checkpoint_delay: Duration::ZERO,
         snapshot_bytes: 0,
         checkpoint_index: 0,
         no_room_at: None,
@@ -71,7 +80,8 @@ pub(crate) async fn keep(node: Arc<Node>) {
             limit_gauges_at = Instant::now() + gauge_limits(&node);
         }
         divided = gauge_divisions(&node, divided);
-        quotas.step(&node.applied().state, node.time());
+        let applied = node.applied();
+        quotas.step(&applied.state, applied.index(), node.time());
     }
 }
 
@@ -80,7 +90,8 @@ async fn checkpoint_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {
     let much = appended.saturating_sub(gathered.checkpoint_bytes) >= node.maintenance.checkpoint_bytes;
     // Without a checkpoint, an installed snapshot is the only copy of the state on this disk.
     let is_deleted = gathered.checkpoint_index < node.state_store.installed();
-    if much || is_deleted || gathered.checkpoint_at.elapsed() >= node.maintenance.checkpoint_every {
+    let interval = node.maintenance.checkpoint_every.max(gathered.checkpoint_delay);
+    if much || is_deleted || gathered.checkpoint_at.elapsed() >= interval {
         gathered.checkpoint_index = node.applied().index();
         gathered.checkpoint_bytes = appended;
         gathered.checkpoint_at = Instant::now();
@@ -88,6 +99,8 @@ async fn checkpoint_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {
             // A failure is harmless, because the log is the source of truth. The next checkpoint is written in full.
             tracing::warn!(%error, "no checkpoint could be written");
         }
+        let took = gathered.checkpoint_at.elapsed().saturating_sub(CHECKPOINT_QUICK);
+        gathered.checkpoint_delay = took.saturating_mul(CHECKPOINT_REST).min(CHECKPOINT_DELAY_MAX);
     }
 }
 

@@ -44,7 +44,7 @@ use storage::{
 };
 
 /// Maximum encoded changes in memory. At the end of a month, those of a million customers take more than a gigabyte.
-const CHANGES_BYTES_MAX: usize = if cfg!(test) { 256 } else { 32 << 20 };
+const CHANGES_BYTES_MAX: usize = if cfg!(test) { 256 } else { 8 << 20 };
 
 /// What a record takes in a snapshot file beside its key and value, rounded up.
 const RECORD_OVERHEAD_BYTES: u64 = 9;
