@@ -43,6 +43,12 @@ pub(super) struct Calls {
     forgotten: Option<Acquire>,
 }
 
+impl Calls {
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+}
+
 #[derive(Debug)]
 struct InFlight {
     call: Call,

@@ -303,7 +303,7 @@ impl Node {
 
     /// Its share of a bucket, if any.
     pub fn held_share(&self, id: &BucketId, real_us: u64) -> Option<local_tokens::HeldShare> {
-        self.slots.get(id).and_then(|slot| slot.held_share(self.clock.local(real_us)))
+        self.tokens.peek(id).and_then(|slot| slot.held_share(self.clock.local(real_us)))
     }
 
     /// The number of a node's tenancy, in the state that this node has applied.
@@ -507,9 +507,10 @@ impl Node {
     /// Sends the refresher's next acquire. Resends a pending one if the leader has changed or has not replied.
     fn ask(&mut self, context: &mut Context<'_>) {
         let now_us = self.now(context);
+        self.drop_light_slots(now_us);
         if let Some(mut acquire) = self.tokens.collect(now_us) {
             if context.mutation == Some(Mutation::AsksWhileHolding) {
-                let holds = |id: &BucketId| self.slots.get(id).is_some_and(|slot| slot.held_share(now_us).is_some());
+                let holds = |id: &BucketId| self.tokens.peek(id).is_some_and(|slot| slot.held_share(now_us).is_some());
                 let asked = acquire.wants.iter().flat_map(|want| &want.parts).map(|part| &part.bucket);
                 let held: Vec<_> = asked.filter(|id| holds(id)).map(|id| (id.clone(), BucketReport::NoShare)).collect();
                 acquire.reports.extend(held);
@@ -629,7 +630,7 @@ impl Node {
         let now_us = self.now(context);
         for recall in &recalls {
             self.relay.round = self.relay.round.max(recall.round().unwrap_or(0));
-            let held = self.slots.get(&recall.bucket).and_then(|slot| slot.held_share(now_us));
+            let held = self.tokens.peek(&recall.bucket).and_then(|slot| slot.held_share(now_us));
             let held = held.filter(|held| held.share == recall.share);
             match (context.mutation, held) {
                 (Some(Mutation::ReportedBeforeClosed), Some(held)) => {

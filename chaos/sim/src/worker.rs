@@ -326,6 +326,13 @@ impl Node {
         }
     }
 
+    /// For two seconds in three, the workers keep no slot with a quota's share between requests, so it becomes a row.
+    pub(super) fn drop_light_slots(&mut self, now_us: u64) {
+        if !self.tokens.has_waiting() && self.calls.is_idle() && !(now_us / 1_000_000).is_multiple_of(3) {
+            self.slots.retain(|_, slot| slot.owed() > 0 || slot.held_standing().is_empty());
+        }
+    }
+
     pub(super) fn parts(&mut self, combination: &[BucketId], now_us: u64) -> Vec<(Arc<Slot>, u64)> {
         let mut parts = Vec::new();
         for id in combination {

@@ -54,8 +54,51 @@ fn a_subject_takes_little_memory_and_only_its_account_outlasts_its_use() {
     };
     let ([state, nodes], [idle_state, idle_nodes]) = (after(10), after(320));
     println!("present: {state} + {nodes}; gone: {idle_state} + {idle_nodes}");
-    assert!(state <= 1_150 && nodes <= 1_000, "with a share: {state} in the state, {nodes} on its node");
+    assert!(state <= 1_150 && nodes <= 200, "with a share: {state} in the state, {nodes} on its node");
     assert!(idle_state <= 850 && idle_nodes <= 16, "without: {idle_state} in the state, {idle_nodes} on its node");
+}
+
+#[test]
+fn a_plain_report_copies_its_bucket_but_not_its_account() {
+    const CALLERS: u64 = 2_000;
+    let mut cluster = QuotaCluster::new();
+    let everywhere = || (0..3 * CALLERS).map(|call| (call / 3, call % 3));
+    cluster.call(everywhere());
+    cluster.rest(10);
+    let earlier = cluster.state.clone();
+    cluster.call(everywhere());
+    cluster.rest(10);
+    assert_eq!(cluster.used(CALLERS), 6 * CALLERS);
+    let copied = allocation_counter::measure(|| drop(earlier));
+    let (allocations, bytes) = (copied.count_current.unsigned_abs(), copied.bytes_current.unsigned_abs() / CALLERS);
+    println!("{allocations} allocations, {bytes} bytes a subject");
+    assert!(allocations < 3 * CALLERS && bytes <= 600, "{allocations} allocations, {bytes} bytes a subject");
+}
+
+#[test]
+fn a_customer_that_returns_within_an_hour_does_not_wait() {
+    for (per, rest_s, waits) in [("consumer", 3_500, false), ("consumer", 3_700, true), ("ip", 320, true)] {
+        let mut cluster = QuotaCluster::per(per);
+        cluster.call([(0, 0)].into_iter());
+        cluster.rest(rest_s);
+        cluster.call([(0, 0)].into_iter());
+        assert_eq!(!cluster.waiting.is_empty(), waits, "per {per}, after {rest_s} s");
+    }
+}
+
+#[test]
+fn a_stop_returns_the_shares_of_all_resting_customers() {
+    const CALLERS: u64 = 10_000;
+    let mut cluster = QuotaCluster::per("consumer");
+    cluster.call((0..CALLERS).map(|caller| (caller, 0)));
+    cluster.rest(1);
+    while let Some(acquire) = cluster.nodes[0].close_all(cluster.now_us) {
+        assert!(acquire.reports.len() < 5_000 && cluster.nodes[0].len() < 5_000);
+        let (request, answers) = (acquire.request, cluster.enter(Vec::new(), vec![acquire]).answers);
+        cluster.nodes[0].accept(request, &answers[0], cluster.now_us);
+    }
+    let held: u64 = cluster.state.buckets.buckets.values().map(|bucket| bucket.quota_use().held).sum();
+    assert_eq!((cluster.used(CALLERS), held), (CALLERS, 0));
 }
 
 /// `QUORATE_CALLERS` callers send one and a half requests each, to random nodes. All use is then reported.
@@ -67,13 +110,15 @@ fn measure_a_crowd() {
     cluster.call((0..requests).map(|_| (random.between(0, callers - 1), random.between(0, 2))));
     cluster.rest(10);
     assert_eq!(cluster.used(callers), requests);
-    let (subjects, slots) =
-        (cluster.state.buckets.buckets.len(), cluster.nodes.iter().map(LocalTokens::len).sum::<usize>());
+    let (subjects, shares) = (
+        cluster.state.buckets.buckets.len(),
+        cluster.nodes.iter().map(|node| node.len() + node.rows().0).sum::<usize>(),
+    );
     let QuotaCluster { index, items, .. } = cluster;
-    println!("{requests} requests, {index} entries, {items} wants and reports, {subjects} subjects, {slots} slots");
+    println!("{requests} requests, {index} entries, {items} wants and reports, {subjects} subjects, {shares} shares");
     println!("digest {:016x}", cluster.digest());
     let [state, nodes] = cluster.bytes();
-    println!("{} bytes of state a subject, {} bytes a slot", state / subjects as u64, nodes / slots as u64);
+    println!("{} bytes of state a subject, {} bytes a share", state / subjects as u64, nodes / shares as u64);
 }
 
 type OneCharge = [(Arc<Slot>, u64); 1];
@@ -92,6 +137,10 @@ struct QuotaCluster {
 
 impl QuotaCluster {
     fn new() -> Self {
+        Self::per("ip")
+    }
+
+    fn per(part: &str) -> Self {
         let (state, published, nodes, waiting) = Default::default();
         let mut cluster =
             Self { state, published, nodes, waiting, limit: name("quota"), now_us: 0, index: 0, items: 0 };
@@ -103,7 +152,11 @@ impl QuotaCluster {
             cluster.propose(Actor::Node(1), Command::AdmitMember { token, spec, public_key, learner: false });
         }
         let rule = Rule::Quota(Quota { amount: AMOUNT, window: Window::Month });
-        let changes = vec![Change::PutLimit { name: name("quota"), bytes: b"{}".as_slice().into(), rule }];
+        let changes = vec![Change::PutLimit {
+            name: name("quota"),
+            bytes: format!(r#"{{"per":"{part}"}}"#).as_bytes().into(),
+            rule,
+        }];
         let validated_against = cluster.state.registry.resources_revision;
         cluster.propose(root(), Command::ApplyResources { validated_against, changes });
         for node in 1..=3 {

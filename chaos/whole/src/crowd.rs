@@ -83,7 +83,7 @@ async fn request(seat: Arc<Seat>, handle: Handle, subject: u64) {
         return;
     }
     let (allowances, id) = (handle.allowances(), bucket(subject));
-    let Some(slot) = allowances.slot_counting(&id, BURST, Some(1)) else { return };
+    let Some((slot, _)) = allowances.slot_counting(&id, BURST, Some(1)) else { return };
     let parts = [(slot, 1)];
     let verdict = match admit(&parts, seat.clock.boot_us()) {
         TokenResult::Dry => allowances.wait(&parts, WAIT).await,

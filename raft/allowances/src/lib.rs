@@ -18,7 +18,7 @@ pub use session::{
     lease::Lease,
     local_tokens::{
         CrowdSettings, ImplicitTokens, NO_RETRY_US, PlaceCover, PlaceTicket, RefreshSettings, Reservation,
-        Reservations, Slot, TakenPlace, TokenResult, admit, reserve,
+        Reservations, Slot, SlotOrigin, TakenPlace, TokenResult, admit, reserve,
     },
     with_drift,
 };
@@ -110,7 +110,7 @@ struct TokenWaiter {
 /// Current counts of an [`Allowances`], for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AllowanceStats {
-    /// Buckets in use.
+    /// Buckets that have a slot.
     pub slots: usize,
     /// Requests waiting for tokens or places.
     pub waiting: usize,
@@ -195,31 +195,42 @@ impl Allowances {
     /// A worker caches the slot in its own map and drops it after a few idle seconds. The refresher removes a bucket only
     /// when nothing else refers to its slot.
     pub fn slot(&self, id: &BucketId, burst: u64) -> Option<Arc<Slot>> {
-        self.slot_counting(id, burst, None)
+        self.slot_counting(id, burst, None).map(|(slot, _)| slot)
     }
 
-    /// Like [`Allowances::slot`]. With a `cost`, the request could have used an implicit share, and a new slot counts
-    /// towards a crowd.
-    pub fn slot_counting(&self, id: &BucketId, burst: u64, cost: Option<u64>) -> Option<Arc<Slot>> {
+    /// Like [`Allowances::slot`], with the slot's origin. With a `cost`, the request could have used an implicit share,
+    /// and a new slot counts towards a crowd.
+    pub fn slot_counting(&self, id: &BucketId, burst: u64, cost: Option<u64>) -> Option<(Arc<Slot>, SlotOrigin)> {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
-        let before = inner.tokens.len();
-        if !has_room(self.caps.slots, before, inner.tokens.len_of(&id.limit)) && inner.tokens.find(id).is_none() {
+        if !has_room(self.caps.slots, inner.tokens.len(), inner.tokens.len_of(&id.limit)) && !inner.tokens.knows(id) {
             drop(inner);
             metrics::counter!(metric_names::LIMIT_SLOTS_REFUSED_TOTAL).increment(1);
             return None;
         }
-        let slot = inner.tokens.slot(id, burst, now_us);
-        let is_new = inner.tokens.len() > before;
-        if let Some(cost) = cost.filter(|_| is_new) {
+        let (slot, origin) = inner.tokens.lend(id, burst, now_us);
+        if let Some(cost) = cost.filter(|_| origin == SlotOrigin::New) {
             inner.tokens.count_newcomer(&id.limit, cost, now_us);
         }
         drop(inner);
-        if is_new {
+        if origin == SlotOrigin::New {
             // Wake the refresher, which manages the slot until it is no longer used.
             self.wanted.notify_one();
         }
-        Some(slot)
+        Some((slot, origin))
+    }
+
+    /// Whether the node has a slot or a row of a bucket.
+    #[must_use]
+    pub fn knows(&self, id: &BucketId) -> bool {
+        lock(&self.inner).tokens.knows(id)
+    }
+
+    /// The number of buckets that have a slot or a row.
+    #[must_use]
+    pub fn buckets(&self) -> usize {
+        let tokens = &lock(&self.inner).tokens;
+        tokens.len().saturating_add(tokens.rows().0)
     }
 
     /// Waits for tokens of all `parts`. Returns once they are spent for the caller ([`TokenResult::Admitted`]) or
@@ -457,13 +468,14 @@ impl Allowances {
         CallTokens { reserved: reserved.saturating_add(places), owed, unreported }
     }
 
-    /// Current counts, for metrics. Iterates over all slots.
+    /// Current counts, for metrics. Iterates over all slots, but not over rows.
     #[must_use]
     pub fn holds(&self) -> AllowanceStats {
         let now_us = self.clock.boot_us();
         let inner = lock(&self.inner);
         let waiting = inner.waiting.total().saturating_add(lock(&self.place_waits).total());
-        let mut stats = AllowanceStats { slots: inner.tokens.len(), waiting, ..AllowanceStats::default() };
+        let (shares, tokens) = inner.tokens.rows();
+        let mut stats = AllowanceStats { slots: inner.tokens.len(), waiting, tokens, shares, places: None };
         // One pass, because each slot is a cache miss and new callers wait for the lock.
         for slot in inner.tokens.slots() {
             stats.tokens = stats.tokens.saturating_add(slot.remaining(now_us)).saturating_add(slot.share_level(now_us));

@@ -39,12 +39,15 @@
 //!
 //! The light callers of a rate with a crowd need no slot: see `crowds` and `implicit`.
 //!
+//! The light callers of a quota have a slot only during their requests, and a **row** in between: see `lending`.
+//!
 //! A slot is checked only when due, not in every cycle, so the cost follows current use rather than recent use.
 
 mod crowds;
 mod denials;
 mod enforced;
 mod implicit;
+mod lending;
 mod places;
 mod plans;
 mod quotas;
@@ -52,6 +55,7 @@ mod recalls;
 mod replies;
 mod reservation;
 mod rest;
+mod rows;
 mod served;
 mod share;
 mod slot;
@@ -62,8 +66,10 @@ mod turns;
 pub use crowds::CrowdSettings;
 pub use denials::NO_RETRY_US;
 pub use implicit::{ImplicitShares, ImplicitTokens};
+pub use lending::SlotOrigin;
 pub use places::{PlaceCounts, PlaceCover, PlaceTicket, TakenPlace};
 pub use reservation::{Reservation, Reservations, reserve};
+pub use rows::ROWS_MAX;
 pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, admit_arrived};
 
 use crate::{lease::Lease, pacing::RequestBudget};
@@ -77,6 +83,7 @@ use machine::{
     member::NodeId,
 };
 use quotas::CheckRequests;
+use rows::ShareRows;
 use slot_state::SlotState;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -128,6 +135,10 @@ pub struct LocalTokens {
     /// Boxed, because numbers only grow, which leaves the map's nodes half empty.
     states: BTreeMap<u64, Box<SlotState>>,
     next_number: u64,
+    rows: ShareRows,
+    rows_max: usize,
+    /// When the slots that were last restored from rows are checked.
+    lent_until_us: u64,
     due: CheckSchedule,
     /// Waiting client requests, by combination of (slot number, cost per request).
     waiting: BTreeMap<Vec<(u64, u64)>, WaitingDemand>,
@@ -230,6 +241,9 @@ impl LocalTokens {
             numbers: BTreeMap::new(),
             states: BTreeMap::new(),
             next_number: 0,
+            rows: ShareRows::default(),
+            rows_max: ROWS_MAX,
+            lent_until_us: 0,
             due: CheckSchedule::default(),
             waiting: BTreeMap::new(),
             arrivals: 0,
@@ -279,21 +293,7 @@ impl LocalTokens {
 
     /// Returns the slot of a bucket, creating it on first use. `burst` is the capacity under the limit's own rule.
     pub fn slot(&mut self, id: &BucketId, burst: u64, now_us: u64) -> Arc<Slot> {
-        let burst = self.own_burst(id).unwrap_or(burst);
-        if let Some(state) = self.numbers.get(id).and_then(|number| self.states.get(number)) {
-            state.slot().burst.store(burst, Ordering::Relaxed);
-            return Arc::clone(state.slot());
-        }
-        let number = self.next_number;
-        self.next_number = self.next_number.saturating_add(1);
-        let slot = Arc::new(Slot::new(number, id.clone(), burst, Arc::clone(&self.lease)));
-        self.numbers.insert(id.clone(), number);
-        let mut state = SlotState::new(Arc::clone(&slot), self.level, now_us);
-        let is_quota = self.quotas.as_ref().is_some_and(|quotas| quotas.contains(&id.limit));
-        self.check_requests.attach(&mut state, is_quota, now_us);
-        self.states.insert(number, Box::new(state));
-        self.schedule_check(number, now_us);
-        slot
+        self.lend(id, burst, now_us).0
     }
 
     /// The slot of a bucket, if it is in use.
@@ -307,22 +307,22 @@ impl LocalTokens {
         self.states.values().map(|state| state.slot())
     }
 
-    /// How many buckets are in use.
+    /// How many buckets have a slot.
     #[must_use]
     pub fn len(&self) -> usize {
         self.states.len()
     }
 
-    /// How many buckets of one limit are in use.
+    /// How many buckets of one limit have a slot.
     #[must_use]
     pub fn len_of(&self, limit: &Name) -> usize {
         self.due.len_of(limit)
     }
 
-    /// Whether no bucket is in use.
+    /// Whether no bucket has a slot or a row.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.states.is_empty()
+        self.states.is_empty() && self.rows.len() == 0
     }
 
     /// Registers one client request as waiting for this combination. Call [`LocalTokens::done_waiting`] when it stops.
@@ -336,6 +336,12 @@ impl LocalTokens {
         let waiting = self.waiting.entry(combination(parts)).or_insert_with(new);
         self.arrivals = self.arrivals.saturating_add(1);
         (waiting.requests, waiting.arrival) = (waiting.requests.saturating_add(1), self.arrivals);
+    }
+
+    /// Whether any client request is registered as waiting.
+    #[must_use]
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
     }
 
     /// Unregisters a waiting request that was admitted, was rejected or gave up.
@@ -416,7 +422,9 @@ impl LocalTokens {
         let mut draft = AcquireBuilder::default();
         self.crowds.report(now_us, &mut draft);
         self.ask_for_waiting(now_us, &mut draft);
+        self.restore_due_rows((self.budget.full_at(0) / 4).min(REPORTS_PER_ACQUIRE_MAX), now_us);
         self.check_due_slots(now_us, &mut draft);
+        self.report_rows(&mut draft);
         self.send(draft, now_us)
     }
 
@@ -522,10 +530,10 @@ impl LocalTokens {
     }
 
     /// Checks a slot: adds its reports and wants to the draft as far as they fit, and schedules the next check.
-    /// Removes the slot if it is no longer needed.
+    /// Removes the slot if it is no longer needed, or if a row will do.
     fn check(&mut self, number: u64, now_us: u64, is_waited_for: bool, reports_max: usize, draft: &mut AcquireBuilder) {
         // Places are reported when the slot is due, which is later in the same request.
-        if !is_waited_for && !self.report_places(number, now_us, draft) {
+        if !is_waited_for && (self.fold(number, now_us) || !self.report_places(number, now_us, draft)) {
             return;
         }
         let Some(state) = self.states.get_mut(&number) else { return };
@@ -533,11 +541,7 @@ impl LocalTokens {
         state.report_uncovered(self.requests.saturating_add(1), now_us);
         state.check(now_us, self.pace);
         if state.is_over(now_us, self.pace) {
-            let (id, due_us) = (state.slot().id().clone(), state.due_us());
-            self.due.remove(&id.limit, number, due_us);
-            self.numbers.remove(&id);
-            self.states.remove(&number);
-            return;
+            return self.remove_slot(number);
         }
         let mut has_room = true;
         let ahead = state.ahead(now_us, self.pace);
@@ -612,9 +616,37 @@ impl LocalTokens {
         self.under_way.as_ref().map(|under_way| &under_way.acquire)
     }
 
-    fn ensure_slot(&mut self, id: &BucketId, now_us: u64) {
-        if !self.numbers.contains_key(id) {
-            self.slot(id, 0, now_us);
+    /// The number of a bucket's slot, which this restores or creates if needed.
+    fn ensure_slot(&mut self, id: &BucketId, now_us: u64) -> u64 {
+        self.number_of(id, now_us).unwrap_or_else(|| self.slot(id, 0, now_us).number)
+    }
+
+    /// Creates the slot of a bucket of which the node has nothing.
+    fn add_slot(&mut self, id: &BucketId, now_us: u64) -> Arc<Slot> {
+        let slot = self.new_slot(id);
+        let mut state = SlotState::new(Arc::clone(&slot), self.level, now_us);
+        self.check_requests.attach(&mut state, self.is_quota(&id.limit), now_us);
+        self.insert_slot(state, now_us);
+        slot
+    }
+
+    fn new_slot(&mut self, id: &BucketId) -> Arc<Slot> {
+        let number = self.next_number;
+        self.next_number = number.saturating_add(1);
+        Arc::new(Slot::new(number, id.clone(), 0, Arc::clone(&self.lease)))
+    }
+
+    fn insert_slot(&mut self, state: SlotState, due_us: u64) {
+        let number = state.slot().number;
+        self.numbers.insert(state.slot().id().clone(), number);
+        self.states.insert(number, Box::new(state));
+        self.schedule_check(number, due_us);
+    }
+
+    fn remove_slot(&mut self, number: u64) {
+        if let Some(state) = self.states.remove(&number) {
+            self.due.remove(&state.slot().id().limit, number, state.due_us());
+            self.numbers.remove(state.slot().id());
         }
     }
 

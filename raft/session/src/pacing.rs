@@ -6,6 +6,9 @@ const PAUSE_PER_MEMBER_US: u64 = 500;
 /// The shortest and the longest pause: 400 and 40 entries a second. A recall needs up to three entries within 100 ms.
 const PAUSE_US: (u64, u64) = (2_500, 25_000);
 
+/// Several times what the close of a share takes.
+const RETURN_PER_SHARE_US: u64 = 50;
+
 /// The smallest budget, and the budget of a new process.
 const ITEMS_MIN: usize = 32;
 const ITEMS_FIRST: usize = 2_048;
@@ -16,6 +19,12 @@ const MEMORY_US: u64 = 10_000_000;
 #[must_use]
 pub fn entry_pause_us(members: usize) -> u64 {
     (members as u64).saturating_mul(PAUSE_PER_MEMBER_US).clamp(PAUSE_US.0, PAUSE_US.1)
+}
+
+/// How long a node that stops may take to return so many shares, beyond the wait for its first reply.
+#[must_use]
+pub fn return_time_us(shares: usize) -> u64 {
+    shares.min(crate::local_tokens::ROWS_MAX) as u64 * RETURN_PER_SHARE_US
 }
 
 /// How many wants and reports (*items*) a node puts into one request. The budget shrinks when replies are slow.

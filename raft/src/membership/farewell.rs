@@ -1,6 +1,6 @@
 //! The last report of a running member that is removed. It has use to report and tokens to return, which needs its
 //! session. So it stays in Raft's membership without a vote, learns of its removal from the log, and stops. The leader
-//! lets it go after its goodbye, or after one lease.
+//! lets it go after its goodbye, or after one lease and the time to return its shares.
 
 use crate::node::Node;
 use machine::{Feature, member::NodeId};

@@ -6,6 +6,7 @@
 //! leader changes, and delivers the reply.
 
 use crate::{codec, node::Node};
+use ::session::pacing::return_time_us;
 use allowances::{Allowances, Clock};
 use bytes::Bytes;
 use machine::{
@@ -147,7 +148,7 @@ async fn inherit(node: &Node) -> bool {
 }
 
 /// Returns all allowances when the node stops. What the leader does not confirm in time is stored for the next process.
-/// A node that `departs` or was removed has none, so it waits for up to a lease.
+/// A node that `departs` or was removed has none, so it waits for up to a lease for each reply.
 pub(crate) async fn give_back(node: &Node, departs: bool) {
     let (allowances, request_queue) = (node.allowances(), node.request_queue());
     request_queue.closing.cancel();
@@ -155,10 +156,10 @@ pub(crate) async fn give_back(node: &Node, departs: bool) {
     let patience = if is_last { Duration::from_micros(node.timing.lease_us()) } else { CLOSE_TIMEOUT };
     // Wait for the request in flight first: its reply may grant allowances that must be returned too.
     answered(&allowances, Instant::now() + CLOSE_TIMEOUT).await;
-    let until = Instant::now() + patience;
+    let until = Instant::now() + patience + Duration::from_micros(return_time_us(allowances.buckets()));
     while let Some(acquire) = allowances.close_all(node.clock.boot_us()) {
         request_queue.put(acquire);
-        if !answered(&allowances, until).await {
+        if !answered(&allowances, until.min(Instant::now() + patience)).await {
             return store_closes(node).await;
         }
     }

@@ -436,7 +436,7 @@ impl<'a> Attempt<'a> {
                     RateLimitStatus { left: left.tokens, seconds: fields::seconds(left.more_us).max(1) }
                 }
                 None => {
-                    let known = limit.slots.find(&subject);
+                    let known = limit.known(self.worker, &subject);
                     // Create no bucket for a request that another limit rejected: a flood would create many.
                     let fetch = || stopped_by.is_none().then(|| limit.fetch(self.worker, &subject)).flatten();
                     match self.worker.shared.settings.allowances.implicit_use(limit.name(), &subject) {

@@ -12,7 +12,8 @@ use allowances::{AllowanceCaps, Lease};
 use gateway::{AccessLogTarget, GatewayHandle, GatewayOptions};
 use http::{Request, Response};
 use machine::{
-    View,
+    Name, View,
+    allowance::BucketId,
     resource::{Change, Kind},
 };
 use std::{
@@ -531,6 +532,31 @@ async fn subjects_over_max_subjects_share_a_bucket() {
         }
         assert_eq!(admitted, [3, 3, 3, 0, 0, 0, 0], "{scope}");
     }
+}
+
+/// The slot of a quota's light caller is in no worker's cache.
+#[tokio::test]
+async fn a_light_caller_counts_against_max_subjects_and_sees_its_quota_in_a_rejection() {
+    let limits = "  few: { quota: 9000/day, per: 'header:X-Tenant', max_subjects: 1 }
+  plan: { quota: 9000/day, per: consumer }
+  once: { rate: 1/day, per: consumer, scope: node }";
+    let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [few] }
+  b: { paths: [/b], upstream: u, policies: off, limits: [plan, once] }";
+    let scene = Scene::new(limits, routes).await;
+    let ask = async |path: &str, tenant: &str| {
+        let mut request = get(path, &scene.key.text());
+        request.headers_mut().insert("x-tenant", tenant.parse().unwrap());
+        ask(scene.cluster.address(), request).await
+    };
+    let id = |limit, subject: &[u8]| BucketId { limit: Name::new(limit).unwrap(), subject: subject.into() };
+    assert!(admits(&ask("/a", "one").await) && admits(&ask("/a", "two").await));
+    assert!(scene.settings.allowances.knows(&id("few", resources::subject::OVERFLOW)));
+
+    assert!(admits(&ask("/b", "one").await));
+    let _kept = scene.settings.allowances.slot(&id("plan", b"acme"), 9_000);
+    let rejected = ask("/b", "one").await;
+    let shown = rejected.headers["ratelimit"].to_str().unwrap();
+    assert!(!admits(&rejected) && shown.contains("\"plan\";r=8999"), "{shown}");
 }
 
 #[tokio::test]

@@ -24,6 +24,9 @@ impl LocalTokens {
         let generation = now.map_or(u64::MAX, |limit| limit.generation);
         let is_new = self.generations.insert(limit.clone(), generation) != Some(generation);
         let is_quota = self.note_kind(limit, now);
+        if is_new {
+            self.rows.end(|of, _| of == limit);
+        }
         let first = BucketId { limit: limit.clone(), subject: [].as_slice().into() };
         let numbers: Vec<u64> =
             self.numbers.range(&first..).take_while(|(id, _)| id.limit == *limit).map(|(_, number)| *number).collect();
@@ -42,7 +45,7 @@ impl LocalTokens {
                 self.check_requests.attach(state, is_quota, now_us);
                 self.schedule_check(number, now_us);
             }
-            let burst = self.states.get(&number).and_then(|state| self.own_burst(state.slot().id())).or(burst);
+            let burst = self.states.get(&number).and_then(|state| self.own_burst(state.slot())).or(burst);
             let Some(state) = self.states.get_mut(&number) else { continue };
             state.slot().denial.clear();
             state.requests_mut().outdate(self.requests);
@@ -88,6 +91,7 @@ impl LocalTokens {
             return;
         }
         self.doubt_places(number, now_us);
+        self.rows.end(|_, tenancy| tenancy < number);
         for state in self.states.values_mut() {
             if state.slot().has_share_that(|_, tenancy, _| tenancy < number) {
                 state.drop_share(now_us);
@@ -97,6 +101,7 @@ impl LocalTokens {
                 }
             }
         }
+        self.check_requests.wake();
     }
 
     pub(super) fn adopt_level(&mut self, level: u32) {

@@ -32,7 +32,19 @@ pub(super) struct TokenPlanCell {
     issued: AtomicU64,
 }
 
+/// The two words of a [`TokenPlanCell`].
+pub(super) type SavedTokenPlan = [u64; 2];
+
 impl TokenPlanCell {
+    pub(super) fn save(&self) -> SavedTokenPlan {
+        [self.id.load(Ordering::Acquire), self.issued.load(Ordering::Relaxed)]
+    }
+
+    pub(super) fn restore(&self, [id, issued]: SavedTokenPlan) {
+        self.issued.store(issued, Ordering::Relaxed);
+        self.id.store(id, Ordering::Release);
+    }
+
     fn get(&self) -> Option<TokenPlan> {
         let id = self.id.load(Ordering::Acquire).checked_sub(1)?;
         Some(TokenPlan { id, issued: Wall(self.issued.load(Ordering::Relaxed)) })
@@ -76,14 +88,14 @@ impl LocalTokens {
             return;
         }
         let before = std::mem::replace(&mut self.enforced.0, registry.clone());
-        let mut numbers: BTreeSet<u64> = adjusted.iter().filter_map(|id| self.numbers.get(id).copied()).collect();
-        numbers.extend(self.of_changed_consumers(&before));
-        for number in self.of_namesakes(&before) {
+        let changed = adjusted.into_iter().chain(self.of_changed_consumers(&before));
+        let mut numbers: BTreeSet<u64> = changed.filter_map(|id| self.number_of(&id, now_us)).collect();
+        for id in self.of_namesakes(&before) {
             // A quota's debt is use, and is still charged.
-            if let Some(state) = self.states.get(&number).filter(|state| !state.is_quota()) {
+            if let Some(state) = self.state_mut(&id).filter(|state| !state.is_quota()) {
                 state.slot().take_debt();
             }
-            numbers.insert(number);
+            numbers.extend(self.number_of(&id, now_us));
         }
         numbers.into_iter().for_each(|number| self.retire(number, now_us));
     }
@@ -107,14 +119,16 @@ impl LocalTokens {
         if gain_ms > DATE_JUMP_MIN_MS && self.level.has(Feature::UsageLedger) {
             let quotas = self.states.iter().filter(|(_, state)| state.is_quota()).map(|(number, _)| *number);
             quotas.collect::<Vec<u64>>().into_iter().for_each(|number| self.retire(number, now_us));
+            self.rows.end(|_, _| true);
+            self.check_requests.wake();
         }
     }
 
-    /// The slots whose consumer has changed in any way, if that can change their amount or end their period.
+    /// The buckets whose consumer has changed in any way, if that can change their amount or end their period.
     /// Comparing plans would not do: the node may have skipped a state, and hold tokens that were granted under it.
-    fn of_changed_consumers(&self, before: &Registry) -> Vec<u64> {
+    fn of_changed_consumers(&self, before: &Registry) -> Vec<BucketId> {
         let registry = &self.enforced.0;
-        if self.states.is_empty() || registry.consumers.ptr_eq(&before.consumers) {
+        if self.is_empty() || registry.consumers.ptr_eq(&before.consumers) {
             return Vec::new();
         }
         let planned = registry.limit_plans.iter().filter(|(_, plans)| plans.reads_consumers());
@@ -125,7 +139,7 @@ impl LocalTokens {
         let changed = if limits.is_empty() { BTreeSet::new() } else { registry.consumers_changed_since(before) };
         // A sign-up ends no period.
         let has_old = changed.iter().any(|name| before.consumers.contains_key(name));
-        let mut numbers = Vec::new();
+        let mut ids = Vec::new();
         for (limit, part, _) in limits.into_iter().filter(|(.., has_plans)| *has_plans || has_old) {
             let versions = || [before, registry].into_iter().flat_map(|it| changed.iter().map(move |name| (it, name)));
             let firsts: BTreeSet<String> = match part {
@@ -143,61 +157,66 @@ impl LocalTokens {
                             [before, registry].into_iter().filter_map(|it| it.consumer_of(limit, part, &id.subject));
                         consumers.any(|consumer| changed.contains(&consumer.name))
                     };
-                    numbers.extend(self.starting_at(limit, b"").filter(|(id, _)| is_changed(id)).map(|(_, it)| *it));
+                    ids.extend(self.starting_at(limit, b"", |_| true).filter(is_changed));
                     continue;
                 }
             };
-            firsts.iter().for_each(|first| numbers.extend(self.beginning_with(limit, first)));
+            firsts.iter().for_each(|first| ids.extend(self.beginning_with(limit, first)));
         }
-        numbers
+        ids
     }
 
-    /// The slots under the name of a consumer that was deleted or created. Requests from before a deletion can still
+    /// The buckets under the name of a consumer that was deleted or created. Requests from before a deletion can still
     /// get tokens or denials after it.
-    fn of_namesakes(&self, before: &Registry) -> Vec<u64> {
+    fn of_namesakes(&self, before: &Registry) -> Vec<BucketId> {
         let registry = &self.enforced.0;
-        if self.states.is_empty() || registry.consumers.ptr_eq(&before.consumers) {
+        if self.is_empty() || registry.consumers.ptr_eq(&before.consumers) {
             return Vec::new();
         }
-        let (mut names, mut numbers) = (registry.consumers_deleted_since(before), Vec::new());
+        let (mut names, mut ids) = (registry.consumers_deleted_since(before), Vec::new());
         names.extend(
             registry.consumers_changed_since(before).into_iter().filter(|name| !before.consumers.contains_key(name)),
         );
-        for limit in registry.limits.keys().filter(|limit| !names.is_empty() && self.len_of(limit) > 0) {
+        let is_used = |limit: &&Name| self.len_of(limit) > 0 || self.rows.has_limit(limit);
+        for limit in registry.limits.keys().filter(|limit| !names.is_empty() && is_used(limit)) {
             match &registry.terms_of(limit).consumer_part {
                 None | Some(ConsumerPart::Key(_)) => {}
                 Some(ConsumerPart::Name(0)) => {
-                    numbers.extend(names.iter().flat_map(|name| self.beginning_with(limit, name.as_str())))
+                    ids.extend(names.iter().flat_map(|name| self.beginning_with(limit, name.as_str())))
                 }
                 Some(ConsumerPart::Attribute(0, _)) => {
                     for name in &names {
-                        numbers.extend(self.beginning_with(limit, &format!("{OWN_PART_PREFIX}{name}")));
+                        ids.extend(self.beginning_with(limit, &format!("{OWN_PART_PREFIX}{name}")));
                     }
                 }
                 Some(part) => {
                     let is_named = |id: &BucketId| part.named(&id.subject).is_some_and(|name| names.contains(name));
-                    numbers.extend(self.starting_at(limit, b"").filter(|(id, _)| is_named(id)).map(|(_, it)| *it));
+                    ids.extend(self.starting_at(limit, b"", |_| true).filter(is_named));
                 }
             }
         }
-        numbers
+        ids
     }
 
-    /// The slots of a limit whose subject has this first part.
-    fn beginning_with<'a>(&'a self, limit: &'a Name, part: &'a str) -> impl Iterator<Item = u64> {
+    /// The buckets of a limit whose subject has this first part.
+    fn beginning_with<'a>(&'a self, limit: &'a Name, part: &'a str) -> impl Iterator<Item = BucketId> {
         // The separator sorts before every character of a name or an id, so these subjects are adjacent.
         let is_meant =
-            move |id: &BucketId| id.subject.split(|byte| *byte == SUBJECT_SEPARATOR).next() == Some(part.as_bytes());
-        self.starting_at(limit, part.as_bytes()).take_while(move |(id, _)| is_meant(id)).map(|(_, number)| *number)
+            move |subject: &[u8]| subject.split(|byte| *byte == SUBJECT_SEPARATOR).next() == Some(part.as_bytes());
+        self.starting_at(limit, part.as_bytes(), is_meant)
     }
 
+    /// The buckets of a limit that have a slot or a row, from a subject on, for as long as subjects pass a test.
     fn starting_at<'a>(
         &'a self,
         limit: &'a Name,
-        subject: &[u8],
-    ) -> impl Iterator<Item = (&'a BucketId, &'a u64)> + use<'a> {
-        let first = BucketId { limit: limit.clone(), subject: subject.into() };
-        self.numbers.range(first..).take_while(move |(id, _)| id.limit == *limit)
+        subject: &'a [u8],
+        goes_on: impl Fn(&[u8]) -> bool + Copy,
+    ) -> impl Iterator<Item = BucketId> {
+        let id = |subject| BucketId { limit: limit.clone(), subject };
+        let slots = self.numbers.range(id(subject.into())..).map(|(id, _)| id);
+        let rows = self.rows.subjects_from(limit, subject).take_while(move |subject| goes_on(subject));
+        slots.take_while(move |id| id.limit == *limit && goes_on(&id.subject)).cloned().chain(rows.cloned().map(id))
     }
 
     pub(super) fn retire(&mut self, number: u64, now_us: u64) {
@@ -217,8 +236,8 @@ impl LocalTokens {
     }
 
     /// The capacity of a bucket whose limit has plans, adjustments or overage; `None` for any other.
-    pub(super) fn own_burst(&self, id: &BucketId) -> Option<u64> {
-        let (registry, wall) = &self.enforced;
+    pub(super) fn own_burst(&self, slot: &Slot) -> Option<u64> {
+        let ((registry, wall), id) = (&self.enforced, slot.id());
         let has_overage = || registry.terms_of(&id.limit).overage > 0;
         if !registry.limit_plans.contains_key(&id.limit)
             && registry.adjustments.of_limit(&id.limit).is_none()
@@ -226,8 +245,7 @@ impl LocalTokens {
         {
             return None;
         }
-        let token = self.find(id).and_then(|slot| slot.token_plan.get());
-        Some(registry.subject_limit(id, *wall, token)?.limit.rule.burst())
+        Some(registry.subject_limit(id, *wall, slot.token_plan.get())?.limit.rule.burst())
     }
 
     /// Adds the plan of each wanted bucket that has one from a token. The cluster forgets it with a full bucket.

@@ -49,6 +49,10 @@ impl LocalTokens {
         false
     }
 
+    pub(super) fn is_quota(&self, limit: &Name) -> bool {
+        self.quotas.as_ref().is_some_and(|quotas| quotas.contains(limit))
+    }
+
     pub(super) fn schedule_requested_checks(&mut self, now_us: u64) {
         let numbers = std::mem::take(&mut *self.check_requests.numbers());
         numbers.into_iter().for_each(|number| self.schedule_check(number, now_us));
@@ -56,16 +60,17 @@ impl LocalTokens {
             self.reports_us = next_report_us(now_us, self.pace);
             let rested = std::mem::take(&mut *self.check_requests.rested());
             rested.into_iter().for_each(|number| self.schedule_check(number, now_us));
+            self.rows.begin_reports();
         }
     }
 
-    /// When the next slot is due, or must be scheduled.
+    /// When the next slot or row is due, or must be scheduled.
     pub(super) fn next_check_us(&self) -> Option<u64> {
         if !self.check_requests.is_empty() {
             return Some(0);
         }
         let reports_us = (!self.check_requests.rested().is_empty()).then_some(self.reports_us);
-        self.due.first_us().into_iter().chain(reports_us).min()
+        self.due.first_us().into_iter().chain(reports_us).chain(self.rows.next_us(self.rows_max, self.reports_us)).min()
     }
 }
 

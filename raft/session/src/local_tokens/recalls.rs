@@ -23,7 +23,8 @@ impl LocalTokens {
     /// assembled, so tokens that are still on their way first serve the requests that waited for them.
     pub fn recall_allowances(&mut self, recalls: &[Recall], now_us: u64) {
         for recall in recalls {
-            let Some(state) = self.state_mut(&recall.bucket) else { continue };
+            let number = self.number_of(&recall.bucket, now_us);
+            let Some(state) = number.and_then(|number| self.states.get_mut(&number)) else { continue };
             state.note_recall();
             let (number, due_us) = (state.slot().number, state.due_us().min(now_us));
             self.schedule_check(number, due_us);
@@ -34,13 +35,12 @@ impl LocalTokens {
     /// missing share is deferred while a request is in flight, because the reply may still deliver it.
     pub(super) fn answer_recalls(&mut self, now_us: u64) {
         for (id, share) in std::mem::take(&mut self.early_recalls) {
-            let is_here = self.find(&id).is_some_and(|slot| slot.has_share_that(|held, _, _| held == share));
+            let is_here = self.peek(&id).is_some_and(|slot| slot.has_share_that(|held, _, _| held == share));
             if !is_here && self.under_way.is_some() {
                 self.early_recalls.push((id, share));
                 continue;
             }
-            self.ensure_slot(&id, now_us);
-            let Some(&number) = self.numbers.get(&id) else { continue };
+            let number = self.ensure_slot(&id, now_us);
             if let Some(state) = self.states.get_mut(&number) {
                 if is_here {
                     state.recall(now_us);

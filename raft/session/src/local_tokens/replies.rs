@@ -21,6 +21,7 @@ impl LocalTokens {
                 state.plan_disowning(Some(disown_us));
             }
         }
+        under_way.acquire.reports.iter().for_each(|(id, _)| self.rows.repeat_report(id));
         for number in under_way.asked {
             if let Some(state) = self.states.get_mut(&number) {
                 state.requests_mut().end_request();
@@ -56,13 +57,19 @@ impl LocalTokens {
         self.budget.measure(under_way.items(), now_us.saturating_sub(under_way.sent_us), now_us);
         self.crowds.was_reported(&under_way.acquire.reports);
         for of_bucket in under_way.acquire.reports.chunk_by(|(one, _), (other, _)| one == other) {
-            if let Some(state) = of_bucket.first().and_then(|(id, _)| self.state_mut(id)) {
+            let Some((id, _)) = of_bucket.first() else { continue };
+            if let Some(state) = self.state_mut(id) {
                 of_bucket.iter().for_each(|(_, spent)| state.was_reported(spent));
+            } else if let Some(row) = self.rows.get_mut(id) {
+                of_bucket.iter().for_each(|(_, spent)| row.was_reported(*spent));
             }
         }
         let mut granted = Vec::with_capacity(answer.grants.len());
         for grant in &answer.grants {
-            let Some(&number) = self.numbers.get(&grant.bucket) else { continue };
+            let Some(&number) = self.numbers.get(&grant.bucket) else {
+                self.rows.get_mut(&grant.bucket).into_iter().for_each(|row| row.left = grant.left);
+                continue;
+            };
             if let Some(state) = self.states.get_mut(&number) {
                 state.slot().left.store(grant.left, Ordering::Relaxed);
                 if grant.amount > 0 && state.requests().is_retired(request) {
@@ -75,8 +82,7 @@ impl LocalTokens {
             }
         }
         for grant in &answer.shares {
-            let known = self.numbers.get(&grant.bucket).copied();
-            let number = known.unwrap_or_else(|| self.slot(&grant.bucket, 0, now_us).number);
+            let number = self.ensure_slot(&grant.bucket, now_us);
             match self.states.get_mut(&number).filter(|state| state.requests().is_retired(request)) {
                 Some(state) => state.queue_close(grant.share, grant.burst.saturating_sub(grant.level)),
                 None => self.take_share(number, grant, under_way.sent_us, now_us),
@@ -113,7 +119,7 @@ impl LocalTokens {
                 state.queue_close(grant.share, 0);
             } else {
                 state.slot().left.store(grant.left, Ordering::Relaxed);
-                state.hold_standing(grant, sent_us.saturating_add(ttl_us), now_us);
+                state.hold_standing(grant, sent_us.saturating_add(ttl_us), now_us, self.pace);
             }
             return;
         }
@@ -136,8 +142,7 @@ impl LocalTokens {
         let shares = answer.shares.iter().map(|grant| (&grant.bucket, grant.share, unspent(grant)));
         for (bucket, id, spent) in allowances.chain(shares) {
             // The slot may have been removed. If so, create one until the close is reported.
-            self.ensure_slot(bucket, now_us);
-            let Some(&number) = self.numbers.get(bucket) else { continue };
+            let number = self.ensure_slot(bucket, now_us);
             if let Some(state) = self.states.get_mut(&number) {
                 state.queue_close(id, spent);
             }

@@ -78,8 +78,7 @@ impl LocalTokens {
     /// A bucket's tokens that were spent here and that the cluster still counts as held.
     #[must_use]
     pub fn unreported(&self, id: &BucketId) -> u64 {
-        let state = self.numbers.get(id).and_then(|number| self.states.get(number));
-        state.map_or(0, |state| state.slot().unreported())
+        self.peek(id).map_or(0, |slot| slot.unreported())
     }
 }
 
@@ -147,7 +146,8 @@ impl Reservation {
         }
     }
 
-    /// The slot of the tokens' bucket. `None` if the node's tokens no longer exist.
+    /// The slot of the tokens' bucket. `None` if the node's tokens no longer exist. A worker must drop it before the
+    /// reservation, because a slot to which neither refers can become a row.
     #[must_use]
     pub fn slot(&self) -> Option<Arc<Slot>> {
         match &self.origin {

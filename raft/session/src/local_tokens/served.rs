@@ -52,6 +52,10 @@ impl UseExceptions {
         add(&self.overrun, cost.saturating_sub(tokens));
     }
 
+    pub(super) fn are_none(&self) -> bool {
+        [&self.overrun, &self.estimated, &self.paid].iter().all(|tokens| tokens.load(Ordering::Acquire) == 0)
+    }
+
     pub(super) fn count_paid(&self, tokens: u64) {
         self.paid.fetch_add(tokens, Ordering::AcqRel);
     }

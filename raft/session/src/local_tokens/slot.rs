@@ -549,6 +549,12 @@ impl Holding {
         }
     }
 
+    /// The same holding after so many tokens were spent, put into reports, and acknowledged.
+    pub(super) fn after(self, spent: u64, sent: u64, reported: u64) -> Self {
+        let remaining = i64::try_from(self.granted.saturating_sub(spent)).unwrap_or(0).into();
+        Self { remaining, spent: spent.into(), sent: sent.into(), reported: reported.into(), ..self }
+    }
+
     /// Tokens spent by admitted requests.
     pub(super) fn spent(&self) -> u64 {
         self.spent.load(Ordering::Acquire)

@@ -5,9 +5,10 @@ mod demand;
 mod pending;
 mod quota;
 mod requests;
+mod row;
 mod share;
 
-pub(super) use quota::next_report_us;
+pub(super) use quota::{next_report_us, report_interval_us};
 
 use super::{
     RefreshSettings,

@@ -12,8 +12,10 @@ use machine::{
 };
 
 /// The most requests that a process passes on. Use beyond a shadow quota takes one for each minute of a day, and the
-/// closes of all slots take fewer than 100.
+/// closes of all slots and rows take fewer than 150.
 const LAST_REQUESTS_MAX: usize = 2_048;
+/// The rows that one of them closes. The cluster applies that in well under 100 ms.
+const ROWS_PER_REQUEST: usize = 4_096;
 
 impl LocalTokens {
     /// Builds the final requests of a stopping node, which return all its tokens and idle places. One request may not
@@ -23,9 +25,14 @@ impl LocalTokens {
         self.give_up();
         self.waiting.clear();
         self.crowds.stop();
+        self.rows.end(|_, _| true);
         if self.has_inherited() {
             return self.send_inherited(now_us);
         }
+        // Otherwise each request would visit all rows that the earlier ones have closed.
+        let over = self.states.iter().filter(|(_, state)| state.is_over(u64::MAX, self.pace));
+        Vec::from_iter(over.map(|(number, _)| *number)).into_iter().for_each(|number| self.remove_slot(number));
+        self.restore_due_rows(ROWS_PER_REQUEST, now_us);
         let mut draft = AcquireBuilder::default();
         self.crowds.report(now_us, &mut draft);
         for state in self.states.values_mut() {

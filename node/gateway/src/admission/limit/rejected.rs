@@ -101,10 +101,9 @@ pub(super) fn describe(
         }
     };
     let subject = compiled.per.iter().map(written).collect();
-    // A subject that was charged to a bucket of its own has a cached slot.
     let is_overflow = is_global && is_full && compiled.subjects_max.is_some() && {
         subject::encode(&compiled.per, attempt.traits, &mut encoded);
-        limit.slots.with(&encoded, |_| ()).is_none()
+        limit.has_overflowed(&encoded)
     };
     Some(Box::new(LimitRejection {
         name: compiled.name.clone(),

@@ -18,7 +18,7 @@ use crate::state::{
     worker::Worker,
 };
 use access::LimitSelection;
-use allowances::{ImplicitTokens, Slot};
+use allowances::{ImplicitTokens, Slot, SlotOrigin};
 use machine::{Name, Wall, allowance::BucketId, limit::Rule};
 use resources::{
     compile::{CompiledLimit, CompiledRoute},
@@ -128,7 +128,7 @@ impl WorkerLimit {
         Arc::clone(self.costs.get_or_init(|| Arc::new(CostMeter::new(self.name().as_str()))))
     }
 
-    /// Gets and caches the slot of a subject that is new to this worker. `None` if the node has its maximum of slots.
+    /// Gets the slot of a subject that is not cached, and caches it unless the subject is a quota's light caller. `None` if the node has its maximum of slots.
     #[cold]
     pub(crate) fn fetch(&self, worker: &Worker, subject: &[u8]) -> Option<Arc<Slot>> {
         self.fetch_counting(worker, subject, None)
@@ -154,23 +154,41 @@ impl WorkerLimit {
     /// With a `cost`, a new slot counts towards a crowd.
     #[cold]
     fn fetch_counting(&self, worker: &Worker, subject: &[u8], cost: Option<u64>) -> Option<Arc<Slot>> {
-        let limit = &self.node.compiled;
-        let mut subject: Arc<[u8]> = subject.into();
-        let mut permit = None;
-        if let Some(subjects) = &self.node.subjects {
-            permit = subjects.permit(&subject, &worker.shared.published.load().view.registry);
-            if permit.is_none() {
-                self.node.meter.overflowed.increment(1);
-                if let Some(slot) = self.slots.find(OVERFLOW) {
-                    return Some(slot);
-                }
-                subject = OVERFLOW.into();
+        let (limit, published) = (&self.node.compiled, worker.shared.published.load());
+        let (subjects, registry) = (self.node.subjects.as_ref(), &published.view.registry);
+        let overflows = subjects.is_some_and(|subjects| !subjects.track(subject, registry));
+        if overflows {
+            self.node.meter.overflowed.increment(1);
+            if let Some(slot) = self.slots.find(OVERFLOW) {
+                return Some(slot);
             }
         }
-        let id = BucketId { limit: limit.name.clone(), subject: Arc::clone(&subject) };
-        let slot = worker.shared.settings.allowances.slot_counting(&id, limit.rule.burst(), cost)?;
-        self.slots.keep(subject, Arc::clone(&slot), permit);
+        let id = BucketId { limit: limit.name.clone(), subject: if overflows { OVERFLOW } else { subject }.into() };
+        let (slot, origin) = worker.shared.settings.allowances.slot_counting(&id, limit.rule.burst(), cost)?;
+        if origin == SlotOrigin::InUse || !self.is_cluster_quota() {
+            match subjects.filter(|_| !overflows).map(|subjects| subjects.permit(&id.subject, registry)) {
+                // Its place has gone to another subject since it was tracked.
+                Some(None) => {}
+                permit => self.slots.keep(id.subject, Arc::clone(&slot), permit.flatten()),
+            }
+        }
         Some(slot)
+    }
+
+    /// The slot of a subject of which this worker, or for a quota this node, has tokens. Creates no bucket.
+    pub(crate) fn known(&self, worker: &Worker, subject: &[u8]) -> Option<Arc<Slot>> {
+        self.slots.find(subject).or_else(|| {
+            let id = || BucketId { limit: self.name().clone(), subject: subject.into() };
+            let is_light = self.is_cluster_quota() && worker.shared.settings.allowances.knows(&id());
+            is_light.then(|| self.fetch(worker, subject))?
+        })
+    }
+
+    /// Whether a subject that was just charged has shared the overflow bucket.
+    pub(crate) fn has_overflowed(&self, subject: &[u8]) -> bool {
+        let is_counted =
+            |subjects: &Arc<Subjects>| self.slots.with(subject, |_| ()).is_some() || subjects.counts(subject);
+        self.node.subjects.as_ref().is_some_and(|subjects| !is_counted(subjects))
     }
 }
 

@@ -3,7 +3,7 @@
 //! no permit share an overflow bucket. If the limit also counts by consumer, key or attribute, each consumer has its own
 //! bound, so that its invented subjects displace no other consumer.
 //!
-//! The light callers of a crowd have no slot that could hold a permit. They are tracked by a hash, for as long as a slot
+//! The light callers of a crowd or a quota have no cached slot that could hold a permit. They are tracked by a hash, for as long as a slot
 //! would be cached.
 
 use machine::{Feature, Registry, plan::ConsumerPart};
@@ -70,6 +70,13 @@ impl Subjects {
         let [young, _] = &mut in_use.tracked;
         young.insert(hash, owner);
         true
+    }
+
+    /// Whether a subject has a permit or is tracked.
+    pub(crate) fn counts(&self, subject: &[u8]) -> bool {
+        let in_use = self.in_use.lock();
+        let hash = in_use.permits.hasher().hash_one(subject);
+        in_use.permits.contains_key(subject) || in_use.tracked.iter().any(|tracked| tracked.contains_key(&hash))
     }
 
     /// Forgets the tracked subjects that have been idle for a period.

@@ -6,7 +6,7 @@ use crate::{
 };
 use machine::{
     At, Name, State, Tick, Wall,
-    allowance::{BucketId, Sharing},
+    allowance::{Acquire, BucketId, Recall, Sharing},
     bucket::{Limit, QuotaUse, Terms},
     limit::{Quota, Rate, Rule, Window},
 };
@@ -55,14 +55,30 @@ impl OneNode {
         while let Some(next_us) = self.tokens.next_us().filter(|next_us| *next_us <= until_us) {
             self.now_us = next_us.max(self.now_us + 1);
             let Some(acquire) = self.tokens.collect(self.now_us) else { continue };
-            let (request, at) = (acquire.request, At { tick: Tick(self.now_us), wall: Wall(self.now_us / 1_000) });
-            let (terms, sharing) =
-                (Terms { ttl_us: 2 * SECOND_US, margin_us: 0 }, Sharing::at_level(machine::FEATURE_LEVEL_MAX, 3));
-            let served = self.state.buckets.serve(&self.state.registry.limits, at, terms, sharing, &[acquire]);
-            self.tokens.accept(request, &served.answers[0], self.now_us);
-            self.entries += 1;
+            self.serve(acquire);
         }
         self.now_us = self.now_us.max(until_us);
+    }
+
+    fn serve(&mut self, acquire: Acquire) {
+        let (request, at) = (acquire.request, At { tick: Tick(self.now_us), wall: Wall(self.now_us / 1_000) });
+        let (terms, sharing) =
+            (Terms { ttl_us: 2 * SECOND_US, margin_us: 0 }, Sharing::at_level(machine::FEATURE_LEVEL_MAX, 3));
+        let served = self.state.buckets.serve(&self.state.registry.limits, at, terms, sharing, &[acquire]);
+        self.tokens.accept(request, &served.answers[0], self.now_us);
+        self.entries += 1;
+    }
+
+    /// A node whose callers have each sent two requests, of which the second is not reported yet.
+    fn with_rows(callers: u64) -> Self {
+        let mut node = Self::new();
+        for pause_us in [5 * SECOND_US + SECOND_US / 2, SECOND_US / 2] {
+            (0..callers).for_each(|caller| _ = node.request(caller));
+            node.pass(pause_us);
+        }
+        assert_eq!((node.tokens.len(), node.tokens.rows().1), (0, 30 * callers));
+        assert_eq!((node.counts(0).used, node.tokens.unreported(&id(0))), (1, 1));
+        node
     }
 
     /// Admits a request, and returns the remainder that its response shows.
@@ -122,7 +138,7 @@ fn a_share_grows_with_demand_and_shrinks_within_a_minute() {
     assert_eq!(node.counts(0).held, 32);
     let entries = node.entries;
     node.pass(400 * SECOND_US);
-    assert_eq!((node.counts(0).held, node.entries - entries, node.tokens.len()), (0, 1, 0));
+    assert_eq!((node.counts(0).held, node.entries - entries, node.tokens.is_empty()), (0, 1, true));
 }
 
 #[test]
@@ -207,7 +223,7 @@ fn a_resting_share_is_not_checked_until_it_is_spent_or_idle() {
     assert_eq!((node.counts(1).used, node.counts(2).used, node.entries), (2, 2, entries + 1));
 
     node.pass(400 * SECOND_US);
-    assert_eq!((node.counts(0).held, node.tokens.len()), (0, 0));
+    assert_eq!((node.counts(0).held, node.tokens.is_empty()), (0, true));
 }
 
 #[test]
@@ -220,4 +236,101 @@ fn a_burst_after_a_rest_is_topped_up_in_time() {
         node.pass(50_000);
     }
     assert_eq!(node.waits, 1);
+}
+
+#[test]
+fn a_light_caller_has_a_slot_only_for_a_moment() {
+    let mut node = OneNode::new();
+    for sent in 1..=100 {
+        assert_eq!(node.request(0), AMOUNT - sent);
+        node.pass(7 * SECOND_US);
+        assert_eq!((node.tokens.len(), node.tokens.rows().0, node.counts(0).used), (0, 1, sent));
+        assert_eq!(node.tokens.rows().1, node.counts(0).held);
+    }
+    assert_eq!(node.waits, 1);
+}
+
+#[test]
+fn a_slot_becomes_a_row_once_no_worker_or_call_refers_to_it() {
+    let mut node = OneNode::new();
+    node.request(0);
+    let cached = node.tokens.find(&id(0)).unwrap();
+    node.pass(10 * SECOND_US);
+    let call = Reservation::of(&cached, 1, node.now_us).unwrap();
+    drop(cached);
+    node.pass(20 * SECOND_US);
+    assert_eq!((node.tokens.len(), node.tokens.rows().0), (1, 0));
+    call.settle(1, node.now_us);
+    node.pass(6 * SECOND_US);
+    assert_eq!((node.tokens.len(), node.tokens.rows(), node.counts(0).used), (0, (1, 30), 2));
+}
+
+#[test]
+fn every_end_of_a_share_reaches_its_row() {
+    fn recall(node: &OneNode) -> Recall {
+        Recall { node: 1, bucket: id(0), share: node.tokens.peek(&id(0)).unwrap().held_standing()[0].share }
+    }
+    type End = fn(&mut OneNode);
+    let ends: [(&str, End); 6] = [
+        ("a recall", |node| node.tokens.recall([&recall(node)], node.now_us)),
+        ("a denial elsewhere", |node| node.tokens.recall_allowances(&[recall(node)], node.now_us)),
+        ("an edit", |node| {
+            let limit = node.state.registry.limits.get_mut(&id(0).limit).unwrap();
+            limit.generation += 1;
+            node.tokens.limit_changed(&id(0).limit, Some(limit), node.now_us);
+        }),
+        ("the end of the tenancy", |node| node.tokens.enforce_tenancy(1, node.now_us)),
+        ("the cap", |node| node.tokens.rows_max = 0),
+        ("a stop", |node| {
+            while let Some(acquire) = node.tokens.close_all(node.now_us) {
+                node.serve(acquire);
+            }
+        }),
+    ];
+    for (name, end) in ends {
+        let mut node = OneNode::with_rows(1);
+        end(&mut node);
+        node.pass(10_000);
+        assert_eq!((node.counts(0).used, node.counts(0).held, node.tokens.rows()), (2, 0, (0, 0)), "{name}");
+    }
+}
+
+#[test]
+fn a_row_that_has_ended_admits_nothing_before_its_close() {
+    let mut node = OneNode::with_rows(1);
+    node.tokens.enforce_tenancy(1, node.now_us);
+    assert_eq!(admit(&[(node.tokens.slot(&id(0), AMOUNT, node.now_us), 1)], node.now_us), TokenResult::Dry);
+}
+
+#[test]
+fn a_row_is_closed_before_its_window_ends() {
+    let mut node = OneNode::new();
+    let end_us = Window::Month.end(Wall(0)).0 * 1_000;
+    node.pass(end_us - 100 * SECOND_US);
+    node.request(0);
+    node.pass(90 * SECOND_US);
+    assert_eq!(node.tokens.rows(), (1, 31));
+    node.pass(9 * SECOND_US);
+    assert_eq!((node.counts(0).used, node.counts(0).held), (1, 0));
+}
+
+#[test]
+fn at_the_cap_the_rows_that_have_rested_longest_yield() {
+    let mut node = OneNode::with_rows(4);
+    node.tokens.rows_max = 4;
+    node.pass(20 * SECOND_US);
+    for caller in [0, 2, 4, 5] {
+        node.request(caller);
+    }
+    node.pass(SECOND_US);
+    assert_eq!([0, 1, 2, 3, 4, 5].map(|caller| node.counts(caller).held > 0), [true, false, true, false, true, true]);
+}
+
+#[test]
+fn the_lost_report_of_a_row_is_repeated() {
+    let mut node = OneNode::with_rows(1);
+    node.now_us = 10 * SECOND_US;
+    assert_eq!(node.tokens.collect(node.now_us).unwrap().reports.len(), 1);
+    node.pass(PACE.patience_us + 10_000);
+    assert_eq!(node.counts(0).used, 2);
 }

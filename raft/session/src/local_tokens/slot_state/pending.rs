@@ -67,6 +67,10 @@ impl PendingReports {
         self.hurries
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.closes.is_empty() && self.in_flight.is_empty() && self.uses.as_ref().is_none_or(|uses| uses.is_empty())
+    }
+
     pub(super) const fn has_closes(&self) -> bool {
         !self.closes.is_empty()
     }

@@ -3,6 +3,7 @@
 //! A share is one or more [`Holding`]s that are spent only under a lease. A top-up is a further holding.
 
 use super::{Holding, RefreshSettings, SHARE_CHECKS_PER_IDLE, SlotState};
+use crate::local_tokens::rows::{RowReport, TakenRow};
 use machine::{
     allowance::ShareGrant,
     bucket::{BucketReport, QuotaReport},
@@ -40,6 +41,8 @@ pub(super) struct QuotaDemand {
     /// The share is topped up once it has fewer tokens than this.
     low: u64,
     top_up_us: Option<u64>,
+    /// When the slot of a caller that may be light can become a row.
+    fold_us: Option<u64>,
     report_us: u64,
     is_report_due: bool,
     /// Another node waits for the tokens that this one holds.
@@ -91,6 +94,7 @@ impl SlotState {
         let is_time = quota.is_report_due || quota.report_us <= now_us;
         quota.is_report_due = is_time && standing.iter().any(|it| it.unreported() > 0);
         quota.report_us = next_report_us(now_us, pace);
+        quota.fold_us.take_if(|fold_us| *fold_us <= now_us);
 
         let (left, age_us) = (self.slot.standing_left(now_us), now_us.saturating_sub(quota.arrived_us));
         if left < quota.low {
@@ -162,8 +166,17 @@ impl SlotState {
     }
 
     /// Installs a share, or a top-up, that has just arrived.
-    pub(in crate::local_tokens) fn hold_standing(&mut self, grant: &ShareGrant, deadline_us: u64, now_us: u64) {
+    pub(in crate::local_tokens) fn hold_standing(
+        &mut self,
+        grant: &ShareGrant,
+        deadline_us: u64,
+        now_us: u64,
+        pace: RefreshSettings,
+    ) {
         let Some(quota) = &mut self.quota else { return };
+        if self.slot.standing.load().is_empty() {
+            quota.fold_us = Some(next_fold_us(now_us, pace));
+        }
         self.slot.end_rest();
         let mut holding = Holding::new(Arc::downgrade(&self.slot), grant.share, grant.level, now_us, deadline_us);
         holding.standing = Some((grant.tenancy, grant.generation));
@@ -219,11 +232,17 @@ impl SlotState {
         }
         let ends_us = self.slot.standing.load().iter().map(|it| it.deadline_us.saturating_sub(pace.return_us)).min();
         let report_us = if self.slot.is_resting() {
-            next_report_us(self.share.idle_from_us(pace).saturating_sub(1), pace)
+            // Workers drop the slot after some seconds, and it can then become a row. Each pause doubles the rest so far.
+            let again_us = self.checked_us.saturating_add(self.checked_us.saturating_sub(self.share.used_us()));
+            next_report_us(again_us.min(self.share.idle_from_us(pace).saturating_sub(1)), pace)
         } else {
             quota.report_us
         };
-        ends_us.map(|ends_us| ends_us.min(report_us)).into_iter().chain(quota.top_up_us).min()
+        ends_us
+            .map(|ends_us| ends_us.min(report_us).min(quota.fold_us.unwrap_or(u64::MAX)))
+            .into_iter()
+            .chain(quota.top_up_us)
+            .min()
     }
 }
 
@@ -232,7 +251,12 @@ pub(in crate::local_tokens) fn next_report_us(now_us: u64, pace: RefreshSettings
     now_us.saturating_add(1).checked_next_multiple_of(report_interval_us(pace)).unwrap_or(u64::MAX)
 }
 
-fn report_interval_us(pace: RefreshSettings) -> u64 {
+/// A moment after `now_us`, by which most responses have begun. Slots that are lent at about the same time share it.
+fn next_fold_us(now_us: u64, pace: RefreshSettings) -> u64 {
+    now_us.saturating_add(pace.return_us / 2).checked_next_multiple_of(pace.return_us).unwrap_or(now_us)
+}
+
+pub(in crate::local_tokens) fn report_interval_us(pace: RefreshSettings) -> u64 {
     (pace.share_idle_us / SHARE_CHECKS_PER_IDLE).clamp(TOP_UPS_PER_REPORT, REPORT_US)
 }
 
@@ -259,6 +283,31 @@ impl QuotaDemand {
     fn target(&self, one_request: u64) -> u64 {
         let [previous, _] = self.marks;
         self.spent.saturating_sub(previous).max(least_target(one_request)).max(self.call)
+    }
+
+    /// The level for the next top-up, if a share with `left` tokens has its least size and nothing is planned for it.
+    pub(super) fn low_at_rest(&self, left: u64, one_request: u64, now_us: u64) -> Option<u64> {
+        let is_quiet = !self.has_news() && !self.is_recalled && !self.is_scarce(now_us) && self.top_up_us.is_none();
+        let has_no_call = self.call == 0 || now_us.saturating_sub(self.call_us) >= CALL_US;
+        (is_quiet && has_no_call && (self.low..=least_target(one_request)).contains(&left)).then_some(self.low)
+    }
+
+    /// Whether the last check knew of all that is `spent` from the slot's holdings.
+    pub(super) const fn has_seen(&self, spent: u64) -> bool {
+        self.spent == spent.saturating_add(self.spent_before)
+    }
+
+    pub(super) const fn is_report_time(&self, now_us: u64) -> bool {
+        self.report_us <= now_us
+    }
+
+    /// Continues from a row, none of whose use counts as recent. Returns when to check the slot.
+    pub(super) fn resume(&mut self, taken: &TakenRow, reports_us: u64, now_us: u64, pace: RefreshSettings) -> u64 {
+        let spent = taken.row.holdings().map(|(_, tokens)| u64::from(tokens.spent)).sum();
+        let is_late = taken.report != RowReport::Waits && taken.row.holdings().any(|(_, it)| it.spent > it.reported);
+        (self.spent, self.marks, self.period) = (spent, [spent; 2], now_us / USE_PERIOD_US);
+        (self.low, self.report_us) = (taken.row.low.into(), if is_late { 0 } else { reports_us });
+        *self.fold_us.insert(next_fold_us(now_us, pace))
     }
 
     pub(super) const fn note_close(&mut self, spent: u64) {

@@ -27,6 +27,10 @@ impl ShareWatch {
         self.used_us = now_us;
     }
 
+    pub(super) const fn used_us(&self) -> u64 {
+        self.used_us
+    }
+
     /// When the share is closed, unless it is used before.
     pub(super) const fn idle_from_us(&self, pace: RefreshSettings) -> u64 {
         self.used_us.saturating_add(pace.share_idle_us)

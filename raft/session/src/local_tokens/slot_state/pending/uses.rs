@@ -23,6 +23,12 @@ pub(super) struct PendingUses {
     uncovered_us: u64,
 }
 
+impl PendingUses {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.reports.is_empty() && self.stops.is_empty()
+    }
+}
+
 impl SlotState {
     /// Whether a closed share is one whose window is about to end.
     ///
