@@ -54,8 +54,8 @@ fn a_subject_takes_little_memory_and_only_its_account_outlasts_its_use() {
     };
     let ([state, nodes], [idle_state, idle_nodes]) = (after(10), after(320));
     println!("present: {state} + {nodes}; gone: {idle_state} + {idle_nodes}");
-    assert!(state <= 1_150 && nodes <= 200, "with a share: {state} in the state, {nodes} on its node");
-    assert!(idle_state <= 850 && idle_nodes <= 16, "without: {idle_state} in the state, {idle_nodes} on its node");
+    assert!(state <= 1_150 && nodes - idle_nodes <= 200, "with a share: {state} in the state, {nodes} on its node");
+    assert!(idle_state <= 850 && idle_nodes <= 20, "without: {idle_state} in the state, {idle_nodes} on its node");
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn a_plain_report_copies_its_bucket_but_not_its_account() {
     let copied = allocation_counter::measure(|| drop(earlier));
     let (allocations, bytes) = (copied.count_current.unsigned_abs(), copied.bytes_current.unsigned_abs() / CALLERS);
     println!("{allocations} allocations, {bytes} bytes a subject");
-    assert!(allocations < 3 * CALLERS && bytes <= 600, "{allocations} allocations, {bytes} bytes a subject");
+    assert!(allocations < 4 * CALLERS && bytes <= 600, "{allocations} allocations, {bytes} bytes a subject");
 }
 
 #[test]

@@ -163,7 +163,7 @@ metrics! {
         LIMIT_WAITING: "quorate_limit_waiting", [],
             "Requests that are waiting for a limit now.";
         LIMIT_SLOTS: "quorate_limit_slots", [],
-            "Buckets of cluster-wide limits in use on this node.";
+            "Buckets of cluster-wide limits in use on this node, without a quota's resting shares.";
         LIMIT_SLOTS_REFUSED_TOTAL: "quorate_limit_slots_refused_total", [],
             "New buckets rejected because the node has reached its maximum number of buckets.";
         LIMIT_STRANDED_TOKENS: "quorate_limit_stranded_tokens", [],

@@ -21,11 +21,12 @@ use tests::{Cluster, client::get, cluster::Node, partition::Links, process::resi
 pub type Experiment = (&'static str, &'static str, fn(&Options));
 
 /// All experiments. They run only if named.
-pub const EXPERIMENTS: [Experiment; 9] = [
+pub const EXPERIMENTS: [Experiment; 10] = [
     ("crowd-busy", "1,000 busy callers under a rate", |it| cost(it, &GENEROUS, among(1_000))),
     ("crowd-rate", "100,000 callers under a rate", |it| cost(it, &RATE, among(100_000))),
     ("crowd-new", "Each request from a new caller, under a rate", |it| cost(it, &RATE, NEW)),
     ("crowd-quota", "100,000 callers under a quota", |it| cost(it, &QUOTA, among(100_000))),
+    ("crowd-known", "50,000 callers under a quota that have called before", |it| cost(it, &QUOTA, KNOWN)),
     ("first-request", "A caller's first request, across a round trip of 70 ms", first_request),
     ("ceiling-rate", "More and more new callers under a rate, until requests fail", |it| ceiling(it, &RATE)),
     ("ceiling-quota", "The same under a quota", |it| ceiling(it, &QUOTA)),
@@ -39,6 +40,10 @@ const GENEROUS: Rule = Rule { gateways: 3, rate: 1_000, burst: 1_000, for_each_c
 const QUOTA: Rule = Rule { for_each_caller: Some("quota: 100000/month"), ..GENEROUS };
 
 const NEW: Callers = among(1 << 50);
+/// They call before the rounds, until all but 1 % have called each gateway.
+const KNOWN: Callers = among(50_000);
+/// Nodes report the use of a quota within this time after a round.
+const REPORTS: Duration = Duration::from_secs(6);
 /// The peers that count each caller exactly. The last is the one that ratios refer to.
 const PEERS: [&str; 3] = ["quorate", "baseline", "nginx-redis-bucket"];
 /// The route's action where no peer is compared.
@@ -59,13 +64,22 @@ pub fn run(options: &Options) {
     }
 }
 
-/// Loads the peers in turn, and prints the medians of the rounds. There is no warm-up: first requests are the subject.
+/// Loads the peers in turn, and prints the medians of the rounds. Only [`KNOWN`] callers get a warm-up.
 fn cost(options: &Options, rule: &Rule, callers: Callers) {
     let site = Site::start(Shape::Small);
     let chosen = PEERS.iter().filter_map(|name| options.peers.iter().find(|peer| peer.name() == *name));
     let mut all = Vec::new();
     for peer in chosen.filter(|peer| peer.version().is_some()) {
         let gateways = peer.together(rule, &site, &cores(options)).expect("a shared limit").expect("it starts");
+        if callers == KNOWN {
+            let load = start(&site, gateways.gateways(), callers, Pace::Closed);
+            while load.count().done < 5 * callers.present * gateways.gateways().len() as u64 {
+                assert_eq!(load.count().failed, 0, "{} fails requests", peer.name());
+                sleep(Duration::from_millis(100));
+            }
+            load.stop();
+            sleep(REPORTS);
+        }
         all.push((peer.name(), gateways, Vec::new(), 0, 0));
     }
     for _ in 0..options.rounds {
@@ -75,8 +89,11 @@ fn cost(options: &Options, rule: &Rule, callers: Callers) {
             let load = start(&site, gateways.gateways(), callers, Pace::Closed);
             sleep(options.window);
             let (count, seconds) = (load.count(), began.elapsed().as_secs_f64());
-            let cpu_us = Used::by_all(&processes).since(&before) * 1e6 / count.done.max(1) as f64;
             load.stop();
+            if rule.for_each_caller == QUOTA.for_each_caller {
+                sleep(REPORTS);
+            }
+            let cpu_us = Used::by_all(&processes).since(&before) * 1e6 / count.done.max(1) as f64;
             rounds.push((cpu_us, count.done as f64 / seconds));
             *failed += count.limited + count.refused + count.failed;
             *resident = processes.into_iter().map(resident_bytes).sum::<u64>();
