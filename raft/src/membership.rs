@@ -254,8 +254,7 @@ fn look(
         is_removed && !standing.voters.contains(id) && registry.has(Feature::LastCloses)
     };
     let dismissed = standing.peers.keys().copied().filter(is_dismissed).collect();
-    let patience_us =
-        leader_state.lease_us() + ::session::pacing::return_time_us(node.applied().state.buckets.buckets.len());
+    let patience_us = farewell::patience_us(leader_state.lease_us(), node.applied().state.buckets.buckets.len());
     let awaited = farewells.observe(&dismissed, Duration::from_micros(patience_us), tokio::time::Instant::now());
     ClusterView {
         me: node.id,

@@ -13,7 +13,7 @@ const STEP_BUCKETS: usize = 2_000;
 pub(super) struct QuotaGauges {
     /// The last bucket that was read.
     after: Option<BucketId>,
-    /// Held and unconfirmed tokens so far. A deleted quota stays for one more pass, which sets its gauges to 0.
+    /// Held and unconfirmed tokens so far. A deleted quota stays until a pass has set its gauges to 0.
     sums: BTreeMap<Name, (u64, u64)>,
     /// The applied index at the start of the pass, and the first expiry and window's end that it has seen.
     valid_for: Option<(u64, At)>,
@@ -23,11 +23,20 @@ impl QuotaGauges {
     /// Continues the pass, and sets the gauges at its end.
     #[expect(clippy::cast_precision_loss, reason = "gauges")]
     pub(super) fn step(&mut self, state: &State, index: u64, at: At) {
+        for (name, (held, unconfirmed)) in self.read(state, index, at).unwrap_or_default() {
+            metrics::gauge!(metric_names::QUOTA_HELD_TOKENS, "limit" => name.to_string()).set(held as f64);
+            metrics::gauge!(metric_names::QUOTA_UNCONFIRMED_TOKENS, "limit" => name.to_string())
+                .set(unconfirmed as f64);
+        }
+    }
+
+    /// Returns the sums if this ends a pass.
+    fn read(&mut self, state: &State, index: u64, at: At) -> Option<BTreeMap<Name, (u64, u64)>> {
         let (limits, after) = (&state.registry.limits, self.after.take());
         let at = state.at.max(at);
         if after.is_none() {
             if self.valid_for.is_some_and(|(of, until)| of == index && at.tick < until.tick && at.wall < until.wall) {
-                return;
+                return None;
             }
             self.valid_for = None;
         }
@@ -51,15 +60,62 @@ impl QuotaGauges {
             (*held, *unconfirmed) = (held.saturating_add(counts.held), unconfirmed.saturating_add(counts.unconfirmed));
             if count == STEP_BUCKETS {
                 self.after = Some(id.clone());
-                return;
+                return None;
             }
         }
-        let next = quotas().map(|name| (name.clone(), (0, 0))).collect();
         quotas().for_each(|name| _ = self.sums.entry(name.clone()).or_default());
-        for (name, (held, unconfirmed)) in std::mem::replace(&mut self.sums, next) {
-            metrics::gauge!(metric_names::QUOTA_HELD_TOKENS, "limit" => name.to_string()).set(held as f64);
-            metrics::gauge!(metric_names::QUOTA_UNCONFIRMED_TOKENS, "limit" => name.to_string())
-                .set(unconfirmed as f64);
-        }
+        let shown = self.sums.iter().filter(|(_, sums)| **sums != (0, 0));
+        let next = shown.map(|(name, _)| (name.clone(), (0, 0))).collect();
+        Some(std::mem::replace(&mut self.sums, next))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::{
+        FEATURE_LEVEL_MAX,
+        allowance::{Acquire, Part, Sharing, Want},
+        bucket::{Limit, Terms},
+        limit::{Quota, Window},
+    };
+
+    const SUBJECTS: u64 = 3_000;
+
+    /// Each subject has an allowance of one token, which lasts for a second.
+    fn state_of(name: &Name) -> State {
+        let (mut state, rule) = (State::default(), Rule::Quota(Quota { amount: 10, window: Window::Month }));
+        let limit = Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) };
+        state.registry.limits.insert(name.clone(), limit);
+        let want = |subject: u64| {
+            let bucket = BucketId { limit: name.clone(), subject: subject.to_be_bytes().as_slice().into() };
+            Want { parts: vec![Part { bucket, cost: 1 }], waiting: 1, ahead: 0 }
+        };
+        let wants = (0..SUBJECTS).map(want).collect();
+        let acquire = Acquire { node: 1, incarnation: 1, request: 1, reports: Vec::new(), wants };
+        let (terms, sharing) = (Terms { ttl_us: 1_000_000, margin_us: 0 }, Sharing::at_level(FEATURE_LEVEL_MAX, 1));
+        state.buckets.serve(&state.registry.limits, At::default(), terms, sharing, &[acquire]);
+        state
+    }
+
+    fn last_shown(gauges: &mut QuotaGauges, state: &State, index: u64, tick: u64) -> Option<(u64, u64)> {
+        let passes = (0..8).filter_map(|_| gauges.read(state, index, At { tick: Tick(tick), wall: Wall(0) }));
+        passes.flat_map(BTreeMap::into_values).last()
+    }
+
+    #[test]
+    fn buckets_are_read_again_only_after_an_entry_or_an_expiry() {
+        let (state, mut gauges) = (state_of(&Name::least()), QuotaGauges::default());
+        let shown = [(1, 0), (1, 999_999), (2, 999_999), (2, 1_000_000)];
+        let shown = shown.map(|(index, tick)| last_shown(&mut gauges, &state, index, tick));
+        assert_eq!(shown, [Some((SUBJECTS, 0)), None, Some((SUBJECTS, 0)), Some((0, SUBJECTS))]);
+    }
+
+    #[test]
+    fn a_quota_that_is_deleted_during_a_pass_ends_at_zero() {
+        let (mut state, mut gauges) = (state_of(&Name::least()), QuotaGauges::default());
+        assert_eq!(gauges.read(&state, 1, At::default()), None);
+        state.registry.limits.clear();
+        assert_eq!(last_shown(&mut gauges, &state, 2, 0), Some((0, 0)));
     }
 }

@@ -23,6 +23,12 @@ impl Farewells {
     }
 }
 
+/// How long the leader waits for the goodbye of a member that it reaches. That can take several times as long as a stop
+/// may, because no later process returns what is left.
+pub(super) fn patience_us(lease_us: u64, buckets: usize) -> u64 {
+    lease_us.saturating_add(6 * ::session::pacing::return_time_us(buckets))
+}
+
 impl Node {
     /// Whether this node is removed, and no majority can need it any more. Only a node that has caught up with its
     /// leader knows that: a recovery can make a removed node a member again.

@@ -159,7 +159,8 @@ pub(crate) async fn give_back(node: &Node, departs: bool) {
     let until = Instant::now() + patience + Duration::from_micros(return_time_us(allowances.buckets()));
     while let Some(acquire) = allowances.close_all(node.clock.boot_us()) {
         request_queue.put(acquire);
-        if !answered(&allowances, until.min(Instant::now() + patience)).await {
+        let reply_by = Instant::now() + patience;
+        if !answered(&allowances, if is_last { reply_by } else { reply_by.min(until) }).await {
             return store_closes(node).await;
         }
     }
