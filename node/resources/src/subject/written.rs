@@ -334,7 +334,7 @@ mod tests {
             ("attribute:org", "consumer:gone"),
         ] {
             let (limit, written) = (limit(&format!("{per:?}")), [text.to_owned()]);
-            assert!(read(&limit, &written, &registry()).is_err(), "{per} {text}");
+            assert!(read(&Name::least(), &limit, &written, &registry()).is_err(), "{per} {text}");
             assert_eq!(read_any(&limit, &written, &registry()).unwrap().bytes, text.as_bytes());
         }
     }
