@@ -121,7 +121,8 @@ fn the_guide_to_a_paid_api_works_as_described() {
 
 #[test]
 fn the_guides_to_sign_ups_and_owners_work_as_described() {
-    type_tours(&Dev::start(), &[("sign-ups.md", "## Example"), ("owners.md", "## Example")]);
+    type_tours(&Dev::start(), &[("sign-ups.md", "## Example")]);
+    type_tours(&Dev::start(), &[("owners.md", "## Example")]);
 }
 
 #[test]
