@@ -1,5 +1,5 @@
 //! Authorization: the policies that can apply to the route decide, and the default is to deny. A decision that reads
-//! nothing from the request is cached until the route's policies, the consumer or an issuer changes.
+//! no more of the request than its address is cached until the route's policies, the consumer or an issuer changes.
 
 use crate::{
     decide::AccessRequest,
@@ -21,6 +21,8 @@ use tokens::Claims;
 /// Maximum decisions cached per worker. A full cache is cleared; each lost entry costs a few microseconds to evaluate
 /// again.
 const REMEMBERED_MAX: usize = 65_536;
+/// Maximum decisions of one caller that depend on its address. They are searched in turn, and the oldest gives way.
+const ADDRESSES_MAX: usize = 32;
 /// An action that is neither a method nor that of a mask.
 const UNNAMED_ACTION: &str = "";
 
@@ -54,6 +56,8 @@ struct CachedDecision {
     method: Method,
     /// The API key's scopes, if the decision depends on them.
     scopes: Option<Arc<BTreeSet<KeyScope>>>,
+    /// The client's address, if the decision depends on it.
+    client: Option<IpAddr>,
     is_permitted: bool,
 }
 
@@ -69,9 +73,10 @@ pub(crate) fn is_permitted(
     let Some(policies) = &route.policies else { return (true, None) };
     let Some(identity) = identity else { return is_anonymous_permitted(compiled, cache, route, policies, facts) };
     let scopes = match &identity.credential {
-        CredentialRef::Key { key, .. } if policies.context() == ContextUse::Credential => key.scopes(),
+        CredentialRef::Key { key, .. } if policies.context() != ContextUse::Nothing => key.scopes(),
         _ => None,
     };
+    let client = (policies.context() == ContextUse::Client).then_some(facts.client);
     // Combined credentials are not cached: the cache key would have to include each of them.
     let is_single = !matches!(identity.credential, CredentialRef::All(_));
     let cache = cache.filter(|_| is_single && policies.context() != ContextUse::Request);
@@ -82,7 +87,7 @@ pub(crate) fn is_permitted(
     });
     let revision = consumer_revision(view, identity);
     let recall = |cache: &Mutex<DecisionCache>| {
-        cache.lock().recall(identity, of_token, (policies, revision), facts.method, scopes)
+        cache.lock().recall(identity, of_token, (policies, revision), facts.method, (scopes, client))
     };
     if let Some(known) = cache.and_then(recall) {
         return (known, None);
@@ -107,6 +112,7 @@ pub(crate) fn is_permitted(
             revision,
             method: facts.method.clone(),
             scopes: scopes.cloned(),
+            client,
             is_permitted: decision.allowed,
         };
         cache.lock().remember(identity, of_token, remembered);
@@ -125,7 +131,7 @@ fn is_anonymous_permitted(
     // Anyone can invent methods, and would fill the cache with them.
     let is_usual =
         [Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE].contains(facts.method);
-    let cache = cache.filter(|_| is_usual && policies.context() != ContextUse::Request);
+    let cache = cache.filter(|_| is_usual && policies.context() <= ContextUse::Credential);
     let key = (Arc::as_ptr(policies).addr(), facts.method.clone());
     if let Some(known) = cache.and_then(|cache| Some(cache.lock().anonymous.get(&key)?.1)) {
         return (known, None);
@@ -278,7 +284,7 @@ impl DecisionCache {
         of_token: Option<Fingerprint>,
         (policies, revision): (&Arc<RoutePolicies>, Option<u64>),
         method: &Method,
-        scopes: Option<&Arc<BTreeSet<KeyScope>>>,
+        (scopes, client): (Option<&Arc<BTreeSet<KeyScope>>>, Option<IpAddr>),
     ) -> Option<bool> {
         let known = match of_token {
             Some(read) => self.by_token.get(&read),
@@ -289,6 +295,7 @@ impl DecisionCache {
             .find(|one| {
                 one.policies.as_ptr() == Arc::as_ptr(policies)
                     && one.revision == revision
+                    && one.client == client
                     && one.method == *method
                     && match (&one.scopes, scopes) {
                         (Some(one), Some(other)) => Arc::ptr_eq(one, other) || one == other,
@@ -310,6 +317,10 @@ impl DecisionCache {
         };
         let before = known.len();
         known.retain(|one| one.revision == decision.revision && one.policies.strong_count() > 0);
+        let by_address = || known.iter().enumerate().filter(|(_, one)| one.client.is_some());
+        if let Some((oldest, _)) = by_address().next().filter(|_| by_address().count() >= ADDRESSES_MAX) {
+            known.remove(oldest);
+        }
         known.push(decision);
         self.count = self.count + known.len() - before;
     }
@@ -464,6 +475,22 @@ forbid(principal == Consumer::\"evil\", action, resource);",
     }
 
     #[test]
+    fn a_decision_by_address_is_cached_for_that_address_and_those_scopes() {
+        let gate = Gate::new(
+            "permit(principal, action, resource) when { context.scopes.contains(\"read\") };
+forbid(principal, action, resource) when { context.client.isInRange(ip(\"192.0.2.128/25\")) };",
+        );
+        let (reader, other) = (identity("a", &[], "", &["read"]), identity("a", &[], "", &["x"]));
+        for host in (0..2).flat_map(|_| 120..136) {
+            let ip = format!("192.0.2.{host}");
+            assert_eq!([&reader, &other].map(|caller| gate.may(caller, "GET", "/a", &ip)), [host < 128, false], "{ip}");
+        }
+        assert_eq!(gate.remembered(), ADDRESSES_MAX);
+        assert!(gate.may(&reader, "GET", "/a", "192.0.2.1"));
+        assert_eq!(gate.remembered(), ADDRESSES_MAX);
+    }
+
+    #[test]
     fn tokens_with_equal_policy_inputs_share_cached_decisions() {
         let ip = "192.0.2.1";
         let ann = |id: &str, role: &str| bearer(json!({ "sub": "ann", "jti": id, "roles": [role], "scope": id }));
@@ -562,6 +589,7 @@ forbid(principal == Consumer::\"evil\", action, resource);",
                 revision: None,
                 method: Method::GET,
                 scopes: None,
+                client: None,
                 is_permitted: true,
             };
             decisions.remember(&identity(&format!("c{number}"), &[], "", &[]), None, decision);

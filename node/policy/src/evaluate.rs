@@ -306,9 +306,11 @@ impl RoutePolicies {
             let claims = claims.filter_map(|(name, value)| Some((name.clone(), expression(value)?)));
             Some(("claims".to_owned(), RestrictedExpression::new_record(claims).ok()?))
         };
+        let client = || ("client".to_owned(), RestrictedExpression::new_ip(request.client.to_string()));
         match self.context {
             ContextUse::Nothing => Some(Context::empty()),
             ContextUse::Credential => Context::from_pairs([scopes(), claims()?]).ok(),
+            ContextUse::Client => Context::from_pairs([scopes(), claims()?, client()]).ok(),
             ContextUse::Request => Context::from_pairs([
                 scopes(),
                 claims()?,
@@ -316,7 +318,7 @@ impl RoutePolicies {
                 ("host".to_owned(), text(request.host)),
                 ("path".to_owned(), text(request.path)),
                 ("scheme".to_owned(), text(request.scheme)),
-                ("client".to_owned(), RestrictedExpression::new_ip(request.client.to_string())),
+                client(),
             ])
             .ok(),
         }

@@ -137,7 +137,9 @@ pub enum ContextUse {
     Nothing,
     /// Only `context.scopes` and `context.claims`, so the decision can be cached per credential.
     Credential,
-    /// Something that differs between requests.
+    /// Also `context.client`, so the decision can be cached per credential and address.
+    Client,
+    /// Something else that differs between requests.
     Request,
 }
 
@@ -371,8 +373,10 @@ fn context_use(json: &serde_json::Value) -> ContextUse {
                 let Some(access) = fields.get(operator) else { continue };
                 let of_context = access.pointer("/left/Var").and_then(serde_json::Value::as_str) == Some("context");
                 let attribute = access.get("attr").and_then(serde_json::Value::as_str);
-                if of_context && matches!(attribute, Some("scopes" | "claims")) {
-                    return ContextUse::Credential;
+                match attribute.filter(|_| of_context) {
+                    Some("scopes" | "claims") => return ContextUse::Credential,
+                    Some("client") => return ContextUse::Client,
+                    _ => {}
                 }
             }
             if fields.get("Var").and_then(serde_json::Value::as_str) == Some("context") {
@@ -491,6 +495,8 @@ mod tests {
             ("context.scopes.contains(\"a\")", ContextUse::Credential),
             ("context has scopes && context.scopes.containsAll([\"a\", \"b\"])", ContextUse::Credential),
             ("context.claims has tenant && context.claims.tenant == \"a\"", ContextUse::Credential),
+            ("context.client.isLoopback() && context.scopes.contains(\"a\")", ContextUse::Client),
+            ("context.client.isLoopback() && context.host == \"x\"", ContextUse::Request),
             ("context.path like \"/a/*\"", ContextUse::Request),
             ("context.scopes.contains(\"a\") || context.host == \"x\"", ContextUse::Request),
             ("context == {}", ContextUse::Request),

@@ -313,7 +313,7 @@ impl KnownToken {
     pub(crate) const fn read_by(&self, context: ContextUse) -> Fingerprint {
         match context {
             ContextUse::Nothing => self.named,
-            ContextUse::Credential | ContextUse::Request => self.fingerprint,
+            ContextUse::Credential | ContextUse::Client | ContextUse::Request => self.fingerprint,
         }
     }
 

@@ -49,7 +49,7 @@ impl CompiledRoute {
     #[must_use]
     pub fn treats_paths_alike(&self, method: &Method) -> bool {
         let route = &self.source.1;
-        let is_blind = |policies: &RoutePolicies| policies.context() != ContextUse::Request;
+        let is_blind = |policies: &RoutePolicies| policies.context() <= ContextUse::Credential;
         (route.methods.is_empty() || route.methods.contains(method))
             && self.policies.as_deref().is_none_or(is_blind)
             && route.mask.iter().all(|mask| mask.unless_permitted.is_none())
