@@ -27,18 +27,18 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// the disk is no longer low.
 const NO_ROOM_PAUSE: Duration = Duration::from_secs(60);
 
-/// A timed checkpoint waits for this multiple of what the last one took beyond [`CHECKPOINT_QUICK`]. Writing the
-/// records of many light callers costs more than applying their reports again, and the log's growth bounds that work.
-const CHECKPOINT_REST: u32 = 200;
-const CHECKPOINT_QUICK: Duration = Duration::from_millis(200);
-const CHECKPOINT_DELAY_MAX: Duration = Duration::from_secs(300);
+/// A checkpoint of a multiple of this many records spaces the next one by that multiple of the usual bytes and time.
+/// Writing the records of many light callers costs more than applying their reports again.
+const CHECKPOINT_RECORDS_USUAL: usize = 10_000;
+/// At this multiple, a snapshot file bounds the replay at a start as well.
+const CHECKPOINT_SPACING_MAX: u32 = 8;
 
 /// The log's byte count at the last checkpoint and the last snapshot, and the time of the last checkpoint.
 struct UnsavedChanges {
     checkpoint_bytes: u64,
     checkpoint_at: Instant,
-    /// The least interval that follows from the last checkpoint's duration.
-    checkpoint_delay: Duration,
+    /// The multiple of the usual bytes and time after which the next checkpoint is due.
+    checkpoint_spacing: u32,
     snapshot_bytes: u64,
     /// The applied index at the last checkpoint.
     checkpoint_index: u64,
@@ -52,7 +52,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
     let mut gathered = UnsavedChanges {
         checkpoint_bytes: 0,
         checkpoint_at: Instant::now(),
-        checkpoint_delay: Duration::ZERO,
+        checkpoint_spacing: 1,
         snapshot_bytes: 0,
         checkpoint_index: 0,
         no_room_at: None,
@@ -87,35 +87,35 @@ pub(crate) async fn keep(node: Arc<Node>) {
 
 async fn checkpoint_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {
     let appended = node.appended_bytes();
-    let much = appended.saturating_sub(gathered.checkpoint_bytes) >= node.maintenance.checkpoint_bytes;
+    let bytes = node.maintenance.checkpoint_bytes.saturating_mul(gathered.checkpoint_spacing.into());
+    let much = appended.saturating_sub(gathered.checkpoint_bytes) >= bytes;
     // Without a checkpoint, an installed snapshot is the only copy of the state on this disk.
     let is_deleted = gathered.checkpoint_index < node.state_store.installed();
-    let interval = node.maintenance.checkpoint_every.max(gathered.checkpoint_delay);
+    let interval = node.maintenance.checkpoint_every.saturating_mul(gathered.checkpoint_spacing);
     if much || is_deleted || gathered.checkpoint_at.elapsed() >= interval {
         gathered.checkpoint_index = node.applied().index();
         gathered.checkpoint_bytes = appended;
         gathered.checkpoint_at = Instant::now();
-        if let Err(error) = checkpoint(node).await {
-            // A failure is harmless, because the log is the source of truth. The next checkpoint is written in full.
-            tracing::warn!(%error, "no checkpoint could be written");
-        }
-        let took = gathered.checkpoint_at.elapsed().saturating_sub(CHECKPOINT_QUICK);
-        gathered.checkpoint_delay = took.saturating_mul(CHECKPOINT_REST).min(CHECKPOINT_DELAY_MAX);
+        // A failure is harmless, because the log is the source of truth. The next checkpoint is written in full.
+        let written =
+            checkpoint(node).await.inspect_err(|error| tracing::warn!(%error, "no checkpoint could be written"));
+        let multiple = u32::try_from(written.unwrap_or(0) / CHECKPOINT_RECORDS_USUAL).unwrap_or(u32::MAX);
+        gathered.checkpoint_spacing = multiple.clamp(1, CHECKPOINT_SPACING_MAX);
     }
 }
 
-/// Writes the changes since the last checkpoint.
-pub(crate) async fn checkpoint(node: &Arc<Node>) -> Result<(), StateStoreError> {
+/// Writes the changes since the last checkpoint, and returns their number.
+pub(crate) async fn checkpoint(node: &Arc<Node>) -> Result<usize, StateStoreError> {
     let (state_store, applied) = (Arc::clone(&node.state_store), node.applied());
     let began = Instant::now();
     let written = state_store.blocking().run(move || state_store.checkpoint(&applied)).await;
-    let Ok(written) = written else { return Ok(()) };
+    let Ok(written) = written else { return Ok(0) };
     let records = written?;
     if records > 0 {
         metrics::histogram!(metric_names::RAFT_CHECKPOINT_SECONDS).record(began.elapsed().as_secs_f64());
         tracing::debug!(records, "checkpoint");
     }
-    Ok(())
+    Ok(records)
 }
 
 async fn snapshot_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {

@@ -199,7 +199,8 @@ impl Default for Timing {
 pub struct Maintenance {
     /// A checkpoint is written after this many bytes have been appended to the log.
     pub checkpoint_bytes: u64,
-    /// A checkpoint is written this long after the last one, if anything has changed. After a slow one, it is longer.
+    /// A checkpoint is written this long after the last one, if anything has changed. After a large one,
+    /// this and `checkpoint_bytes` are multiplied.
     pub checkpoint_every: Duration,
     /// A snapshot file is written after this many bytes have been appended to the log, or after the size of the last
     /// snapshot if that is larger. This avoids rewriting a large state for a small change.
