@@ -7,6 +7,7 @@ pub mod access;
 mod gate;
 #[cfg(test)]
 mod tests;
+mod uploads;
 
 pub use gate::Gate;
 
@@ -85,6 +86,7 @@ impl ClusterPort {
         let accepting = tokio::spawn(accept::accept(listener, trust, gate.clone(), ready, stopped.clone()));
         let serving = tokio::spawn(async move {
             let server = Server::builder()
+                .layer(uploads::UploadLayer::default())
                 .layer(gate.json_api())
                 .layer(gate.into_layer())
                 .initial_stream_window_size(STREAM_WINDOW)

@@ -78,6 +78,11 @@ impl JsonOperator {
         }
     }
 
+    /// A client with the operator's certificate, for further connections.
+    pub fn client(&self) -> Client {
+        self.connection.client.clone()
+    }
+
     /// Calls a method that takes `POST` with this text, which need not be valid.
     pub fn post(&mut self, method: &str, text: String) -> crate::Answer {
         self.connection

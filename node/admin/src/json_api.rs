@@ -180,6 +180,9 @@ fn unreadable(error: &(dyn std::error::Error + Send + Sync + 'static), most: usi
     if error.is::<http_body_util::LengthLimitError>() {
         return too_large(format!("the request has more than {most} bytes"));
     }
+    if let Some(status) = error.downcast_ref::<Status>().filter(|status| status.code() == Code::Unavailable) {
+        return Problem::new(Code::Unavailable, "overloaded", status.message());
+    }
     Problem::new(Code::Cancelled, "cancelled", "the request body was interrupted")
 }
 

@@ -5,6 +5,7 @@ use super::maxima::rows;
 use std::{fs, path::Path};
 use tests::{
     Cluster,
+    client::call,
     json::Value,
     json_api::{JsonOperator, METHODS},
     process::{is_alive, peak_resident_bytes},
@@ -65,6 +66,21 @@ fn no_maximum_and_no_file_ends_a_node() {
         }
     }
     assert!(faults.is_empty(), "{faults:#?}");
+    // The largest requests that the transport allows, all at once.
+    let operators = (0..8).map(|number| {
+        JsonOperator::create(&cluster.ctl(), &node.cluster, &format!("viewer{number}"), &["--role", "viewer"])
+    });
+    let file = format!(r#"{{"dry_run":true,"files":[{{"name":"f","text":"{}"}}]}}"#, "#".repeat(60 << 20));
+    let clients = Vec::from_iter(operators.map(|operator| operator.client()));
+    std::thread::scope(|scope| {
+        for client in &clients {
+            let call =
+                call("POST", "/v1/resources/apply").header("content-type", "application/json").body(file.clone());
+            // A rejected request may lose its connection before it is sent whole.
+            scope.spawn(move || drop(client.try_send(call)));
+        }
+    });
+    assert!(is_alive(pid), "parallel requests have ended the node");
     assert!(peak_resident_bytes(pid) < CAP_BYTES / 2, "{} bytes", peak_resident_bytes(pid));
     cluster.ctl().apply("consumers: { d: {} }");
 }
