@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 use tests::{
     Client, Cluster, Ctl,
@@ -10,6 +10,7 @@ use tests::{
     eventually,
     json::{Value, json, list, number, text},
     json_api::JsonOperator,
+    token::hs256,
 };
 
 const COMMIT_MAX: Duration = Duration::from_secs(20);
@@ -56,11 +57,15 @@ fn run(ctl: &Ctl, line: &str) -> Value {
 
 /// The status that a view predicts for a key on a route.
 fn predicted(view: &Value, key: &str, route: &str) -> u64 {
+    obstacle(view, key, route).map_or(200, |one| number(one, "status"))
+}
+
+fn obstacle<'a>(view: &'a Value, key: &str, route: &str) -> Option<&'a Value> {
     let covers = |one: &&Value| {
         let routes = list(one, "routes");
         ["", key].contains(&text(one, "key")) && (routes.is_empty() || routes.contains(&json!(route)))
     };
-    list(view, "obstacles").iter().find(covers).map_or(200, |one| number(one, "status"))
+    list(view, "obstacles").iter().find(covers)
 }
 
 #[test]
@@ -119,10 +124,17 @@ fn the_view_of_a_consumer_predicts_the_gateways_status() {
                 let context = format!("QUORATE_VIEW_SEED={seed}: {id} on {route} after {steps:?}\n{own}\n{whole}");
                 assert_eq!(predicted(&own, id, route), u64::from(got), "{context}");
                 assert_ne!(text(&own, "passing"), if got == 200 { "none" } else { "all" }, "{context}");
-                // The consumer's view leaves out a revoked key for as long as another is valid.
+                assert_ne!(text(&whole, "passing"), if got == 200 { "none" } else { "all" }, "{context}");
+                // A revoked key is only a caveat for as long as another is valid.
                 if got != 401 {
                     assert_eq!(predicted(&whole, id, route), u64::from(got), "{context}");
-                    assert_ne!(text(&whole, "passing"), if got == 200 { "none" } else { "all" }, "{context}");
+                }
+                if let Some(obstacle) = obstacle(&own, id, route).filter(|_| got != 401) {
+                    eventually("the rejection has the predicted reason", || {
+                        let listed = api.call("requests/list", &json!({ "consumer": name, "limit": 1 })).1;
+                        let is_same = list(&listed, "requests").iter().any(|one| one["reason"] == obstacle["reason"]);
+                        if is_same { Ok(()) } else { Err(format!("{listed} {context}")) }
+                    });
                 }
                 reasons.extend(
                     list(&own, "obstacles").iter().map(|one| format!("{} {}", text(one, "reason"), text(one, "limit"))),
@@ -131,6 +143,124 @@ fn the_view_of_a_consumer_predicts_the_gateways_status() {
         }
     }
     assert!(seed != 1 || reasons.len() >= 8, "{reasons:?}");
+}
+
+const SECRET: &str = "0123456789abcdef0123456789abcdef";
+/// Each route rejects for another cause, and only the consumer of its name may call it.
+const CAUSES: &str = r#"
+teams: { shop: { hosts: [shop.test] } }
+issuers:
+  by-sub: { issuer: by-sub, audiences: [api], shared_secret: "secret:it", consumer: sub }
+  by-azp: { issuer: by-azp, audiences: [api], shared_secret: "secret:it", consumer: azp }
+limits:
+  keyed: { quota: 1/month, per: key }
+  tokens: { quota: 1/month, per: key }
+  address: { quota: 1/month, per: ip, max_subjects: 10 }
+  local: { rate: 1/hour, per: consumer, scope: node }
+  delayed: { rate: 1/hour, per: consumer, delay_max: 1s }
+  monthly: { quota: 1/month, per: consumer }
+routes:
+  keys: { paths: [/keys], respond: { body: ok }, limits: [keyed] }
+  tokens: { paths: [/tokens], respond: { body: ok }, authenticate: ["token:by-azp"], limits: [tokens] }
+  address: { paths: [/address], respond: { body: ok }, limits: [address] }
+  local: { paths: [/local], respond: { body: ok }, limits: [local] }
+  delayed: { paths: [/delayed], respond: { body: ok }, limits: [delayed] }
+  scope: { paths: [/scope], respond: { body: ok } }
+  revoked: { paths: [/revoked], respond: { body: ok } }
+  banned: { paths: [/banned], respond: { body: ok } }
+  sub: { paths: [/sub], respond: { body: ok }, authenticate: ["token:by-sub"] }
+  azp: { paths: [/azp], respond: { body: ok }, authenticate: ["token:by-azp"] }
+  member: { paths: [/member], respond: { body: ok }, limits: [monthly], accept_teams: [shop] }
+  trap: { paths: [/trap], respond: { body: ok }, authenticate: ["token:by-sub", "token:by-azp"] }
+policies:
+  scope: 'permit(principal == Consumer::"scope", action, resource == Route::"scope") when { context.scopes.contains("a") };'
+  ban: 'forbid(principal == Consumer::"banned", action, resource);'
+suspensions:
+  trapped: { after: 1/min, of: [forbidden], routes: [trap], per: key, for: 1h }
+"#;
+
+#[test]
+fn the_view_never_says_that_all_requests_pass_while_one_is_rejected() {
+    let cluster = Cluster::start(1);
+    let (ctl, client) = (cluster.ctl(), cluster.node(1).client());
+    ctl.run_with_input(["-o", "json", "secrets", "set", "it"], SECRET).done();
+    let names = ["keys", "tokens", "address", "local", "delayed", "revoked", "banned", "sub", "azp", "member"];
+    let permits =
+        names.map(|name| format!(r#"permit(principal in Role::"{name}", action, resource == Route::"{name}");"#));
+    for name in ["scope", "banned"] {
+        run(&ctl, &format!("consumers create {name} --role {name}"));
+    }
+    ctl.apply(&CAUSES.replace("policies:\n", &format!("policies:\n  own: '{}'\n", permits.join(" "))));
+    for name in names.iter().filter(|name| !["banned", "member"].contains(name)) {
+        run(&ctl, &format!("consumers create {name} --role {name}"));
+    }
+    let token = |issuer: &str, subject: &str, consumer: &str| {
+        let end = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600;
+        hs256(SECRET, json!({ "iss": issuer, "aud": "api", "sub": subject, "azp": consumer, "exp": end }))
+    };
+    let rejects = |route: &str, credential: &str, wanted: u16| {
+        eventually("the gateway rejects the request", || {
+            let call = get(&format!("/{route}"));
+            let answer =
+                client.send(if credential.contains('.') { call.bearer(credential) } else { call.key(credential) });
+            if answer.status == wanted { Ok(()) } else { Err(answer.to_string()) }
+        });
+    };
+    let says = |ctl: &Ctl, name: &str, passing: &str, cause: &str| {
+        eventually("the view has the cause", || {
+            let view = run(ctl, &format!("consumers get {name}"));
+            let told = format!("{} {}", view["obstacles"], view["caveats"]);
+            if view["passing"] == passing && told.contains(cause) { Ok(view) } else { Err(view.to_string()) }
+        })
+    };
+    let with_key = |name: &str, status: u16, passing: &str, cause: &str| {
+        rejects(name, &ctl.key(name), status);
+        says(&ctl, name, passing, cause);
+    };
+    let suspended = |name: &str, subject: &str, passing: &str, cause: &str| {
+        let token = token(&format!("by-{name}"), subject, name);
+        rejects("trap", &token, 429);
+        rejects(name, &token, 429);
+        says(&ctl, name, passing, cause);
+    };
+    super::rows(&[
+        ("seven keys", &|| {
+            let keys = [(); 7].map(|()| ctl.key("keys"));
+            says(&ctl, "keys", "all", "");
+            keys.iter().for_each(|key| rejects("keys", key, 429));
+            assert_eq!(list(&says(&ctl, "keys", "none", "used up"), "obstacles").len(), 7);
+        }),
+        ("a limit by key, with a token", &|| {
+            rejects("tokens", &token("by-azp", "bob", "tokens"), 429);
+            says(&ctl, "tokens", "likely", "The limit tokens");
+        }),
+        ("a limit by address", &|| with_key("address", 429, "likely", "The limit address")),
+        ("a limit of the node", &|| with_key("local", 429, "likely", "counted by each node")),
+        ("a rate that delays", &|| with_key("delayed", 429, "likely", "would wait too long")),
+        ("a missing scope", &|| with_key("scope", 403, "likely", "scopes")),
+        ("a forbid", &|| with_key("banned", 403, "none", "forbidden by ban")),
+        ("a revoked key beside a valid one", &|| {
+            let old = run(&ctl, "keys create --consumer revoked");
+            run(&ctl, &format!("keys revoke {}", text(&old, "id")));
+            ctl.key("revoked");
+            rejects("revoked", text(&old, "key"), 401);
+            says(&ctl, "revoked", "likely", text(&old, "id"));
+        }),
+        ("a suspended subject", &|| suspended("sub", "sub", "some", "by-sub/sub is suspended")),
+        ("a subject under another name", &|| suspended("azp", "ann", "likely", "may be suspended")),
+        ("a team", &|| {
+            let context = cluster.node(1).config().with_file_name("shop.toml");
+            run(&ctl, &format!("operators create lead --role operator --team shop --out {}", context.display()));
+            let team = Ctl::new(context);
+            run(&team, "consumers create member");
+            ctl.apply(r#"policies: { guest: 'permit(principal == Consumer::"member", action, resource == Route::"member");' }"#);
+            rejects("member", &team.key("member"), 429);
+            says(&team, "member", "likely", "outside the team");
+            run(&ctl, "suspensions add --consumer member --for 1h");
+            let view = says(&team, "member", "none", "is suspended");
+            assert!(!view.to_string().contains("suspensions lift"), "{view}");
+        }),
+    ]);
 }
 
 #[test]

@@ -13,9 +13,10 @@ use serde::Serialize;
 /// A consumer's situation.
 #[derive(Serialize)]
 pub struct ConsumerView {
-    /// `all`, `some` or `none`.
+    /// `all`, `likely`, `some` or `none`.
     passing: String,
     obstacles: Vec<ObstacleData>,
+    caveats: Vec<String>,
     limits: Vec<OwnLimitData>,
 }
 
@@ -58,6 +59,7 @@ impl ConsumerView {
         Ok(non_empty(reply.passing).map(|passing| Self {
             passing,
             obstacles: reply.obstacles.into_iter().map(ObstacleData::from).collect(),
+            caveats: reply.caveats,
             limits: reply.limits.into_iter().flat_map(OwnLimitData::each).collect(),
         }))
     }
@@ -66,15 +68,18 @@ impl ConsumerView {
     pub fn verdict(&self) -> (&'static str, String) {
         let text = match self.passing.as_str() {
             "all" => "pass",
+            "likely" => "pass, unless a caveat applies",
             "some" => "some are rejected",
             _ => "all are rejected",
         };
         ("requests", text.to_owned())
     }
 
-    /// The obstacles and the limits, for people.
+    /// The obstacles, the caveats and the limits, for people.
     pub fn blocks(&self) -> Vec<Block> {
         let mut blocks: Vec<Block> = self.obstacles.iter().map(ObstacleData::block).collect();
+        let caveats = Vec::from_iter(self.caveats.iter().map(|text| (Tone::Warning, format!("Caveat: {text}."))));
+        blocks.extend((!caveats.is_empty()).then_some(Block::Lines(caveats)));
         let columns = vec!["LIMIT", "SUBJECT", "AMOUNT", "USED", "LEFT", "CREDIT", "WINDOW ENDS"];
         blocks.push(Block::Table(columns, self.limits.iter().map(OwnLimitData::cells).collect(), "no limit counts it"));
         blocks

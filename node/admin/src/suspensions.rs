@@ -45,7 +45,8 @@ impl Suspensions for Admin {
             ..Suspension::default()
         });
         let by_hand = registry.manual_suspensions.iter().filter(|(_, one)| one.until > now);
-        let by_hand = by_hand.filter(|(who, _)| is_visible(&caller, registry, who)).map(|(who, one)| manual(who, one));
+        let by_hand =
+            by_hand.filter(|(who, _)| is_visible(&caller, registry, who)).map(|(who, one)| manual(&caller, who, one));
         let mut suspensions: Vec<Suspension> = by_rule.chain(by_hand).collect();
         suspensions.sort_unstable_by_key(|one| Reverse(one.id));
         Ok(Response::new(ListSuspensionsReply { suspensions }))
@@ -83,7 +84,10 @@ impl Suspensions for Admin {
         result.notices.extend(replaced.map(|one| format!("this replaces the suspension {} by {}", one.id, one.by)));
         let after = self.applied(done.index).await?;
         let added = after.registry.manual_suspensions.get(&who).filter(|one| one.id == done.revision);
-        Ok(Response::new(AddSuspensionReply { result: Some(result), suspension: added.map(|one| manual(&who, one)) }))
+        Ok(Response::new(AddSuspensionReply {
+            result: Some(result),
+            suspension: added.map(|one| manual(&caller, &who, one)),
+        }))
     }
 
     async fn lift(&self, request: Request<LiftSuspensionRequest>) -> Result<Response<WriteResult>, Status> {
@@ -102,7 +106,7 @@ fn is_visible(caller: &CallingOperator, registry: &Registry, who: &SuspensionTar
     caller.team.is_none() || who.consumer().and_then(|name| registry.team_of_consumer(name)) == caller.team.as_ref()
 }
 
-fn manual(who: &SuspensionTarget, one: &ManualSuspension) -> Suspension {
+fn manual(caller: &CallingOperator, who: &SuspensionTarget, one: &ManualSuspension) -> Suspension {
     Suspension {
         id: one.id,
         kind: who.kind().to_owned(),
@@ -111,6 +115,7 @@ fn manual(who: &SuspensionTarget, one: &ManualSuspension) -> Suspension {
         until_ms: one.until.0,
         by: one.by.to_string(),
         reason: one.reason.to_string(),
+        outside_team: caller.team.is_some() && caller.team != one.team,
         ..Suspension::default()
     }
 }

@@ -68,6 +68,12 @@ pub struct TrustedIssuer {
 }
 
 impl IssuerSettings {
+    /// Whether one of the issuer's tokens can stand for this consumer.
+    #[must_use]
+    pub fn may_name(&self, consumer: &Name) -> bool {
+        self.is_cluster || self.consumer.is_some() || self.as_consumer.as_ref() == Some(consumer)
+    }
+
     /// Creates settings with defaults for everything optional.
     #[must_use]
     pub fn new(name: Name, issuer: &str, audiences: Vec<String>) -> Self {

@@ -73,4 +73,6 @@ fn an_outage_is_never_green() {
     });
     let page = desk.browser.post("/explain", &format!("credential={key}&url=/keyed")).text();
     assert!(page.contains("is allowed, but this node is cut off and responds with 503"), "{page}");
+    let page = desk.browser.get(&format!("/keys?id={}", key.split('_').nth(1).unwrap())).text();
+    assert!(page.contains("All are rejected") && page.contains("lost contact with a majority"), "{page}");
 }

@@ -1,9 +1,11 @@
 //! Finds every reason why a consumer's requests are rejected, and whether any request still passes.
 //!
-//! INVARIANT: the first obstacle that covers a key and a route has the status of that request. Watched by
+//! A check that the view cannot make is a caveat, so that it never says "all pass" of a consumer that is rejected.
+//!
+//! INVARIANT: the first obstacle that covers a key and a route has the status and the reason of that request. Watched by
 //! `the_view_of_a_consumer_predicts_the_gateways_status`.
 
-use super::of_consumer::is_known;
+use super::of_consumer::{first_methods, is_known};
 use crate::CallingOperator;
 use machine::{
     Name, Registry, Wall,
@@ -12,21 +14,25 @@ use machine::{
     key::{KeyId, KeyOrigin, KeyState},
     manual_suspension::SuspensionTarget,
     plan::SUBJECT_SEPARATOR,
-    suspension::Suspended,
+    suspension::{Suspended, Suspension},
 };
 use proto::admin::{ConsumerObstacle, LimitUsageReply};
 use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
-    document::{MeteredCost, Per},
+    document::{MeteredCost, Per, SuspendedBy},
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
 use units::text::shell_word;
 
 /// Maximum routes that an obstacle names.
 const ROUTES_NAMED_MAX: usize = 100;
 /// Maximum valid keys that are checked.
 const KEYS_MAX: usize = 100;
+/// Maximum invalid keys, suspended subjects of an issuer, and policies that are named.
+const NAMED_MAX: usize = 5;
+/// Maximum caveats in a reply.
+const CAVEATS_MAX: usize = 100;
 
 /// A route whose policies permit some request of the consumer, and the credentials that it takes.
 pub(super) struct CallableRoute {
@@ -37,6 +43,8 @@ pub(super) struct CallableRoute {
     pub takes_passwords: bool,
     /// Whether a token or a certificate can stand for the consumer.
     pub takes_others: bool,
+    /// Whether its policies decide by the request or the credential, or were not evaluated.
+    pub is_undecided: bool,
 }
 
 /// What decides about the requests of one consumer.
@@ -45,6 +53,10 @@ pub(super) struct ConsumerSituation {
     /// Set if only this key is asked about.
     pub only_key: Option<KeyId>,
     pub routes: Vec<CallableRoute>,
+    /// The policies that forbid all of the consumer's requests on some other route.
+    pub forbidding: BTreeSet<String>,
+    /// What else can reject a request.
+    pub caveats: BTreeSet<String>,
     /// The valid keys, each with whether it is a password.
     keys: Vec<(KeyId, bool)>,
     obstacles: Vec<PlacedObstacle>,
@@ -62,7 +74,22 @@ struct PlacedObstacle {
 
 impl ConsumerSituation {
     pub(super) const fn new(consumer: Arc<Consumer>, only_key: Option<KeyId>, routes: Vec<CallableRoute>) -> Self {
-        Self { consumer, only_key, routes, keys: Vec::new(), obstacles: Vec::new() }
+        Self {
+            consumer,
+            only_key,
+            routes,
+            forbidding: BTreeSet::new(),
+            caveats: BTreeSet::new(),
+            keys: Vec::new(),
+            obstacles: Vec::new(),
+        }
+    }
+
+    /// Notes that the node whose state is shown has no lease.
+    pub(super) fn lose_lease(&mut self) {
+        let cause = "This node has lost contact with a majority".to_owned();
+        self.add(told(Reason::NoLease, 503, cause, ""), None, |to| !to.route.serves_isolated);
+        self.caveats.insert("The state is that of this node's last contact with a majority".to_owned());
     }
 
     /// Checks all that comes before the limits.
@@ -82,29 +109,94 @@ impl ConsumerSituation {
         let manual = registry.manual_suspensions.get(&SuspensionTarget::Consumer(name.clone()));
         if let Some(one) = manual.filter(|one| one.until > now) {
             let cause = format!("The consumer {name} is suspended by {}", one.by);
-            self.add(suspension(Reason::SuspendedConsumer, cause, Some(one.id), one.until), None, |_| true);
+            let id = (caller.team.is_none() || caller.team == one.team).then_some(one.id);
+            self.add(suspension(Reason::SuspendedConsumer, cause, id, one.until), None, |_| true);
         }
-        let keys = Vec::from_iter(self.keys.iter().map(|(id, _)| (Suspended::Key(*id), Some(*id))));
-        for (who, key) in [(Suspended::Consumer(name.clone()), None)].into_iter().chain(keys) {
+        let keys = self.keys.iter().map(|(id, _)| (Suspended::Key(*id), Some(*id)));
+        for (who, key) in Vec::from_iter(keys.chain([(Suspended::Consumer(name.clone()), None)])) {
+            let reason = if key.is_some() { Reason::SuspendedKey } else { Reason::SuspendedConsumer };
             for one in registry.suspensions_of(&who).filter(|one| one.until > now) {
-                // Rules belong to no team.
-                let id = caller.team.is_none().then_some(one.id);
-                let by = id.map_or_else(|| "a rule".to_owned(), |_| format!("the rule {}", one.rule));
-                let cause = format!("The {} {who} is suspended by {by}", who.kind());
-                let reason = if key.is_some() { Reason::SuspendedKey } else { Reason::SuspendedConsumer };
-                let rule = compiled.suspensions.rules.iter().find(|rule| rule.name == one.rule);
-                let is_bound =
-                    |to: &CallableRoute| rule.is_none_or(|it| !it.document.except.routes.contains(&to.route.name));
-                self.add(suspension(reason, cause, id, one.until), key, is_bound);
+                self.add(by_rule(caller, reason, &who, one), key, |to| is_bound(compiled, one, to));
             }
         }
+        if self.routes.iter().any(|to| to.takes_others) {
+            self.check_token_subjects(caller, registry, compiled, now);
+        }
         if self.routes.is_empty() {
-            let cause = "This consumer can call no route: no policy permits it on one".to_owned();
-            self.add(
-                told(Reason::NotPermitted, 403, cause, &format!("consumers update {name} --add-role ROLE")),
-                None,
-                |_| true,
-            );
+            self.add(self.no_route(caller), None, |_| true);
+        }
+        self.note_request_checks();
+        // A team does not learn whether a network is suspended.
+        let by_hand = registry.manual_suspensions.iter().filter(|(who, _)| who.consumer().is_none());
+        let by_rules = registry.suspensions.iter().take_while(|((who, _), _)| who.kind() == "ip");
+        let mut ends = by_hand.map(|(_, one)| one.until).chain(by_rules.map(|(_, one)| one.until));
+        if caller.team.is_none() && ends.any(|end| end > now) {
+            self.caveats.insert("Some client addresses are suspended".to_owned());
+        }
+    }
+
+    fn no_route(&self, caller: &CallingOperator) -> ConsumerObstacle {
+        let policies = Vec::from_iter(self.forbidding.iter().take(NAMED_MAX).map(String::as_str)).join(", ");
+        let (cause, command) = match &caller.team {
+            _ if policies.is_empty() => (
+                "no policy permits it on one".to_owned(),
+                format!("consumers update {} --add-role ROLE", self.consumer.name),
+            ),
+            Some(_) => ("a policy forbids it".to_owned(), String::new()),
+            None => (format!("it is forbidden by {policies}"), String::new()),
+        };
+        told(Reason::NotPermitted, 403, format!("This consumer can call no route: {cause}"), &command)
+    }
+
+    /// Checks the subjects whose tokens stand for the consumer. A rule with `per: key` suspends those.
+    fn check_token_subjects(&mut self, caller: &CallingOperator, registry: &Registry, compiled: &Compiled, now: Wall) {
+        if compiled.suspensions.rules.iter().all(|rule| rule.document.per != SuspendedBy::Key) {
+            return;
+        }
+        let name = self.consumer.name.clone();
+        for issuer in compiled.issuers.iter().map(|issuer| &issuer.settings).filter(|it| it.may_name(&name)) {
+            let takes_tokens = |to: &CallableRoute| first_methods(&to.route).any(|it| it.takes_tokens_of(&issuer.name));
+            let is_every_subject = issuer.as_consumer.is_some();
+            let is_named = issuer.is_cluster || issuer.consumer.as_ref().is_some_and(|claim| claim.as_str() == "sub");
+            let first = format!("{}/{}", issuer.name, if is_named && !is_every_subject { name.as_str() } else { "" });
+            let is_own = |who: &Suspended| match who {
+                Suspended::Subject(subject) if first.ends_with('/') => subject.starts_with(first.as_str()),
+                Suspended::Subject(subject) => **subject == *first,
+                _ => false,
+            };
+            let from = registry.suspensions.range((Suspended::Subject(first.as_str().into()), None)..);
+            let own = from.take_while(|((who, _), _)| is_own(who)).filter(|(_, one)| one.until > now);
+            let own = Vec::from_iter(own.take(NAMED_MAX));
+            if !is_named && !is_every_subject {
+                // Only a token says which subject stands for which consumer. A team does not learn of the others'.
+                if (caller.team.is_some() || !own.is_empty()) && self.routes.iter().any(takes_tokens) {
+                    self.caveats.insert("The subject of a token may be suspended".to_owned());
+                }
+                continue;
+            }
+            for ((who, _), one) in own {
+                let told = by_rule(caller, Reason::SuspendedSubject, who, one);
+                let told = ConsumerObstacle { subject: who.to_string(), ..told };
+                if self.add(told, None, |to| takes_tokens(to) && is_bound(compiled, one, to)) {
+                    self.set_certain(false);
+                }
+            }
+        }
+    }
+
+    /// Notes the checks of the routes that need the request itself.
+    fn note_request_checks(&mut self) {
+        for CallableRoute { route, is_undecided, .. } in &self.routes {
+            let checks = [
+                (*is_undecided, "A policy reads the request or the credential, such as a key's scopes"),
+                (route.mcp().is_some_and(|mcp| !mcp.needed_scopes().is_empty()), "A tool needs scopes"),
+                (route.forward_auth().is_some(), "An authorization service must also admit the request"),
+                (
+                    route.authenticate.methods().iter().any(|method| method.each().len() > 1),
+                    "A route needs a second credential",
+                ),
+            ];
+            self.caveats.extend(checks.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));
         }
     }
 
@@ -112,8 +204,15 @@ impl ConsumerSituation {
         let name = self.consumer.name.clone();
         let only = self.only_key.and_then(|id| registry.keys.get(&id));
         let keys = || registry.keys_of(&name).filter(|key| only.is_none_or(|only| only.id == key.id));
-        let valid = keys().filter(|key| matches!(key.state(now), KeyState::Active | KeyState::Rotating));
-        self.keys = valid.take(KEYS_MAX).map(|key| (key.id, key.origin == KeyOrigin::Password)).collect();
+        let (valid, mut invalid): (Vec<_>, Vec<_>) =
+            keys().partition(|key| matches!(key.state(now), KeyState::Active | KeyState::Rotating));
+        self.keys = valid.iter().take(KEYS_MAX).map(|key| (key.id, key.origin == KeyOrigin::Password)).collect();
+        self.caveats.extend((valid.len() > KEYS_MAX).then(|| format!("Only {KEYS_MAX} of its keys were checked")));
+        invalid.sort_by_key(|key| Reverse(key.created_at()));
+        for key in invalid.iter().take(NAMED_MAX).filter(|_| !valid.is_empty()) {
+            let state = if key.state(now) == KeyState::Revoked { "is revoked" } else { "has expired" };
+            self.caveats.insert(format!("The key {} {state}, and gets 401", key.id));
+        }
         let is_locked_out = |to: &CallableRoute| !to.takes_others && self.usable_keys(to).next().is_none();
         let (reason, cause) = match keys().max_by_key(|key| key.created_at()).map(|key| (key.id, key.state(now))) {
             _ if !self.keys.is_empty() && (self.routes.is_empty() || !self.routes.iter().all(is_locked_out)) => return,
@@ -128,28 +227,27 @@ impl ConsumerSituation {
         };
         let is_last = reason != Reason::NoCredential && only.is_none();
         let cause = if is_last { format!("{cause}, and {name} has no valid one") } else { cause };
-        let command = format!("keys create --consumer {name}");
-        self.add(told(reason, 401, cause, &command), None, |to| to.takes_keys || to.takes_passwords);
-        let has_others = self.routes.iter().any(|to| to.takes_others);
-        if let Some(added) = self.obstacles.last_mut() {
-            added.is_certain = !has_others;
+        let needs_user = self.routes.iter().any(|to| to.takes_passwords) && !self.routes.iter().any(|to| to.takes_keys);
+        let command = format!("keys create --consumer {name}{}", if needs_user { " --basic-user USER" } else { "" });
+        if self.add(told(reason, 401, cause, &command), None, |to| to.takes_keys || to.takes_passwords) {
+            self.set_certain(!self.routes.iter().any(|to| to.takes_others));
         }
     }
 
-    /// Checks whether a subject has enough left for a request on each route of its limit.
-    pub(super) fn check_limit(&mut self, id: &BucketId, usage: &LimitUsageReply) {
+    /// Checks whether a subject has enough left for a request on each route of its limit. Returns whether it is an
+    /// obstacle.
+    pub(super) fn check_limit(&mut self, id: &BucketId, usage: &LimitUsageReply) -> bool {
         let mut limits = self.routes.iter().flat_map(|to| &to.route.limits);
-        let Some(limit) = limits.find(|limit| limit.name == id.limit).cloned() else { return };
+        let Some(limit) = limits.find(|limit| limit.name == id.limit).cloned() else { return false };
         // Without a capacity or a window, each node counts by itself.
-        if !limit.is_enforced || limit.delay_max.is_some() || (usage.limit_value == 0 && usage.window_end_ms.is_none())
-        {
-            return;
+        if !limit.is_enforced || (usage.limit_value == 0 && usage.window_end_ms.is_none()) {
+            return false;
         }
         let parts = Vec::from_iter(id.subject.split(|byte| *byte == SUBJECT_SEPARATOR).map(String::from_utf8_lossy));
         let part = |wanted: Per| limit.per.iter().zip(&parts).find(|(per, _)| **per == wanted).map(|(_, part)| part);
         let key: Option<KeyId> = part(Per::Key).and_then(|id| id.parse().ok());
         if key.is_some_and(|key| self.keys.iter().all(|(valid, _)| *valid != key)) {
-            return;
+            return false;
         }
         let is_short = |to: &CallableRoute| {
             let cost = &to.route.written().cost;
@@ -159,10 +257,23 @@ impl ConsumerSituation {
                 && part(Per::Route).is_none_or(|route| *route == to.route.name.as_str())
                 && usage.left() < cost.max(1)
         };
-        if self.add(shortage(&id.limit, usage), key, is_short)
-            && let Some(added) = self.obstacles.last_mut()
-        {
-            added.is_certain = limit.per.iter().all(is_known) && limit.exempt_networks.is_empty();
+        if limit.delay_max.is_some() {
+            let delays =
+                format!("{}: it delays requests, and rejects those that would wait too long", usage.shortage());
+            self.caveats.extend(self.routes.iter().any(is_short).then_some(delays));
+            return false;
+        }
+        let is_added = self.add(shortage(&id.limit, usage), key, is_short);
+        if is_added {
+            self.set_certain(limit.per.iter().all(is_known) && limit.exempt_networks.is_empty());
+        }
+        is_added
+    }
+
+    /// Says whether the obstacle that was just added covers all requests of its key and routes.
+    fn set_certain(&mut self, is_certain: bool) {
+        if let Some(added) = self.obstacles.last_mut() {
+            added.is_certain = is_certain;
         }
     }
 
@@ -187,20 +298,35 @@ impl ConsumerSituation {
         self.keys.iter().filter(move |(_, is_password)| is_taken(*is_password)).map(|(id, _)| *id)
     }
 
-    /// Which requests pass, and the obstacles of the others.
-    pub(super) fn conclude(self) -> (String, Vec<ConsumerObstacle>) {
+    /// Which requests pass, the obstacles of the others, and the caveats of those that pass.
+    pub(super) fn conclude(self) -> (String, Vec<ConsumerObstacle>, Vec<String>) {
         let admits_some = |(place, to): (usize, &CallableRoute)| {
             let covering = self.obstacles.iter().filter(|one| one.is_certain && one.routes.contains(&place));
             let covered: BTreeSet<Option<KeyId>> = covering.map(|one| one.key).collect();
             !covered.contains(&None) && (to.takes_others || self.usable_keys(to).any(|id| !covered.contains(&Some(id))))
         };
         let passing = match self.obstacles.is_empty() {
-            true => "all",
+            true if self.caveats.is_empty() => "all",
+            true => "likely",
             false if self.routes.iter().enumerate().any(admits_some) => "some",
             false => "none",
         };
-        (passing.to_owned(), self.obstacles.into_iter().map(|one| one.told).collect())
+        let caveats = self.caveats.into_iter().take(if passing == "none" { 0 } else { CAVEATS_MAX }).collect();
+        (passing.to_owned(), self.obstacles.into_iter().map(|one| one.told).collect(), caveats)
     }
+}
+
+/// Whether the suspension's rule does not exempt the route.
+fn is_bound(compiled: &Compiled, suspension: &Suspension, to: &CallableRoute) -> bool {
+    let rule = compiled.suspensions.rules.iter().find(|rule| rule.name == suspension.rule);
+    rule.is_none_or(|rule| !rule.document.except.routes.contains(&to.route.name))
+}
+
+fn by_rule(caller: &CallingOperator, reason: Reason, who: &Suspended, one: &Suspension) -> ConsumerObstacle {
+    // Rules belong to no team.
+    let id = caller.team.is_none().then_some(one.id);
+    let by = id.map_or_else(|| "a rule".to_owned(), |_| format!("the rule {}", one.rule));
+    suspension(reason, format!("The {} {who} is suspended by {by}", who.kind()), id, one.until)
 }
 
 /// `command` is without the program's name, and may be empty.

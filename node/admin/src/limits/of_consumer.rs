@@ -6,7 +6,7 @@ use super::{
     obstacles::{CallableRoute, ConsumerSituation},
     running_out::rank,
 };
-use crate::{Admin, CallingOperator, cluster::now, keys::key_id, lists::plan_attribute, name, usage::find};
+use crate::{Admin, CallingOperator, ReadFrom, cluster::now, keys::key_id, lists::plan_attribute, name, usage::find};
 use futures::future::join_all;
 use machine::{
     At, Name, State,
@@ -18,7 +18,7 @@ use machine::{
     resource::Kind,
 };
 use pki::problem::Problem;
-use policy::{Outlook, PolicyOutlook, Principal, PrincipalId};
+use policy::{ContextUse, Outlook, PolicyOutlook, Principal, PrincipalId};
 use proto::admin::{ConsumerLimit, ConsumerLimitsReply, ConsumerLimitsRequest};
 use resources::{
     compile::{Compiled, CompiledLimit, CompiledRoute},
@@ -34,8 +34,10 @@ use std::{
 const ROUTES_EVALUATED_MAX: usize = 200;
 /// Keys, combinations and subjects that are compared for one limit.
 const COMPARED_MAX: usize = 1_000;
-/// Subjects returned for one limit.
-const SUBJECTS_MAX: usize = 5;
+/// Subjects of one limit whose use is checked.
+const SUBJECTS_MAX: usize = 100;
+/// Subjects that are returned for one limit, beside those that are used up.
+const SHOWN_MAX: usize = 5;
 /// Subjects about which every node is asked at the same time.
 const ASKED_MAX: usize = 32;
 
@@ -55,9 +57,13 @@ impl Admin {
         let view = self.read().await?;
         let (state, latest, reader) = (self.raft().state(), Arc::clone(&self.latest), caller.clone());
         let at = At { wall: now(&view, self.raft()), ..state.at.max(self.raft().time()) };
+        let is_cut_off = self.reads == ReadFrom::ThisNode && self.raft().local().authority_ms == 0;
         let search = move |_: &_| {
             let compiled = latest.compiled(&state.registry);
             let mut situation = situation(&reader, &state, &compiled, &request)?;
+            if is_cut_off {
+                situation.lose_lease();
+            }
             situation.check_access(&reader, &state.registry, &compiled, at.wall);
             limits(&reader, &state, &compiled, at, &situation).map(|found| (situation, found))
         };
@@ -79,12 +85,17 @@ impl Admin {
         for FoundLimit { mut listed, buckets, .. } in found {
             for (id, usage) in buckets.iter().zip(&mut replies) {
                 let usage = usage?;
-                situation.check_limit(id, &usage);
-                listed.usage.push(usage);
+                if situation.check_limit(id, &usage) || listed.usage.len() < SHOWN_MAX {
+                    listed.subjects.push(usage.subject.clone());
+                    listed.usage.push(usage);
+                } else {
+                    listed.more_subjects = true;
+                }
             }
             reply.limits.push(listed);
         }
-        (reply.passing, reply.obstacles) = situation.conclude();
+        situation.caveats.extend(std::mem::take(&mut reply.caveats));
+        (reply.passing, reply.obstacles, reply.caveats) = situation.conclude();
         Ok(reply)
     }
 }
@@ -110,13 +121,20 @@ fn situation(
         takes_keys: first_methods(route).any(|method| method.requires() == RequiredCredential::Key),
         takes_passwords: first_methods(route).any(|method| method.requires() == RequiredCredential::Password),
         takes_others: only_key.is_none() && identifies_without_key(compiled, route, consumer),
+        is_undecided: true,
         route: Arc::clone(route),
     });
     // An open route does not count, because a key gives no access to it.
     let identifying = identifying.filter(|one| one.takes_keys || one.takes_passwords || one.takes_others).enumerate();
-    let routes =
-        identifying.filter(|(place, one)| *place >= ROUTES_EVALUATED_MAX || may_call(compiled, &one.route, consumer));
-    Ok(ConsumerSituation::new(Arc::clone(consumer), only_key, routes.map(|(_, one)| one).collect()))
+    let mut situation = ConsumerSituation::new(Arc::clone(consumer), only_key, Vec::new());
+    for (place, one) in identifying {
+        match (place < ROUTES_EVALUATED_MAX).then(|| outlook(compiled, &one.route, consumer)) {
+            Some((Outlook::Denied, policies)) => situation.forbidding.extend(policies),
+            Some((Outlook::Allowed, _)) => situation.routes.push(CallableRoute { is_undecided: false, ..one }),
+            Some((Outlook::Depends, _)) | None => situation.routes.push(one),
+        }
+    }
+    Ok(situation)
 }
 
 /// A team gets only its own limits, as its own routes use them.
@@ -142,6 +160,11 @@ fn limits(
         calls_no_route: routes.is_empty(),
         ..ConsumerLimitsReply::default()
     };
+    let mut enforced = routes.iter().flat_map(|one| &one.route.limits).filter(|limit| limit.is_enforced);
+    if enforced.any(|limit| !is_seen(Kind::Limit, &limit.name)) {
+        reply.caveats.push("A limit outside the team counts its requests".to_owned());
+    }
+    let has_tokens = routes.iter().any(|one| one.takes_others);
     let (quotas, rates): (Vec<_>, Vec<_>) = compiled
         .limits
         .iter()
@@ -153,6 +176,12 @@ fn limits(
         let on_routes = routes.is_some_and(|routes| !routes.is_empty());
         let names_caller = caller_part(&limit.per).or_else(|| attribute_place(&limit.per)).is_some();
         let is_counted_for_all = on_routes && limit.scope == Scope::Cluster && limit.per.iter().all(is_known);
+        let caveat = |text| (on_routes && limit.is_enforced).then(|| format!("The limit {} {text}", limit.name));
+        if limit.scope == Scope::Node {
+            reply.caveats.extend(caveat("is counted by each node"));
+        } else if !(names_caller || is_counted_for_all) || (has_tokens && limit.per.contains(&Per::Key)) {
+            reply.caveats.extend(caveat("counts by something that only the request has"));
+        }
         if !names_caller && !is_counted_for_all {
             reply.shared.extend(on_routes.then(|| limit.name.to_string()));
             continue;
@@ -161,6 +190,7 @@ fn limits(
         let is_listed = on_routes || (routes.is_none() && amount.plan.is_some());
         let own = OwnSubjects { limit, consumer, keys: &keys, routes: routes.map_or(&[], Vec::as_slice) };
         let (mut subjects, more_subjects) = own.emptiest(state, at, on_routes && amount.is_prepaid);
+        reply.caveats.extend(caveat("may have subjects that were not checked").filter(|_| more_subjects));
         if !is_listed && subjects.is_empty() {
             continue;
         }
@@ -175,7 +205,7 @@ fn limits(
             rule: amount.text(),
             plan: limit.plan_name(&amount).map(ToString::to_string).unwrap_or_default(),
             on_routes,
-            subjects: subjects.iter().map(|subject| subject::text(subject)).collect(),
+            subjects: Vec::new(),
             more_subjects,
             usage: Vec::new(),
         };
@@ -186,7 +216,7 @@ fn limits(
 }
 
 /// The methods of a route that name the caller.
-fn first_methods(route: &CompiledRoute) -> impl Iterator<Item = &Method> {
+pub(super) fn first_methods(route: &CompiledRoute) -> impl Iterator<Item = &Method> {
     route.authenticate.methods().iter().filter_map(|method| method.each().first())
 }
 
@@ -194,7 +224,7 @@ fn first_methods(route: &CompiledRoute) -> impl Iterator<Item = &Method> {
 fn identifies_without_key(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> bool {
     let has_token = |method: &Method| {
         compiled.issuers.iter().map(|issuer| &issuer.settings).any(|issuer| {
-            (issuer.is_cluster || issuer.consumer.is_some() || issuer.as_consumer.as_ref() == Some(&consumer.name))
+            issuer.may_name(&consumer.name)
                 && method.takes_tokens_of(&issuer.name)
                 && compiled.may_stand_for(route, &issuer.name, &consumer.name)
         })
@@ -206,20 +236,29 @@ fn identifies_without_key(compiled: &Compiled, route: &CompiledRoute, consumer: 
     })
 }
 
-/// Whether the route matches and permits some request of the consumer. It may be disabled at the moment.
-fn may_call(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> bool {
+/// Whether the route matches and permits requests of the consumer, which may be disabled at the moment. A denial comes
+/// with the policies that forbid.
+fn outlook(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> (Outlook, Vec<String>) {
     let written = route.written();
     if written.conditions.as_ref().is_some_and(|conditions| !conditions.may_choose(consumer)) {
-        return false;
+        return (Outlook::Denied, Vec::new());
     }
-    let Some(policies) = &route.policies else { return true };
-    let Ok(outlook) = PolicyOutlook::new(policies) else { return true };
+    let Some(policies) = &route.policies else { return (Outlook::Allowed, Vec::new()) };
+    let Ok(outlook) = PolicyOutlook::new(policies) else { return (Outlook::Depends, Vec::new()) };
     let principal = Principal {
         id: PrincipalId::Consumer(&consumer.name),
         roles: consumer.roles.iter().map(Name::as_str).collect(),
         attributes: consumer.attributes.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect(),
     };
-    access::tested_methods(compiled, route).iter().any(|method| outlook.of(&principal, method).0 != Outlook::Denied)
+    let (mut best, mut forbidding) = (Outlook::Denied, Vec::new());
+    for method in access::tested_methods(compiled, route) {
+        match outlook.of(&principal, &method) {
+            (Outlook::Denied, named) => forbidding.extend(named),
+            (Outlook::Allowed, _) if policies.context() != ContextUse::Nothing => best = Outlook::Allowed,
+            found => return found,
+        }
+    }
+    (best, forbidding)
 }
 
 /// The subjects that one consumer can have in a limit.

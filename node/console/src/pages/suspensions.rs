@@ -59,6 +59,7 @@ fn row(visit: &Visit, one: &Suspension) -> Vec<Html> {
     };
     let id = one.id.to_string();
     let lift = match visit.operator.may_write {
+        _ if one.outside_team => html!("<span class=\"quiet\">added outside the team</span>"),
         true => button("/change", &[("do", "lift"), ("id", &id)], "Lift…"),
         false => html!("<span class=\"quiet\">needs operator</span>"),
     };

@@ -67,14 +67,18 @@ impl CallerLimits {
         self.found.as_ref().map_or("plan", |found| &found.plan_attribute)
     }
 
-    /// Whether the caller's requests pass.
+    /// Whether the caller's requests pass, and what else can reject them.
     pub(in crate::pages) fn verdict(&self) -> Html {
-        match self.found.as_ref().map_or("", |found| &found.passing) {
+        let caveats = self.found.iter().flat_map(|found| &found.caveats);
+        let caveats: Html = caveats.map(|text| html!("<div class=\"quiet\">{}.</div>", text)).collect();
+        let verdict = match self.found.as_ref().map_or("", |found| &found.passing) {
             "all" => badge("good", "Pass"),
+            "likely" => badge("idle", "Pass, unless a caveat applies"),
             "some" => badge("warn", "Some are rejected"),
             "none" => badge("bad", "All are rejected"),
             _ => badge("idle", "Unknown"),
-        }
+        };
+        html!("{}{}", verdict, caveats)
     }
 
     /// Renders a notice for each reason why requests are rejected, for the top of the page.
@@ -110,6 +114,7 @@ impl CallerLimits {
                 button("/change", &[("do", "lift"), ("id", &one.suspension.to_string())], "Lift…")
             }
             (_, Some(Reason::DisabledConsumer)) => button("/change", &[("do", "enable"), ("name", name)], "Enable it…"),
+            (_, Some(Reason::NotPermitted)) if one.command.is_empty() => button("/policies", &[], "Policies"),
             (_, Some(Reason::NotPermitted)) => button("/edit", &[("kind", "consumer"), ("name", name)], "Add a role…"),
             _ if one.status == 401 => button(new_key::PATH, &[("consumer", name)], "Issue a key…"),
             _ => Html::default(),
