@@ -79,22 +79,30 @@ pub(super) async fn recent(visit: &Visit, route: &str, consumer: &str) -> Html {
 
 /// The failures that the page's form selects.
 async fn filtered(visit: &Visit) -> Result<FailuresReply, ApiFailure> {
-    let time = |field| {
-        let hint = "Write 14:00, 2026-01-31 14:00, or a time with an offset such as 2026-01-31T15:00+01:00";
-        let wrong = || ApiFailure::new(http::StatusCode::BAD_REQUEST, "The time cannot be read", hint);
-        read_time(visit.fields.get(field), visit.here.now_ms).ok_or_else(wrong)
-    };
+    let hint = "Write 14:00, 2026-01-31 14:00, or a time with an offset such as 2026-01-31T15:00+01:00";
+    let wrong = || ApiFailure::new(http::StatusCode::BAD_REQUEST, "The time cannot be read", hint);
     let [route, consumer, status] = ["route", "consumer", "status"].map(|field| visit.fields.get(field).to_owned());
-    let (since_ms, mut until_ms) = (time("since")?, time("until")?);
-    // A time of day that is still to come was taken for yesterday's.
-    if until_ms != 0 && until_ms <= since_ms && visit.fields.get("until").len() <= "14:00:00".len() {
-        until_ms += DAY_MS;
-    }
+    let period = read_period(visit.fields.get("since"), visit.fields.get("until"), visit.here.now_ms);
+    let (since_ms, until_ms) = period.ok_or_else(wrong)?;
     list(
         visit,
         ListFailuresRequest { route, consumer, status, since_ms, until_ms, limit: LISTED, ..Default::default() },
     )
     .await
+}
+
+/// Reads the start and the end of a period, which includes the day, minute or second that ends it. A time of
+/// day ends it at its first occurrence after the start.
+fn read_period(since: &str, until: &str, now_ms: u64) -> Option<(u64, u64)> {
+    let since_ms = read_time(since, now_ms)?;
+    let unit_ms = match until.split_once(':').map(|(_, minutes)| minutes.as_bytes().get(2)) {
+        None if until.is_empty() => return Some((since_ms, 0)),
+        None => DAY_MS,
+        Some(Some(b':')) => 1_000,
+        Some(_) => 60_000,
+    };
+    let latest_ms = if since_ms == 0 { now_ms } else { since_ms + DAY_MS - unit_ms };
+    Some((since_ms, read_time(until, latest_ms)? + unit_ms))
 }
 
 /// Reads a time in UTC, unless it has an offset. A time of day means its last occurrence, and an empty text 0.
@@ -271,5 +279,22 @@ mod tests {
         let hours = |text| read_time(text, 2 * DAY_MS + 7_200_000).map(|ms| ms / 3_600_000);
         let read = ["", "01:00", "03:00", "1970-01-02 05:00", "1970-01-02T05:00+01:00", "soon"].map(hours);
         assert_eq!(read, [Some(0), Some(49), Some(27), Some(29), Some(28), None]);
+    }
+
+    #[test]
+    fn a_period_includes_the_minute_or_day_that_ends_it() {
+        const MINUTE: u64 = 60_000;
+        for (since, until, minutes) in [
+            ("01:02", "01:02", (2942, 2943)),
+            ("01:00", "03:00", (2940, 3061)),
+            ("23:00", "01:00", (2820, 2941)),
+            ("1970-01-01 05:00", "05:10", (300, 311)),
+            ("", "1970-01-02", (0, 2880)),
+            ("", "01:00:59", (0, 2941)),
+            ("", "1970-01-02T05:00+01:00", (0, 1681)),
+        ] {
+            let read = read_period(since, until, 2 * DAY_MS + 120 * MINUTE);
+            assert_eq!(read, Some((minutes.0 * MINUTE, minutes.1 * MINUTE)), "{since} to {until}");
+        }
     }
 }
