@@ -9,7 +9,12 @@ use machine::{
     history::ResourceHistory,
     resource::{Document, Kind},
 };
-use resources::{ResourceKind, document::Route, lost_requests::stored_route};
+use resources::{
+    ResourceKind,
+    document::{Resource, Route},
+    lost_requests::stored_route,
+    resource_set,
+};
 use serde_json::Value;
 
 /// Maximum revisions that are searched, and changes that are returned: the newest.
@@ -51,12 +56,13 @@ pub(super) fn find(
             versions.extend(PastRoute::of(&documents, name));
         }
         for (kind, changed, before) in change.documents.iter().filter(|_| !versions.is_empty()) {
+            let mut texts = before.iter().chain(after.get(&(*kind, changed.clone())));
             let applies = match kind {
                 Kind::Route => changed == name,
-                Kind::Defaults | Kind::Suspension => true,
+                Kind::Defaults => true,
+                Kind::Suspension => texts.any(|text| !exempts(changed, text, name)),
                 Kind::Team => team == Some(changed),
                 Kind::Policy => {
-                    let texts = before.iter().chain(after.get(&(*kind, changed.clone())));
                     let scopes = policies.of_versions(&Vec::from_iter(texts.map(|text| (changed, text))));
                     let mut statements = scopes.iter().flat_map(|scopes| scopes.iter());
                     registry.team_of_document(*kind, changed).is_none_or(|owner| team == Some(owner))
@@ -75,6 +81,12 @@ pub(super) fn find(
         }
     }
     found
+}
+
+/// Whether a rule neither counts nor rejects the requests of a route.
+fn exempts(rule: &Name, document: &Document, route: &Name) -> bool {
+    let read = resource_set::stored(Kind::Suspension, rule, document);
+    matches!(read, Ok(Resource::Suspension(rule)) if rule.except.routes.contains(route))
 }
 
 impl PastRoute {
