@@ -486,7 +486,7 @@ pub struct Explain {
     /// Client IP address, used by policies and to check for a suspension.
     #[arg(long, value_name = "ADDRESS")]
     pub client: Option<IpAddr>,
-    /// Request header, for routes with `match`. Repeat it for several headers.
+    /// Request header, for routes with `match`, or with the credential. Repeat it for several headers.
     #[arg(long = "header", short = 'H', value_name = "NAME: VALUE")]
     pub headers: Vec<String>,
     /// Tool that the request calls, for routes with `mcp`.

@@ -32,6 +32,7 @@ use resources::{
     document::{CredentialPlace, Destination},
 };
 use std::{
+    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
 };
@@ -93,6 +94,8 @@ pub struct Explanation {
     pub opt_outs: Vec<String>,
     /// The routes that were tried first, each with a condition that the request fails.
     pub skipped_routes: Vec<String>,
+    /// The request's headers in which some route takes a credential.
+    pub credential_headers: BTreeSet<String>,
 }
 
 /// Explains how a request would be handled, without sending it.
@@ -101,7 +104,8 @@ pub fn explain(registry: &Registry, now: Wall, request: &HypotheticalRequest<'_>
     explain_with_headers(registry, now, request, &[])
 }
 
-/// Like [`explain`], with headers (`Name: value`) for the conditions of routes. They are not searched for credentials.
+/// Like [`explain`], with headers (`Name: value`). They are searched for a credential only if the request has an empty
+/// list of them.
 #[must_use]
 pub fn explain_with_headers(
     registry: &Registry,
@@ -125,7 +129,12 @@ pub fn explain_with(
     (team, tool, listener): (Option<&Name>, Option<&str>, Option<&str>),
 ) -> Explanation {
     let view = View { registry: registry.clone(), ..View::default() };
-    explained(compiled, &view, None, now, request, headers, (team, tool, listener)).unwrap_or_else(Explanation::none)
+    let explanation = explained(compiled, &view, None, now, request, headers, (team, tool, listener));
+    let given = routing::header_map(headers).unwrap_or_default();
+    let routes = compiled.routes.iter().take_while(|_| !given.is_empty());
+    let names = routes.flat_map(|route| crate::credential_headers(route)).filter(|name| given.contains_key(name));
+    let credential_headers = names.map(|name| name.to_string()).collect();
+    Explanation { credential_headers, ..explanation.unwrap_or_else(Explanation::none) }
 }
 
 /// The default client address.
@@ -169,7 +178,10 @@ fn explained(
         has_lease: true,
     };
     let scheme = uri.scheme_str().unwrap_or(if has_tls == Some(true) { "https" } else { "http" });
-    let presented = request.credential;
+    let presented = match request.credential {
+        Presented::Several([]) => Presented::Headers(headers),
+        given => given,
+    };
     let client = request.client.unwrap_or(LOOPBACK);
     let certificate = request.certificate;
     let asked = AccessRequest {
@@ -193,6 +205,13 @@ fn explained(
         return Ok(caller.unless_suspended(registry, compiled, now, answered));
     }
     let mut decided = decide(rules, asked, || now);
+    if let (Presented::Headers(_), Err(denied)) = (presented, &decided)
+        && matches!(denied.rejection.reason, Reason::UnknownUser | Reason::DpopProofReplayed)
+    {
+        return Err(
+            "a password or a DPoP proof cannot be checked: give the id of the user's key, or the token".to_owned()
+        );
+    }
     if overridden.is_some()
         && let Ok(access) = &decided
         && let Err(rejection) = crate::method_override::check(access.route)
@@ -305,6 +324,7 @@ fn permitted(
         limits,
         opt_outs: counted::opt_outs(access.route, access.identity.as_ref()),
         skipped_routes: Vec::new(),
+        credential_headers: BTreeSet::new(),
         upstream: access.route.upstream.as_ref().ok().and_then(Option::as_ref).map(|upstream| upstream.name.clone()),
     }
 }

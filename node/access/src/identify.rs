@@ -208,6 +208,19 @@ pub fn is_caller_of(route: &CompiledRoute, identity: Option<&Identity>) -> bool 
         || identity.map_or(route.authenticate.admits_anonymous(), |it| it.is_accepted_on(route))
 }
 
+/// The headers in which the route's methods look for credentials.
+#[must_use]
+pub fn credential_headers(route: &CompiledRoute) -> Vec<HeaderName> {
+    let mut names = Vec::new();
+    for method in route.authenticate.methods().iter().flat_map(Method::each) {
+        if *method == Method::ApiKey {
+            names.extend(route.key_headers.iter().map(|place| place.name.clone()));
+        }
+        names.extend(method.header());
+    }
+    names
+}
+
 fn identify_by<'r>(
     method: &'r Method,
     rules: &Rules<'_>,

@@ -37,8 +37,8 @@ pub use decide::{Access, AccessRequest, Denied, Rules, Stage, decide};
 pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
     API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KeyCache,
-    KnownToken, Presented, ProvenCaller, ProvenCredential, TokenCache, UsedKey, accepts_canary, is_caller_of,
-    presents_nothing, remove_subprotocol_token, take_credentials,
+    KnownToken, Presented, ProvenCaller, ProvenCredential, TokenCache, UsedKey, accepts_canary, credential_headers,
+    is_caller_of, presents_nothing, remove_subprotocol_token, take_credentials,
 };
 pub use impact::{AccessDifference, AccessImpact, RollbackStates, access_impact, tested_methods};
 pub use limits::{LimitSelection, billed_consumer, select_limits};

@@ -118,6 +118,7 @@ fn has_keys(registry: &Registry, id: Option<KeyId>, text: &str) -> bool {
 
 pub(super) fn explain_reply(explained: Explanation) -> ExplainReply {
     ExplainReply {
+        credential_headers: explained.credential_headers.into_iter().collect(),
         allowed: explained.allowed,
         stage: explained.stage.to_owned(),
         reason: redacted(&explained.reason),

@@ -191,6 +191,24 @@ fn explain_keeps_the_id_and_no_secret(desk: &Desk) {
         let page = desk.browser.post("/explain", &format!("url=/orders&{given}"));
         reads(&page, &["is allowed", &format!("name=\"credential\" value=\"{id}\"")], &[secret]);
     }
+    desk.ctl.apply(
+        "routes:
+           other: { paths: [/other], respond: { body: ok }, key_headers: [X-Client], policies: off }
+           login: { paths: [/login], respond: { body: ok }, authenticate: [basic], policies: off }",
+    );
+    for (given, says, hidden) in [
+        (format!("url=/other&headers=X-Client:+{key}"), "is allowed", secret),
+        (format!("url=/other&headers=X-Api-Key:+{key}"), "no-credential", secret),
+        ("url=/other&headers=X-Client:+imported0123".to_owned(), "unknown-key", "imported0123"),
+        ("url=/other&credential=imported0123".to_owned(), "unknown-key", "imported0123"),
+        (
+            "url=/login&headers=Authorization:+Basic+YW5uOnNlY3JldA".to_owned() + "%3D%3D",
+            "cannot be checked",
+            "YW5uOnNlY3JldA",
+        ),
+    ] {
+        reads(&desk.browser.post("/explain", &given), &[says], &[hidden]);
+    }
 }
 
 fn usage_has_a_row_for_each_plan(desk: &Desk) {
@@ -278,12 +296,14 @@ fn the_pages_of_the_configuration_point_at_the_right_change() {
             for file in [moved, "defaults: { key_headers: [X-Key] }"] {
                 let revision = number(&desk.ctl.apply(file), "revision");
                 desk.ctl.apply(&format!(
-                    "policies: {{ later: 'permit(principal, action, resource == Route::\"beta\"); // {revision}' }}"
+                    "policies: {{ later: 'permit(principal, action, resource == Route::\"beta\"); // {revision}' }}\n\
+                     suspensions: {{ others: {{ after: {revision}/min, of: [forbidden], per: key, for: 1h, except: {{ routes: [orders] }} }} }}"
                 ));
                 let page = desk.page("/routes?name=orders", &[], &[]);
                 let newest = page.split_once("Latest changes").unwrap().1.split("href=\"/history/").nth(1).unwrap();
                 assert!(newest.starts_with(&format!("{revision}\"")), "{revision}: {newest}");
             }
+            desk.run("suspensions rules delete others");
         }),
         ("a colleague's change", &|| a_crossed_edit_stays_warned_of(desk)),
         ("listeners", &|| assert_page(&desk.browser.get("/listeners"), 200, &["No listeners yet"])),

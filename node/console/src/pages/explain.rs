@@ -25,24 +25,26 @@ const METHODS: [(&str, &str); 7] = [
 ];
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
-    let answer = match visit.fields.get("url") {
-        "" => html!(
-            "<p class=\"lead\">Nothing is sent. Name a key or a token and a request, and see what the cluster decides, and why.</p>"
-        ),
-        url => section("answer", "Result", &answer(visit, url).await.unwrap_or_else(|trouble| trouble.to_html())),
-    };
-    Ok(html!("{}{}", answer, still("request", "The request", &form(visit))).into())
+    let url = visit.fields.get("url");
+    if url.is_empty() {
+        let lead = "Nothing is sent. Name a key or a token and a request, and see what the cluster decides, and why.";
+        return Ok(html!("<p class=\"lead\">{}</p>{}", lead, still("request", "The request", &form(visit, &[]))).into());
+    }
+    let (answer, secret) = answer(visit, url).await.unwrap_or_else(|trouble| (trouble.to_html(), Vec::new()));
+    Ok(html!("{}{}", section("answer", "Result", &answer), still("request", "The request", &form(visit, &secret)))
+        .into())
 }
 
 /// The form, filled in with the previous input. Credentials are sent in the body, and only a key id is shown again.
-pub(super) fn form(visit: &Visit) -> Html {
-    let (credential, headers) = credential_and_headers(visit);
-    let id = credential.strip_prefix("qk_").and_then(|rest| rest.split('_').next()).unwrap_or(credential);
-    let (id, hint) = match kind(id) {
-        CredentialKind::None | CredentialKind::KeyId if id != credential || visit.fields.get("credential") == id => {
-            (id, "the id of a key, a whole key, or a token")
-        }
-        _ => ("", "paste it again: a secret is not kept"),
+/// `secret` names the headers in which some route takes one.
+pub(super) fn form(visit: &Visit, secret: &[String]) -> Html {
+    let (hidden, headers): (Vec<&str>, Vec<&str>) = headers(visit).partition(|header| is_secret(header, secret));
+    let typed = visit.fields.get("credential");
+    let whole = [typed].into_iter().chain(hidden.iter().copied()).flat_map(credentials::whole);
+    let ids = whole.filter_map(|key| key.strip_prefix(credentials::KEY_PREFIX)?.get(..credentials::ID_CHARS));
+    let (id, hint) = match [typed].into_iter().chain(ids).find(|id| kind(id) == CredentialKind::KeyId) {
+        None if !typed.is_empty() || !hidden.is_empty() => ("", "paste it again: a secret is not kept"),
+        id => (id.unwrap_or_default(), "the id of a key, a whole key, or a token"),
     };
     html!(
         "<form class=\"filter\" method=\"post\" action=\"/explain\">{}{}{}{}{}{}<button class=\"primary\">Explain</button></form>",
@@ -59,17 +61,13 @@ fn headers(visit: &Visit) -> impl Iterator<Item = &str> {
     visit.fields.get("headers").split(" | ").map(str::trim).filter(|header| !header.is_empty())
 }
 
-/// The credential, which may have been given as a header, and the headers that hold none.
-fn credential_and_headers(visit: &Visit) -> (&str, Vec<&str>) {
-    let is_secret = |header: &&str| {
-        let name = header.split(':').next().unwrap_or_default().to_lowercase();
-        ["x-api-key", "authorization"].contains(&name.trim()) || credentials::whole(header).next().is_some()
-    };
-    let (secret, others): (Vec<&str>, _) = headers(visit).partition(is_secret);
-    let given = secret
-        .first()
-        .and_then(|header| credentials::whole(header).next().or_else(|| header.rsplit([' ', ':']).next()));
-    (Some(visit.fields.get("credential")).filter(|own| !own.is_empty()).or(given).unwrap_or_default(), others)
+/// Whether a header is one of the `named` ones, or may hold a credential by its name or its value.
+fn is_secret(header: &str, named: &[String]) -> bool {
+    let name = header.split(':').next().unwrap_or_default().trim().to_lowercase();
+    named.contains(&name)
+        || ["key", "auth", "cookie"].iter().any(|part| name.contains(part))
+        || units::text::is_secret_name(&name)
+        || credentials::whole(header).next().is_some()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,25 +78,25 @@ enum CredentialKind {
     Token,
 }
 
-/// Classifies pasted text: three dot-separated parts are a token, a short alphanumeric word is a key id, and anything
-/// else is a key (`qk_`).
+/// Classifies pasted text: three dot-separated parts are a token, a word in the form of a key's id is one, and anything
+/// else is a key.
 fn kind(text: &str) -> CredentialKind {
     match text {
         "" => CredentialKind::None,
         _ if text.matches('.').count() == 2 => CredentialKind::Token,
-        _ if text.len() <= 26 && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) => CredentialKind::KeyId,
+        _ if text.len() == credentials::ID_CHARS
+            && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7')) =>
+        {
+            CredentialKind::KeyId
+        }
         _ => CredentialKind::Key,
     }
 }
 
-async fn answer(visit: &Visit, url: &str) -> Result<Html, ApiFailure> {
-    let (credential, _) = credential_and_headers(visit);
-    // A header has a whole key, however short.
-    let is_in_header = credential != visit.fields.get("credential");
-    let kind = Some(kind(credential)).filter(|kind| !is_in_header || *kind != CredentialKind::KeyId);
-    let of = |wanted: CredentialKind| {
-        if kind.unwrap_or(CredentialKind::Key) == wanted { credential.to_owned() } else { String::new() }
-    };
+/// The result, and the headers in which some route takes a credential.
+async fn answer(visit: &Visit, url: &str) -> Result<(Html, Vec<String>), ApiFailure> {
+    let credential = visit.fields.get("credential");
+    let of = |wanted: CredentialKind| if kind(credential) == wanted { credential.to_owned() } else { String::new() };
     let method = Some(visit.fields.get("method")).filter(|method| !method.is_empty()).unwrap_or("GET");
     let request = ExplainRequest {
         headers: headers(visit).map(str::to_owned).collect(),
@@ -119,7 +117,8 @@ async fn answer(visit: &Visit, url: &str) -> Result<Html, ApiFailure> {
         _ => Html::default(),
     };
     let request = format!("{method} {}", credentials::without_secrets(url));
-    Ok(explained(&request, outcome(&reply, visit.here.authority_ms > 0), &reply, &next))
+    let shown = explained(&request, outcome(&reply, visit.here.authority_ms > 0), &reply, &next);
+    Ok((shown, reply.credential_headers))
 }
 
 /// Shows the caller's roles, which policies match on, when policies deny the request.
@@ -240,6 +239,7 @@ mod tests {
             ("", CredentialKind::None),
             ("ds5yiz4nyccdevat", CredentialKind::KeyId),
             ("qk_ds5yiz4nyccdevat_0123456789", CredentialKind::Key),
+            ("imported0123", CredentialKind::Key),
             ("eyJhbGciOi.eyJzdWIi.c2ln", CredentialKind::Token),
         ] {
             assert_eq!(kind(text), expected, "{text}");

@@ -2,7 +2,7 @@
 //! them. A client chooses their text, so it is scrubbed and bounded.
 
 use super::{context::RequestContext, log_line};
-use crate::state::header_rules::credential_headers;
+use access::credential_headers;
 use http::{HeaderName, HeaderValue, header, request::Parts};
 use resources::compile::Compiled;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -2,11 +2,11 @@
 
 use super::vary::{CallerSeparation, ComputedHeader};
 use crate::forward::headers::ProtectedHeaders;
-use access::API_KEY;
+use access::{API_KEY, credential_headers};
 use http::{HeaderName, header};
 use resources::{
     compile::CompiledRoute,
-    document::{Balance, Credentials, Method, Per, RequestVariable},
+    document::{Balance, Credentials, Per, RequestVariable},
 };
 use std::sync::Arc;
 
@@ -63,16 +63,4 @@ fn counted_headers(route: &CompiledRoute) -> impl Iterator<Item = HeaderName> {
     let counted = route.limits.iter().chain(route.anonymous_limits.iter().flatten()).flat_map(|limit| &limit.per);
     let all = counted.chain(route.split_by().into_iter().flat_map(|by| by.per())).chain(hashed);
     all.filter_map(|per| if let Per::Header(name) = per { Some(name.clone()) } else { None })
-}
-
-/// The headers in which the route's methods look for credentials.
-pub(crate) fn credential_headers(route: &CompiledRoute) -> Vec<HeaderName> {
-    let mut names = Vec::new();
-    for method in route.authenticate.methods().iter().flat_map(Method::each) {
-        if *method == Method::ApiKey {
-            names.extend(route.key_headers.iter().map(|place| place.name.clone()));
-        }
-        names.extend(method.header());
-    }
-    names
 }

@@ -1,8 +1,8 @@
 //! What the responses of a route depend on, besides the URL and what the upstream knows. `filter/vary.rs` tells the caches
 //! of clients and CDNs.
 
-use super::header_rules::credential_headers;
 use crate::forward::headers::FORWARDED_FOR;
+use access::credential_headers;
 use http::{HeaderName, HeaderValue};
 use resources::{
     compile::CompiledRoute,
