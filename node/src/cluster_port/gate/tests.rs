@@ -13,6 +13,7 @@ use std::sync::Arc;
 const CLUSTER: [u8; 16] = [7; 16];
 const AUTHORITY: [u8; 32] = [1; 32];
 const AUTHORITY_KEY: &str = "/quorate.peer.v1.Enrol/AuthorityKey";
+const GREET: &str = "/quorate.peer.v1.Contact/Greet";
 const JOIN: &str = "/quorate.peer.v1.Enrol/Join";
 const PROPOSE: &str = "/quorate.peer.v1.Leader/Propose";
 const READ_INDEX: &str = "/quorate.peer.v1.Leader/ReadIndex";
@@ -180,7 +181,7 @@ fn a_node_certificate_with_an_unregistered_key_is_rejected() {
 #[test]
 fn a_node_that_is_not_known_yet_is_told_to_try_again() {
     for view in [view(), View::default()] {
-        for path in [AUTHORITY_KEY, PROPOSE] {
+        for path in [AUTHORITY_KEY, GREET, PROPOSE] {
             assert_eq!(code(path, Some(&node(5)), &view), Code::FailedPrecondition, "{path}");
             assert_eq!(code(path, Some(&node(6)), &view), Code::Ok, "{path}: known from the answer to the join");
         }
