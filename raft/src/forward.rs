@@ -488,14 +488,8 @@ impl Node {
                 Ok(Some(LeaderReply::Departed(reply.removed)))
             }
             LeaderRequest::AcceptDate(admin, expected_ms) => {
-                let reply =
-                    match client.confirm_date(ConfirmDateRequest { operator: admin.to_string(), expected_ms }).await {
-                        // An older release denies the unknown method, and follows every step at once.
-                        Err(status) if status.code() == Code::PermissionDenied && self.date().step.is_none() => {
-                            peer::ConfirmDateReply { wall_ms: self.time().wall.0, ..Default::default() }
-                        }
-                        reply => reply?.into_inner(),
-                    };
+                let request = ConfirmDateRequest { operator: admin.to_string(), expected_ms };
+                let reply = client.confirm_date(request).await?.into_inner();
                 let peer::ConfirmDateReply { wall_ms, accepted_ms, unexpected_ms, .. } = reply;
                 let acceptance = DateAcceptance { wall: Wall(wall_ms), accepted_ms, unexpected_ms };
                 let leads = !self.leads_not(reply.not_leader, reply.leader, &reply.leader_address);

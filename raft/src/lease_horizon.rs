@@ -131,11 +131,6 @@ impl LeaseHorizon {
         metadata
     }
 
-    /// The length of a leader's leases. An older release does not name it, but its grants to this node show it.
-    pub(crate) fn leaders_lease_us(&self, named_us: Option<u64>) -> u64 {
-        named_us.unwrap_or_else(|| self.own_us.max(self.granted_us.load(Ordering::Relaxed)))
-    }
-
     /// Records the length of a lease that this node was granted, and warns once if it shows another timing.
     pub(crate) fn granted(&self, ttl_us: u64) {
         if self.granted_us.swap(ttl_us, Ordering::Relaxed) != ttl_us && ttl_us != self.own_us {
@@ -211,7 +206,12 @@ impl LeaseHorizon {
     }
 }
 
-/// The span in one of the two headers; `None` if the peer runs a release that does not send it.
+/// The length of the leases of an append stream's leader. If it names none, the longest is the safe assumption.
+pub(crate) fn leaders_lease_us(metadata: &MetadataMap) -> u64 {
+    span_in(metadata, LEASE_HEADER).unwrap_or_else(|| Timing::of(Profile::Wan).lease_us())
+}
+
+/// The span in one of the two headers.
 pub(crate) fn span_in(metadata: &MetadataMap, header: &str) -> Option<u64> {
     metadata.get(header)?.to_str().ok()?.parse().ok()
 }
@@ -316,12 +316,9 @@ mod tests {
     }
 
     #[test]
-    fn an_older_leaders_lease_is_known_from_its_grants() {
+    fn a_leader_that_names_no_lease_is_assumed_to_grant_the_longest() {
         let (horizon, _) = open(&SimulatedDisk::default(), Profile::Lan);
-        let named_us = span_in(&MetadataMap::new(), LEASE_HEADER);
-        assert_eq!(horizon.leaders_lease_us(named_us), LAN_US);
-        horizon.granted(WAN_US);
-        assert_eq!(horizon.leaders_lease_us(named_us), WAN_US);
-        assert_eq!(horizon.leaders_lease_us(span_in(&horizon.metadata(), LEASE_HEADER)), LAN_US);
+        assert_eq!(leaders_lease_us(&horizon.metadata()), LAN_US);
+        assert_eq!(leaders_lease_us(&MetadataMap::new()), WAN_US);
     }
 }

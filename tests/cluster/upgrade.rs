@@ -130,8 +130,9 @@ fn protocol(text: &str) -> BTreeSet<String> {
     found
 }
 
-/// The call between nodes that only releases before 0.3.0 need, which cannot run beside this one.
-const RETIRED: [&str; 3] = ["service Targets:", "message LookRequest:", "message LookReply:"];
+/// What only releases before 0.3.0 use between nodes. They cannot run beside this one.
+const RETIRED: [&str; 4] =
+    ["service Targets:", "message LookRequest:", "message LookReply:", "message Fenced: FENCE_STATE_UNREACHABLE"];
 
 #[test]
 fn protocols_and_formats_stay_compatible_with_every_release() {

@@ -18,7 +18,7 @@ use crate::{
     disk::Disk,
     electorate::{AuthenticatedNode, Electorate},
     environment::Blocking,
-    lease_horizon::{HORIZON_HEADER, LEASE_HEADER, LeaseHorizon, span_in},
+    lease_horizon::{HORIZON_HEADER, LeaseHorizon, leaders_lease_us, span_in},
     state_store::{IncomingSnapshot, StateStore},
     types::{Raft, TypeConfig, Vote},
 };
@@ -117,9 +117,9 @@ impl raft_server::Raft for RaftService {
     async fn append(&self, request: Request<Streaming<Message>>) -> Result<Response<Self::AppendStream>, Status> {
         let caller = AuthenticatedNode::of(&request)?;
         self.electorate.check_caller(caller)?;
-        let (horizon, named_us) = (Arc::clone(&self.horizon), span_in(request.metadata(), LEASE_HEADER));
+        let (horizon, lease_us) = (Arc::clone(&self.horizon), leaders_lease_us(request.metadata()));
         let earlier_us = span_in(request.metadata(), HORIZON_HEADER).unwrap_or(0);
-        horizon.adopt(earlier_us.max(horizon.leaders_lease_us(named_us))).await.map_err(disk)?;
+        horizon.adopt(earlier_us.max(lease_us)).await.map_err(disk)?;
         let acknowledged = Acknowledgement::named_in(request.metadata());
         // A stream belongs to one leadership, so all its requests have the same term.
         let term = Arc::new(AtomicU64::new(0));
@@ -135,7 +135,7 @@ impl raft_server::Raft for RaftService {
             let decoded = match decoded {
                 Ok(request) if !request.entries.is_empty() && room.is_short() => Err(full()),
                 // Any response can confirm a lease. The leader's next stream stores a length that is not on disk.
-                Ok(_) if !horizon.extend(horizon.leaders_lease_us(named_us)) => {
+                Ok(_) if !horizon.extend(lease_us) => {
                     Err(Status::failed_precondition("this node must record the length of the leader's leases first"))
                 }
                 decoded => {

@@ -425,9 +425,8 @@ impl From<peer::FenceState> for FenceState {
             peer::FenceState::Applied => Self::Applied,
             peer::FenceState::Expired => Self::Expired,
             peer::FenceState::ServingIsolated => Self::ServingIsolated,
-            // Treat these as not known to be enforced: a state from a later release, and `Unreachable` from a leader
-            // without leases.
-            peer::FenceState::Pending | peer::FenceState::Unreachable | peer::FenceState::Unspecified => Self::Pending,
+            // A state from a later release is not known to be enforced.
+            peer::FenceState::Pending | peer::FenceState::Unspecified => Self::Pending,
         }
     }
 }
