@@ -5,13 +5,12 @@ mod summary;
 use crate::client::ANSWER_BYTES_MAX;
 use crate::command_line::RequestsVerb;
 use crate::exit::{Exit, Failure};
-use crate::keys::too_old;
 use crate::moment;
 use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use proto::admin::requests_client::RequestsClient;
 use proto::admin::{FailedRequest, FailuresReply, ListFailuresRequest, NodeFailureRecord, ShowFailureRequest};
-use proto::failures::{LISTED_MAX, parse_statuses, times};
+use proto::failures::{LISTED_MAX, times};
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal};
 use tonic::transport::Channel;
@@ -43,9 +42,6 @@ pub async fn run(session: &Session, verb: RequestsVerb) -> Result<CommandOutput,
             // A restart or a flood shortens a record, and an empty list must not be taken for an absence of failures.
             let short = reply.nodes.iter().filter(|node| node.problem.is_empty() && node.complete_since_ms > since_ms);
             notices.extend(short.map(|node| format!("note: {} {}", node.name, node.summary)));
-            if slow && !reply.has_slow {
-                return Err(too_old("--slow"));
-            }
             let none = if slow { "no such slow request is recorded" } else { "no such failed request is recorded" };
             if summary {
                 return Ok(summary::output(&reply, none).with_notices(notices));
@@ -62,9 +58,8 @@ fn client(channel: Channel) -> RequestsClient<Channel> {
     RequestsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
-/// Gets a list and its warnings. Selects and groups the requests here if the node runs a release that cannot.
+/// Gets a list and its warnings. Selects the requests by time here if the node runs 0.14.0, which cannot.
 async fn list(session: &Session, request: ListFailuresRequest) -> Result<(FailuresReply, Vec<String>), Failure> {
-    let statuses = parse_statuses(&request.status).map_err(|error| Failure::usage(format!("--status {error}"), ""))?;
     let ask = async |limit| {
         let request = ListFailuresRequest { limit, ..request.clone() };
         search(session, async |channel| client(channel).list(request.clone()).await).await
@@ -72,14 +67,14 @@ async fn list(session: &Session, request: ListFailuresRequest) -> Result<(Failur
     let (mut reply, notice) = ask(request.limit).await?;
     let mut notices = Vec::from_iter(notice);
     let begun = times(request.since_ms, request.until_ms);
-    if reply.is_selected(&statuses, &begun, request.summarize) {
+    if reply.is_selected(&begun) {
         return Ok((reply, notices));
     }
     if reply.omitted > 0 && request.limit < LISTED_MAX {
         session.client.restart();
         reply = ask(LISTED_MAX).await?.0;
     }
-    if !reply.select(&statuses, &begun, request.summarize) {
+    if !reply.select(&begun, request.summarize) {
         notices.push(format!(
             "warning: the node that was asked runs an earlier release, so only the latest {LISTED_MAX} entries were searched"
         ));
@@ -93,36 +88,13 @@ async fn search(
     session: &Session,
     ask: impl AsyncFn(Channel) -> Result<Response<FailuresReply>, Status>,
 ) -> Result<(FailuresReply, Option<String>), Failure> {
-    match ask_upgraded(session, async || session.client.read(&ask).await).await {
+    match session.client.read(&ask).await {
         Err(failure) if failure.is_no_leader() => {
             let warning = "warning: without a majority no node can prove its membership: this result is from the \
                            first node that responded";
-            Ok((
-                ask_upgraded(session, async || session.client.read_unproved(&ask).await).await?,
-                Some(warning.to_owned()),
-            ))
+            Ok((session.client.read_unproved(&ask).await?, Some(warning.to_owned())))
         }
         reply => Ok((reply?, None)),
-    }
-}
-
-/// Tries each endpoint while the call is denied, which is how a node of an earlier release responds to it.
-async fn ask_upgraded(
-    session: &Session,
-    read: impl AsyncFn() -> Result<FailuresReply, Failure>,
-) -> Result<FailuresReply, Failure> {
-    let mut others = session.client.endpoints().len().saturating_sub(1);
-    loop {
-        match read().await {
-            Err(failure) if failure.kind == "not_permitted" && others == 0 => {
-                return Err(
-                    failure.with_hint("this needs the role viewer, and an endpoint whose release has `requests`")
-                );
-            }
-            Err(failure) if failure.kind == "not_permitted" => session.client.elsewhere(),
-            reply => return reply,
-        }
-        others -= 1;
     }
 }
 

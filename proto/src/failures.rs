@@ -1,5 +1,5 @@
-//! Selects failed requests by status and time, and groups them. Nodes do this in their own records. The node or `quoratectl` that
-//! gets the reply of an earlier release does it afterwards, with [`FailuresReply::select`].
+//! Selects failed requests by status and time, and groups them. Nodes do this in their own records. 0.14.0 ignores the
+//! time, so the node or `quoratectl` that gets its reply applies the time afterwards, with [`FailuresReply::select`].
 
 use crate::admin::{FailedRequest, FailureGroup, FailuresReply};
 use std::{
@@ -69,29 +69,23 @@ pub fn in_turns<T, C: Ord, A: Ord>(requests: &mut [T], caller: impl Fn(&T) -> (O
 }
 
 impl FailuresReply {
-    /// Whether the node that replied has applied this selection.
+    /// Whether the node that replied has applied these times.
     #[must_use]
-    pub fn is_selected(&self, statuses: &[RangeInclusive<u16>], begun: &Range<u64>, summarize: bool) -> bool {
-        (self.has_selection || (statuses.is_empty() && !summarize)) && (self.has_times || *begun == times(0, 0))
+    pub fn is_selected(&self, begun: &Range<u64>) -> bool {
+        self.has_times || *begun == times(0, 0)
     }
 
-    /// Applies the selection to the reply of an earlier release. Returns whether that reply had all of its matches. If
-    /// not, the result lacks the older ones, and their number is unknown.
-    pub fn select(&mut self, statuses: &[RangeInclusive<u16>], begun: &Range<u64>, summarize: bool) -> bool {
-        let is_wanted = |status: u16| statuses.is_empty() || statuses.iter().any(|range| range.contains(&status));
-        self.requests.retain(|one| u16::try_from(one.status).is_ok_and(is_wanted) && begun.contains(&one.time_ms));
+    /// Applies the times to a reply of 0.14.0. Returns whether that reply had all of its matches. If not, the result
+    /// lacks the older ones, and their number is unknown.
+    pub fn select(&mut self, begun: &Range<u64>, summarize: bool) -> bool {
+        self.requests.retain(|one| begun.contains(&one.time_ms));
         if summarize {
             let group =
                 |one: &FailedRequest| FailureGroup { count: 1, first_ms: one.time_ms, latest: Some(one.clone()) };
             (self.groups, self.ungrouped) = (self.requests.iter().map(group).collect(), 0);
             self.merge_groups();
         }
-        let is_complete = self.omitted == 0;
-        if !statuses.is_empty() || *begun != times(0, 0) {
-            self.omitted = 0;
-        }
-        (self.has_selection, self.has_times) = (true, true);
-        is_complete
+        std::mem::take(&mut self.omitted) == 0
     }
 
     /// Keeps `count_max` requests, the newest of each caller [`in_turns`], and counts the others as omitted.
@@ -148,21 +142,18 @@ mod tests {
     fn the_reply_of_an_earlier_release_is_filtered_and_grouped() {
         let requests = [401, 504, 401, 429, 504, 401].map(|status| ("a".to_owned(), status));
         let mut all = reply(requests.clone(), 0);
-        assert!(all.select(&[], &times(0, 0), true));
+        assert!(all.select(&times(0, 0), true));
         let described =
             |it: &FailureGroup| it.latest.as_ref().map(|one| (one.status, it.count, it.first_ms, one.time_ms));
         let groups: Vec<_> = all.groups.iter().filter_map(described).collect();
         assert_eq!(groups, [(504, 2, 2, 5), (401, 3, 1, 6), (429, 1, 4, 4)]);
 
-        let mut timed = FailuresReply { has_selection: true, ..reply(requests.clone(), 0) };
-        assert!(timed.is_selected(&[], &times(0, 0), true) && !timed.is_selected(&[], &times(2, 4), false));
-        timed.select(&[], &times(2, 4), false);
-        assert_eq!(Vec::from_iter(timed.requests.iter().map(|one| one.time_ms)), [2, 3]);
-
         let mut part = reply(requests, 70);
-        assert!(!part.select(&parse_statuses("5xx").unwrap(), &times(0, 0), false));
+        assert!(part.is_selected(&times(0, 0)) && !part.is_selected(&times(2, 4)));
+        assert!(!part.select(&times(2, 4), false));
+        assert_eq!(Vec::from_iter(part.requests.iter().map(|one| one.time_ms)), [2, 3]);
         part.limit(1);
-        assert_eq!((part.requests.len(), part.requests[0].status, part.omitted), (1, 504, 1));
+        assert_eq!((part.requests.len(), part.omitted), (1, 1));
     }
 
     #[test]
@@ -177,7 +168,7 @@ mod tests {
     fn a_full_summary_keeps_server_errors_and_counts_the_rest() {
         let rejected = (0..GROUPS_MAX).flat_map(|route| [(route.to_string(), 401), (route.to_string(), 401)]);
         let mut all = reply(rejected.chain([("z".to_owned(), 504)]), 0);
-        all.select(&[], &times(0, 0), true);
+        all.select(&times(0, 0), true);
         assert_eq!((all.groups.len(), all.groups[0].count, all.ungrouped), (GROUPS_MAX, 1, 2));
     }
 }

@@ -141,13 +141,7 @@ impl LocalGateway {
             FailuresReply { has_slow: true, has_selection: true, has_times: true, ..FailuresReply::default() };
         for (member, reply) in ask_members(&self.registrar, PATIENCE, |channel| self.search_one(channel, search)).await
         {
-            let reply = match reply {
-                None => not_searched("no-response", "did not respond"),
-                Some(reply) if search.slow && !reply.has_slow => {
-                    not_searched("earlier-release", "runs an earlier release, which keeps no slow requests")
-                }
-                Some(reply) => reply,
-            };
+            let reply = reply.unwrap_or_else(|| not_searched("no-response", "did not respond"));
             let (node, name) = (member.id, member.name.to_string());
             let placed = |request: FailedRequest| FailedRequest { node, node_name: name.clone(), ..request };
             all.requests.extend(reply.requests.into_iter().map(placed));
@@ -164,16 +158,15 @@ impl LocalGateway {
     async fn search_one(&self, channel: Option<Channel>, search: &FailureSearch) -> Result<FailuresReply, Status> {
         let Some(channel) = channel else { return Ok(self.own_failures(search)) };
         let mut reply = ask_for_failures(channel.clone(), search.clone()).await?;
-        let (statuses, begun) =
-            (parse_statuses(&search.status).unwrap_or_default(), times(search.since_ms, search.until_ms));
-        if reply.is_selected(&statuses, &begun, search.summarize) {
+        let begun = times(search.since_ms, search.until_ms);
+        if reply.is_selected(&begun) {
             return Ok(reply);
         }
-        // An earlier release has applied the limit before the selection.
+        // 0.14.0 has applied the limit without the times.
         if reply.omitted > 0 && search.count_max < LISTED_MAX {
             reply = ask_for_failures(channel, FailureSearch { count_max: LISTED_MAX, ..search.clone() }).await?;
         }
-        if !reply.select(&statuses, &begun, search.summarize) {
+        if !reply.select(&begun, search.summarize) {
             let summary = format!("runs an earlier release, so only its latest {LISTED_MAX} entries were searched");
             reply.nodes = not_searched("earlier-release", &summary).nodes;
         }
@@ -233,10 +226,8 @@ impl LocalGateway {
 }
 
 async fn ask_for_failures(channel: Channel, search: FailureSearch) -> Result<FailuresReply, Status> {
-    match ask(channel, search).await?.encoded {
-        Some(encoded) => FailuresReply::decode(encoded).map_err(|error| Status::internal(error.to_string())),
-        None => Ok(not_searched("earlier-release", "runs an earlier release, which keeps no record")),
-    }
+    let encoded = ask(channel, search).await?.encoded.ok_or_else(|| Status::internal("the report is empty"))?;
+    FailuresReply::decode(encoded).map_err(|error| Status::internal(error.to_string()))
 }
 
 /// The groups of a report, and the number of requests that are in none. Only the latest of each is put into words.

@@ -1,4 +1,4 @@
-//! `requests list` selects and counts correctly beside a node of release 218d570, which ignores those options.
+//! `requests list` selects by time and counts correctly beside a node of 0.14.0, which ignores the time.
 
 use tests::{
     Cluster,
@@ -9,9 +9,9 @@ use tests::{
 };
 
 #[test]
-#[ignore = "builds an earlier release, which takes minutes"]
-fn a_status_is_found_behind_the_rejections_of_an_older_node() {
-    let older = Release::of("218d570").quorate();
+#[ignore = "builds the release before, which takes minutes"]
+fn requests_are_selected_by_time_beside_an_older_node() {
+    let older = Release::last().quorate();
     let cluster = Cluster::start_changed(2, |node| {
         if node.name == "n1" {
             node.program.clone_from(&older);
@@ -23,18 +23,18 @@ fn a_status_is_found_behind_the_rejections_of_an_older_node() {
     reject(60);
     for ctl in [cluster.ctl_at(1), cluster.ctl_at(2)] {
         eventually("all are counted", || {
-            let summary = ctl.json(["requests", "list", "--summary"]);
+            let summary = ctl.json(["requests", "list", "--summary", "--since", "1h"]);
             let counts = Vec::from_iter(list(&summary, "groups").iter().map(|it| number(it, "count")));
             if counts == [2, 60] { Ok(()) } else { Err(summary) }
         });
-        let ran = ctl.run_json(["requests", "list", "--status", "5xx", "--limit", "1"]);
+        let ran = ctl.run_json(["requests", "list", "--until", "1h"]);
         let listed = ran.done();
-        assert_eq!((number(&listed["requests"][0], "status"), number(&listed, "omitted")), (503, 1), "{ran}");
+        assert_eq!((list(&listed, "requests").len(), number(&listed, "omitted")), (0, 0), "{ran}");
         assert!(!ran.stderr.contains("earlier release"), "{ran}");
     }
     reject(500);
     for ctl in [cluster.ctl_at(1), cluster.ctl_at(2)] {
-        let ran = ctl.run(["requests", "list", "--status", "5xx"]);
+        let ran = ctl.run(["requests", "list", "--until", "1h"]);
         assert!(ran.stderr.contains("only the latest 500") || ran.stderr.contains("only its latest 500"), "{ran}");
         assert!(!ran.stdout.contains("no-match"), "{ran}");
     }
