@@ -102,19 +102,10 @@ pub(crate) struct ClusterTraffic {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReportingNode {
     pub name: String,
-    /// Why the last sample lacks this node.
-    pub silence: Option<NoReport>,
+    /// Whether the last sample lacks this node.
+    pub is_silent: bool,
     pub gauges: NodeGauges,
     cursor: ReportCursor,
-}
-
-/// Why a node has sent no report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoReport {
-    /// It did not respond in time.
-    Unreachable,
-    /// Its release makes no reports.
-    OlderRelease,
 }
 
 /// Takes samples until the task is aborted.
@@ -132,7 +123,7 @@ pub(crate) async fn keep(Console(console): Console) {
         let merge = move || {
             let merged = MergedReports::of(&reports);
             let of_teams = TeamReports::of(&reports, &console.host.route_teams());
-            let reported = reports.iter().filter_map(|node| Some((node.name.as_str(), node.report.as_ref().ok()?)));
+            let reported = reports.iter().filter_map(|node| Some((node.name.as_str(), node.report.as_ref()?)));
             let found = reported.flat_map(|(name, report)| report.slow.iter().map(move |found| (name, found)));
             *console.history.slow.lock() = slowness::combine(found).into();
             let at_ms = console.host.here().now_ms;
@@ -181,7 +172,7 @@ struct IntervalSum {
 impl MergedReports {
     fn of(reports: &[NodeReport]) -> Self {
         let mut merged = Self::default();
-        for report in reports.iter().filter_map(|node| node.report.as_ref().ok()).filter(|report| report.span_ms > 0) {
+        for report in reports.iter().filter_map(|node| node.report.as_ref()).filter(|report| report.span_ms > 0) {
             merged.total.add(&report.total, report.span_ms);
             for (route, counts) in &report.routes {
                 merged.routes.entry(route.clone()).or_default().add(counts, report.span_ms);
@@ -206,7 +197,7 @@ impl IntervalSum {
 
 impl ClusterTraffic {
     fn add(&mut self, tick: u64, reports: Vec<NodeReport>, merged: MergedReports) {
-        let is_counted = |node: &NodeReport| node.report.as_ref().is_ok_and(|report| report.span_ms > 0);
+        let is_counted = |node: &NodeReport| node.report.as_ref().is_some_and(|report| report.span_ms > 0);
         // A history begins with the first sample that counts something, so that it does not begin with a gap.
         if !self.ticks.is_empty() || reports.iter().any(is_counted) {
             let sampled = (tick, reports.iter().all(is_counted));
@@ -236,10 +227,10 @@ impl ClusterTraffic {
         let mut before = std::mem::take(&mut self.nodes);
         for NodeReport { id, name, report } in reports {
             let node = match report {
-                Ok(report) => ReportingNode { name, silence: None, gauges: report.gauges, cursor: report.next },
-                Err(why) => {
+                Some(report) => ReportingNode { name, is_silent: false, gauges: report.gauges, cursor: report.next },
+                None => {
                     let cursor = before.remove(&id).unwrap_or_default().cursor;
-                    ReportingNode { name, silence: Some(why), gauges: NodeGauges::default(), cursor }
+                    ReportingNode { name, is_silent: true, gauges: NodeGauges::default(), cursor }
                 }
             };
             self.nodes.insert(id, node);
@@ -253,9 +244,9 @@ impl ClusterTraffic {
         (last + 1 - from.max(*first)) * INTERVAL.as_secs() * 1_000
     }
 
-    /// The names of the nodes that the last sample lacks for this reason.
-    pub(crate) fn silent(&self, why: NoReport) -> Vec<String> {
-        self.nodes.values().filter(|node| node.silence == Some(why)).map(|node| node.name.clone()).collect()
+    /// The names of the nodes that the last sample lacks.
+    pub(crate) fn silent(&self) -> Vec<String> {
+        self.nodes.values().filter(|node| node.is_silent).map(|node| node.name.clone()).collect()
     }
 }
 
@@ -308,7 +299,7 @@ pub(crate) mod tests {
             report.total.add(counts);
             report.routes.insert((*route).to_owned(), counts.clone());
         }
-        NodeReport { id, name: format!("n{id}"), report: Ok(report) }
+        NodeReport { id, name: format!("n{id}"), report: Some(report) }
     }
 
     pub(crate) fn add(traffic: &mut ClusterTraffic, tick: u64, reports: Vec<NodeReport>) {
@@ -321,8 +312,8 @@ pub(crate) mod tests {
         let mut traffic = ClusterTraffic::default();
         let steady = |id, samples: u64| node(id, samples * 5_000, &[("a", counts(samples * 50, &[]))]);
         add(&mut traffic, 0, vec![steady(1, 1), steady(2, 1)]);
-        add(&mut traffic, 1, vec![steady(1, 1), NodeReport { report: Err(NoReport::Unreachable), ..steady(2, 1) }]);
-        assert_eq!(traffic.silent(NoReport::Unreachable), ["n2"]);
+        add(&mut traffic, 1, vec![steady(1, 1), NodeReport { report: None, ..steady(2, 1) }]);
+        assert_eq!(traffic.silent(), ["n2"]);
         assert_eq!(traffic.nodes[&2].cursor.uptime_ms, 5_000, "the next report continues where the last one ended");
         add(&mut traffic, 2, vec![steady(1, 1), steady(2, 2)]);
         let rates: Vec<f32> = traffic.total.samples.iter().map(|sample| sample.requests).collect();

@@ -40,7 +40,6 @@ use tokio::{net::TcpListener, task::JoinHandle};
 use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
 
-pub use history::NoReport;
 pub use report::{
     CounterReading, LATENCY_BOUNDS, NodeGauges, ReportCursor, RequestCounts, TrafficReport, TrafficReporter,
 };
@@ -124,8 +123,8 @@ pub struct NodeReport {
     pub id: u64,
     /// The node's name.
     pub name: String,
-    /// The report, or why there is none.
-    pub report: Result<TrafficReport, NoReport>,
+    /// `None` if the node did not respond in time.
+    pub report: Option<TrafficReport>,
 }
 
 /// A policy that can apply to a route.

@@ -24,7 +24,7 @@ impl TeamReports {
     /// `route_teams` has the team of each route that has one.
     pub(super) fn of(reports: &[NodeReport], route_teams: &BTreeMap<String, String>) -> Self {
         let mut teams: BTreeMap<String, MergedReports> = BTreeMap::new();
-        for report in reports.iter().filter_map(|node| node.report.as_ref().ok()).filter(|report| report.span_ms > 0) {
+        for report in reports.iter().filter_map(|node| node.report.as_ref()).filter(|report| report.span_ms > 0) {
             for (route, counts) in &report.routes {
                 let Some(team) = route_teams.get(route) else { continue };
                 let merged = teams.entry(team.clone()).or_default();
@@ -36,7 +36,7 @@ impl TeamReports {
         let node = |node: &NodeReport| NodeReport {
             id: node.id,
             name: node.name.clone(),
-            report: node.report.as_ref().map(bare).map_err(|why| *why),
+            report: node.report.as_ref().map(bare),
         };
         Self { nodes: reports.iter().map(node).collect(), teams }
     }

@@ -88,7 +88,7 @@ pub(super) fn state(
 /// Says whose traffic is unknown, or that no request is served. Either way, the cluster cannot be called healthy.
 fn unmeasured(visit: &Visit) -> Option<String> {
     let counted = visit.traffic();
-    let silent = counted.nodes.values().filter(|node| node.silence.is_some()).count();
+    let silent = counted.nodes.values().filter(|node| node.is_silent).count();
     match silent {
         0 => match counted.ticks.back() {
             Some((tick, _)) => rejects_all(&counted.total, *tick).then(|| "All requests rejected".to_owned()),

@@ -3,7 +3,7 @@
 
 use super::{PageContent, Visit, history, slow};
 use crate::{
-    NoReport, RouteChange,
+    RouteChange,
     api::ApiFailure,
     graph::{GraphAxis, clock, latency, latency_graph, percent, rate_graph},
     history::{ClusterTraffic, INTERVAL, LONG_RANGES, PERCENTILES},
@@ -136,17 +136,15 @@ fn legend(visit: &Visit, marked: &[&RevisionInfo]) -> Html {
 }
 
 fn coverage(traffic: &ClusterTraffic, axis: &GraphAxis) -> Html {
-    let counted = traffic.nodes.values().filter(|node| node.silence.is_none()).count();
+    let counted = traffic.nodes.values().filter(|node| !node.is_silent).count();
     let nodes = count(traffic.nodes.len() as u64, "node");
     let mut text = match counted == traffic.nodes.len() {
         true => html!("Counted on {}.", nodes),
         false => html!("Counted on {} of {}.", counted, nodes),
     };
-    for (why, words) in [(NoReport::Unreachable, "unreachable"), (NoReport::OlderRelease, "older release")] {
-        let names = traffic.silent(why);
-        if !names.is_empty() {
-            text.push(&html!(" <b>Not counted: {} ({}).</b>", list(&names), words));
-        }
+    let silent = traffic.silent();
+    if !silent.is_empty() {
+        text.push(&html!(" <b>Not counted: {} (unreachable).</b>", list(&silent)));
     }
     if axis.has_gaps() {
         text.push(&" Shaded times lack the requests of at least one node.");

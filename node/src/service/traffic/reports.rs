@@ -9,7 +9,7 @@ use crate::{
     },
     service::local_gateway::LocalGateway,
 };
-use console::{CounterReading, NoReport, NodeReport, ReportCursor, TrafficReport, TrafficReporter};
+use console::{CounterReading, NodeReport, ReportCursor, TrafficReport, TrafficReporter};
 use machine::member::Member;
 use parking_lot::Mutex;
 use pki::question::ask;
@@ -52,32 +52,27 @@ impl ReportCollector {
             let (channel, after) = (channels.remove(&member.id), cursors.get(&member.id).copied().unwrap_or_default());
             async move {
                 let asked = tokio::time::timeout(PATIENCE, self.ask(member, channel, after)).await;
-                let report = asked.unwrap_or(Err(NoReport::Unreachable));
+                let report = asked.ok().flatten();
                 NodeReport { id: member.id, name: member.name.to_string(), report }
             }
         });
         futures::future::join_all(reports).await
     }
 
-    async fn ask(
-        &self,
-        member: &Member,
-        known: Option<Channel>,
-        after: ReportCursor,
-    ) -> Result<TrafficReport, NoReport> {
+    async fn ask(&self, member: &Member, known: Option<Channel>, after: ReportCursor) -> Option<TrafficReport> {
         if member.id == self.local.registrar.node {
-            return own(&self.local, after).await.ok_or(NoReport::Unreachable);
+            return own(&self.local, after).await;
         }
         let channel = match known {
             Some(channel) => channel,
-            None => self.local.registrar.dial(member).await.map_err(|_| NoReport::Unreachable)?,
+            None => self.local.registrar.dial(member).await.ok()?,
         };
         let since = TrafficSince { cursor: after.encode_to_vec().into() };
-        let summary = ask(channel.clone(), since).await.map_err(|_| NoReport::Unreachable)?;
+        let summary = ask(channel.clone(), since).await.ok()?;
         self.channels.lock().insert(member.id, channel);
-        let encoded = summary.encoded.ok_or(NoReport::OlderRelease)?;
+        let encoded = summary.encoded?;
         let decoding = tokio::task::spawn_blocking(move || TrafficReport::decode(encoded).ok());
-        decoding.await.ok().flatten().ok_or(NoReport::Unreachable)
+        decoding.await.ok().flatten()
     }
 }
 
