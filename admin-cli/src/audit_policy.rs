@@ -67,9 +67,6 @@ pub async fn run(session: &Session, audit: AuditPolicy) -> Result<(), Failure> {
         client.clone().policy(request.clone()).await
     };
     let reply = session.client.read(ask).await?;
-    if fill_variables && !reply.knows_variables {
-        return Err(resource_file::ignored_variables());
-    }
     let notices = resource_file::warnings(&reply.warnings);
     let report = ComplianceReport::from(reply);
     let (errors, omitted) = (report.errors, report.omitted);

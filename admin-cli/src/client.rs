@@ -474,8 +474,6 @@ impl AdminClient {
             if_revision: self.wishes.if_revision,
             no_wait: self.wishes.no_wait,
             respond_within_ms: within_ms,
-            // For nodes of older releases.
-            fence_timeout_ms: within_ms,
             ..WriteOptions::default()
         };
         request.put(&mut options);

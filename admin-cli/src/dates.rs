@@ -19,13 +19,6 @@ struct AcceptedDateData {
 
 /// Accepts the step that the user has seen, or any step if there is no prompt.
 pub async fn accept(session: &Session) -> Result<CommandOutput, Failure> {
-    // An older node denies a method that it does not know.
-    let hint = "this needs the role admin, and a node of version 0.4.0 or later";
-    let hinted = |failure: Failure| if failure.kind == "not_permitted" { failure.with_hint(hint) } else { failure };
-    ask_to_accept(session).await.map_err(hinted)
-}
-
-async fn ask_to_accept(session: &Session) -> Result<CommandOutput, Failure> {
     let step_ms = if session.asks() { Some(confirm(session).await?) } else { None };
     let call = async |channel, write| {
         DatesClient::new(channel).accept_date(AcceptDateRequest { write: Some(write), step_ms }).await

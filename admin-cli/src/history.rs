@@ -2,7 +2,7 @@
 //! `resource_file.rs`, which also formats a rollback's preview and result.
 
 use crate::command_line::{HistoryQuery, Rollback};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use crate::{client, moment, resource_file};
@@ -54,11 +54,6 @@ pub async fn show(session: &Session, query: HistoryQuery) -> Result<CommandOutpu
     let (before, without_sign_ups) = (before.unwrap_or(0), no_sign_ups);
     let request = ListHistoryRequest { kind, name, before, limit, brief, without_consumers: false, without_sign_ups };
     let reply = session.client.read(async |channel| history(channel).list(request.clone()).await).await?;
-    if no_sign_ups && !reply.without_sign_ups {
-        let message = "the node runs an earlier release, which cannot leave out sign-ups";
-        let hint = "name an upgraded node with --endpoint, or select one kind, such as `quoratectl history route`";
-        return Err(Failure::new(Exit::Refused, "unsupported", message, hint));
-    }
     let data = HistoryData {
         revisions: reply.revisions.into_iter().map(RevisionData::from).collect(),
         next_before: present(reply.next_before),

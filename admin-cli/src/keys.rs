@@ -9,7 +9,7 @@ mod users;
 mod uses;
 
 use crate::command_line::{KeysVerb, RotateKey};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
 use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use crate::written::Written;
@@ -280,18 +280,8 @@ async fn all(session: &Session, mut request: ListKeysRequest, limit: usize) -> R
     Ok(found)
 }
 
-/// The failure for an option that the node would ignore.
-pub fn too_old(what: &str) -> Failure {
-    let message = format!("{what} needs a node of release 0.8.0 or later");
-    Failure::new(Exit::Refused, "unsupported", message, "upgrade the cluster first")
-}
-
 async fn list(session: &Session, request: ListKeysRequest, limit: usize) -> Result<CommandOutput, Failure> {
-    let is_by_use = request.unused_ms > 0;
     let ListKeysReply { keys, notices, .. } = all(session, request, limit).await?;
-    if is_by_use && keys.iter().any(|key| key.unused_since_ms == 0) {
-        return Err(too_old("--unused-for"));
-    }
     let found: Vec<KeyData> = keys.into_iter().map(KeyData::from).collect();
     let people = if session.printer.is_for_terminal() { listing::by_state(&found) } else { listing::by_id(&found) };
     Ok(CommandOutput::new(found, people).with_notices(notices))

@@ -111,9 +111,6 @@ pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> 
     let requests = cases.iter().map(Case::request).collect();
     let request = TestPoliciesRequest { files, variables, fill_variables, cases: requests, prune, owner, take_over };
     let reply = session.client.read(async |channel| resources(channel).test_policies(request.clone()).await).await?;
-    if fill_variables && !reply.knows_variables {
-        return Err(resource_file::ignored_variables());
-    }
     if needs_owner && !reply.knows_owner {
         let message = "the node's release ignores --prune, --owner and --take-over for this command";
         let hint = "ask a node of a newer release with --endpoint";

@@ -295,12 +295,6 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOu
     Ok(CommandOutput::new(data, vec![Block::Text(text)]).with_notices(warnings(&reply.warnings)))
 }
 
-/// The failure for a node that has checked files without their variables.
-pub fn ignored_variables() -> Failure {
-    let message = "the node's release cannot fill variables for this command";
-    Failure::new(Exit::Refused, "unimplemented", message, "ask a node of a newer release with --endpoint")
-}
-
 /// `variables` fill the paths of attached files.
 fn read_filling(files: &[PathBuf], variables: Option<&FileVariables>) -> Result<Vec<admin::ResourceFile>, Failure> {
     let mut left = FILES_BYTES_MAX;

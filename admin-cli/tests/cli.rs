@@ -300,7 +300,6 @@ async fn write_options_are_sent_with_the_request() {
     assert!((1..=2_250).contains(&first.respond_within_ms), "the answer must come before the deadline");
     assert_eq!((second.if_revision, second.no_wait), (None, false));
     assert!((3_000..=13_000).contains(&second.respond_within_ms), "{second:?}");
-    assert_eq!(second.fence_timeout_ms, second.respond_within_ms, "an older node knows only that field");
     assert_ne!(first.request_random, second.request_random);
 }
 

@@ -2,7 +2,7 @@
 //! locally and by the cluster, before any key is imported. An interrupted import can be repeated: existing keys are
 //! left unchanged.
 
-use super::{csv::CsvColumns, keys, too_old, users};
+use super::{csv::CsvColumns, keys, users};
 use crate::exit::{Exit, Failure};
 use crate::file;
 use crate::moment;
@@ -49,16 +49,13 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
         return users::run(session, &text, &name).await;
     }
     let rows = parse(&text, &name)?;
-    let has_ids = rows.iter().any(|row| !row.key.id.is_empty());
-    if rows.len() > BATCH_KEYS || has_ids {
+    if rows.len() > BATCH_KEYS {
         // The import may take several writes, so validate all batches before writing the first.
         for batch in rows.chunks(BATCH_KEYS) {
             session.client.restart();
             let request = ImportKeysRequest { dry_run: true, ..request(batch) };
             let checked = session.client.read(async |channel| keys(channel).import(request.clone()).await).await;
-            if !checked.map_err(|failure| placed(failure, &name, batch))?.reads_ids && has_ids {
-                return Err(too_old("the import of exported keys"));
-            }
+            checked.map_err(|failure| placed(failure, &name, batch))?;
         }
     }
     let mut ids: Vec<String> = Vec::with_capacity(rows.len());

@@ -54,7 +54,6 @@ impl OutcomeLedger {
         let gaps = reply.nodes.iter().filter_map(|node| {
             let why = match node.process {
                 0 => "does not report its traffic",
-                _ if !node.counts_all => "runs an older release or reports through one, which omits some failures",
                 process if !self.processes.contains_key(&process) => "has only begun to report its traffic",
                 _ => return None,
             };
@@ -108,18 +107,17 @@ mod tests {
     use proto::admin::NodeOutcomes;
 
     #[test]
-    fn a_silent_older_or_restarted_node_leaves_a_gap() {
+    fn a_silent_or_restarted_node_leaves_a_gap() {
         let mut ledger = OutcomeLedger::default();
-        for (process, counts_all, gap, is_complete) in [
-            (1, true, "only begun", false),
-            (1, true, "", true),
-            (0, false, "does not report", false),
-            (1, false, "older release", false),
-            (1, true, "", true),
-            (2, true, "only begun", false),
-            (2, true, "", false),
+        for (process, gap, is_complete) in [
+            (1, "only begun", false),
+            (1, "", true),
+            (0, "does not report", false),
+            (1, "", true),
+            (2, "only begun", false),
+            (2, "", false),
         ] {
-            let node = NodeOutcomes { process, counts_all, ..NodeOutcomes::default() };
+            let node = NodeOutcomes { process, ..NodeOutcomes::default() };
             ledger.add(&WatchReply { nodes: vec![node], ..WatchReply::default() });
             let told: String = ledger.gaps().collect();
             assert!(told.contains(gap) && told.is_empty() == gap.is_empty(), "{gap}: {told}");
