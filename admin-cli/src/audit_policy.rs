@@ -51,7 +51,7 @@ struct FindingData {
 
 /// Runs the audit on the cluster. Fails if any finding is an error or if findings were omitted.
 pub async fn run(session: &Session, audit: AuditPolicy) -> Result<(), Failure> {
-    let (files, variables) = resource_file::read(session, &audit.files, &audit.variables).await?;
+    let (files, variables) = resource_file::read(session, &audit.files, &audit.variables)?;
     let (fill_variables, variables) = (variables.is_some(), variables.unwrap_or_default());
     let (rules, rules_name) = match &audit.rules {
         Some(path) => file::read_text(path, RULES_BYTES_MAX)?,

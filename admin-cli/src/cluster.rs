@@ -16,7 +16,7 @@ use proto::admin::{
     ClockRequest, FinalizeUpgradeRequest, GetSettingsRequest, HealthProblem, LeaderZones, NodeStatus,
     PutSettingsRequest, StatusRequest, TransferLeaderRequest,
 };
-use proto::{LEADER_ZONES_LEVEL, TEAMS_LEVEL, UPKEEP_LEVEL, admin::cluster_client::ClusterClient, health::HealthCode};
+use proto::{admin::cluster_client::ClusterClient, health::HealthCode};
 use serde::Serialize;
 
 /// Larger than the cluster's limit, so that users see the cluster's error message.
@@ -48,12 +48,7 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, 
 /// Checks that the cluster has a feature level. Below it, a node may ignore the fields of that level.
 pub async fn check_level(session: &Session, level: u32) -> Result<(), Failure> {
     let call = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
-    require_level(session.client.read(call).await?.feature_level, level)
-}
-
-/// Like [`check_level`], for a cluster whose level is known.
-pub fn require_level(actual: u32, level: u32) -> Result<(), Failure> {
-    if actual < level {
+    if session.client.read(call).await?.feature_level < level {
         let message = format!("this needs feature level {level}");
         let hint = "upgrade every node, then run `quoratectl cluster finalize-upgrade`";
         return Err(Failure::new(crate::exit::Exit::Refused, "feature_level", message, hint));
@@ -317,13 +312,6 @@ async fn put_settings(session: &Session, set: SettingsSet) -> Result<CommandOutp
         zones: text.split(',').map(str::trim).filter(|zone| !zone.is_empty()).map(str::to_owned).collect(),
     });
     session.client.restart();
-    if leader_zones.as_ref().is_some_and(|wanted| !wanted.zones.is_empty()) {
-        check_level(session, LEADER_ZONES_LEVEL).await?;
-    } else if set.name.is_some() || enforced_rules.is_some() {
-        check_level(session, TEAMS_LEVEL).await?;
-    } else if set.voter_timeout.is_some_and(|timeout| !timeout.is_zero()) {
-        check_level(session, UPKEEP_LEVEL).await?;
-    }
     let result = session
         .client
         .write("quoratectl cluster settings", async |channel, write| {

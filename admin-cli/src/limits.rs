@@ -150,13 +150,7 @@ pub async fn set_override(session: &Session, asked: LimitOverride) -> Result<Com
 }
 
 async fn grant(session: &Session, asked: LimitGrant) -> Result<CommandOutput, Failure> {
-    let bucket = LimitUsageRequest { rule_only: true, ..bucket(session, asked.bucket).await? };
-    if asked.credit {
-        // A node of an older release would ignore `credit`, and grant for one window only.
-        let reply = session.client.read(async |channel| resources(channel).limit_usage(bucket.clone()).await).await?;
-        crate::cluster::require_level(reply.feature_level, proto::LEDGER_LEVEL)?;
-    }
-    let LimitUsageRequest { name, subject, overflow, .. } = bucket;
+    let LimitUsageRequest { name, subject, overflow, .. } = bucket(session, asked.bucket).await?;
     let (amount, id) = (asked.amount, asked.id.unwrap_or_default());
     let request = GrantLimitRequest { write: None, name, subject, overflow, amount, id, credit: asked.credit };
     let result = session

@@ -36,15 +36,11 @@ const CERTIFICATE_BYTES_MAX: u64 = 16 * 1024;
 pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<CommandOutput, Failure> {
     match verb {
         OperatorsVerb::Create { name, role, team, new, allowed_roles } => {
-            if team.is_some() {
-                crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
-            }
             let (role, team) = (role_name(role), team.unwrap_or_default());
             let request = CreateOperatorRequest { name, role, team, allowed_roles, ..CreateOperatorRequest::default() };
             issue(session, Issuance::First, request, new).await
         }
         OperatorsVerb::Reissue { name, new, revoke_earlier } => {
-            crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
             if revoke_earlier {
                 session.confirm(&format!("Reject all present certificates of operator {name}?"))?;
             }
@@ -383,11 +379,6 @@ async fn update(session: &Session, request: UpdateOperatorRequest) -> Result<Com
         "provisioner" => format!("Operator {name} has the role {role}. The roles that it may give: {roles}."),
         _ => format!("Operator {name} has the role {role}."),
     };
-    if *no_team || !team.is_empty() {
-        crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
-    } else if !role.is_empty() {
-        crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
-    }
     let call = async |channel, write| {
         OperatorsClient::new(channel).update(UpdateOperatorRequest { write: Some(write), ..request.clone() }).await
     };

@@ -105,7 +105,7 @@ pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> 
         return Err(Failure::usage(message, "name the files with -r"));
     }
     let of_files = variables.as_ref().filter(|_| !test.resources.is_empty());
-    let (files, variables) = resource_file::read_with(session, &test.resources, of_files).await?;
+    let (files, variables) = resource_file::read_with(session, &test.resources, of_files)?;
     let (fill_variables, variables) = (variables.is_some(), variables.unwrap_or_default());
     session.client.restart();
     let requests = cases.iter().map(Case::request).collect();

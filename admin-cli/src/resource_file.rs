@@ -55,11 +55,8 @@ struct DiffData {
 
 /// Applies files.
 pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Failure> {
-    let request = request(session, &apply.files, &apply.owner, apply.prune).await?;
+    let request = request(session, &apply.files, &apply.owner, apply.prune)?;
     let request = ApplyRequest { message: apply.message.unwrap_or_default(), ..request };
-    if !request.message.is_empty() || apply.watch.is_some() {
-        crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
-    }
     if apply.dry_run {
         return previewed(session, compare(session, request).await?);
     }
@@ -162,7 +159,7 @@ pub async fn diff(session: &Session, diff: Diff) -> Result<(), Failure> {
     if diff.markdown && session.printer.format() != Format::Table {
         return Err(Failure::usage("--markdown and --output exclude each other", ""));
     }
-    let planned = async { compare(session, request(session, &diff.files, &diff.owner, diff.prune).await?).await };
+    let planned = async { compare(session, request(session, &diff.files, &diff.owner, diff.prune)?).await };
     let mut reply = match planned.await {
         // The comment must not stay empty, or keep the text of an earlier commit.
         Err(failure) if diff.markdown => return session.printer.raw(&markdown::failure(&failure)).and(Err(failure)),
@@ -188,29 +185,20 @@ pub fn refusal(reply: &mut ApplyReply) -> Option<Failure> {
 }
 
 /// Reads the files of an `apply` or a `diff`.
-async fn request(
-    session: &Session,
-    files: &ResourceFiles,
-    owner: &OwnerArgs,
-    prune: bool,
-) -> Result<ApplyRequest, Failure> {
-    let (files, variables) = read(session, &files.files, &files.variables).await?;
-    if owner.owner.is_some() {
-        // A node of an older release would ignore the owner, and prune the resources of all teams.
-        crate::cluster::check_level(session, proto::OWNERS_LEVEL).await?;
-    }
+fn request(session: &Session, files: &ResourceFiles, owner: &OwnerArgs, prune: bool) -> Result<ApplyRequest, Failure> {
+    let (files, variables) = read(session, &files.files, &files.variables)?;
     let (owner, take_over) = (owner.owner.clone().unwrap_or_default(), owner.take_over);
     let (fill_variables, variables) = (variables.is_some(), variables.unwrap_or_default());
     Ok(ApplyRequest { files, prune, owner, take_over, variables, fill_variables, ..ApplyRequest::default() })
 }
 
 /// Reads files, and their variables if any option names some. The cluster fills them in.
-pub async fn read(
+pub fn read(
     session: &Session,
     files: &[PathBuf],
     options: &VariableArgs,
 ) -> Result<(Vec<admin::ResourceFile>, Option<Vec<FileVariable>>), Failure> {
-    read_with(session, files, variables(options)?.as_ref()).await
+    read_with(session, files, variables(options)?.as_ref())
 }
 
 /// Reads the variables that the options name. `None` if `$` is text.
@@ -220,7 +208,7 @@ pub fn variables(options: &VariableArgs) -> Result<Option<FileVariables>, Failur
 }
 
 /// Like [`read`], with variables that have been read. Their file may be a pipe, which can be read only once.
-pub async fn read_with(
+pub fn read_with(
     session: &Session,
     files: &[PathBuf],
     variables: Option<&FileVariables>,
@@ -231,8 +219,6 @@ pub async fn read_with(
     let files = read_filling(files, variables)?;
     session.client.restart();
     let Some(variables) = variables else { return Ok((files, None)) };
-    // A node of an older release would store `${NAME}` as text.
-    crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
     let pairs = variables.pairs().map(|(name, value)| FileVariable { name: name.clone(), value: value.clone() });
     Ok((files, Some(pairs.collect())))
 }
@@ -281,7 +267,7 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOu
         resources: u32,
         warnings: Vec<Place>,
     }
-    let (files, variables) = read(session, &validate.files.files, &validate.files.variables).await?;
+    let (files, variables) = read(session, &validate.files.files, &validate.files.variables)?;
     let checked = match files.as_slice() {
         [only] => only.name.clone(),
         several => format!("{} files", several.len()),

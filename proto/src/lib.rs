@@ -29,21 +29,6 @@ pub const PARTIAL_AUDIT: &str = "quorate-partial-audit";
 /// the node's timing, if the leader is lost meanwhile.
 pub const WRITE_TIMEOUT: &str = "quorate-write-timeout-ms";
 
-/// The feature level of owners and provisioners. `quoratectl` checks it, because older nodes would ignore their fields.
-pub const OWNERS_LEVEL: u32 = 14;
-
-/// The feature level of the voter timeout and of changes to an operator's role, which older nodes would ignore too.
-pub const UPKEEP_LEVEL: u32 = 16;
-
-/// The feature level of the usage ledger. Older nodes would take credit for a grant that ends with its window.
-pub const LEDGER_LEVEL: u32 = 17;
-
-/// The feature level of teams. Older nodes would create an operator that is not confined to its team.
-pub const TEAMS_LEVEL: u32 = 20;
-
-/// The feature level of the leader zones, which older nodes would ignore.
-pub const LEADER_ZONES_LEVEL: u32 = 26;
-
 /// The feature level from which a key in its overlap can be extended.
 pub const EXTENDED_SECRETS_LEVEL: u32 = 27;
 

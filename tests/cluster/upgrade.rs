@@ -208,7 +208,9 @@ fn data_written_by_every_release_can_be_opened() {
         holds_everything(&node, &ctl, facts, &upstream.url());
         node.client().send(get("/guarded/x").key(text(facts, "last"))).ok();
 
-        if number(&ctl.json(["cluster", "status"]), "feature_level") == u64::from(proto::LEDGER_LEVEL - 1) {
+        if number(&ctl.json(["cluster", "status"]), "feature_level")
+            == u64::from(machine::Feature::UsageLedger.level() - 1)
+        {
             lacks_the_ledger(&ctl);
         }
 

@@ -81,9 +81,6 @@ pub async fn create(session: &Session, planned: Value) -> Result<ProviderRespons
             duration::parse_positive(lasts).map_err(|error| Failure::usage(format!("lasts: {error}"), ""))?,
         ),
     };
-    if !text(&planned, "team").is_empty() {
-        crate::cluster::check_level(session, proto::TEAMS_LEVEL).await?;
-    }
     let request = CreateOperatorRequest {
         name: text(&planned, "name").to_owned(),
         role: text(&planned, "role").to_owned(),
@@ -110,8 +107,6 @@ pub async fn create(session: &Session, planned: Value) -> Result<ProviderRespons
 pub async fn update(session: &Session, prior: &Value, planned: Value) -> Result<ProviderResponse, Failure> {
     let team = text(&planned, "team").to_owned();
     let no_team = team.is_empty() && !text(prior, "team").is_empty();
-    let level = if no_team || !team.is_empty() { proto::TEAMS_LEVEL } else { proto::UPKEEP_LEVEL };
-    crate::cluster::check_level(session, level).await?;
     let (name, role) = (text(&planned, "name").to_owned(), text(&planned, "role").to_owned());
     let request = UpdateOperatorRequest { name, role, team, no_team, ..UpdateOperatorRequest::default() };
     let call = async |channel, write| {

@@ -100,11 +100,6 @@ pub async fn put(session: &Session, planned: Value) -> Result<ProviderResponse, 
             .then(|| LeaderZones { zones: texts(&planned, "leader_zones") }),
         ..PutSettingsRequest::default()
     };
-    if request.leader_zones.as_ref().is_some_and(|wanted| !wanted.zones.is_empty()) {
-        crate::cluster::check_level(session, proto::LEADER_ZONES_LEVEL).await?;
-    } else if request.voter_timeout_ms.is_some_and(|ms| ms != 0) {
-        crate::cluster::check_level(session, proto::UPKEEP_LEVEL).await?;
-    }
     let call = async |channel, write| {
         ClusterClient::new(channel).put_settings(PutSettingsRequest { write: Some(write), ..request.clone() }).await
     };

@@ -32,12 +32,10 @@ use raft::{Observation, Observed};
 use std::{collections::BTreeSet, sync::Arc};
 use tonic::{Request, Response, Status};
 
-const _: () = assert!(proto::OWNERS_LEVEL == Feature::Owners.level(), "quoratectl cannot read the table of features");
-const _: () =
-    assert!(proto::UPKEEP_LEVEL == Feature::Spares.level() && proto::UPKEEP_LEVEL == Feature::Reissue.level());
-
-const _: () = assert!(proto::LEADER_ZONES_LEVEL == Feature::LeaderZones.level());
-const _: () = assert!(proto::EXTENDED_SECRETS_LEVEL == Feature::ExtendedSecrets.level());
+const _: () = assert!(
+    proto::EXTENDED_SECRETS_LEVEL == Feature::ExtendedSecrets.level(),
+    "quoratectl cannot read the table of features"
+);
 
 /// A member that is further behind is not listed as a spare. Reports are a fraction of a second old.
 const SPARE_LAG_MAX: u64 = 1_000;

@@ -2,12 +2,10 @@
 //! which most do by reading from [`Admin::read_as`]. The replicated state checks writes again.
 
 use super::{Admin, CallingOperator};
-use machine::{Feature, Name, Registry, View, resource::Kind};
+use machine::{Name, Registry, View, resource::Kind};
 use pki::problem::Problem;
 use std::sync::Arc;
 use tonic::Code;
-
-const _: () = assert!(proto::TEAMS_LEVEL == Feature::Teams.level());
 
 impl Admin {
     /// Like [`Admin::read`], with only what the caller may see.

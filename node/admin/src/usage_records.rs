@@ -22,8 +22,6 @@ use tonic::{Code, Request, Response, Status};
 const PAGE_RECORDS: u32 = 1_000;
 const PAGE_RECORDS_MAX: u32 = 2_000;
 
-const _: () = assert!(proto::LEDGER_LEVEL == Feature::UsageLedger.level());
-
 #[tonic::async_trait]
 impl Usage for Admin {
     async fn records(&self, request: Request<UsageRecordsRequest>) -> Result<Response<UsageRecordsReply>, Status> {
