@@ -2,7 +2,7 @@
 
 use crate::command_line::{ClusterVerb, SettingsSet, SettingsVerb};
 use crate::duration;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::file;
 use crate::health;
 use crate::join_tokens;
@@ -51,7 +51,7 @@ pub async fn check_level(session: &Session, level: u32) -> Result<(), Failure> {
     if session.client.read(call).await?.feature_level < level {
         let message = format!("this needs feature level {level}");
         let hint = "upgrade every node, then run `quoratectl cluster finalize-upgrade`";
-        return Err(Failure::new(crate::exit::Exit::Refused, "feature_level", message, hint));
+        return Err(Failure::new(Exit::Refused, "feature_level", message, hint));
     }
     Ok(())
 }
@@ -115,10 +115,15 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         answer => answer?,
     };
     // The only notice so far is that the node has no proof.
-    let health = health::ask(session, !notices.is_empty()).await.unwrap_or_else(|failure| {
-        notices.push(format!("warning: the cluster's problems are unknown: {}", failure.message));
-        None
-    });
+    let health = match health::ask(session, !notices.is_empty()).await {
+        Ok(health) => Some(health),
+        // An operator of a team may read the status, but not the problems.
+        Err(failure) if failure.exit == Exit::NotPermitted => None,
+        Err(failure) => {
+            notices.push(format!("warning: the cluster's problems are unknown: {}", failure.message));
+            None
+        }
+    };
     let mut rows: Vec<Vec<String>> = reply
         .nodes
         .iter()

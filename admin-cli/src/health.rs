@@ -6,9 +6,8 @@ use crate::exit::{Exit, Failure};
 use crate::render::{Block, CommandOutput, Tone};
 use crate::renewal;
 use crate::session::Session;
-use proto::admin::{HealthProblem, HealthReply, HealthRequest, StatusRequest, cluster_client::ClusterClient};
+use proto::admin::{HealthProblem, HealthReply, HealthRequest, cluster_client::ClusterClient};
 use proto::health::HealthCode;
-use tonic::{Response, Status, transport::Channel};
 
 /// Prints the verdict, and fails unless it is `ok`.
 pub async fn run(session: &Session) -> Result<CommandOutput, Failure> {
@@ -38,17 +37,10 @@ pub async fn run(session: &Session) -> Result<CommandOutput, Failure> {
     Err(Failure::new(Exit::Refused, "unhealthy", format!("the cluster is {}", health.state), ""))
 }
 
-/// The verdict of the first node that has one; `None` if all deny the method, as older releases do. With `is_unproved`,
-/// the node need not prove that it is a voter.
-pub async fn ask(session: &Session, is_unproved: bool) -> Result<Option<HealthReply>, Failure> {
+/// A node's verdict. With `is_unproved`, the node need not prove that it is a voter.
+pub async fn ask(session: &Session, is_unproved: bool) -> Result<HealthReply, Failure> {
     let call = async |channel| ClusterClient::new(channel).health(HealthRequest {}).await;
-    for _ in session.client.endpoints() {
-        match read(session, is_unproved, call).await {
-            Err(failure) if failure.exit == Exit::NotPermitted => session.client.elsewhere(),
-            reply => return reply.map(Some),
-        }
-    }
-    Ok(None)
+    if is_unproved { session.client.read_unproved(call).await } else { session.client.read(call).await }
 }
 
 /// The problems for people, with each remedy once; `None` if there are none.
@@ -68,26 +60,10 @@ async fn verdict(session: &Session) -> Result<HealthReply, Failure> {
         Err(failure) if failure.is_no_leader() => (ask(session, true).await?, Some(failure)),
         health => (health?, None),
     };
-    let mut problems = match health {
-        Some(health) => health.problems,
-        None => {
-            // This fails too if the operator is the one that is denied.
-            let status = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
-            read(session, unproved.is_some(), status).await?;
-            vec![HealthCode::OlderRelease.problem("", "the nodes that respond cannot judge their health".to_owned())]
-        }
-    };
+    let mut problems = health.problems;
     // No write would have been accepted, whatever a node without a proof says.
     if let Some(failure) = unproved.filter(|_| !problems.iter().any(HealthProblem::is_critical)) {
         problems.push(HealthCode::NoLeader.problem("", failure.message));
     }
     Ok(HealthReply::of(problems))
-}
-
-async fn read<T>(
-    session: &Session,
-    is_unproved: bool,
-    call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-) -> Result<T, Failure> {
-    if is_unproved { session.client.read_unproved(call).await } else { session.client.read(call).await }
 }

@@ -88,9 +88,8 @@ remedies! {
         StatesDiffer => "only a bug in the state machine causes it; the life test replaces nodes as its remedy says",
         RecordsCrowded => "it needs thousands of closed windows, so its test is that of the ledger's maxima",
         ResourcesUnreadable => "it needs a later release than the one under test",
-        OlderRelease => "it needs a release before 0.4.0, which cannot run beside this one",
         ProtectionIneffective => "it needs the data of an earlier release, so its test is in `upgrade::lenient`",
-        UnsupportedMix => "it needs the programs of 0.7.0, so its test is in `upgrade::rolling`",
+        UnsupportedMix => "it needs the programs of a release before the last, so its test is that of the health rules",
     }
 }
 

@@ -67,35 +67,6 @@ fn a_leader_behind_a_closed_port_hands_over_beside_older_voters() {
 }
 
 #[test]
-#[ignore = "builds an earlier release, which takes minutes"]
-fn health_names_an_unsupported_mix_until_all_nodes_are_upgraded() {
-    let older = Release::of("c7c14c6").quorate();
-    let mut cluster = Cluster::start_changed(3, |node| {
-        if node.name != "n3" {
-            node.program.clone_from(&older);
-        }
-    });
-    let named = |cluster: &Cluster, count: usize| {
-        eventually("health names the nodes", || {
-            let health = cluster.ctl_at(3).run_json(["cluster", "health"]);
-            if health.stdout.matches("unsupported_mix").count() == count && !health.stdout.contains("no_leader") {
-                Ok(())
-            } else {
-                Err(health)
-            }
-        })
-    };
-    named(&cluster, 2);
-    for node in &mut cluster.nodes {
-        node.stop();
-        node.program = tests::programs::quorate().into();
-    }
-    cluster.nodes.iter_mut().for_each(Node::run);
-    cluster.node_mut(3).wait_ready();
-    named(&cluster, 0);
-}
-
-#[test]
 #[ignore = "builds the release before, which takes minutes"]
 fn credit_teams_and_places_outlast_an_upgrade_that_loses_a_member() {
     const CREDIT: u64 = 1_000_000;

@@ -15,7 +15,7 @@ fn healthy(count: usize) -> HealthFacts {
             _ => NodeRole::Eligible,
         },
         is_reachable: true,
-        release: ("0.8.0".into(), 20),
+        release: ("0.14.0".into(), 26),
         clock_offset_ms: Some(-3),
         certificate_end_ms: Some(NOW_MS + 11 * DAY_MS),
         report: Some(NodeHealthReport { settings: vec![setting("timing", "lan", false)], ..Default::default() }),
@@ -78,8 +78,8 @@ fn after(count: usize, change: impl FnOnce(&mut HealthFacts)) -> Vec<String> {
 fn every_code_has_facts_that_cause_it() {
     for code in Code::ALL {
         let (node, change): (&str, fn(&mut HealthFacts)) = match code {
-            // `quoratectl` finds these two.
-            Code::NoResponse | Code::OlderRelease => continue,
+            // `quoratectl` finds this one.
+            Code::NoResponse => continue,
             Code::NoLeader => ("", |it| it.has_leader = false),
             Code::WritesBlocked => ("n1", |it| report(it, 1).disk_low = true),
             Code::StatesDiffer => ("n3", |it| job(it, 1).differing.push("n3".into())),
@@ -98,7 +98,7 @@ fn every_code_has_facts_that_cause_it() {
             Code::TooFewVoters => ("", |it| it.voters_wanted = 5),
             Code::AddressUnreachable => ("n3", |it| it.nodes[2].unreachable_address = Some("typo:7400".into())),
             Code::NoReport => ("n3", |it| it.nodes[2].report = None),
-            Code::UnsupportedMix => ("n2", |it| it.nodes[1].release = ("0.7.0".into(), 19)),
+            Code::UnsupportedMix => ("n2", |it| it.nodes[1].release = ("0.13.0".into(), 25)),
             Code::DiskLow => ("n2", |it| report(it, 2).disk_low = true),
             Code::MembershipStuck => ("n3", |it| it.nodes[2].role = NodeRole::Eligible),
             Code::VoteMoved => ("n3", |it| it.former_voters.push("n3".into())),
