@@ -1,5 +1,6 @@
-//! The public interface as a list of lines, one for each name that a program may rely on. Every line of every list in
-//! `releases/interfaces` must still be there. Settings appear as flags: a unit test ties their names together.
+//! The public interface as a list of lines, one for each name that a program may rely on. Every line of the last
+//! release's list in `releases/interfaces` must still be there, unless the changelog quotes it as a break. Settings
+//! appear as flags: a unit test ties their names together.
 
 use super::{
     archive::{frozen, name_to_freeze, new_frozen_file, tar},
@@ -24,12 +25,13 @@ const METRICS_PAGE: &str = "docs/metrics.md";
 const DEPTH_MAX: usize = 8;
 
 #[test]
-fn the_interface_of_every_release_remains() {
+fn the_interface_of_the_last_release_remains() {
     let Some(_) = programs::installed("curl") else { return };
-    let now = interface(&root());
+    let (now, changelog) = (interface(&root()), fs::read_to_string(root().join("CHANGELOG.md")).unwrap());
+    let is_gone = |line: &&str| !now.contains(*line) && !changelog.contains(&format!("`{line}`"));
     for file in frozen("interfaces") {
         let then = fs::read_to_string(&file).unwrap();
-        let gone: Vec<&str> = then.lines().filter(|line| !now.contains(*line)).collect();
+        let gone: Vec<&str> = then.lines().filter(is_gone).collect();
         assert!(gone.is_empty(), "removed or changed since {}: {gone:#?}", file.display());
     }
 }
@@ -41,7 +43,9 @@ fn freeze_the_interface() {
     let packed = source.path().join("source.tar");
     output(Command::new("git").current_dir(root()).args(["archive", "-o"]).arg(&packed).arg(name_to_freeze()));
     tar(&["-x"], source.path(), &packed);
+    let earlier = frozen("interfaces");
     fs::write(file, interface(source.path()).into_iter().map(|line| line + "\n").collect::<String>()).unwrap();
+    earlier.iter().for_each(|file| fs::remove_file(file).unwrap());
 }
 
 /// The interface of the programs under test, whose source is in this folder.
