@@ -14,7 +14,7 @@ use serde::Serialize;
 use std::{
     collections::BTreeMap,
     fs::{self, File, OpenOptions},
-    io::{self, Write},
+    io::{self, Read, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
@@ -144,33 +144,12 @@ fn shown(file: &Path) -> String {
 
 fn read(file: &Path, source: ImportSource) -> io::Result<String> {
     let most = u64::try_from(TEXT_BYTES_MAX).unwrap_or(u64::MAX);
-    let mut bytes = if file == Path::new("-") {
-        text_file::bytes(io::stdin(), most)?
+    let input: Box<dyn Read> = if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
+    // nginx reads bytes, so its comments may be in any encoding. Its parser rejects malformed text elsewhere.
+    if matches!(source, ImportSource::Nginx) {
+        text_file::read_lossy(input, most)
     } else {
-        text_file::bytes(File::open(file)?, most)?
-    };
-    // Only UTF-16 has zero bytes.
-    if matches!(source, ImportSource::Nginx) && !bytes.contains(&0) && str::from_utf8(&bytes).is_err() {
-        mask_comments(&mut bytes);
-    }
-    text_file::decode(bytes)
-}
-
-/// Replaces the bytes in comments that are not ASCII. nginx reads bytes, so its comments may be in any encoding.
-fn mask_comments(bytes: &mut [u8]) {
-    let (mut quote, mut is_comment, mut is_escaped, mut begins_word) = (None, false, false, true);
-    for byte in bytes {
-        match *byte {
-            b'\n' if is_comment => is_comment = false,
-            0x80.. if is_comment => *byte = b'?',
-            _ if is_comment || is_escaped => is_escaped = false,
-            b'\\' => is_escaped = true,
-            other if quote.is_some() => quote = quote.filter(|quote| *quote != other),
-            b'"' | b'\'' if begins_word => quote = Some(*byte),
-            b'#' if begins_word => is_comment = true,
-            _ => {}
-        }
-        begins_word = byte.is_ascii_whitespace() || b";{}".contains(byte);
+        text_file::read(input, most)
     }
 }
 

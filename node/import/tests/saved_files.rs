@@ -35,7 +35,7 @@ fn resource_errors(text: &str) -> Vec<String> {
 #[test]
 fn every_user_of_a_password_file_is_found() {
     let wide: Vec<u8> = "\u{feff}ann:x\r\nbob:x\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for bytes in [&wide[..], b"ann:x\rbob:x\r", b"#\n#\nann:x\rbob:x\n", "\u{feff}ann:x\n\u{feff}bob:x".as_bytes()] {
+    for bytes in [&wide[..], b"#\n#\nann:x\rbob:x\n", "\u{feff}ann:x\n\u{feff}bob:x".as_bytes()] {
         let text = imported(ImportSource::Htpasswd, bytes).unwrap();
         assert!(text.ends_with("\"ann\",ann@users\n\"bob\",bob@users\n"), "{text}");
     }
@@ -49,7 +49,7 @@ fn nginx_may_have_another_encoding_only_in_comments() {
     };
     assert!(with(b"# it's f\xfcr us\nproxy_set_header A 'b';# \xe4").unwrap().contains("a.test"));
     for line in [&b"proxy_set_header A \"b #\xfc\";"[..], b"proxy_set_header A b#\xfc;"] {
-        assert!(with(line).unwrap_err().ends_with("line 2 is not valid UTF-8: save it as UTF-8"));
+        assert!(with(line).unwrap_err().ends_with(":2:1: the line is not valid UTF-8: save the file as UTF-8"));
     }
 }
 

@@ -1,8 +1,10 @@
 //! Reads a text file that a person saved. The commands of both programs read such files here, so all accept the same
-//! ones: UTF-8 with or without a byte-order mark, and UTF-16. Other encodings cannot be told apart, so they are errors.
+//! ones: UTF-8 with or without a byte-order mark, and UTF-16 with one. Other encodings cannot be told apart, so they are
+//! errors. Lines end with LF or CRLF. CRLF is kept: every parser accepts it, and an attached file is stored as it is.
 //!
 //! Errors do not name the file, and never quote it: it may hold a secret.
 
+use encoding_rs::{Encoding, UTF_8};
 use std::{
     fs::File,
     io::{self, ErrorKind, Read},
@@ -17,19 +19,26 @@ pub fn open(path: &Path, bytes_max: u64) -> io::Result<String> {
     read(File::open(path)?, bytes_max)
 }
 
-/// Reads text to its end.
+/// Reads text to its end, without its byte-order mark.
 ///
 /// # Errors
-/// As [`bytes`] and [`decode`].
+/// As [`read_lossy`], and [`ErrorKind::InvalidData`] with the line of the first bytes that are not text.
 pub fn read(source: impl Read, bytes_max: u64) -> io::Result<String> {
-    decode(bytes(source, bytes_max)?)
+    let (text, malformed) = decode(&bytes(source, bytes_max)?)?;
+    let Some(encoding) = malformed else { return Ok(text) };
+    let line = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default().split('\n').count();
+    Err(invalid(&format!("line {line} is not valid {}", encoding.name())))
 }
 
-/// Reads bytes to their end.
+/// Like [`read`], but bytes that are not text become [`char::REPLACEMENT_CHARACTER`].
 ///
 /// # Errors
-/// An I/O error, or [`ErrorKind::FileTooLarge`] above `bytes_max`.
-pub fn bytes(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
+/// An I/O error, [`ErrorKind::FileTooLarge`] above `bytes_max`, or [`ErrorKind::InvalidData`] for a file of another format.
+pub fn read_lossy(source: impl Read, bytes_max: u64) -> io::Result<String> {
+    Ok(decode(&bytes(source, bytes_max)?)?.0)
+}
+
+fn bytes(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > bytes_max {
@@ -41,49 +50,25 @@ pub fn bytes(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Converts bytes to text without a byte-order mark. If most lines end with CR alone, those end with LF instead. CRLF
-/// is kept: every parser accepts it, and an attached file is stored as it is.
-///
-/// # Errors
-/// [`ErrorKind::InvalidData`], with the line of the first byte that is not text.
-pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
-    let mut text = match bytes.as_slice() {
+/// The text, and its encoding if some bytes are malformed in it.
+fn decode(bytes: &[u8]) -> io::Result<(String, Option<&'static Encoding>)> {
+    match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(invalid("the file is UTF-32")),
+        [1..=0x7f, 0, 1..=0x7f, 0, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => {
+            return Err(invalid("the file is UTF-16 without a byte-order mark"));
+        }
         [b'P', b'K', 3, 4, ..] => {
             let message = "the file is a workbook or an archive, not text: export it as CSV, or unpack it";
             return Err(io::Error::new(ErrorKind::InvalidData, message));
         }
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, 1..=0x7f, 0, ..] => utf16(&bytes, u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => utf16(&bytes, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes).map_err(|error| {
-            let valid = error.as_bytes().get(..error.utf8_error().valid_up_to()).unwrap_or_default();
-            invalid(&format!("line {} is not valid UTF-8", last_line(valid)))
-        })?,
-    };
-    text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
-    let (lone_returns, line_feeds) = line_ends(text.as_bytes());
-    Ok(if lone_returns > line_feeds { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
-    let (pairs, rest) = bytes.as_chunks();
-    let mut text = String::with_capacity(pairs.len());
-    let broken = |text: &str| invalid(&format!("line {} is not valid UTF-16", last_line(text.as_bytes())));
-    for letter in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        text.push(letter.map_err(|_| broken(&text))?);
+        _ => {}
     }
-    if rest.is_empty() { Ok(text) } else { Err(broken(&text)) }
-}
-
-/// Counts each CR that no LF follows, and each LF.
-fn line_ends(text: &[u8]) -> (usize, usize) {
-    let lone_returns = text.split(|byte| *byte == b'\r').skip(1).filter(|after| !after.starts_with(b"\n")).count();
-    (lone_returns, text.split(|byte| *byte == b'\n').count() - 1)
-}
-
-fn last_line(text: &[u8]) -> usize {
-    let (lone_returns, line_feeds) = line_ends(text);
-    1 + line_feeds + if lone_returns > line_feeds { lone_returns } else { 0 }
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    // A parser would see one line, and a comment at its start would hide the whole file.
+    if text.trim_end().contains('\r') && !text.trim_end().contains('\n') {
+        return Err(io::Error::new(ErrorKind::InvalidData, "lines end with CR alone: save it with LF or CRLF"));
+    }
+    Ok((text.trim_start_matches('\u{feff}').to_owned(), is_malformed.then_some(encoding)))
 }
 
 fn invalid(cause: &str) -> io::Error {

@@ -13,24 +13,24 @@ fn wide(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
 #[test]
 fn every_unicode_encoding_gives_the_same_text() {
     let text = "a: ü😀\r\nb: 2\n";
-    for saved in [text.to_owned(), format!("\u{feff}{text}")] {
-        for bytes in [wide(&saved, u16::to_le_bytes), wide(&saved, u16::to_be_bytes), saved.into_bytes()] {
-            assert_eq!(told(&bytes), text, "{bytes:?}");
-        }
+    let marked = format!("\u{feff}{text}");
+    for bytes in [wide(&marked, u16::to_le_bytes), wide(&marked, u16::to_be_bytes), marked.into_bytes(), text.into()] {
+        assert_eq!(told(&bytes), text, "{bytes:?}");
     }
 }
 
 #[test]
-fn a_carriage_return_ends_lines_only_where_most_lines_end_so() {
-    assert_eq!(told(b"a\rb\rc\r\n"), "a\nb\nc\n");
+fn lines_that_end_with_a_carriage_return_alone_are_an_error() {
+    assert_eq!(told(b"a\rb\rc\r\n"), "lines end with CR alone: save it with LF or CRLF");
     assert_eq!(told(b"# a\rb\nc\n"), "# a\rb\nc\n");
+    assert_eq!(told(b"a\r"), "a\r");
 }
 
 #[test]
 fn unreadable_text_is_reported_with_its_line_and_the_remedy() {
     assert_eq!(told(b"a\r\nb\r\nB\xfcro"), "line 3 is not valid UTF-8: save it as UTF-8");
-    assert_eq!(told(b"a\rB\xfcro"), "line 2 is not valid UTF-8: save it as UTF-8");
-    assert_eq!(told(b"\xff\xfea\0\n\0b"), "line 2 is not valid UTF-16: save it as UTF-8");
+    assert_eq!(told(b"a\0b\0"), "the file is UTF-16 without a byte-order mark: save it as UTF-8");
+    assert_eq!(told(b"\xff\xfea\0\n\0b"), "line 2 is not valid UTF-16LE: save it as UTF-8");
     assert_eq!(told(b"\xff\xfe\0\0a\0\0\0"), "the file is UTF-32: save it as UTF-8");
     assert!(told(b"PK\x03\x04").contains("export it as CSV"));
     assert_eq!(told(&[b'a'; 64]).len(), 64);

@@ -206,6 +206,9 @@ impl Budget<'_> {
             }
             let wrong = |line: u32, message: &str| Err(mistake(name, line, message));
             match token {
+                NginxToken::Word(word) if word.contains(char::REPLACEMENT_CHARACTER) => {
+                    return wrong(reader.line, "the line is not valid UTF-8: save the file as UTF-8");
+                }
                 NginxToken::Word(word) => words.push(word),
                 NginxToken::Close => {
                     if let Some(first) = words.first() {
