@@ -1,10 +1,11 @@
 //! Local file I/O: bounded reads, and atomic, durable writes. Callers interpret the contents.
 
 use crate::exit::Failure;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
 
 /// Reads a text file, or standard input for `-`. Fails above `bytes_max`. Returns the text and the file's name for
 /// error messages.
@@ -29,7 +30,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     let aside = StagedFile::create(&target, mode)?;
     if let Ok(old) = fs::metadata(&target) {
         // Other users may not give a file away, and own the new one as before.
-        let _ = std::os::unix::fs::fchown(&aside.file, Some(old.uid()), Some(old.gid()));
+        let _ = std::os::unix::fs::fchown(aside.file.as_file(), Some(old.uid()), Some(old.gid()));
     }
     aside.write(bytes)?;
     aside.publish()
@@ -37,10 +38,8 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
 
 /// A temporary file next to its target. Removed on drop unless it was published.
 pub struct StagedFile {
-    file: File,
-    path: PathBuf,
+    file: NamedTempFile,
     target: PathBuf,
-    published: bool,
 }
 
 impl StagedFile {
@@ -48,39 +47,32 @@ impl StagedFile {
     /// published.
     pub fn create(target: &Path, mode: u32) -> Result<Self, Failure> {
         let mut name = target.file_name().unwrap_or_default().to_owned();
-        name.push(format!(".partial-{}", std::process::id()));
-        let path = target.with_file_name(name);
-        let file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&path)
+        name.push(".partial-");
+        let file = tempfile::Builder::new()
+            .prefix(&name)
+            .permissions(Permissions::from_mode(mode))
+            .tempfile_in(folder_of(target))
             .map_err(|error| unwritable(target, &error))?;
-        Ok(Self { file, path, target: target.to_owned(), published: false })
+        Ok(Self { file, target: target.to_owned() })
     }
 
     /// Appends bytes.
     pub fn write(&self, bytes: &[u8]) -> Result<(), Failure> {
-        (&self.file).write_all(bytes).map_err(|error| unwritable(&self.path, &error))
+        self.file.as_file().write_all(bytes).map_err(|error| unwritable(self.file.path(), &error))
     }
 
-    /// Syncs the file and renames it to its target.
-    pub fn publish(mut self) -> Result<(), Failure> {
-        let synced = self.file.sync_all().and_then(|()| fs::rename(&self.path, &self.target));
-        synced.map_err(|error| unwritable(&self.target, &error))?;
-        self.published = true;
-        let parent = self.target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(parent).and_then(|dir| dir.sync_all()).map_err(|error| unwritable(parent, &error))
+    /// Syncs the file, renames it to its target, and syncs the folder.
+    pub fn publish(self) -> Result<(), Failure> {
+        let Self { file, target } = self;
+        file.as_file().sync_all().map_err(|error| unwritable(&target, &error))?;
+        file.persist(&target).map_err(|failed| unwritable(&target, &failed.error))?;
+        let folder = folder_of(&target);
+        File::open(folder).and_then(|dir| dir.sync_all()).map_err(|error| unwritable(folder, &error))
     }
 }
 
-impl Drop for StagedFile {
-    fn drop(&mut self) {
-        if !self.published {
-            // A failed cleanup cannot be handled, and the original failure is reported anyway.
-            let _ = fs::remove_file(&self.path);
-        }
-    }
+fn folder_of(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Failure {
@@ -95,7 +87,6 @@ pub fn unwritable(path: &Path, error: &io::Error) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn a_replaced_file_has_the_new_content_and_mode() {
