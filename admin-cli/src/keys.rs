@@ -14,7 +14,6 @@ use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use crate::written::Written;
 use crate::{client, duration, file, moment};
-use aws_lc_rs::digest::{SHA256, digest};
 use clap::ValueEnum;
 use proto::admin::keys_client::KeysClient;
 use proto::admin::{
@@ -115,7 +114,7 @@ pub async fn resolve(session: &Session, written: &str) -> Result<String, Failure
     if is_id(id) || id.len() < IMPORTED_BYTES_MIN {
         return Ok(id.to_owned());
     }
-    let hash: String = digest(&SHA256, written.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash = client::sha256(written.as_bytes());
     Ok(find(session, &format!("sha256:{hash}")).await?.id)
 }
 

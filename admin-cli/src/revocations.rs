@@ -76,7 +76,7 @@ pub async fn certificate(session: &Session, fingerprint: &str, ends_at_ms: u64) 
         })
         .await?;
     let written = Written::from(result);
-    let sha256: String = sha256.iter().map(|byte| format!("{byte:02x}")).collect();
+    let sha256 = hex::encode(sha256);
     let people = vec![Block::Text(format!("The certificate is revoked.\n{}", written.sentence())), written.table()];
     let notices = written.notices();
     Ok(CommandOutput::new(Data { sha256, written }, people).with_notices(notices))
@@ -85,11 +85,7 @@ pub async fn certificate(session: &Session, fingerprint: &str, ends_at_ms: u64) 
 /// Parses 64 hexadecimal digits, with or without colons, optionally after openssl's `...=` prefix.
 fn digest(written: &str) -> Option<Vec<u8>> {
     let digits = written.rsplit('=').next()?.replace(':', "");
-    let is_digest = digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-    is_digest.then(|| {
-        let pairs = (0..digits.len()).step_by(2).filter_map(|at| digits.get(at..at + 2));
-        pairs.filter_map(|pair| u8::from_str_radix(pair, 16).ok()).collect()
-    })
+    hex::decode(digits).ok().filter(|bytes| bytes.len() == 32)
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use prost::Message;
 use proto::MEMBERSHIP_LABEL;
 use proto::admin::{MembershipStatement, ProveMembershipReply};
 use std::collections::BTreeSet;
-use std::fmt::Write;
 
 /// Length of the random challenge that a statement must echo, which prevents replay.
 pub const CHALLENGE_BYTES: usize = 32;
@@ -25,11 +24,7 @@ pub fn fingerprint(public_key: &[u8]) -> String {
 
 /// SHA-256 in hexadecimal.
 pub fn sha256(bytes: &[u8]) -> String {
-    digest(&SHA256, bytes).as_ref().iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string does not fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(digest(&SHA256, bytes))
 }
 
 /// What a valid proof says about the cluster.

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The fingerprint by which a context identifies a voter's key.
 pub fn fingerprint(key: &KeyPair) -> String {
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &key.subject_public_key_info());
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest)
 }
 
 /// A test CA.

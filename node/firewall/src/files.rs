@@ -68,7 +68,7 @@ impl RuleFiles {
             digest.update((text.len() as u64).to_le_bytes());
             digest.update(text);
         }
-        digest.finalize().iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(digest.finalize().get(..8).unwrap_or_default())
     }
 
     /// The rule set's configuration. Falls back to the shipped example.

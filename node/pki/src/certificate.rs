@@ -2,8 +2,8 @@
 //! that a CA of the cluster signed the certificate, and the cluster port checks that its holder is still authorized.
 
 use super::{BACKDATE, PkiError, node_server_name};
-use data_encoding::BASE64;
 use machine::{Name, member::NodeId};
+use pem::{EncodeConfig, LineEnding, Pem};
 use rustls::{InconsistentKeys, sign::CertifiedKey};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::time::Duration;
@@ -151,15 +151,5 @@ pub fn read_all(pem: &str) -> Result<Vec<CertificateDer<'static>>, PkiError> {
 /// Encodes a certificate as PEM.
 #[must_use]
 pub fn to_pem(der: &CertificateDer<'_>) -> String {
-    let encoded = BASE64.encode(der);
-    let mut pem = String::from("-----BEGIN CERTIFICATE-----\n");
-    let mut rest = encoded.as_str();
-    while !rest.is_empty() {
-        let (line, after) = rest.split_at_checked(64).unwrap_or((rest, ""));
-        pem.push_str(line);
-        pem.push('\n');
-        rest = after;
-    }
-    pem.push_str("-----END CERTIFICATE-----\n");
-    pem
+    pem::encode_config(&Pem::new("CERTIFICATE", der.to_vec()), EncodeConfig::new().set_line_ending(LineEnding::LF))
 }
