@@ -3,7 +3,6 @@
 //! Events contain text from clients, tokens and other servers. The writer makes each event safe, so that no call site
 //! has to. In a running node, no caller waits for the reader: see [`detach`].
 
-mod destination;
 mod process;
 mod queue;
 mod repeats;

@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 pub(crate) mod client_socket;
 pub(crate) mod coalesced_writer;
+pub(crate) mod destination;
 pub(crate) mod gathered_writer;
 pub(crate) mod held;
 pub(crate) mod http2_stream;

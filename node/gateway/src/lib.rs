@@ -26,7 +26,8 @@ pub use client::key_use::KeyUseReport;
 pub use forward::{UpstreamLoad, connect_cause::ConnectCause, health::TargetStatus};
 pub use io::process_memory::memory_default;
 pub use io::{
-    output::{LogDisk, LogFlush, LogOutput, LogProgress},
+    destination::LogDestination,
+    output::{LogDisk, LogFlush, LogProgress},
     secret::SecretSource,
 };
 pub use options::{

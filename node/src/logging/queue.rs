@@ -3,8 +3,8 @@
 //!
 //! A line gets its `sequence` as it arrives, so the numbers ascend, and a line that is dropped later leaves a gap.
 
-use super::{LogReserve, destination::LogDestination, process_id};
-use gateway::{LogFlush, LogProgress};
+use super::{LogReserve, process_id};
+use gateway::{LogDestination, LogFlush, LogProgress, LogRoom};
 use parking_lot::{Condvar, Mutex};
 use std::{
     collections::VecDeque,
@@ -85,10 +85,10 @@ impl LineQueue {
         let (own, (tell, told)) = (Arc::clone(&queue), mpsc::sync_channel(1));
         let name = if path.is_some() { "admin-log" } else { "log" };
         thread::Builder::new().name(name.to_owned()).spawn(move || {
-            let mut destination = LogDestination::open(path, reserve, &own.progress);
+            let mut destination = LogDestination::file_or_stderr(path, &own.progress);
             let _ = tell.send(destination.error());
             loop {
-                own.write_next(&mut destination);
+                own.write_next(&mut destination, reserve.as_ref());
                 report(&own.progress);
             }
         })?;
@@ -157,18 +157,50 @@ impl LineQueue {
         self.arrived.notify_one();
     }
 
-    fn write_next(&self, destination: &mut LogDestination) {
+    fn write_next(&self, destination: &mut LogDestination, reserve: Option<&LogReserve>) {
         let LineBatch { text, receipts, must_reopen } = self.next_batch();
         if must_reopen {
             destination.reopen(&self.progress);
         }
-        let is_written = !text.is_empty() && destination.write(&text, !receipts.is_empty(), &self.progress);
-        if is_written && !receipts.is_empty() && destination.sync(receipts.len(), &self.progress) {
-            for receipt in receipts {
-                // The caller may have stopped waiting.
-                let _ = receipt.send(());
-            }
+        if text.is_empty() {
+            return;
         }
+        // Lines that a call waits for may use the reserve, so that an admin can still save a backup of a node whose disk
+        // is low.
+        if let Err(error) = self.prepare(destination, reserve.filter(|_| receipts.is_empty())) {
+            return self.drop_lines(text.lines().count(), &error);
+        }
+        if destination.write(text.as_bytes(), &self.progress).is_err() || receipts.is_empty() {
+            return;
+        }
+        if let Some(file) = destination.regular_file()
+            && let Err(error) = self.progress.busy(|| file.sync_data())
+        {
+            return self.drop_lines(receipts.len(), &error);
+        }
+        for receipt in receipts {
+            // The caller may have stopped waiting.
+            let _ = receipt.send(());
+        }
+    }
+
+    /// Checks that a collector can find the file, and that its disk has room beyond the reserve.
+    fn prepare(&self, destination: &mut LogDestination, reserve: Option<&LogReserve>) -> io::Result<()> {
+        destination.open_if_closed(&self.progress);
+        if destination.has_path() {
+            destination.replace_if_deleted(&self.progress)?;
+        }
+        match reserve.zip(destination.regular_file()) {
+            Some((reserve, file)) if !self.progress.busy(|| reserve.admits_admin_lines(file)) => {
+                Err(LogRoom::shortage())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn drop_lines(&self, count: usize, cause: &io::Error) {
+        self.progress.note_write(Some(cause));
+        self.progress.count_dropped(count);
     }
 
     /// The next lines. Empty if none has arrived within [`REST_INTERVAL`].

@@ -67,7 +67,7 @@ pub(crate) struct SystemDisk;
 impl LogDisk for SystemDisk {}
 
 /// Writes whole lines to one destination.
-pub struct LogOutput {
+pub(super) struct LogOutput {
     file: File,
     disk: Arc<dyn LogDisk>,
     end: Arc<Mutex<LineEnd>>,
@@ -117,16 +117,8 @@ pub enum LogFlush {
 }
 
 impl LogOutput {
-    /// Takes over an open destination.
-    ///
-    /// # Errors
-    /// If the system cannot tell which file it is.
-    pub fn new(file: File) -> io::Result<Self> {
-        Self::on(Arc::new(SystemDisk), file)
-    }
-
-    /// Like [`Self::new`], with other system calls.
-    pub(crate) fn on(disk: Arc<dyn LogDisk>, file: File) -> io::Result<Self> {
+    /// Takes over an open destination. Fails if the system cannot tell which file it is.
+    pub(super) fn new(disk: Arc<dyn LogDisk>, file: File) -> io::Result<Self> {
         let identity = file.metadata().map(|it| (it.dev(), it.ino()))?;
         let mut open = OPEN.lock();
         open.retain(|(_, end)| end.strong_count() > 0);
@@ -140,13 +132,7 @@ impl LogOutput {
     }
 
     /// Writes lines that each end with a line break. After an error, drops the rest. Blocks as long as the destination does.
-    pub fn write(&mut self, lines: &[u8], progress: &LogProgress) {
-        // `progress` has the error.
-        let _ = self.try_write(lines, progress);
-    }
-
-    /// Like [`Self::write`], for a caller that acts on the error.
-    pub(crate) fn try_write(&mut self, mut lines: &[u8], progress: &LogProgress) -> io::Result<()> {
+    pub(super) fn write(&mut self, mut lines: &[u8], progress: &LogProgress) -> io::Result<()> {
         progress.busy(|| {
             while !lines.is_empty() {
                 let length = whole_lines(lines, if self.is_slow { SLOW_WRITE_BYTES } else { WRITE_BYTES });
@@ -165,11 +151,11 @@ impl LogOutput {
     }
 
     /// Makes the written lines durable. Blocks as long as the disk does.
-    pub(crate) fn sync(&self) -> io::Result<()> {
+    pub(super) fn sync(&self) -> io::Result<()> {
         self.disk.sync(&self.file).inspect_err(|_| *self.end.lock() = LineEnd::Unknown)
     }
 
-    pub(crate) const fn file(&self) -> &File {
+    pub(super) const fn file(&self) -> &File {
         &self.file
     }
 
@@ -278,11 +264,6 @@ impl LogProgress {
         Some((state.dropped, state.error.clone().unwrap_or_else(|| "the destination is too slow".to_owned())))
     }
 
-    /// Whether the latest write failed.
-    pub fn last_write_failed(&self) -> bool {
-        self.state.lock().error.is_some()
-    }
-
     /// What is wrong with the log now, in words that follow its name.
     pub fn fault(&self) -> Option<String> {
         self.state.lock().fault(Instant::now())
@@ -335,8 +316,8 @@ mod tests {
         let writer = File::from(OwnedFd::from(writer));
         let line = |letter: &str| letter.repeat(300_000) + "\n";
         for letter in ["a", "b"] {
-            let mut output = LogOutput::new(writer.try_clone().unwrap()).unwrap();
-            thread::spawn(move || output.write(line(letter).repeat(10).as_bytes(), &LogProgress::new("test")));
+            let mut output = LogOutput::new(Arc::new(SystemDisk), writer.try_clone().unwrap()).unwrap();
+            thread::spawn(move || output.write(line(letter).repeat(10).as_bytes(), &LogProgress::new("test")).unwrap());
         }
         drop(writer);
         let mut text = String::new();
@@ -350,8 +331,9 @@ mod tests {
         for (before, after) in [("", "new\n"), ("old\n", "old\nnew\n"), ("ol", "ol\nnew\n")] {
             let file = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&file, before).unwrap();
-            let mut output = LogOutput::new(File::options().append(true).open(&file).unwrap()).unwrap();
-            output.write(b"new\n", &LogProgress::new("test"));
+            let mut output =
+                LogOutput::new(Arc::new(SystemDisk), File::options().append(true).open(&file).unwrap()).unwrap();
+            output.write(b"new\n", &LogProgress::new("test")).unwrap();
             assert_eq!(std::fs::read_to_string(&file).unwrap(), after);
         }
     }

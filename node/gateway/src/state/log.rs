@@ -19,7 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use required::{SyncStatus, SyncWaiter};
 use sink::Sink;
 use std::{
-    io::{self, ErrorKind},
+    io::ErrorKind,
     path::PathBuf,
     sync::{
         Arc,
@@ -190,7 +190,7 @@ impl LogWriter {
         status.set_obstacle(Some("is not open yet"));
         let run = move || {
             let sink = Sink::open(path, options, progress, status);
-            let _ = tell.send(sink.error().map(|error| io::Error::new(error.kind(), error.to_string())));
+            let _ = tell.send(sink.destination.error());
             if let Ok(buffers) = handed.recv() {
                 write_out(sink, &order, &buffers);
             }
@@ -260,7 +260,7 @@ fn write_out(mut sink: Sink, order: &Order, buffers: &[Arc<LogBuffer>]) {
             let has_required = waiters.len() > earlier;
             // INVARIANT: the file is not replaced between the write of a required line and its sync.
             if has_required && earlier == 0 {
-                required = sink.replace_if_deleted();
+                required = sink.destination.replace_if_deleted(&sink.progress);
             }
             let written = if room == LogRoom::None { sink.discard(&spare) } else { sink.write(&spare) };
             // The buffers of many workers together could exceed the reserve.

@@ -1,29 +1,18 @@
-//! The open destination of the access log: writing, syncing, and opening it again. Only the log's thread uses it, and
-//! every function may block.
+//! What the access log adds to its [`LogDestination`]: the room on its disk, and the results that required lines wait for.
+//! Only the log's thread uses it, and every function may block.
 
 use super::required::{SyncStatus, SyncWaiter};
 use crate::{
-    io::output::{LogDisk, LogOutput, LogProgress},
+    io::{
+        destination::{LogDestination, StandardStream},
+        output::LogProgress,
+    },
     options::log_writer::{LogRoom, LogSpace, LogWriterOptions},
 };
-use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, ErrorKind},
-    os::{
-        fd::{AsFd, AsRawFd},
-        unix::fs::{MetadataExt, OpenOptionsExt},
-    },
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{io, path::PathBuf, sync::Arc};
 
 pub(super) struct Sink {
-    /// `None` for standard output.
-    path: Option<PathBuf>,
-    output: io::Result<LogOutput>,
-    /// Whether the directory was synced since the file was opened. Until then, a power loss can remove a new file.
-    is_name_synced: bool,
-    disk: Arc<dyn LogDisk>,
+    pub(super) destination: LogDestination,
     space: Option<Arc<dyn LogSpace>>,
     pub(super) progress: Arc<LogProgress>,
     status: Arc<SyncStatus>,
@@ -36,44 +25,22 @@ impl Sink {
         progress: Arc<LogProgress>,
         status: Arc<SyncStatus>,
     ) -> Self {
-        let output = Err(ErrorKind::NotFound.into());
         let space = options.space.filter(|_| path.is_some());
-        let mut sink = Self { path, output, is_name_synced: false, disk: options.disk, space, progress, status };
-        sink.output = sink.new_output();
+        let destination = LogDestination::new(path, StandardStream::Output, options.disk, &progress);
+        let sink = Self { destination, space, progress, status };
+        sink.note_obstacle();
         sink
     }
 
-    /// Why the destination is not open.
-    pub(super) fn error(&self) -> Option<&io::Error> {
-        self.output.as_ref().err()
-    }
-
-    /// Opens the path again. If that fails, the previous file stays in use.
     pub(super) fn reopen(&mut self) {
-        let Some(path) = self.path.clone() else { return };
-        match self.new_output() {
-            Ok(new) => self.output = Ok(new),
-            Err(error) => tracing::error!(%error, path = %path.display(), "the access log cannot be reopened"),
-        }
-    }
-
-    /// Creates the file again if it has no name. A sync of such a file succeeds, although its lines are lost.
-    pub(super) fn replace_if_deleted(&mut self) -> io::Result<()> {
-        let Ok(output) = &self.output else { return Ok(()) };
-        if self.progress.busy(|| output.file().metadata())?.nlink() > 0 {
-            return Ok(());
-        }
-        if self.path.is_none() {
-            return Err(io::Error::other("its file was deleted"));
-        }
-        self.output = Ok(self.new_output()?);
-        Ok(())
+        self.destination.reopen(&self.progress);
+        self.note_obstacle();
     }
 
     /// Which lines the disk has room for now.
     pub(super) fn room(&self) -> LogRoom {
-        match (&self.space, &self.output) {
-            (Some(space), Ok(output)) => self.progress.busy(|| space.room(output.file())),
+        match (&self.space, self.destination.regular_file()) {
+            (Some(space), Some(file)) => self.progress.busy(|| space.room(file)),
             _ => LogRoom::All,
         }
     }
@@ -85,23 +52,14 @@ impl Sink {
     }
 
     pub(super) fn write(&mut self, lines: &[u8]) -> io::Result<()> {
-        if self.output.is_err() {
-            self.output = self.new_output();
-        }
-        match &mut self.output {
-            Ok(output) => output.try_write(lines, &self.progress),
-            Err(error) => {
-                self.progress.note_write(Some(error));
-                self.progress.drop_lines(lines);
-                Err(error.kind().into())
-            }
-        }
+        self.destination.open_if_closed(&self.progress);
+        self.note_obstacle();
+        self.destination.write(lines, &self.progress)
     }
 
     /// Syncs the lines of `waiters` if they were `written`, and tells each of them the result.
     pub(super) fn sync(&mut self, written: io::Result<()>, waiters: &mut Vec<SyncWaiter>) {
-        let progress = Arc::clone(&self.progress);
-        let synced = written.and_then(|()| progress.busy(|| self.sync_file_and_name()));
+        let synced = written.and_then(|()| self.progress.busy(|| self.destination.sync_file_and_name()));
         self.status.note_sync(synced.as_ref().err());
         for waiter in waiters.drain(..) {
             // Its request may have ended.
@@ -113,40 +71,10 @@ impl Sink {
         }
     }
 
-    fn sync_file_and_name(&mut self) -> io::Result<()> {
-        let output = self.output.as_ref().map_err(|error| io::Error::from(error.kind()))?;
-        output.sync()?;
-        if !self.is_name_synced {
-            let of_directory = |error: io::Error| io::Error::new(error.kind(), format!("its directory: {error}"));
-            self.sync_directory(output.file()).map_err(of_directory)?;
-            self.is_name_synced = true;
+    /// Tells requests whether the open destination can be synced.
+    fn note_obstacle(&self) {
+        if self.destination.error().is_none() {
+            self.status.set_obstacle(self.destination.regular_file().is_none().then_some("is not a regular file"));
         }
-        Ok(())
-    }
-
-    fn sync_directory(&self, file: &File) -> io::Result<()> {
-        // The link follows symbolic links and renames, and also names the file behind standard output.
-        let name = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))
-            .or_else(|error| self.path.as_ref().map_or(Err(error), fs::canonicalize))?;
-        match self.disk.sync(&File::open(name.parent().unwrap_or(Path::new("/")))?) {
-            // Some network file systems create files synchronously, and have no sync for directories.
-            Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
-            synced => synced,
-        }
-    }
-
-    /// Opens the file for appending, or else standard output. Only the file's owner and group may read it, because it
-    /// reveals which caller calls what.
-    fn new_output(&mut self) -> io::Result<LogOutput> {
-        let (is_file, output) = self.progress.busy(|| {
-            let file: File = match &self.path {
-                Some(path) => OpenOptions::new().create(true).append(true).mode(0o640).open(path)?,
-                None => io::stdout().as_fd().try_clone_to_owned()?.into(),
-            };
-            io::Result::Ok((file.metadata()?.is_file(), LogOutput::on(Arc::clone(&self.disk), file)?))
-        })?;
-        self.status.set_obstacle((!is_file).then_some("is not a regular file"));
-        self.is_name_synced = false;
-        Ok(output)
     }
 }
