@@ -226,7 +226,7 @@ impl RevisionWriter {
 
 /// The revision that an audit entry rolled back, if it is a rollback.
 fn undone(entry: &AuditEntry) -> Option<u64> {
-    machine::resource::rolled_back(&entry.subject).filter(|_| entry.action == "resources.apply")
+    units::audit::rolled_back(&entry.action, &entry.subject)
 }
 
 impl AuditTrail {

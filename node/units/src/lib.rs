@@ -4,6 +4,7 @@
 //! The parser is our own because the syntax is narrower than that of `humantime` or `bytesize`: whole numbers only, a
 //! year of exactly 365 days as in Prometheus, and errors that say what to write.
 
+pub mod audit;
 pub mod credentials;
 pub mod export;
 pub mod folder;

@@ -228,14 +228,8 @@ pub enum Change {
     },
 }
 
-/// How the audit subject of a rollback begins. No resource is written like this.
+/// How the audit subject of a rollback begins. No resource is written like this. `units::audit` parses it.
 const ROLLBACK_OF: &str = "rollback of ";
-
-/// The revision that a change undid, given the subject of its first audit entry. `None` if it is no rollback.
-#[must_use]
-pub fn rolled_back(subject: &str) -> Option<u64> {
-    subject.strip_prefix(ROLLBACK_OF)?.split(crate::audit::SEPARATOR).next()?.parse().ok()
-}
 
 /// The total payload of the edits, in bytes.
 pub(crate) fn bytes_of(changes: &[Change]) -> usize {

@@ -100,7 +100,6 @@ fn the_history_keeps_replaced_owners_and_the_audit_log_names_a_rollback() {
     assert_eq!(replaced_owners(state), [(Ownable::Consumer(name("acme")), Some(name("api")))]);
     let subject = &state.audit.get_max().unwrap().1.subject;
     assert_eq!(subject, "rollback of 12, -consumer/acme");
-    assert_eq!(machine::resource::rolled_back(subject), Some(12));
 
     let earlier = &mut at_level(Feature::Owners.level() - 1);
     let marked = file(earlier, vec![Change::MarkRollback { revision: 12 }, put("acme")]);

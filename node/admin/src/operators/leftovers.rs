@@ -79,8 +79,7 @@ impl<'s> HandedOut<'s> {
     fn by(state: &'s State, operator: &Name) -> Self {
         let (mut handed, actor) = (Self::default(), Actor::Operator(operator.clone()));
         for entry in state.audit.values().filter(|entry| entry.actor == actor) {
-            // A subject begins with the name or id: `ci as viewer of shop`.
-            let name = entry.subject.split([' ', ',', ':']).next().unwrap_or_default();
+            let name = units::audit::leading_name(&entry.subject);
             match (entry.action.as_str(), name.parse::<KeyId>()) {
                 ("operator.create" | "operator.reissue", _) => handed.operators.extend([(name, entry.at)]),
                 ("join_token.create", _) => handed.tokens.extend([(name, entry.at)]),

@@ -63,9 +63,9 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 
 fn shortened(mut change: AuditEntry) -> AuditEntry {
     if change.action == "resources.apply"
-        && let Some((end, _)) = change.subject.match_indices(", ").nth(OBJECTS - 1)
+        && let Some(first) = units::audit::first_items(&change.subject, OBJECTS)
     {
-        change.subject.replace_range(end.., " and more");
+        change.subject = format!("{first} and more");
     }
     change
 }

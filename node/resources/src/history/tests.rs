@@ -64,7 +64,7 @@ impl TestCluster {
     fn roll_back(&mut self, revision: u64) -> Result<Vec<String>, RollbackError> {
         let undone_by = |later: u64| {
             let entry = self.0.audit.values().find(|entry| entry.to_revision == later)?;
-            machine::resource::rolled_back(&entry.subject)
+            units::audit::rolled_back(&entry.action, &entry.subject)
         };
         let RollbackDraft { file, removal, warnings } = self.timeline().rollback(revision, None, undone_by)?;
         let mut changes = plan_removing(&self.0.registry, &file, &removal, &RollbackDraft::CLAIM).unwrap().changes;

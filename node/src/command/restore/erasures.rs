@@ -1,6 +1,6 @@
 //! The erasures that followed a backup. A restore repeats them, because the backup has the data that they removed.
 
-use super::survivor::{Survivor, deleted_consumers};
+use super::survivor::Survivor;
 use machine::{Command, Feature, Name, Registry, State, command::Precondition, team::PastTeams};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ pub(super) fn erased<'s>(backup: &Registry, survivors: &'s [Survivor]) -> BTreeS
         // The first deletion of a name is that of the backup's consumer, which may have moved to another team by then.
         let mut last_teams = BTreeMap::new();
         for entry in state.audit.values().filter(|entry| survivor.is_news(entry.to_revision)) {
-            for name in deleted_consumers(entry) {
+            for name in units::audit::deleted_consumers(&entry.action, &entry.subject) {
                 last_teams.entry(name).or_insert_with(|| state.audit_notes.get(&entry.to_revision)?.team.as_ref());
             }
             let Some((name, team)) = gateway::erased_consumer(&teams, entry) else { continue };

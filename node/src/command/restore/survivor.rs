@@ -3,9 +3,10 @@
 
 use super::source::{ClusterCopy, CopyKeys, shared_revision, unusable};
 use crate::command::init::InitError;
-use machine::{Name, State, Wall, allowance::BucketId, audit::AuditEntry};
+use machine::{Name, State, Wall, allowance::BucketId};
 use pki::outside::time;
 use std::{collections::BTreeMap, path::PathBuf};
+use units::audit::deleted_consumers;
 
 /// A surviving state that shares history with the backup.
 #[derive(Debug)]
@@ -47,17 +48,12 @@ impl Survivor {
     }
 }
 
-/// The consumers that an audit entry deletes or erases.
-pub(super) fn deleted_consumers(entry: &AuditEntry) -> impl Iterator<Item = &str> {
-    let can_delete = matches!(entry.action.as_str(), "resources.apply" | "consumer.delete" | "consumer.erase");
-    entry.subject.split(", ").filter_map(move |item| item.strip_prefix("-consumer/").filter(|_| can_delete))
-}
-
 /// See [`Survivor::deleted`]. The audit log and the history are both bounded, and either can reach further back.
 fn deletions(state: &State, backup: &State, shared: u64) -> BTreeMap<Name, Wall> {
     let consumers = &backup.registry.consumers;
     let entries = state.audit.values().filter(|entry| entry.to_revision > shared);
-    let audited = entries.flat_map(|entry| deleted_consumers(entry).map(|name| (name, entry.at)));
+    let audited =
+        entries.flat_map(|entry| deleted_consumers(&entry.action, &entry.subject).map(|name| (name, entry.at)));
     let recreated = state.history.changes.range(shared.saturating_add(1)..).flat_map(|(_, change)| {
         let created = change.consumers.iter().filter(|(_, before)| before.is_none());
         let again = created.filter(|(name, _)| consumers.get(name).is_some_and(|it| it.revision <= shared));

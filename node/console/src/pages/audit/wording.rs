@@ -5,11 +5,10 @@ use crate::{
     parts::{code, link},
 };
 use proto::admin::{AuditEntry, NodeStatus};
+use units::audit::{self, AuditAdjustment, AuditItem};
 
 /// Ends the subject of a change whose further entries are left out.
 pub(super) const CONTINUED: &str = " and more";
-/// Begins the item of a subject that marks a rollback.
-const ROLLBACK_OF: &str = "rollback of ";
 
 /// How an action's subject is shown after its words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,8 +105,8 @@ pub(in crate::pages) fn told(entry: &AuditEntry) -> Html {
         Text => html!("{} {}", words, subject),
         Omitted => html!("{}", words),
         Consumer => {
-            let (name, changes) = subject.split_at(subject.find(' ').unwrap_or(subject.len()));
-            html!("{} {}{}", words, consumer(entry, name.rsplit('/').next().unwrap_or(name)), changes)
+            let (name, changes) = audit::consumer(subject);
+            html!("{} {}{}", words, consumer(entry, name), changes)
         }
         Key => html!("{} {}", words, key(entry)),
         Adjustment => html!("{} {}", words, adjustment(subject)),
@@ -148,8 +147,7 @@ pub(super) fn searched(entry: &AuditEntry) -> String {
 /// Whether the entry is about the resource `KIND/NAME`.
 pub(super) fn names(entry: &AuditEntry, object: &str) -> bool {
     let is_own = |name| entry.consumer == name || (words(&entry.action).1 == Consumer && entry.subject == name);
-    entry.subject.split([' ', ',']).any(|item| item.trim_start_matches('-') == object)
-        || object.strip_prefix("consumer/").is_some_and(is_own)
+    audit::names(&entry.subject, object) || object.strip_prefix("consumer/").is_some_and(is_own)
 }
 
 /// An action of a later release is shown by its name.
@@ -168,35 +166,33 @@ fn consumer(entry: &AuditEntry, name: &str) -> Html {
 fn key(entry: &AuditEntry) -> Html {
     let to = |id: &str| link("/keys", &[("id", id)], id);
     let of = (!entry.consumer.is_empty()).then(|| html!(" of {}", consumer(entry, &entry.consumer)));
-    match entry.subject.split_once(" from ") {
+    match audit::imported_keys(&entry.subject) {
         Some((keys, first)) => html!("{}{} <small>first {}</small>", keys, of, to(first)),
         None => html!("a key{} <small>{}</small>", of, to(&entry.subject)),
     }
 }
 
 fn adjustment(subject: &str) -> Html {
-    let parts = subject.split_once("limit/").and_then(|(before, rest)| Some((before, rest.split_once(" for ")?)));
-    let Some((before, (limit, rest))) = parts else { return code(subject) };
-    let (who, what) = rest.split_once(": ").unwrap_or((rest, before.trim_end_matches(" of ")));
+    let Some(AuditAdjustment { limit, subject: who, change: what }) = audit::adjustment(subject) else {
+        return code(subject);
+    };
     html!("{} in the limit {}: {}", who, link("/limits", &[("name", limit)], limit), what)
 }
 
 /// `changed route/a, route/b; deleted upstream/c`
 fn resources(subject: &str) -> Html {
     let (subject, more) = subject.strip_suffix(CONTINUED).map_or((subject, ""), |start| (start, CONTINUED));
-    let items: Vec<&str> = subject.split(", ").collect();
+    let items = Vec::from_iter(audit::items(subject));
     let (mut text, mut last_verb) = (Html::default(), "");
     for item in &items {
-        let (verb, object) = match item.split_once(' ') {
-            None => item.strip_prefix('-').map_or(("changed", code(item)), |gone| ("deleted", code(gone))),
+        let (verb, object) = match *item {
+            AuditItem::Changed(resource) => ("changed", code(resource)),
+            AuditItem::Deleted(resource) => ("deleted", code(resource)),
             // A new resource has a second item for its owner.
-            Some((resource, _)) if items.contains(&resource) => continue,
-            Some((resource, "without an owner")) => ("removed the owner of", code(resource)),
-            Some((resource, rest)) => match (rest.strip_prefix("owned by "), item.strip_prefix(ROLLBACK_OF)) {
-                (Some(owner), _) => ("gave", html!("{} to {}", code(resource), owner)),
-                (_, Some(revision)) => ("rolled back", html!("revision {}", revision)),
-                _ => ("changed", code(item)),
-            },
+            AuditItem::Owned(resource, _) if items.contains(&AuditItem::Changed(resource)) => continue,
+            AuditItem::Owned(resource, None) => ("removed the owner of", code(resource)),
+            AuditItem::Owned(resource, Some(owner)) => ("gave", html!("{} to {}", code(resource), owner)),
+            AuditItem::Rollback(revision) => ("rolled back", html!("revision {}", revision)),
         };
         text.push(&match last_verb {
             "" => html!("{} {}", verb, object),

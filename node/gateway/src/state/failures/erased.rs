@@ -11,7 +11,7 @@ const REMEMBERED_MS: u64 = 10 * 60 * 1000;
 /// The consumer that an audit entry erases, if it is an erasure, and the team to whose consumers it was confined.
 #[must_use]
 pub fn erased_consumer<'s>(teams: &PastTeams<'s>, entry: &'s AuditEntry) -> Option<(Name, Option<&'s Name>)> {
-    let name = entry.subject.strip_prefix("-consumer/").filter(|_| entry.action == "consumer.erase")?;
+    let name = units::audit::erased_consumer(&entry.action, &entry.subject)?;
     Some((Name::new(name).ok()?, teams.of_actor(entry)))
 }
 
