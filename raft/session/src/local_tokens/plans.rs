@@ -157,7 +157,7 @@ impl LocalTokens {
                             [before, registry].into_iter().filter_map(|it| it.consumer_of(limit, part, &id.subject));
                         consumers.any(|consumer| changed.contains(&consumer.name))
                     };
-                    ids.extend(self.starting_at(limit, b"", |_| true).filter(is_changed));
+                    ids.extend(self.buckets_of(limit, None).filter(is_changed));
                     continue;
                 }
             };
@@ -191,7 +191,7 @@ impl LocalTokens {
                 }
                 Some(part) => {
                     let is_named = |id: &BucketId| part.named(&id.subject).is_some_and(|name| names.contains(name));
-                    ids.extend(self.starting_at(limit, b"", |_| true).filter(is_named));
+                    ids.extend(self.buckets_of(limit, None).filter(is_named));
                 }
             }
         }
@@ -200,23 +200,18 @@ impl LocalTokens {
 
     /// The buckets of a limit whose subject has this first part.
     fn beginning_with<'a>(&'a self, limit: &'a Name, part: &'a str) -> impl Iterator<Item = BucketId> {
-        // The separator sorts before every character of a name or an id, so these subjects are adjacent.
-        let is_meant =
-            move |subject: &[u8]| subject.split(|byte| *byte == SUBJECT_SEPARATOR).next() == Some(part.as_bytes());
-        self.starting_at(limit, part.as_bytes(), is_meant)
+        self.buckets_of(limit, Some(part.as_bytes()))
     }
 
-    /// The buckets of a limit that have a slot or a row, from a subject on, for as long as subjects pass a test.
-    fn starting_at<'a>(
-        &'a self,
-        limit: &'a Name,
-        subject: &'a [u8],
-        goes_on: impl Fn(&[u8]) -> bool + Copy,
-    ) -> impl Iterator<Item = BucketId> {
+    /// The buckets of a limit that have a slot or a row: all, or those whose subject has this first part.
+    fn buckets_of<'a>(&'a self, limit: &'a Name, first: Option<&'a [u8]>) -> impl Iterator<Item = BucketId> {
+        let is_meant =
+            move |subject: &[u8]| first.is_none() || subject.split(|byte| *byte == SUBJECT_SEPARATOR).next() == first;
         let id = |subject| BucketId { limit: limit.clone(), subject };
-        let slots = self.numbers.range(id(subject.into())..).map(|(id, _)| id);
-        let rows = self.rows.subjects_from(limit, subject).take_while(move |subject| goes_on(subject));
-        slots.take_while(move |id| id.limit == *limit && goes_on(&id.subject)).cloned().chain(rows.cloned().map(id))
+        // The separator sorts before every character of a name or an id, so these subjects are adjacent.
+        let slots = self.numbers.range(id(first.unwrap_or_default().into())..).map(|(id, _)| id);
+        let rows = self.rows.subjects(limit, first).filter(move |subject| is_meant(subject));
+        slots.take_while(move |id| id.limit == *limit && is_meant(&id.subject)).cloned().chain(rows.cloned().map(id))
     }
 
     pub(super) fn retire(&mut self, number: u64, now_us: u64) {

@@ -10,10 +10,11 @@ use machine::{
     Name,
     allowance::BucketId,
     bucket::{AllowanceId, BucketReport},
+    plan::SUBJECT_SEPARATOR,
 };
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Bound,
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    hash::{DefaultHasher, Hasher as _},
     sync::Arc,
 };
 
@@ -22,6 +23,10 @@ use std::{
 pub const ROWS_MAX: usize = 200_000;
 
 type Subject = Arc<[u8]>;
+
+/// Hashes of a subject's first part, and of all of it. Comparing subjects would miss the cache at each step of a search.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct RowKey(u32, u32);
 
 /// A share of a quota: the first allowance, and at most one top-up.
 #[derive(Clone, Debug, Default)]
@@ -93,10 +98,10 @@ pub(super) struct ShareRows {
 struct RowTable {
     terms: RowTerms,
     /// Boxed, because the map's nodes are a third empty.
-    rows: BTreeMap<Subject, Box<ShareRow>>,
-    by_end: BTreeMap<u64, BTreeSet<Subject>>,
+    rows: BTreeMap<RowKey, Box<(Subject, ShareRow)>>,
+    by_end: BTreeMap<u64, BTreeSet<RowKey>>,
     /// See [`RowReport`]. Reports go in the order of their subjects, so that an entry copies few nodes of the state.
-    waiting: BTreeSet<Subject>,
+    waiting: BTreeSet<RowKey>,
     due: BTreeSet<Subject>,
     /// The unspent tokens of all rows.
     tokens: u64,
@@ -117,16 +122,19 @@ impl ShareRows {
     }
 
     pub(super) fn contains(&self, id: &BucketId) -> bool {
-        self.tables_of(&id.limit).any(|(table, _)| table.rows.contains_key(&id.subject))
+        self.tables_of(&id.limit).any(|(table, _)| table.get(&id.subject).is_some())
     }
 
-    /// The subjects of a limit from `first` on, apart from those whose rows have ended.
-    pub(super) fn subjects_from(&self, limit: &Name, first: &[u8]) -> impl Iterator<Item = &Subject> {
-        let from = self.live.get(limit).map(|it| it.rows.range::<[u8], _>((Bound::Included(first), Bound::Unbounded)));
-        from.into_iter().flatten().map(|(subject, _)| subject)
+    /// The subjects of a limit, apart from those whose rows have ended. With a `first` part, few others than those that
+    /// begin with it.
+    pub(super) fn subjects(&self, limit: &Name, first: Option<&[u8]>) -> impl Iterator<Item = &Subject> {
+        let (least, most) = first.map(RowKey::of).map_or((0, u32::MAX), |key| (key.0, key.0));
+        let rows = self.live.get(limit).map(|table| table.rows.range(RowKey(least, 0)..=RowKey(most, u32::MAX)));
+        rows.into_iter().flatten().map(|(_, stored)| &stored.0)
     }
 
-    /// Adds a row. Returns `false` if the limit's rows have other terms, or if it would end before the next reports.
+    /// Adds a row. Returns `false` if the limit's rows have other terms, if it would end before the next reports, or if
+    /// another subject has its key.
     pub(super) fn put(
         &mut self,
         id: &BucketId,
@@ -140,16 +148,16 @@ impl ShareRows {
             return false;
         }
         let table = self.live.entry(id.limit.clone()).or_insert_with(|| RowTable::new(terms));
-        if table.terms != terms {
-            return false;
-        }
-        if row.reports().next().is_some() {
-            let reports = if report == RowReport::Due { &mut table.due } else { &mut table.waiting };
-            reports.insert(Arc::clone(&id.subject));
+        let key = RowKey::of(&id.subject);
+        let (true, Entry::Vacant(place)) = (table.terms == terms, table.rows.entry(key)) else { return false };
+        match row.reports().next() {
+            Some(_) if report == RowReport::Due => _ = table.due.insert(Arc::clone(&id.subject)),
+            Some(_) => _ = table.waiting.insert(key),
+            None => {}
         }
         table.tokens += row.unspent();
-        table.by_end.entry(ends_us).or_default().insert(Arc::clone(&id.subject));
-        table.rows.insert(Arc::clone(&id.subject), Box::new(row));
+        table.by_end.entry(ends_us).or_default().insert(key);
+        place.insert(Box::new((Arc::clone(&id.subject), row)));
         true
     }
 
@@ -171,8 +179,8 @@ impl ShareRows {
     /// What [`ShareRows::take`] would return.
     pub(super) fn copy(&self, id: &BucketId) -> Option<TakenRow> {
         self.tables_of(&id.limit).find_map(|(table, is_ended)| {
-            let row = ShareRow::clone(table.rows.get(&id.subject)?);
-            let is_unsent = table.due.contains(&id.subject) || table.waiting.contains(&id.subject);
+            let row = table.get(&id.subject)?.clone();
+            let is_unsent = table.due.contains(&id.subject) || table.waiting.contains(&RowKey::of(&id.subject));
             let report = if is_unsent { RowReport::Waits } else { RowReport::Sent };
             Some(TakenRow { row, standing: table.terms.standing, is_ended, report })
         })
@@ -188,7 +196,8 @@ impl ShareRows {
                 self.live.iter().min_by_key(|(_, it)| it.first_end_us()).filter(|it| it.1.first_end_us() <= now_us)?
             }
         };
-        let id = BucketId { limit: limit.clone(), subject: Arc::clone(table.by_end.values().next()?.first()?) };
+        let first = table.rows.get(table.by_end.values().next()?.first()?)?;
+        let id = BucketId { limit: limit.clone(), subject: Arc::clone(&first.0) };
         let taken = self.take(&id)?;
         Some((id, TakenRow { is_ended: taken.is_ended || is_crowded, ..taken }))
     }
@@ -216,15 +225,19 @@ impl ShareRows {
 
     /// Makes all use so far due for its report.
     pub(super) fn begin_reports(&mut self) {
-        self.live.values_mut().for_each(|table| table.due.append(&mut table.waiting));
+        for RowTable { rows, waiting, due, .. } in self.live.values_mut() {
+            let subjects = std::mem::take(waiting).into_iter().filter_map(|key| Some(Arc::clone(&rows.get(&key)?.0)));
+            due.append(&mut subjects.collect());
+        }
     }
 
     /// Passes on the reports of about `most` rows that are due, in equal parts for each limit. Returns whether more are due.
     pub(super) fn report(&mut self, most: usize, mut each: impl FnMut(BucketId, BucketReport)) -> bool {
         let part = most.div_ceil(self.live.values().filter(|table| !table.due.is_empty()).count().max(1));
         for (limit, table) in &mut self.live {
-            for subject in std::iter::from_fn(|| table.due.pop_first()).take(part) {
-                for report in table.rows.get(&subject).into_iter().flat_map(|row| row.reports()) {
+            for _ in 0..part {
+                let Some(subject) = table.due.pop_first() else { break };
+                for report in table.get(&subject).into_iter().flat_map(ShareRow::reports) {
                     each(BucketId { limit: limit.clone(), subject: Arc::clone(&subject) }, report);
                 }
             }
@@ -234,14 +247,15 @@ impl ShareRows {
 
     /// Makes a row's report due again, because the request that carried it was abandoned.
     pub(super) fn repeat_report(&mut self, id: &BucketId) {
-        if let Some(table) = self.live.get_mut(&id.limit).filter(|table| table.rows.contains_key(&id.subject)) {
+        if let Some(table) = self.live.get_mut(&id.limit).filter(|table| table.get(&id.subject).is_some()) {
             table.due.insert(Arc::clone(&id.subject));
         }
     }
 
     /// A row that has not ended, for what a reply says of it.
     pub(super) fn get_mut(&mut self, id: &BucketId) -> Option<&mut ShareRow> {
-        self.live.get_mut(&id.limit)?.rows.get_mut(&id.subject).map(Box::as_mut)
+        let (subject, row) = &mut **self.live.get_mut(&id.limit)?.rows.get_mut(&RowKey::of(&id.subject))?;
+        (*subject == id.subject).then_some(row)
     }
 
     fn tables(&self) -> impl Iterator<Item = (&Name, &RowTable)> {
@@ -261,16 +275,24 @@ impl RowTable {
         Self { terms, rows: BTreeMap::new(), by_end: BTreeMap::new(), waiting, due, tokens: 0 }
     }
 
+    fn get(&self, subject: &[u8]) -> Option<&ShareRow> {
+        self.rows.get(&RowKey::of(subject)).filter(|stored| *stored.0 == *subject).map(|stored| &stored.1)
+    }
+
     fn take(&mut self, subject: &[u8], is_ended: bool) -> Option<TakenRow> {
-        let row = *self.rows.remove(subject)?;
+        let key = RowKey::of(subject);
+        let (_, row) = match self.rows.entry(key) {
+            Entry::Occupied(stored) if *stored.get().0 == *subject => *stored.remove(),
+            _ => return None,
+        };
         let ends_us = self.terms.end_of(&row);
-        if self.by_end.get_mut(&ends_us).is_some_and(|subjects| subjects.remove(subject) && subjects.is_empty()) {
+        if self.by_end.get_mut(&ends_us).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
             self.by_end.remove(&ends_us);
         }
         self.tokens -= row.unspent();
         let report = match row.reports().next() {
             Some(_) if self.due.remove(subject) => RowReport::Due,
-            Some(_) if self.waiting.remove(subject) => RowReport::Waits,
+            Some(_) if self.waiting.remove(&key) => RowReport::Waits,
             _ => RowReport::Sent,
         };
         Some(TakenRow { row, standing: self.terms.standing, is_ended, report })
@@ -278,6 +300,17 @@ impl RowTable {
 
     fn first_end_us(&self) -> u64 {
         self.by_end.keys().next().copied().unwrap_or(u64::MAX)
+    }
+}
+
+impl RowKey {
+    fn of(subject: &[u8]) -> Self {
+        let half = |hasher: &DefaultHasher| u32::try_from(hasher.finish() >> 32).unwrap_or(0);
+        let mut hasher = DefaultHasher::new();
+        hasher.write(subject.split(|byte| *byte == SUBJECT_SEPARATOR).next().unwrap_or_default());
+        let first = half(&hasher);
+        hasher.write(subject);
+        Self(first, half(&hasher))
     }
 }
 
@@ -309,5 +342,25 @@ impl ShareRow {
 
     fn unspent(&self) -> u64 {
         self.holdings().map(|(_, tokens)| u64::from(tokens.granted - tokens.spent)).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subject_never_gets_the_row_of_another_with_its_key() {
+        let mut seen = BTreeMap::new();
+        let subjects =
+            (0_u32..).map(|number| [b"acme".as_slice(), &[SUBJECT_SEPARATOR], &number.to_be_bytes()].concat());
+        let pair = subjects.into_iter().find_map(|it| Some([seen.insert(RowKey::of(&it), it.clone())?, it]));
+        let [one, other] = pair.unwrap().map(|subject| BucketId { limit: Name::least(), subject: subject.into() });
+        let (mut rows, row) = (ShareRows::default(), ShareRow { deadline_us: 100, ..ShareRow::default() });
+        let terms = RowTerms { standing: (0, 0), rest_us: 100, interval_us: 1, return_us: 0 };
+        assert_eq!([&one, &other].map(|id| rows.put(id, row.clone(), terms, RowReport::Sent, 0)), [true, false]);
+        assert!(!rows.contains(&other) && rows.copy(&other).is_none() && rows.get_mut(&other).is_none());
+        assert!(rows.take(&other).is_none());
+        assert!(rows.subjects(&one.limit, Some(b"acme")).eq([&one.subject]) && rows.take(&one).is_some());
     }
 }
