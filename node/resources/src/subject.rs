@@ -235,9 +235,9 @@ fn write_hash(value: &[u8], buffer: &mut Vec<u8>) {
 }
 
 fn write_hex(bytes: &[u8], buffer: &mut Vec<u8>) {
-    for byte in bytes {
-        drop(write!(buffer, "{byte:02x}"));
-    }
+    let start = buffer.len();
+    buffer.resize(start + 2 * bytes.len(), 0);
+    _ = hex::encode_to_slice(bytes, buffer.split_at_mut(start).1);
 }
 
 #[cfg(test)]
