@@ -19,7 +19,7 @@ use crate::fs::before_sync;
 
 /// Size of sled's page cache. The state itself is in memory anyway, so this only serves the startup scan and a commit's
 /// lookups. sled counts the pages' size on disk; in memory they take about twice as much.
-const CACHE_BYTES: u64 = 16 << 20;
+const CACHE_BYTES: u64 = 2 << 20;
 /// Maximum writes in one batch. sled cannot free a page's old versions (about 4 KiB per write) before the batch ends,
 /// so 20,000 writes temporarily take 80 MiB, and a million would take gigabytes.
 const BATCH_WRITES: usize = 20_000;
