@@ -408,7 +408,8 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         let mut decoded = Vec::with_capacity(entries.size_hint().0);
         let mut total = 0_u64;
         for entry in entries {
-            let bytes = codec::encode(&EntryForm::from(&entry))?;
+            // The log caches these bytes by their length, and the encoder's buffer is up to twice as long.
+            let bytes = bytes::Bytes::copy_from_slice(&codec::encode(&EntryForm::from(&entry))?);
             total = total.saturating_add(bytes.len() as u64);
             decoded.push((entry.clone(), bytes.len()));
             records.push(storage::LogRecord { index: entry.log_id.index(), bytes });
