@@ -79,9 +79,10 @@ fn idle_routes_have_few_series_and_do_not_hide_a_busy_one() {
     let idle = eventually("the route has its series", || {
         let metrics = cluster.node(1).ops().send(get("/metrics")).text();
         let idle = Vec::from_iter(metrics.lines().filter(|line| line.contains("name-7\"")).map(str::to_owned));
-        if idle.len() >= 6 { Ok(idle) } else { Err("not yet") }
+        if idle.len() >= 8 { Ok(idle) } else { Err("not yet") }
     });
-    assert!(idle.len() <= 10 && idle.iter().any(|line| line.contains(r#"status="502""#)), "{idle:#?}");
+    let has = |status: u16| idle.iter().any(|line| line.contains(&format!(r#"status="{status}""#)));
+    assert!(idle.len() <= 10 && [500, 502, 503, 504].into_iter().all(has), "{idle:#?}");
     eventually("top shows the busy route", || {
         let ctl = ctl.clone();
         let asked = std::thread::spawn(move || ctl.json(["top"]));

@@ -22,8 +22,8 @@ pub(crate) struct RouteMeter {
 }
 
 /// Series that alerts compare with the total are created at zero, because a counter that starts at 1 shows no increase.
-const REQUESTS_FROM_START: [(u16, bool); 6] =
-    [(200, true), (502, true), (504, true), (401, false), (403, false), (429, false)];
+const REQUESTS_FROM_START: [(u16, bool); 8] =
+    [(200, true), (500, true), (502, true), (503, true), (504, true), (401, false), (403, false), (429, false)];
 
 impl RouteMeter {
     /// Unrouted requests use the empty name, which no route can have.
