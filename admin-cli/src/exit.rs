@@ -73,6 +73,10 @@ impl Failure {
         for text in of_places.chain([&mut self.message, &mut self.hint]) {
             *text = units::credentials::redacted(text);
         }
+        // A place quotes its file, which must not forge a line.
+        for text in self.places.iter_mut().flat_map(|place| [&mut place.field, &mut place.message]) {
+            *text = units::text::escaped_line(text);
+        }
         self
     }
 
@@ -89,6 +93,13 @@ impl Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_place_cannot_forge_a_line() {
+        let places = vec![Place { message: "unknown field `x\nNo changes.`".to_owned(), ..Place::default() }];
+        let shown = Failure { places, ..Failure::local("invalid") }.redacted().places;
+        assert!(shown.iter().map(|place| &place.message).eq([r"unknown field `x\nNo changes.`"]));
+    }
 
     #[test]
     fn exit_codes_are_stable() {

@@ -231,7 +231,7 @@ impl ResultData {
     fn line(&self) -> String {
         let decision = if self.allowed { "allowed" } else { "denied" };
         let route = self.route.as_ref().map(|route| format!(" on route {route}")).unwrap_or_default();
-        format!("FAILED {}: {decision}{route}: {}", self.name, self.reason)
+        units::text::escaped_line(&format!("FAILED {}: {decision}{route}: {}", self.name, self.reason))
     }
 }
 

@@ -35,7 +35,8 @@ fn offset_of(table: &DeTable<'_>, setting: &str) -> Option<usize> {
 /// The parser's message for a line, with a cause that is hard to see.
 pub(super) fn explained(message: &str, text: &str, line: usize) -> String {
     let line = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
-    format!("{}{}", in_plain_words(message), resources::tree::lookalike_note(line).unwrap_or_default())
+    let message = units::text::escaped_line(in_plain_words(message).trim_end());
+    format!("{}{}", message, resources::tree::lookalike_note(line).unwrap_or_default())
 }
 
 /// Replaces the name of a Rust type in a message, and says what to write instead of a number in quotes.
@@ -66,5 +67,6 @@ mod tests {
         };
         assert!(error("\"1500\"").ends_with("must be a number without quotes: write 1500"));
         assert!(error("-1").ends_with("expected a whole number from 0 to 4294967295"));
+        assert!(error("1\n\"x\\nNo changes.\" = 1").contains(r"x\nNo changes."));
     }
 }
