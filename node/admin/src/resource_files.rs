@@ -32,9 +32,9 @@ use proto::admin::{
     WatchRequest, WriteResult, resources_server::Resources,
 };
 use resources::{AttachedFile, ChangePlan, DeleteError, Listing, OwnerClaim, PlanError, Removal, ResourceKind};
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use units::{credentials::redacted, variables::FileVariables};
 
 /// Attempts for a resource change that conflicts with concurrent ones. One change wins each round, so this many
@@ -361,10 +361,18 @@ impl Admin {
             };
             let whole = files.iter().take_while(|_| !abandoned.is_cancelled());
             let texts = whole.map(|file| (file.name.as_str(), file.text.as_str()));
-            let memory = resources::MemoryClaim::new(health.free_memory_bytes(), claimed);
-            resources::ResourceFile::parse_claiming(texts, attached, variables.as_ref(), memory)
+            let memory = resources::MemoryClaim::new(health.free_memory_bytes(), Arc::clone(&claimed));
+            let is_shared = || claimed.load(Ordering::Relaxed) > 0;
+            let was_shared = is_shared();
+            resources::ResourceFile::parse_claiming(texts, attached, variables.as_ref(), memory).map_err(|places| {
+                if !(was_shared || is_shared()) || places.iter().all(|place| place.message != resources::NO_MEMORY) {
+                    return wrong(places);
+                }
+                let message = "other calls hold the memory that these files need";
+                Problem::new(Code::Unavailable, "overloaded", message).hint("wait until they are done")
+            })
         };
-        let file = self.jobs.run(caller, parse).await?.map_err(wrong)?;
+        let file = self.jobs.run(caller, parse).await??;
         self.check_targets(&file)?;
         Ok(Arc::new(file))
     }

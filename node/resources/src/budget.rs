@@ -17,8 +17,7 @@ mod memory;
 mod tests;
 
 pub(crate) use ledger::{CostLedger, DocumentCost};
-pub use memory::MemoryClaim;
-pub(crate) use memory::NO_MEMORY;
+pub use memory::{MemoryClaim, NO_MEMORY};
 
 use crate::{
     Diagnostic, Removal, ResourceFile, ResourceKind,

@@ -37,7 +37,7 @@ pub mod tree;
 pub mod upgrade;
 pub mod webhook;
 
-pub use budget::MemoryClaim;
+pub use budget::{MemoryClaim, NO_MEMORY};
 pub use export::{document_json, export};
 pub use field::{field_reference, json_schema};
 pub use kind::consumer::is_consumer_field;

@@ -10,7 +10,7 @@ use std::sync::{
 };
 
 /// The message for a call that needs more memory than the node has.
-pub(crate) const NO_MEMORY: &str =
+pub const NO_MEMORY: &str =
     "the files need more memory than the node has free below `memory_max`: send them in parts, or add memory";
 /// What any call may take, so that an operator can still repair an overloaded node.
 const CALL_BYTES_MIN: usize = 32 * 1024 * 1024;
