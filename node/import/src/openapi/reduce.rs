@@ -12,6 +12,9 @@ pub fn join_paths(document: &mut Value) {
     let mut first_of: BTreeMap<Vec<&str>, &String> = BTreeMap::new();
     let pairs = paths.map(|path| (*first_of.entry(path.split(['{', '}']).step_by(2).collect()).or_insert(path), path));
     let pairs = Vec::from_iter(pairs.filter(|(first, path)| first != path).map(|(a, b)| (a.clone(), b.clone())));
+    if !pairs.is_empty() {
+        detach_from_paths(document);
+    }
     for (first, path) in pairs {
         if let Some(joined) = joined(document, &first, &path)
             && let Some(paths) = document.get_mut("paths").and_then(Value::as_object_mut)
@@ -51,8 +54,42 @@ fn joined(document: &Value, first: &str, second: &str) -> Option<Value> {
 }
 
 fn resolved<'d>(document: &'d Value, value: &'d Value) -> Option<&'d Value> {
-    let next = |value: &&'d Value| document.pointer(value.get("$ref")?.as_str()?.strip_prefix('#')?);
+    let next = |value: &&'d Value| document.pointer(&target_of(value.as_object()?)?);
     std::iter::successors(Some(value), next).take(super::HOPS_MAX).find(|value| value.get("$ref").is_none())
+}
+
+/// The pointer in an object's `$ref`. That is a URI fragment, so it is percent-encoded.
+fn target_of(members: &Map<String, Value>) -> Option<String> {
+    let fragment = members.get("$ref")?.as_str()?.strip_prefix('#')?;
+    Some(percent_encoding::percent_decode_str(fragment).decode_utf8_lossy().into_owned())
+}
+
+/// Points the references into `paths` at copies among the bundled parts, so that paths can change without breaking them.
+fn detach_from_paths(document: &mut Value) {
+    let (original, mut targets) = (document.clone(), Vec::new());
+    let mut numbers: BTreeMap<String, usize> = BTreeMap::new();
+    let mut redirect = |value: &mut Value, targets: &mut Vec<Value>| {
+        let Ok(()) = bundle::each_object::<std::convert::Infallible>(value, &mut |members| {
+            let pointer = target_of(members).filter(|pointer| pointer.starts_with("/paths/"));
+            if let Some((target, pointer)) = pointer.and_then(|it| Some((original.pointer(&it)?, it))) {
+                let number = numbers.entry(pointer).or_insert_with(|| {
+                    targets.push(target.clone());
+                    targets.len()
+                });
+                members.insert("$ref".to_owned(), format!("#/{}/of-paths-{number}", bundle::PARTS).into());
+            }
+            Ok(())
+        });
+    };
+    redirect(document, &mut targets);
+    let mut copies = Map::new();
+    while let Some(mut copy) = targets.get_mut(copies.len()).map(Value::take) {
+        redirect(&mut copy, &mut targets);
+        copies.insert(format!("of-paths-{}", copies.len() + 1), copy);
+    }
+    let parts = document.as_object_mut().filter(|_| !copies.is_empty());
+    let parts = parts.map(|members| members.entry(bundle::PARTS).or_insert_with(|| Map::new().into()));
+    parts.and_then(Value::as_object_mut).into_iter().for_each(|parts| parts.append(&mut copies));
 }
 
 /// Removes from a document that is too large what no path refers to, and then its responses. Returns whether those had
@@ -65,6 +102,7 @@ pub fn shrink(document: &mut Value) -> bool {
     if fits(document) {
         return false;
     }
+    detach_from_paths(document);
     let items = document.get_mut("paths").and_then(Value::as_object_mut).into_iter().flat_map(Map::values_mut);
     for operation in items.filter_map(Value::as_object_mut).flat_map(Map::values_mut).filter_map(Value::as_object_mut) {
         operation.retain(|member, _| member != "responses" && member != "callbacks");
@@ -78,7 +116,7 @@ fn remove_unused(document: &mut Value) {
     while let Some(pointer) = pending.pop() {
         let Some(part) = document.pointer_mut(&pointer) else { continue };
         let Ok(()) = bundle::each_object::<std::convert::Infallible>(part, &mut |members| {
-            if let Some(target) = members.get("$ref").and_then(|it| it.as_str()?.strip_prefix('#')) {
+            if let Some(target) = target_of(members) {
                 let steps = if target.starts_with("/components/") { 4 } else { 3 };
                 let part = Vec::from_iter(target.split('/').take(steps)).join("/");
                 pending.extend(used.insert(part.clone()).then_some(part));
