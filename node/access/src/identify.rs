@@ -191,7 +191,7 @@ pub(crate) fn identify<'r>(
             identity.is_known_on(rules.compiled, route).then(|| (Some(identity.clone()), CredentialLocation::Nowhere));
         return accepted.ok_or(refused);
     }
-    for method in route.authenticate.attempts() {
+    for method in route.authenticate.methods() {
         match identify_by(method, rules, route, request, &now) {
             Ok((identity, place)) => return Ok((Some(identity), place)),
             Err(error) if error.weight() > refused.weight() => refused = error,

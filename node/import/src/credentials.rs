@@ -8,6 +8,7 @@ use crate::{
     variables::has_variable,
     yaml,
 };
+use machine::cap::SECRETS_MAX;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::fmt;
@@ -15,6 +16,8 @@ use units::Span;
 
 /// A shorter shared secret needs `allow_short`.
 const SECRET_BYTES_MIN: usize = 32;
+/// A route names more issuers than this by a prefix. Its list has room for each at five places.
+const LISTED_ISSUERS_MAX: usize = 50;
 /// The largest `clock_skew` of an issuer.
 const SKEW_SECONDS_MAX: u64 = 600;
 /// The bounds within which `quoratectl keys create` accepts a password.
@@ -118,6 +121,11 @@ impl Draft {
             is_base64: source.is_base64,
         });
         let unknown = secret.as_ref().filter(|secret| secret.value.is_none()).map(|secret| secret.name.clone());
+        if secret.is_some() && self.secrets.len() == SECRETS_MAX {
+            let text =
+                format!("a cluster holds {SECRETS_MAX} secrets, and this is the next: give the others public keys");
+            self.remarks.extend(say(self, &text));
+        }
         self.secrets.extend(secret);
         let text = format!(
             "a JWT secret is not in the file, or is not one line: use --env, or set it with `quoratectl secrets set {}`",
@@ -128,10 +136,8 @@ impl Draft {
 
     /// Adds an issuer for each JWT credential, and returns the methods that accept their tokens in these headers.
     pub fn jwt_methods(&mut self, claim: &str, is_base64: bool, headers: &[String]) -> Vec<String> {
-        // A route lists them all, within the size of one resource.
-        let listed: usize = self.jwts.iter().map(|jwt| jwt.consumer.len() + "\"token:\",".len()).sum();
-        let key = (claim.to_owned(), is_base64, listed * headers.len() > machine::cap::DOCUMENT_BYTES_MAX / 2);
-        let issuers = self.jwt_issuers.remove(&key).unwrap_or_else(|| self.put_jwt_issuers(claim, is_base64, key.2));
+        let key = (claim.to_owned(), is_base64);
+        let issuers = self.jwt_issuers.remove(&key).unwrap_or_else(|| self.put_jwt_issuers(claim, is_base64));
         let mut methods = Vec::new();
         for issuer in issuers.iter().take_while(|issuer| self.budget.spend(headers.len(), issuer.len())) {
             methods.extend(headers.iter().map(|header| match header.to_ascii_lowercase().as_str() {
@@ -143,8 +149,13 @@ impl Draft {
         methods
     }
 
-    /// The issuers are named after their consumers, or else briefly after their keys.
-    fn put_jwt_issuers(&mut self, claim: &str, is_base64: bool, are_names_short: bool) -> Vec<String> {
+    /// The issuers are named after their consumers. Returns their names, or for many a prefix that they share.
+    fn put_jwt_issuers(&mut self, claim: &str, is_base64: bool) -> Vec<String> {
+        // It stays while consumers are added, and differs from that of another gateway's issuers.
+        let prefix = self.jwts.first().filter(|_| self.jwts.len() > LISTED_ISSUERS_MAX).map(|first| {
+            let identity = json!([self.choices.site, claim, is_base64, first.fields.get("issuer")]).to_string();
+            format!("jwt-{:.12}-", hex::encode(Sha256::digest(identity)))
+        });
         let mut issuers = Vec::new();
         for JwtCredential { consumer, mut fields, secret_bytes, is_base64: is_own_base64 } in self.jwts.clone() {
             let is_base64 = is_base64 || is_own_base64;
@@ -164,12 +175,10 @@ impl Draft {
             if !self.budget.spend(1, fields.to_string().len()) {
                 break;
             }
-            let digest =
-                || hex::encode(Sha256::digest(fields.get("issuer").and_then(Value::as_str).unwrap_or_default()));
-            let name = if are_names_short { "j".chars().chain(digest().chars().take(7)).collect() } else { consumer };
+            let name = format!("{}{consumer}", prefix.as_deref().unwrap_or_default());
             issuers.push(self.shared(Section::Issuers, &name, fields, Vec::new()));
         }
-        issuers
+        prefix.map_or(issuers, |prefix| vec![format!("{prefix}*")])
     }
 
     /// Records a consumer's user name, and its password unless that is hashed. Returns a remark if it is not imported.

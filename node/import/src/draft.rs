@@ -110,7 +110,7 @@ pub struct Draft {
     pub users: Vec<(String, String)>,
     pub jwts: Vec<JwtCredential>,
     /// Their issuers, by the claim that names one, whether secrets are in Base64, and whether names are short.
-    pub jwt_issuers: BTreeMap<(String, bool, bool), Vec<String>>,
+    pub jwt_issuers: BTreeMap<(String, bool), Vec<String>>,
     pub secrets: Vec<CarriedSecret>,
     /// The names of OpenID Connect client secrets, by endpoint, client and value.
     pub client_secrets: BTreeMap<(String, String, Option<String>), String>,

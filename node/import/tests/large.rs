@@ -1,6 +1,6 @@
 //! Configurations of many times the usual size are imported whole.
 
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use crate::callers::{Imported, kong, nginx};
 use import::{ImportSource::Openapi, RemarkKind};
@@ -16,11 +16,22 @@ fn every_redirect_of_a_long_list_gets_a_route() {
 }
 
 #[test]
-fn a_route_accepts_the_tokens_of_more_consumers_than_other_lists_have_items() {
+fn a_route_accepts_the_tokens_of_more_consumers_than_a_list_has_items() {
     let consumer =
         |number| format!("- {{ username: c{number}, jwt_secrets: [{{ key: k{number}, secret: s{number:040} }}] }}\n");
-    let imported = kong("{ name: jwt }", &format!("consumers:\n{}", (0..300).map(consumer).collect::<String>()));
-    assert_eq!(imported.route()["authenticate"].as_array().unwrap().len(), 300);
+    let plugins =
+        ["{ name: jwt }", "{ name: jwt, config: { uri_param_names: [jwt] } }", "{ name: jwt }, { name: key-auth }"];
+    for plugins in plugins {
+        let import = |count| kong(plugins, &format!("consumers:\n{}", (0..count).map(consumer).collect::<String>()));
+        let (imported, larger) = (import(300), import(310));
+        let methods = imported.route()["authenticate"].to_string();
+        let prefix = methods.split("token:").nth(1).and_then(|rest| rest.split_once('*')).expect(&methods).0;
+        let issuers = imported.1["issuers"].as_object().unwrap();
+        assert_eq!(issuers.keys().filter(|name| name.starts_with(prefix)).count(), 300, "{plugins}");
+        assert!(imported.route()["attributes"].get("intended").is_none(), "{plugins}");
+        assert_eq!(methods.contains("all"), plugins.contains("key-auth"), "{methods}");
+        assert!(issuers.keys().all(|name| larger.1["issuers"].get(name).is_some()), "the names change");
+    }
 }
 
 /// Imports a Swagger document, which is always copied.
@@ -58,6 +69,39 @@ fn a_document_that_is_too_large_keeps_what_requests_need() {
     let paths = json!({ "/a": { "post": { "parameters": [body] } } });
     let imported = copy(&paths, &json!({ "asked": asked, "item": {}, "unused": large }));
     assert_eq!(imported.1["apis"]["t"]["definitions"].as_object().map(Map::len), Some(2));
+}
+
+#[test]
+fn a_reduced_document_keeps_the_target_of_every_kind_of_reference() {
+    let pet = json!({ "type": "object", "required": ["id"] });
+    let body = |schema: Value| json!({ "content": { "application/json": { "schema": schema } } });
+    for reference in [
+        "#/components/schemas/Page%C2%ABPet%C2%BB",
+        "#/paths/~1pets/get/responses/200/content/application~1json/schema",
+        "#/paths/~1a~1%7Bname%7D/put/requestBody/content/application~1json/schema",
+    ] {
+        let large = body(json!({ "enum": ["a".repeat(1 << 20)] }));
+        let document = json!({
+            "openapi": "3.1.0", "info": { "title": "t" }, "servers": [{ "url": "http://a.test" }], "security": [{}],
+            "paths": {
+                "/pets": {
+                    "get": { "responses": { "200": body(pet.clone()), "400": large } },
+                    "post": { "requestBody": body(json!({ "$ref": reference })) },
+                },
+                "/a/{id}": { "get": {} },
+                "/a/{name}": { "put": { "requestBody": body(pet.clone()) } },
+            },
+            "components": { "schemas": { "Page«Pet»": pet } },
+        });
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("in.json");
+        std::fs::write(&file, document.to_string()).unwrap();
+        let imported = Imported::new(Openapi, file.to_str().unwrap(), &document.to_string());
+        let api = &imported.1["apis"]["t"];
+        let schema = &api["paths"]["/pets"]["post"]["requestBody"]["content"]["application/json"]["schema"];
+        let target = schema["$ref"].as_str().expect(reference)[1..].replace("%C2%AB", "«").replace("%C2%BB", "»");
+        assert_eq!(api.pointer(&target), Some(&pet), "{reference}");
+    }
 }
 
 #[test]

@@ -86,7 +86,7 @@ pub struct Compiled {
     pub watches_callers: bool,
     /// The trusted token issuers with their keys, sorted by name. Those of teams come last, so that they cannot take
     /// the tokens of another issuer.
-    pub issuers: Vec<Arc<TrustedIssuer>>,
+    pub issuers: Arc<[Arc<TrustedIssuer>]>,
     /// The settings of those [`Compiled::issuers`] that use introspection or SAML instead of keys.
     pub introspections: Vec<Arc<CompiledIntrospection>>,
     /// Consumers by the client certificates that they list: `dns:orders.internal`.
@@ -125,8 +125,9 @@ impl Compiled {
         next.has_lenient_paths = registry.has(Feature::LenientPaths);
         next.compile_dependencies(registry, before, &changes.kinds);
         let index = next.index.clone();
-        (next.issuers, next.issuer_revisions, next.introspections) =
+        let (issuers, revisions, introspections) =
             issuer::compile_all(registry, &index, before, next.problems_of(Kind::Issuer));
+        (next.issuers, next.issuer_revisions, next.introspections) = (issuers.into(), revisions, introspections);
         let affects_all = changes.affects_all_policies
             || next.defaults != before.defaults
             || index.table.has_mistaken_guards() != before.index.table.has_mistaken_guards()

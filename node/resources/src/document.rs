@@ -29,10 +29,10 @@ pub use crate::{
     },
     route::{
         Authenticate, BodyForm, Cors, Cost, Deprecated, Destination, FirewallExclusion, FixedResponse, HeaderChanges,
-        HeaderRules, LimitHeaders, Mask, MeteredCost, Method, MirrorTo, Moment, OnOverrun, OriginPattern, PathTemplate,
-        PolicyMode, Priority, Redirect, RedirectTarget, RequestDescription, RequestFirewall, RequestShare,
-        RequestValidation, RequiredCredential, Rewrite, Route, RouteCache, RouteLog, SplitBy, SplitReturn,
-        TokenExchange, ValidationMode,
+        HeaderRules, IssuerChoice, LimitHeaders, Mask, MeteredCost, Method, MirrorTo, Moment, OnOverrun, OriginPattern,
+        PathTemplate, PolicyMode, Priority, Redirect, RedirectTarget, RequestDescription, RequestFirewall,
+        RequestShare, RequestValidation, RequiredCredential, Rewrite, Route, RouteCache, RouteLog, SplitBy,
+        SplitReturn, TokenExchange, ValidationMode,
     },
 };
 

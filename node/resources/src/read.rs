@@ -18,7 +18,7 @@ use units::{ByteSize, Span};
 /// resource file at all. The code that sends the errors decides how many are reported at once.
 pub(crate) const PLACES_MAX: usize = 10_000;
 /// Maximum items in a list, such as an upstream's targets or a route's hosts and paths.
-pub(crate) const LIST_MAX: usize = 256;
+const LIST_MAX: usize = 256;
 /// Maximum characters of a key in a path, which is copied for every field below it. Valid names are shorter.
 const KEY_CHARS_MAX: usize = 256;
 /// Maximum bytes of the path of a list item whose position is kept. Other items are reported at their list.
@@ -201,24 +201,14 @@ impl<'a> DocumentReader<'a> {
         &mut self,
         node: &YamlNode,
         path: &Path<'_>,
-        item: impl FnMut(&mut Self, &YamlNode, &Path<'_>) -> Option<T>,
-    ) -> Option<Vec<T>> {
-        self.list_up_to(LIST_MAX, node, path, item)
-    }
-
-    pub(crate) fn list_up_to<T>(
-        &mut self,
-        most: usize,
-        node: &YamlNode,
-        path: &Path<'_>,
         mut item: impl FnMut(&mut Self, &YamlNode, &Path<'_>) -> Option<T>,
     ) -> Option<Vec<T>> {
         let Value::List(items) = &node.value else {
             self.wrong(node.position, path, format!("must be a list, not {}", node.value.describe()));
             return None;
         };
-        if items.len() > most {
-            self.wrong(node.position, path, format!("too many items: {} (maximum {most})", items.len()));
+        if items.len() > LIST_MAX {
+            self.wrong(node.position, path, format!("too many items: {} (maximum {LIST_MAX})", items.len()));
             return None;
         }
         let mut list = Vec::with_capacity(items.len());

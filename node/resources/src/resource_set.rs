@@ -41,6 +41,7 @@ pub(crate) use wildcards::check_wildcards;
 use super::{
     Diagnostic, ResourceKind,
     budget::WorkBudget,
+    document::IssuerChoice,
     document::{CertificateDocument, Issuer, OWN_KEYS, RequestValidation, Resource, Route, ValidationMode},
     is_internal_secret,
     parse::path_of,
@@ -275,11 +276,17 @@ impl ResourceSet {
             for (index, method) in methods.flat_map(|(index, method)| method.each().iter().map(move |one| (index, one)))
             {
                 let field = format!("authenticate[{index}]");
-                match method.issuer() {
-                    Some(issuer) if !self.has(Kind::Issuer, issuer) => {
+                match method.issuers() {
+                    Some(IssuerChoice::Named(issuer)) if !self.has(Kind::Issuer, issuer) => {
                         findings.missing(Kind::Route, name, &field, format!("unknown issuer {issuer:?}"));
                     }
-                    None if method.is_token() && !has_issuers => {
+                    Some(IssuerChoice::Prefixed(prefix))
+                        if !self.of_kind(Kind::Issuer).any(|(issuer, _)| method.takes_tokens_of(issuer)) =>
+                    {
+                        let message = format!("no issuer's name begins with {prefix:?}, so no token is accepted");
+                        findings.warning(Kind::Route, name, &field, message);
+                    }
+                    Some(IssuerChoice::Any) if !has_issuers => {
                         let message = "no issuer is defined, so no token is accepted: add one under issuers".to_owned();
                         findings.warning(Kind::Route, name, &field, message);
                     }

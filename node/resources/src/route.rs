@@ -19,7 +19,7 @@ pub(crate) mod forward_auth;
 pub mod guards;
 pub(crate) mod headers;
 mod intent;
-mod issuer_list;
+mod issuer_choice;
 mod limit_headers;
 pub mod log;
 pub(crate) mod mask;
@@ -48,6 +48,7 @@ pub use firewall::{FirewallExclusion, RequestFirewall};
 pub use forward_auth::ForwardAuth;
 pub use headers::{HeaderAction, HeaderChanges, HeaderRules};
 pub use intent::RouteIntent;
+pub use issuer_choice::IssuerChoice;
 pub use limit_headers::LimitHeaders;
 pub use log::RouteLog;
 pub use mask::Mask;
@@ -172,7 +173,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
                     Is::Table(&authenticate::ALL_OF),
                 ])),
             ]),
-            "How callers authenticate: `api_key`, `token`, `token:ISSUER`, `client_certificate` or `basic`. \
+            "How callers authenticate: `api_key`, `token`, `token:ISSUER`, `token:PREFIX*`, `client_certificate` or `basic`. \
          A key or token can be `in query:NAME`, and a token `in cookie:NAME`. The first method that identifies the \
          caller is used. A final `anonymous` lets policies decide about requests without a credential. `[none]` makes \
          an open route.",

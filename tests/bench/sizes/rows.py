@@ -117,12 +117,12 @@ def policies(site: Site, draw: Random, size: int):
 
 def issuers(site: Site, draw: Random, size: int):
     """A route that accepts an issuer for each customer."""
-    every, secret = [name[-10:].strip("-") for name in names(draw, size)], f"{draw.getrandbits(256):064x}"
+    every, secret = [f"c-{name}" for name in names(draw, size)], f"{draw.getrandbits(256):064x}"
     site.start({})
     site.ctl("secrets", "set", "s", text=secret)
     resources = {
         "issuers": {name: {"issuer": name, "audiences": ["a"], "shared_secret": "secret:s"} for name in every},
-        "routes": {"a": route("a", policies="off", authenticate=[f"token:{name}" for name in every])},
+        "routes": {"a": route("a", policies="off", authenticate=["token:c-*"])},
     }
     yield "apply", "whole", site.once(site.ctl, "apply", "-f", site.write("issuers.json", resources))
 
@@ -132,7 +132,7 @@ def issuers(site: Site, draw: Random, size: int):
     claims = {"iss": draw.choice(every), "aud": "a", "sub": "s", "iat": int(time.time()), "exp": int(time.time()) + 600}
     signed = ".".join(encoded(json.dumps(part).encode()) for part in ({"alg": "HS256"}, claims))
     token = f"{signed}.{encoded(hmac.digest(secret.encode(), signed.encode(), hashlib.sha256))}"
-    yield "a request", "whole", site.request("/a/b", headers={"authorization": f"Bearer {token}"})
+    yield "a request", "one", site.request("/a/b", headers={"authorization": f"Bearer {token}"})
 
 
 def bodies(site: Site, draw: Random, size: int):

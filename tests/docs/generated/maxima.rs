@@ -86,11 +86,6 @@ fn resources() -> Vec<String> {
         ]),
         row(&["Stored size of one resource", &bytes(cap::DOCUMENT_BYTES_MAX), "The change is rejected."]),
         row(&["Stored size of one API description", &bytes(cap::API_BYTES_MAX), "The change is rejected."]),
-        row(&[
-            "Entries of a route's `authenticate`",
-            &count(declared("node/resources/src/route/issuer_list.rs", "METHODS_MAX")),
-            "The route is rejected.",
-        ]),
         row(&["Reported addresses of one upstream", &count(cap::ADDRESSES_PER_SET_MAX), "The report is rejected."]),
         row(&["Addresses in one report", &count(cap::ADDRESSES_PER_REPORT_MAX), "The report is rejected."]),
         row(&["Reported addresses of all upstreams", &count(cap::ADDRESSES_MAX), "The report is rejected."]),

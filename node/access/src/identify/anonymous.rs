@@ -9,7 +9,7 @@ use resources::{compile::CompiledRoute, document::Method};
 /// Whether every place that the route's methods read is absent or empty.
 #[must_use]
 pub fn presents_nothing(route: &CompiledRoute, request: &AccessRequest<'_>) -> bool {
-    route.authenticate.attempts().iter().flat_map(Method::each).all(|method| match (method, request.presented) {
+    route.authenticate.methods().iter().flat_map(Method::each).all(|method| match (method, request.presented) {
         (Method::ClientCertificate, _) => request.certificate.is_none(),
         (_, Presented::Headers(headers)) => !is_in(method, route, request.target.query, headers),
         (_, Presented::Nothing | Presented::Several([])) => true,

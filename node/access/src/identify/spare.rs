@@ -29,12 +29,12 @@ pub fn take_credentials(
             });
             taken.collect()
         }
-        Method::Token(only) => {
+        Method::Token(issuers) => {
             let may_be_opaque = || {
                 compiled.introspections.iter().any(|one| {
                     matches!(one.source, ClaimSource::Server(_))
                         && compiled.accepts_issuer(route, &one.issuer.settings.name)
-                        && only.as_ref().is_none_or(|only| *only == one.issuer.settings.name)
+                        && issuers.includes(&one.issuer.settings.name)
                 })
             };
             let is_trusted = |token: &str| {

@@ -22,6 +22,7 @@ use resources::{
     document::Method,
 };
 use std::{
+    cell::Cell,
     str,
     sync::{Arc, OnceLock},
 };
@@ -58,6 +59,9 @@ pub struct KnownToken {
 pub struct TokenCache {
     tokens: RecentMap<CachedToken, Fingerprint>,
     verifier: TokenVerifier,
+    /// All issuers, as last seen, and how often that list has changed.
+    issuers: Arc<[Arc<TrustedIssuer>]>,
+    generation: u64,
 }
 
 struct CachedToken {
@@ -66,6 +70,8 @@ struct CachedToken {
     /// The [rivals](is_rival) that came first and did not take it. On another route, one that was not tried may.
     tried: Box<[Arc<TrustedIssuer>]>,
     known: Arc<KnownToken>,
+    /// The last [generation](TokenCache::generation) in which no rival came before the issuer.
+    unrivalled_in: Cell<Option<u64>>,
 }
 
 /// Verifies the presented token against the issuers of `method`. `header` is where the token is,
@@ -92,16 +98,13 @@ pub(super) fn identify<'r>(
             return Err(Reason::NoCredential.into());
         }
     };
-    let (compiled, only) = (rules.compiled, method.issuer());
+    let compiled = rules.compiled;
     let may_ask = |asked: &CompiledIntrospection| introspected::may_ask(rules, (route, method), asked, text);
     let now = now();
     let known_to = |of_guests: bool| {
-        let is_trusted = |name: &Name| {
-            only.map_or_else(|| route.authenticate.may_trust(name), |only| name == only)
-                && teams::has_issuer(compiled, route, name, of_guests)
-        };
-        let issuers = compiled.issuers.iter().filter(|issuer| is_trusted(&issuer.settings.name));
-        known(rules, (text, matches!(scheme, Scheme::Saml)), issuers, &may_ask, now)
+        let is_trusted =
+            |name: &Name| method.takes_tokens_of(name) && teams::has_issuer(compiled, route, name, of_guests);
+        known(rules, (text, matches!(scheme, Scheme::Saml)), &is_trusted, &may_ask, now)
     };
     let known = known_to(false)
         .or_else(|error| teams::try_guests(route, error, &|| known_to(true)))
@@ -210,18 +213,20 @@ fn in_header<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Result<&'h str, U
 }
 
 /// Returns the token from the cache, or verifies and caches it.
-fn known<'r>(
+fn known(
     rules: &Rules<'_>,
     (text, is_assertion): (&str, bool),
-    issuers: impl Iterator<Item = &'r Arc<TrustedIssuer>> + Clone,
+    is_trusted: &impl Fn(&Name) -> bool,
     may_ask: &dyn Fn(&CompiledIntrospection) -> bool,
     now: Wall,
 ) -> Result<Arc<KnownToken>, Unidentified> {
     let fingerprint = Fingerprint::of([text]);
     let mut cache = rules.tokens.map(Mutex::lock);
-    if let Some(known) = cache.as_mut().and_then(|cache| cache.recall(fingerprint, issuers.clone())) {
+    if let Some(known) = cache.as_mut().and_then(|cache| cache.recall(fingerprint, &rules.compiled.issuers, is_trusted))
+    {
         return Ok(known);
     }
+    let issuers = rules.compiled.issuers.iter().filter(|issuer| is_trusted(&issuer.settings.name));
     let asked = &rules.compiled.introspections;
     // Issuers that use introspection have no keys.
     let is_asked = |issuer: &Arc<TrustedIssuer>| asked.iter().any(|one| Arc::ptr_eq(&one.issuer, issuer));
@@ -402,19 +407,30 @@ impl TokenCache {
         let earlier = issuers.take_while(|one| !Arc::ptr_eq(one, issuer));
         let tried: Box<[_]> = earlier.filter(|one| is_rival(one, issuer)).cloned().collect();
         let bytes = text.len() + size_of_val(&*tried);
-        self.tokens.insert(known.fingerprint, CachedToken { issuer: Arc::clone(issuer), tried, known }, bytes);
+        let cached = CachedToken { issuer: Arc::clone(issuer), tried, known, unrivalled_in: Cell::new(None) };
+        self.tokens.insert(cached.known.fingerprint, cached, bytes);
     }
 
-    /// The token, if trying `issuers` in order would give the same result again.
-    fn recall<'i>(
+    /// The token, if trying the trusted ones of `all` issuers in order would give the same result again.
+    fn recall(
         &mut self,
         fingerprint: Fingerprint,
-        issuers: impl Iterator<Item = &'i Arc<TrustedIssuer>>,
+        all: &Arc<[Arc<TrustedIssuer>]>,
+        is_trusted: &impl Fn(&Name) -> bool,
     ) -> Option<Arc<KnownToken>> {
-        let cached = self.tokens.get(&fingerprint)?;
+        if !Arc::ptr_eq(&self.issuers, all) {
+            (self.issuers, self.generation) = (Arc::clone(all), self.generation + 1);
+        }
+        let (cached, generation) = (self.tokens.get(&fingerprint)?, Some(self.generation));
+        // An issuer is its own rival.
+        let first_rival = || all.iter().find(|issuer| is_rival(issuer, &cached.issuer));
+        if cached.unrivalled_in.get() == generation || Arc::ptr_eq(first_rival()?, &cached.issuer) {
+            cached.unrivalled_in.set(generation);
+            return is_trusted(&cached.issuer.settings.name).then(|| Arc::clone(&cached.known));
+        }
         // Both are in the order of all issuers.
         let mut tried = cached.tried.iter();
-        for issuer in issuers {
+        for issuer in all.iter().filter(|issuer| is_trusted(&issuer.settings.name)) {
             if Arc::ptr_eq(issuer, &cached.issuer) {
                 return Some(Arc::clone(&cached.known));
             }
@@ -428,7 +444,12 @@ impl TokenCache {
 
 impl Default for TokenCache {
     fn default() -> Self {
-        Self { tokens: RecentMap::new(CACHED_BYTES_MAX), verifier: TokenVerifier::default() }
+        Self {
+            tokens: RecentMap::new(CACHED_BYTES_MAX),
+            verifier: TokenVerifier::default(),
+            issuers: Arc::default(),
+            generation: 0,
+        }
     }
 }
 
@@ -457,7 +478,7 @@ mod tests {
         let settings = IssuerSettings::new(Name::new("corp").unwrap(), "https://id.test", Vec::new());
         let issuer = Arc::new(TrustedIssuer { settings, keys: KeySet::default() });
         let mut compiled = Compiled::default();
-        compiled.issuers.push(Arc::clone(&issuer));
+        compiled.issuers = [Arc::clone(&issuer)].into();
         compiled.introspections.push(Arc::new(CompiledIntrospection { issuer, source, cache: Duration::ZERO }));
         let (view, resolved) = (View::default(), ResolvedCredentials::default());
         let rules = Rules {
@@ -471,7 +492,7 @@ mod tests {
             is_exchange: is_assertion,
             has_lease: true,
         };
-        known(&rules, (text, is_assertion), compiled.issuers.iter(), &|_| true, Wall(0)).unwrap_err().pending.is_some()
+        known(&rules, (text, is_assertion), &|_: &Name| true, &|_| true, Wall(0)).unwrap_err().pending.is_some()
     }
 
     #[test]

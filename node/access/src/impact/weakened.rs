@@ -121,7 +121,7 @@ pub(super) fn of_callers(scope: ComparedScope<'_>, has_moved: bool) -> Vec<Strin
 /// Tells of a credential that was not accepted, or only together with another.
 fn credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
     let before = old.authenticate.methods();
-    let added = Vec::from_iter(new.authenticate.methods().iter().filter(|method| !old.authenticate.has(method)));
+    let added = Vec::from_iter(new.authenticate.methods().iter().filter(|method| !before.contains(method)));
     if let Some(alone) = added.iter().find(|method| before.iter().any(|all| all.each().contains(method))) {
         return Some(format!("the route {} no longer needs two credentials: {alone} is enough", new.name));
     }

@@ -88,7 +88,9 @@ impl RouteSpec {
 
     /// Whether the route accepts this issuer's tokens, issues them, or publishes its keys.
     pub(super) fn uses_issuer(&self, issuer: &str) -> bool {
-        self.methods().any(|method| method == "token") || self.issuers().contains(&issuer)
+        let is_meant =
+            |named: &str| named.strip_suffix('*').map_or(named == issuer, |prefix| issuer.starts_with(prefix));
+        self.methods().any(|method| method == "token") || self.issuers().into_iter().any(is_meant)
     }
 
     /// The authentication methods, without the places of their credentials.

@@ -162,7 +162,7 @@ fn rules_usual_headers(route: &CompiledRoute, own: &CompiledRoute) -> bool {
 }
 
 fn methods(route: &CompiledRoute) -> impl Iterator<Item = &Method> {
-    route.authenticate.attempts().iter().flat_map(Method::each)
+    route.authenticate.methods().iter().flat_map(Method::each)
 }
 
 fn remove_parameters(places: &[&CredentialPlace], uri: &mut Uri) -> Option<()> {

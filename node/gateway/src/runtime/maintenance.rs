@@ -45,7 +45,7 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut count: u64 = 0;
     let mut rechecks = TokenRechecks::default();
-    let mut issuers = Vec::new();
+    let mut issuers: Arc<[_]> = Arc::default();
     let mut consumers = worker.shared.published.load().view.registry.consumers.clone();
     loop {
         let settings = &worker.shared.settings;

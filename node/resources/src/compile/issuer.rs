@@ -39,7 +39,7 @@ impl Compiled {
     /// the issuer's address. `a_replaced_secret_ends_cached_tokens_and_streams` checks this.
     pub fn load_shared_secrets(&mut self, read: ReadSecret<'_>) -> Vec<String> {
         let mut unusable = Vec::new();
-        for (issuer, (_, secret)) in self.issuers.iter_mut().zip(&self.issuer_revisions) {
+        for (issuer, (_, secret)) in Arc::make_mut(&mut self.issuers).iter_mut().zip(&self.issuer_revisions) {
             let Some(secret) = secret else { continue };
             let (keys, problems) = load(secret, read);
             unusable.extend(problems.iter().map(|problem| format!("issuer {}: {problem}", issuer.settings.name)));

@@ -302,7 +302,10 @@ fn route(index: usize, upstream: Name, limits: Vec<Name>) -> impl Strategy<Value
             }),
             authenticate: match bits {
                 [_, true, ..] => Authenticate::by(Vec::new()),
-                [true, ..] => Authenticate::by(vec![Method::Token(Name::new("own").ok()), Method::ApiKey]),
+                [true, ..] => Authenticate::by(vec![
+                    Method::Token(crate::document::IssuerChoice::Named(Name::new("own").unwrap())),
+                    Method::ApiKey,
+                ]),
                 _ => Authenticate::default(),
             },
             accept_teams: Vec::new(),

@@ -6,6 +6,7 @@ use super::touched::{changed_keys, moved};
 use crate::{
     Removal, ResourceKind,
     compile::{Compiled, CompiledRoute},
+    document::IssuerChoice,
     document::{Issuer, Method, Resource, Route},
     history::RollbackDraft,
     resource_set,
@@ -222,7 +223,9 @@ impl CompiledRoute {
     pub fn excludes_more_than(&self, old: &Self, state: &Compiled, is_named: bool) -> bool {
         let drops_issuer = |name: &Name| {
             let is_listed =
-                old.authenticate.methods().iter().flat_map(Method::each).any(|it| it.issuer() == Some(name));
+                old.authenticate.methods().iter().flat_map(Method::each).any(|it| {
+                    it.issuers().is_some_and(|issuers| *issuers != IssuerChoice::Any && issuers.includes(name))
+                });
             (is_listed || (self.authenticate.takes_tokens() && old.authenticate.takes_tokens_of(name)))
                 && !self.authenticate.takes_tokens_of(name)
         };

@@ -7,7 +7,7 @@
 use super::{Callers, Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceKind,
-    document::{Destination, Issuer, Method, Resource, Route},
+    document::{Destination, Issuer, IssuerChoice, Method, Resource, Route},
     plan::boundary::listed,
     table::{RouteTable, SeenPaths},
 };
@@ -42,6 +42,7 @@ impl ResourceSet {
             let team = callers.team_of(Kind::Route, name);
             let own = [by_team.get(&None), team.and_then(|team| by_team.get(&Some(team)))];
             check_plain_token((name, route), team.is_some(), own, findings);
+            check_prefixes((name, route), team.is_some(), findings);
             self.check_providers((name, route), callers, findings);
         }
     }
@@ -98,14 +99,19 @@ impl ResourceSet {
 
     /// The introspecting issuers that a route names. A plain `token` beside two of them has its own finding.
     fn providers_of<'s>(&'s self, route: &'s Route) -> Vec<RouteProvider<'s>> {
-        let provider = |method: &'s Method| {
-            let name = method.issuer()?;
-            let Some(Ok(Resource::Issuer(issuer))) = self.documents.get(&(Kind::Issuer, name.clone())) else {
-                return None;
+        let providers = |method: &'s Method| {
+            let first = match method.issuers()? {
+                IssuerChoice::Any => return None,
+                IssuerChoice::Named(name) | IssuerChoice::Prefixed(name) => name.clone(),
             };
-            Some(RouteProvider { method, issuer: (name, issuer), endpoint: &issuer.introspection.as_ref()?.url })
+            let from = self.documents.range((Kind::Issuer, first)..);
+            let named = from.take_while(move |((kind, name), _)| *kind == Kind::Issuer && method.takes_tokens_of(name));
+            Some(named.filter_map(move |((_, name), resource)| {
+                let Ok(Resource::Issuer(issuer)) = resource else { return None };
+                Some(RouteProvider { method, issuer: (name, issuer), endpoint: &issuer.introspection.as_ref()?.url })
+            }))
         };
-        route.authenticate.methods().iter().flat_map(Method::each).filter_map(provider).collect()
+        route.authenticate.methods().iter().flat_map(Method::each).filter_map(providers).flatten().collect()
     }
 }
 
@@ -125,7 +131,7 @@ fn check_plain_token(
     findings: &mut Findings,
 ) {
     let mut methods = route.authenticate.methods().iter().flat_map(Method::each);
-    if !methods.any(|method| method.is_token() && method.issuer().is_none()) {
+    if !methods.any(|method| method.issuers() == Some(&IssuerChoice::Any)) {
         return;
     }
     let own = || own.into_iter().flatten();
@@ -141,6 +147,17 @@ fn check_plain_token(
     let message = format!("{UNNAMED_ISSUERS} {accepted}: write token:NAME for each issuer of this route{uses}");
     let added = own().find_map(|issuers| issuers.added).filter(|_| are_several);
     findings.unprotected.push(caused_by(added.map(|issuer| (Kind::Issuer, issuer)), name, message));
+}
+
+/// Rejects a prefix on a route that teams can reach. It would include issuers that the other side adds later.
+fn check_prefixes((name, route): (&Name, &Route), has_team: bool, findings: &mut Findings) {
+    let mut choices = route.authenticate.methods().iter().flat_map(Method::each).filter_map(Method::issuers);
+    if let Some(choice) = choices.find(|choice| matches!(choice, IssuerChoice::Prefixed(_)))
+        && (has_team || !route.accept_teams.is_empty())
+    {
+        let message = format!("`{choice}` needs a route without a team or `accept_teams`: name each issuer");
+        findings.unprotected.push(caused_by(None, name, message));
+    }
 }
 
 /// Two issuers, one of each list, that send the tokens of one place to different endpoints.

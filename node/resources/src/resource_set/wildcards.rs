@@ -20,6 +20,8 @@ enum TextRole {
     Patterns,
     /// Texts that contain an exact name.
     Names,
+    /// Methods of authentication. The place of a credential is an exact name, but an issuer's name can be a prefix.
+    Methods,
     /// Exact names, or `*` alone for all.
     NamesOrAll,
     /// The keys of the map are exact names.
@@ -34,7 +36,7 @@ enum TextRole {
 ///
 /// INVARIANT: no field that takes a header name is missing: `every_field_about_headers_has_a_role`.
 const ROLES: [(&str, &str, TextRole); 34] = [
-    ("all_of", "all", TextRole::Names),
+    ("all_of", "all", TextRole::Methods),
     ("cache", "ignore_headers", TextRole::Patterns),
     ("cache", "vary", TextRole::Names),
     ("cors", "expose", TextRole::NamesOrAll),
@@ -63,7 +65,7 @@ const ROLES: [(&str, &str, TextRole); 34] = [
     ("match", "query", TextRole::Conditions),
     ("match", "role", TextRole::Names),
     ("respond", "headers", TextRole::Keys),
-    ("route", "authenticate", TextRole::Names),
+    ("route", "authenticate", TextRole::Methods),
     ("route", "key_headers", TextRole::Names),
     ("route", "split_by", TextRole::Names),
     ("upstream", "balance", TextRole::Names),
@@ -147,6 +149,7 @@ impl TextRole {
         match self {
             Self::Patterns => texts(value).filter_map(of_pattern).collect(),
             Self::Names => texts(value).filter_map(|text| literal(text, EXACT)).collect(),
+            Self::Methods => texts(value).filter_map(|text| literal(text.split_once(" in ")?.1, EXACT)).collect(),
             Self::NamesOrAll => texts(value).filter(|it| *it != "*").filter_map(|it| literal(it, EXACT)).collect(),
             Self::Keys => keys.collect(),
             Self::Template => {

@@ -1,19 +1,16 @@
 //! `authenticate`: the methods by which a route identifies its callers.
 
-use super::{
-    credential_place::CredentialPlace,
-    issuer_list::{IssuerList, METHODS_MAX},
-};
+use super::{credential_place::CredentialPlace, issuer_choice::IssuerChoice};
 use crate::{
     field::{FieldShape as Is, FieldSpec, FieldTable},
-    read::{DocumentReader, LIST_MAX, Path, header::header_name},
+    read::{DocumentReader, Path, header::header_name},
     tree::{Value, YamlNode},
 };
 use http::{HeaderName, header};
 use machine::{Feature, Name};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
-use std::{fmt, sync::Arc};
+use std::fmt;
 
 /// Separates a method from the place of its credential.
 const IN_HEADER: &str = " in ";
@@ -35,19 +32,17 @@ pub(crate) const ALL_OF: FieldTable = FieldTable::new(
 pub struct Authenticate {
     methods: Vec<Method>,
     admits_anonymous: bool,
-    /// An index of `methods`, if there are very many.
-    long: Option<Arc<IssuerList>>,
 }
 
 impl Authenticate {
     /// Authenticates by these methods, in order. Without any, the route is open.
     pub const fn by(methods: Vec<Method>) -> Self {
-        Self { methods, admits_anonymous: false, long: None }
+        Self { methods, admits_anonymous: false }
     }
 
     /// Like [`Self::by`], and a request without any credential is anonymous.
     pub const fn or_anonymous(methods: Vec<Method>) -> Self {
-        Self { methods, admits_anonymous: true, long: None }
+        Self { methods, admits_anonymous: true }
     }
 
     /// Whether the route has `none`: it identifies no caller, and evaluates no policy.
@@ -75,22 +70,6 @@ impl Authenticate {
         &self.methods
     }
 
-    /// What a request tries, in order. Unlike in [`Self::methods`], a token without an issuer may stand for all that the
-    /// route names, so its issuer must also pass [`Self::may_trust`].
-    pub fn attempts(&self) -> &[Method] {
-        self.long.as_ref().map_or(&self.methods, |long| &long.attempts)
-    }
-
-    /// Whether [`Self::attempts`] may accept this issuer's tokens.
-    pub fn may_trust(&self, issuer: &Name) -> bool {
-        self.long.as_ref().is_none_or(|long| long.issuers.contains(issuer))
-    }
-
-    /// Whether this is one of the methods.
-    pub fn has(&self, method: &Method) -> bool {
-        self.long.as_ref().map_or_else(|| self.methods.contains(method), |long| long.has(method))
-    }
-
     /// Whether any method accepts a token.
     pub fn takes_tokens(&self) -> bool {
         self.methods.iter().flat_map(Method::each).any(Method::is_token)
@@ -98,13 +77,12 @@ impl Authenticate {
 
     /// Whether any method accepts this issuer's tokens.
     pub fn takes_tokens_of(&self, issuer: &Name) -> bool {
-        self.may_trust(issuer)
-            && self.attempts().iter().flat_map(Method::each).any(|method| method.takes_tokens_of(issuer))
+        self.methods.iter().flat_map(Method::each).any(|method| method.takes_tokens_of(issuer))
     }
 
     /// The query parameters and cookies that carry credentials.
     pub fn places(&self) -> impl Iterator<Item = &CredentialPlace> {
-        self.attempts().iter().flat_map(Method::each).filter_map(Method::place)
+        self.methods.iter().flat_map(Method::each).filter_map(Method::place)
     }
 
     /// Whether a cookie carries a credential.
@@ -114,7 +92,7 @@ impl Authenticate {
 
     /// The headers other than `Authorization` that carry tokens.
     pub fn token_headers(&self) -> impl Iterator<Item = &HeaderName> {
-        self.attempts().iter().flat_map(Method::each).filter_map(|method| match method {
+        self.methods.iter().flat_map(Method::each).filter_map(|method| match method {
             Method::TokenIn(_, name) => Some(name),
             _ => None,
         })
@@ -140,7 +118,7 @@ impl Authenticate {
         let members = methods.iter().filter_map(|method| method.get("all")?.as_array()).flatten();
         let has_place = |text: &str| text.split_once(IN_HEADER).is_some_and(|(_, place)| place.contains(':'));
         let mut texts = methods.iter().chain(members).filter_map(serde_json::Value::as_str);
-        if methods.len() > LIST_MAX {
+        if texts.clone().any(|text| text.split(IN_HEADER).next().is_some_and(|method| method.ends_with('*'))) {
             Feature::StrictTokens.level()
         } else if texts.any(|text| text == ANONYMOUS || has_place(text)) {
             Feature::AnonymousCallers.level()
@@ -187,12 +165,12 @@ macro_rules! methods {
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum Method {
             $($(#[$doc])* $variant,)*
-            /// A token of this issuer, or of the only one if `None`. Earlier releases stored it beside several.
-            Token(Option<Name>),
+            /// A token of these issuers.
+            Token(IssuerChoice),
             /// Like [`Self::Token`], but in this header instead of `Authorization`.
-            TokenIn(Option<Name>, HeaderName),
+            TokenIn(IssuerChoice, HeaderName),
             /// Like [`Self::Token`], but in the query or a cookie.
-            TokenAt(Option<Name>, CredentialPlace),
+            TokenAt(IssuerChoice, CredentialPlace),
             /// An API key in the query.
             KeyAt(CredentialPlace),
             /// All of these methods together. The first identifies the caller.
@@ -224,10 +202,9 @@ macro_rules! methods {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 match self {
                     $(Self::$variant => f.write_str($name),)*
-                    Self::Token(None) => f.write_str("token"),
-                    Self::Token(Some(issuer)) => write!(f, "token:{issuer}"),
-                    Self::TokenIn(issuer, name) => write!(f, "{}{IN_HEADER}{name}", Self::Token(issuer.clone())),
-                    Self::TokenAt(issuer, place) => write!(f, "{}{IN_HEADER}{place}", Self::Token(issuer.clone())),
+                    Self::Token(issuers) => issuers.fmt(f),
+                    Self::TokenIn(issuer, name) => write!(f, "{issuer}{IN_HEADER}{name}"),
+                    Self::TokenAt(issuer, place) => write!(f, "{issuer}{IN_HEADER}{place}"),
                     Self::KeyAt(place) => write!(f, "{}{IN_HEADER}{place}", Self::ApiKey),
                     Self::All(methods) => {
                         let methods: Vec<String> = methods.iter().map(ToString::to_string).collect();
@@ -271,12 +248,17 @@ impl Method {
         }
     }
 
-    /// The only issuer whose tokens the method accepts.
-    pub const fn issuer(&self) -> Option<&Name> {
+    /// The issuers whose tokens the method accepts. `None` if it accepts no token.
+    pub const fn issuers(&self) -> Option<&IssuerChoice> {
         match self {
-            Self::Token(issuer) | Self::TokenIn(issuer, _) | Self::TokenAt(issuer, _) => issuer.as_ref(),
+            Self::Token(issuers) | Self::TokenIn(issuers, _) | Self::TokenAt(issuers, _) => Some(issuers),
             _ => None,
         }
+    }
+
+    /// The only issuer whose tokens the method accepts.
+    pub const fn issuer(&self) -> Option<&Name> {
+        if let Some(IssuerChoice::Named(issuer)) = self.issuers() { Some(issuer) } else { None }
     }
 
     /// Whether the credential is a token, wherever it is.
@@ -291,7 +273,7 @@ impl Method {
 
     /// Whether the method accepts this issuer's tokens.
     pub fn takes_tokens_of(&self, issuer: &Name) -> bool {
-        self.is_token() && self.issuer().is_none_or(|only| only == issuer)
+        self.issuers().is_some_and(|issuers| issuers.includes(issuer))
     }
 
     /// Whether two token methods read the same place. An exchange has one token for all headers.
@@ -337,11 +319,10 @@ impl Method {
             };
         }
         if let Some(issuer) = text.strip_prefix("token:") {
-            let issuer = Name::new(issuer).map_err(|error| format!("invalid issuer name: {error}"))?;
-            return Ok(Self::Token(Some(issuer)));
+            return IssuerChoice::parse(issuer).map(Self::Token);
         }
         match text {
-            "token" => Ok(Self::Token(None)),
+            "token" => Ok(Self::Token(IssuerChoice::Any)),
             NONE | ANONYMOUS => Err(format!("{text} cannot be combined with a method")),
             "jwt" | "oidc" | "bearer" => Err(format!("{text} is not an authentication method: use token")),
             "mtls" | "certificate" => Err(format!("{text} is not an authentication method: use client_certificate")),
@@ -372,14 +353,13 @@ impl DocumentReader<'_> {
         if matches!(node.value, Value::Map(_)) {
             return Some(Authenticate::by(vec![self.all_of(node, path)?]));
         }
-        let entries = self.list_up_to(METHODS_MAX, node, path, |reader, node, path| match &node.value {
+        let entries = self.list(node, path, |reader, node, path| match &node.value {
             Value::Map(_) => reader.all_of(node, path).map(AuthenticateEntry::Method),
             Value::Text(text) if text == NONE => Some(AuthenticateEntry::Word(NONE)),
             Value::Text(text) if text == ANONYMOUS => Some(AuthenticateEntry::Word(ANONYMOUS)),
             _ => reader.parsed(node, path, Method::parse).map(AuthenticateEntry::Method),
         })?;
-        let is_long = entries.len() > LIST_MAX;
-        self.reject_duplicates(node, path, if is_long { &[] } else { entries.as_slice() }, |entry| match entry {
+        self.reject_duplicates(node, path, &entries, |entry| match entry {
             AuthenticateEntry::Method(method) => method.to_string(),
             AuthenticateEntry::Word(word) => (*word).to_owned(),
         });
@@ -399,17 +379,7 @@ impl DocumentReader<'_> {
         }
         let admits_anonymous = entries.contains(&anonymous);
         let method = |entry| if let AuthenticateEntry::Method(method) = entry { Some(method) } else { None };
-        let methods = Vec::from_iter(entries.into_iter().filter_map(method));
-        let long = is_long.then(|| IssuerList::of(&methods)).flatten().map(Arc::new);
-        if is_long && long.is_none() {
-            let message = format!(
-                "a list of more than {LIST_MAX} entries must name each issuer once for each place of a token, and can \
-                 have neither `all` nor a plain `token`"
-            );
-            self.wrong(node.position, path, message);
-            return None;
-        }
-        Some(Authenticate { methods, admits_anonymous, long })
+        Some(Authenticate { methods: entries.into_iter().filter_map(method).collect(), admits_anonymous })
     }
 
     /// `{ all: [client_certificate, token] }`
@@ -438,7 +408,7 @@ fn check_together(methods: &[Method]) -> Result<(), String> {
     if first.is_key() && second.is_key() {
         return Err("one key would satisfy both methods: combine a key with another kind of credential".to_owned());
     }
-    if first.is_token() && second.is_token() && first.issuer().is_none_or(|issuer| second.takes_tokens_of(issuer)) {
+    if first.issuers().zip(second.issuers()).is_some_and(|(one, other)| one.covers(other) || other.covers(one)) {
         return Err("one token would satisfy both methods: name two different issuers, as in \"token:corp\"".to_owned());
     }
     Ok(())
@@ -451,7 +421,7 @@ mod tests {
     #[test]
     fn every_method_is_stored_as_the_text_that_it_is_parsed_from() {
         let outside = ["api_key in query:apikey", "token in query:access_token", "token:corp in cookie:__Host-auth"];
-        for name in NAMES.iter().copied().chain(["token", "token:corp", "token:corp in x-token"]).chain(outside) {
+        for name in NAMES.iter().copied().chain(["token", "token:corp", "token:c-* in x-token"]).chain(outside) {
             assert_eq!(serde_json::to_string(&Method::parse(name).unwrap()).unwrap(), format!("{name:?}"));
         }
     }

@@ -83,7 +83,7 @@ impl CompiledRoute {
     #[must_use]
     pub fn finds_no_more_than(&self, other: &Self) -> bool {
         !self.authenticate.identifies()
-            || (self.authenticate.methods().iter().all(|method| other.authenticate.has(method))
+            || (self.authenticate.methods().iter().all(|method| other.authenticate.methods().contains(method))
                 && self.key_headers.iter().all(|header| other.key_headers.contains(header))
                 && (self.authenticate.places().next().is_none() || self.cors_settings() == other.cors_settings()))
     }

@@ -185,23 +185,25 @@ routes: { r: { paths: [/r], upstream: u, policies: off, authenticate: ['token:co
 }
 
 #[tokio::test]
-async fn a_long_list_of_issuers_accepts_only_those_that_it_names() {
+async fn a_prefix_accepts_only_the_issuers_that_have_it() {
     let upstream = Upstream::echo().await;
     let mut cluster = super::start(&upstream).await;
-    let issuer = |number| {
-        format!(
-            "  i{number}: {{ issuer: i{number}, shared_secret: 'env:{SECRET}', any_audience: true, any_lifetime: true }}\n"
-        )
+    let issuer = |name: &str| {
+        format!("{name}: {{ issuer: {name}, shared_secret: 'env:{SECRET}', any_audience: true, any_lifetime: true }}")
     };
-    let listed: String = (0..200).map(|number| format!("'token:i{number}', 'token:i{number} in X-App', ")).collect();
-    let route = format!("routes: {{ r: {{ paths: [/r], upstream: u, policies: off, authenticate: [{listed}] }} }}");
-    cluster.apply(&format!("issuers:\n{}{route}", (0..=200).map(issuer).collect::<String>())).await;
-    for (issuer, status) in [("i0", 200), ("i199", 200), ("i200", 401)] {
-        let token = format!("Bearer {}", signed(SECRET, &json!({ "iss": issuer, "sub": "s" })));
-        for header in ["authorization", "x-app"] {
+    let route = |prefix: &str| {
+        let methods = format!("'token:{prefix}*', 'token:{prefix}* in X-App'");
+        format!("routes: {{ r: {{ paths: [/r], upstream: u, policies: off, authenticate: [{methods}] }} }}")
+    };
+    let names = ["c-1", "c-2", "c1", "d-1"];
+    // The same tokens again are cached ones.
+    for prefix in ["c-", "d-", "c-"] {
+        cluster.apply(&format!("issuers: {{ {} }}\n{}", names.map(issuer).join(", "), route(prefix))).await;
+        for (name, header) in names.iter().flat_map(|name| [(name, "authorization"), (name, "x-app")]) {
+            let token = format!("Bearer {}", signed(SECRET, &json!({ "iss": name, "sub": "s" })));
             let reply = ask(cluster.address(), request(&[(header, &token)])).await;
-            assert_eq!(reply.status, status, "{issuer} in {header}");
-            assert!(status == 401 || reply.received(header).is_none());
+            assert_eq!(reply.status, if name.starts_with(prefix) { 200 } else { 401 }, "{name} in {header}");
+            assert!(reply.status == 401 || reply.received(header).is_none());
         }
     }
 }
