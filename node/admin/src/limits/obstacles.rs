@@ -126,11 +126,15 @@ impl ConsumerSituation {
             self.add(self.no_route(caller), None, |_| true);
         }
         self.note_request_checks();
-        // A team does not learn whether a network is suspended.
+        // What a team is told must not depend on the data of others.
+        if caller.team.is_some() {
+            self.caveats.insert("Routes, limits and suspensions outside the team are not checked".to_owned());
+            return;
+        }
         let by_hand = registry.manual_suspensions.iter().filter(|(who, _)| who.consumer().is_none());
         let by_rules = registry.suspensions.iter().take_while(|((who, _), _)| who.kind() == "ip");
         let mut ends = by_hand.map(|(_, one)| one.until).chain(by_rules.map(|(_, one)| one.until));
-        if caller.team.is_none() && ends.any(|end| end > now) {
+        if ends.any(|end| end > now) {
             self.caveats.insert("Some client addresses are suspended".to_owned());
         }
     }
@@ -168,8 +172,8 @@ impl ConsumerSituation {
             let own = from.take_while(|((who, _), _)| is_own(who)).filter(|(_, one)| one.until > now);
             let own = Vec::from_iter(own.take(NAMED_MAX));
             if !is_named && !is_every_subject {
-                // Only a token says which subject stands for which consumer. A team does not learn of the others'.
-                if (caller.team.is_some() || !own.is_empty()) && self.routes.iter().any(takes_tokens) {
+                // Only a token says which subject stands for which consumer.
+                if caller.team.is_none() && !own.is_empty() && self.routes.iter().any(takes_tokens) {
                     self.caveats.insert("The subject of a token may be suspended".to_owned());
                 }
                 continue;
@@ -186,7 +190,7 @@ impl ConsumerSituation {
 
     /// Notes the checks of the routes that need the request itself.
     fn note_request_checks(&mut self) {
-        for CallableRoute { route, is_undecided, .. } in &self.routes {
+        for CallableRoute { route, is_undecided, .. } in self.routes.iter().filter(|to| to.is_seen) {
             let checks = [
                 (*is_undecided, "A policy reads the request or the credential, such as a key's scopes"),
                 (route.mcp().is_some_and(|mcp| !mcp.needed_scopes().is_empty()), "A tool needs scopes"),

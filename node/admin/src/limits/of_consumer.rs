@@ -129,7 +129,8 @@ fn situation(
     let mut situation = ConsumerSituation::new(Arc::clone(consumer), only_key, Vec::new());
     for (place, one) in identifying {
         match (place < ROUTES_EVALUATED_MAX).then(|| outlook(compiled, &one.route, consumer)) {
-            Some((Outlook::Denied, policies)) => situation.forbidding.extend(policies),
+            Some((Outlook::Denied, policies)) if one.is_seen => situation.forbidding.extend(policies),
+            Some((Outlook::Denied, _)) => {}
             Some((Outlook::Allowed, _)) => situation.routes.push(CallableRoute { is_undecided: false, ..one }),
             Some((Outlook::Depends, _)) | None => situation.routes.push(one),
         }
@@ -160,11 +161,7 @@ fn limits(
         calls_no_route: routes.is_empty(),
         ..ConsumerLimitsReply::default()
     };
-    let mut enforced = routes.iter().flat_map(|one| &one.route.limits).filter(|limit| limit.is_enforced);
-    if enforced.any(|limit| !is_seen(Kind::Limit, &limit.name)) {
-        reply.caveats.push("A limit outside the team counts its requests".to_owned());
-    }
-    let has_tokens = routes.iter().any(|one| one.takes_others);
+    let has_tokens = routes.iter().any(|one| one.is_seen && one.takes_others);
     let (quotas, rates): (Vec<_>, Vec<_>) = compiled
         .limits
         .iter()
