@@ -19,7 +19,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NoReturn, Self, TypeVar
+from typing import Any, NoReturn, Self
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 KUBERNETES_DIR = pathlib.Path(
@@ -31,7 +31,6 @@ WAIT_SECONDS = 600.0
 
 Json = Any
 Argument = str | os.PathLike[str]
-T = TypeVar("T")
 
 
 class CommandFailed(Exception):
@@ -58,7 +57,7 @@ def cluster(*arguments: Argument) -> str:
     return run(REPOSITORY / "tests/kubernetes/cluster.sh", *arguments, env={"KUBERNETES_DIR": str(KUBERNETES_DIR)})
 
 
-def until(what: str, condition: Callable[[], T | None], seconds: float = WAIT_SECONDS) -> T:
+def until[T](what: str, condition: Callable[[], T | None], seconds: float = WAIT_SECONDS) -> T:
     """Returns the first true result of `condition`. A failed command, connection or assertion counts as false."""
     deadline = time.monotonic() + seconds
     while True:

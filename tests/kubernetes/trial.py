@@ -10,7 +10,7 @@ import os
 import ssl
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import kube
 import traffic
@@ -20,7 +20,6 @@ CONTROLLER = "quorate.dev/gateway-controller"
 # Only a broken product reaches this deadline, in seconds.
 PATIENCE = float(os.environ.get("QUORATE_PATIENCE", "90"))
 SOUND = "Accepted=True/Accepted ResolvedRefs=True/ResolvedRefs Programmed=True/Programmed"
-T = TypeVar("T")
 Check = Callable[["Trial"], None]
 
 
@@ -39,7 +38,7 @@ def case(run: Check) -> Check:
     return run
 
 
-def eventually(check: Callable[[], T], seconds: float = PATIENCE, pause: float = 0.2) -> T:
+def eventually[T](check: Callable[[], T], seconds: float = PATIENCE, pause: float = 0.2) -> T:
     """Repeats a check until it raises no AssertionError."""
     end = time.monotonic() + seconds
     while True:

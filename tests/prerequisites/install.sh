@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what the tests and .ci/run need and this Debian machine lacks:
 #   tests/prerequisites/install.sh
-# Needs micromamba, and root or sudo for apt-get. Tools with a pinned version go into $QUORATE_TEST_TOOLS (default:
+# Needs Python 3.15, micromamba, and root or sudo for apt-get. Tools with a pinned version go into $QUORATE_TEST_TOOLS (default:
 # quorate-tools in cargo's home), where the tests find them without any change to PATH.
 set -euo pipefail
 tools=$(realpath --canonicalize-missing "${QUORATE_TEST_TOOLS:-${CARGO_HOME:-$HOME/.cargo}/quorate-tools}")
@@ -15,7 +15,6 @@ missing=()
 while read -ra row; do
   [ -e "${row[0]}" ] || PATH=$PATH:/usr/sbin:/sbin command -v "${row[0]}" >/dev/null || missing+=("${row[@]:1}")
 done < <(rows debian)
-python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
 if [ ${#missing[@]} != 0 ]; then
   as_root=()
   [ "$(id -u)" = 0 ] || as_root=(sudo)
@@ -25,12 +24,20 @@ if [ ${#missing[@]} != 0 ]; then
 fi
 
 # Each list is recorded after its installation, so an interrupted or outdated one is repeated.
-if ! cmp --silent <(packages pypi) "$tools/pypi.txt" || [ ! -x "$tools/bin/python3" ]; then
+python_packages() { python3 --version; packages pypi; packages wheel; }
+if ! cmp --silent <(python_packages) "$tools/pypi.txt" || [ ! -x "$tools/bin/python3" ]; then
+  python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' || {
+    echo "python3 must be Python 3.15 or later, but is $(python3 --version)" >&2
+    exit 1
+  }
+  rm -rf "$tools"/bin/python* "$tools/wheels"
   python3 -m venv "$tools"
-  packages pypi | xargs "$tools/bin/pip" install --quiet --disable-pip-version-check
+  pip=("$tools/bin/pip" install --quiet --disable-pip-version-check)
+  packages pypi | xargs "${pip[@]}"
+  packages wheel | xargs "${pip[@]}" --no-deps --only-binary :all: --python-version 3.11 --target "$tools/wheels"
   # Its package declares no command.
-  ln -sf "$tools"/lib/python3*/site-packages/rotel/rotel-agent "$tools/bin"
-  packages pypi >"$tools/pypi.txt"
+  ln -sf ../wheels/rotel/rotel-agent "$tools/bin"
+  python_packages >"$tools/pypi.txt"
 fi
 
 if ! cmp --silent <(packages conda) "$tools/conda.txt"; then

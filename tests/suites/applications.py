@@ -3,7 +3,7 @@
 
     tests/suites/applications.py FOLDER_WITH_QUORATE [NAME...]
 
-It needs Debian, micromamba, Node.js 20, git, curl and openssl. It installs the applications into QUORATE_APPLICATIONS,
+It needs Debian, micromamba, Node.js 26, git, curl and openssl. It installs the applications into QUORATE_APPLICATIONS,
 by default ~/.cache/quorate-applications. Only a missing skopeo is installed system-wide, which needs root.
 """
 

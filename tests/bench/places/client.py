@@ -21,7 +21,7 @@ class Connection(asyncio.Protocol):
         self.waiter: asyncio.Future[None] | None = None
 
     @classmethod
-    async def open(cls, port: int) -> "Connection":
+    async def open(cls, port: int) -> Connection:
         return (await asyncio.get_running_loop().create_connection(cls, "127.0.0.1", port))[1]
 
     async def request(self, path: str, method: str = "GET", headers: str = "") -> int:

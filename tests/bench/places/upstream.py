@@ -43,7 +43,7 @@ class Group:
         self.busy_seconds = 0.0
         self.since = self.changed = time.monotonic()
 
-    def enter(self, served: "Served") -> None:
+    def enter(self, served: Served) -> None:
         self.advance()
         self.running.add(served)
         self.requests += 1
@@ -51,7 +51,7 @@ class Group:
             self.forget_closed()
             self.peak = max(self.peak, len(self.running))
 
-    def leave(self, served: "Served") -> None:
+    def leave(self, served: Served) -> None:
         self.advance()
         self.running.discard(served)
 
