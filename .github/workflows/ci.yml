@@ -41,9 +41,11 @@ jobs:
       - name: Run .ci/run on Debian 12
         run: |
           docker run --rm --init --privileged --volume /tmp --volume "$PWD:/source:ro" \
-            --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" rust:1.95-bookworm bash -euc '
+            --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" rust:1.100-bookworm bash -euc '
               cp -r /source /quorate
               cd /quorate
+              micromamba create --yes --quiet --prefix /opt/python --channel conda-forge python=3.15
+              mkdir /opt/first && ln -s /opt/python/bin/python3 /opt/first && export PATH=/opt/first:$PATH
               rustup component add clippy rustfmt
               .ci/run'
 
@@ -65,9 +67,11 @@ jobs:
         run: |
           mkdir packages
           docker run --rm --init --volume "$PWD:/source:ro" --volume "$PWD/packages:/packages" \
-            --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" rust:1.95-bookworm bash -euc '
+            --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" rust:1.100-bookworm bash -euc '
               cp -r /source /quorate
               cd /quorate
+              micromamba create --yes --quiet --prefix /opt/python --channel conda-forge python=3.15
+              mkdir /opt/first && ln -s /opt/python/bin/python3 /opt/first && export PATH=/opt/first:$PATH
               tests/prerequisites/install.sh
               rustup component add llvm-tools
               deploy/pgo/build.sh target/dist

@@ -2,6 +2,9 @@
 //! subcommand and turns the result into an exit code. Each noun has its own file. Only `render.rs` prints.
 //! `unattended.rs` lends the client to the Kubernetes controller.
 
+// Only its features are needed.
+use shared_features as _;
+
 mod audit;
 mod audit_chain;
 mod audit_policy;

@@ -1,6 +1,9 @@
 //! The gateway node: the library behind the program `quorate`. The data plane serves requests from an immutable view of
 //! the replicated state. The control plane keeps that view up to date.
 
+// Only its features are needed.
+use shared_features as _;
+
 pub mod admin_log;
 mod attached;
 pub mod boot;

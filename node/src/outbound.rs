@@ -94,7 +94,7 @@ pub(crate) fn with_causes(error: &(dyn Error + 'static)) -> String {
 fn proxies(variable: impl Fn(&str) -> Option<String>) -> ProxyVariables {
     let first = |names: [&str; 2]| names.into_iter().filter_map(&variable).find(|value| !value.is_empty());
     let Some(proxy) = first(["HTTPS_PROXY", "https_proxy"]) else { return ProxyVariables::default() };
-    let parsed = Matcher::builder().https(&proxy).build().intercept(&Uri::from_static("https://example.com"));
+    let parsed = Matcher::builder().https(&proxy).build_lossy().intercept(&Uri::from_static("https://example.com"));
     if parsed.is_none_or(|proxy| proxy.uri().scheme_str() != Some("http")) {
         tracing::warn!("HTTPS_PROXY is ignored, and servers are reached directly: it must be an http:// URL");
         return ProxyVariables::default();
@@ -127,7 +127,7 @@ fn proxy_for(variables: &ProxyVariables, target: &CompiledTarget) -> Option<(Int
     }
     let server: Uri = format!("https://{}", target.authority.to_str().ok()?).parse().ok()?;
     let matcher = Matcher::builder().https(&variables.proxy).no(exceptions_for(&variables.exceptions, target.port));
-    Some((matcher.build().intercept(&server)?, server))
+    Some((matcher.build_lossy().intercept(&server)?, server))
 }
 
 /// Asks a proxy for a tunnel to the server, with CONNECT.

@@ -239,7 +239,9 @@ fn seed(token: &str) -> Vec<u8> {
     let letters = token["qj_".len()..].split('.').next().unwrap().chars();
     let bits: String = letters.map(|letter| format!("{:06b}", LETTERS.find(letter).unwrap())).collect();
     bits.as_bytes()
-        .chunks_exact(8)
+        .as_chunks::<8>()
+        .0
+        .iter()
         .map(|byte| u8::from_str_radix(std::str::from_utf8(byte).unwrap(), 2).unwrap())
         .collect()
 }

@@ -79,7 +79,7 @@ fn failure(result: &WriteResult) -> Option<Failure> {
 
 /// Says what the write with these options waits for, whenever that changes. Never resolves.
 pub(super) async fn show_progress(printer: Option<Printer>, channel: Channel, write: WriteOptions) -> Infallible {
-    let Some(printer) = printer else { return std::future::pending().await };
+    let Some(printer) = printer else { std::future::pending::<!>().await };
     let request =
         WriteProgressRequest { request_random: write.request_random, request_issued_ms: write.request_issued_ms };
     let (mut client, mut shown) = (ClusterClient::new(channel), WriteProgressReply::default());

@@ -7,7 +7,7 @@
 
 use super::one_line;
 use super::terminal::{Terminal, Tone};
-use comfy_table::{ColumnConstraint, ContentArrangement, Table, TableComponent, Width, presets};
+use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets};
 
 /// The space between two columns, and the indentation of a row's further lines.
 const GAP: u16 = 2;
@@ -127,10 +127,9 @@ fn span(widths: impl Iterator<Item = u16>) -> u16 {
 /// The lines of the heading, and then those of each row.
 fn lines(terminal: Terminal, width: u16, columns: &[&FittedColumn]) -> Vec<String> {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).force_no_tty().enforce_styling().style_text_only();
-    table
-        .set_style(TableComponent::HeaderLines, ROW_SEPARATOR)
-        .set_style(TableComponent::HorizontalLines, ROW_SEPARATOR);
+    table.load_style(presets::NOTHING).force_no_tty().enforce_styling().style_text_only();
+    table.style_mut().header_separator.fill = Some(ROW_SEPARATOR);
+    table.style_mut().row_separator.fill = Some(ROW_SEPARATOR);
     table.set_header(columns.iter().map(|column| terminal.cell(Tone::Heading, column.heading)));
     for row in 0..columns.first().map_or(0, |column| column.cells.len()) {
         let cells = columns.iter().filter_map(|column| Some((column.heading, column.cells.get(row)?)));

@@ -22,7 +22,7 @@ struct Sound {
 pub fn run(bytes: &[u8]) {
     let sound = sound();
     let mut files = sound.files.clone();
-    for edit in bytes.chunks_exact(8).take(EDITS_MAX) {
+    for edit in bytes.as_chunks::<8>().0.iter().take(EDITS_MAX) {
         damage(&mut files, edit);
     }
     let dir = folder();

@@ -161,8 +161,8 @@ mod tests {
         let (text, id) = (key.text(), key.id());
         for (logged, expected) in [
             ("/a/b".to_owned(), "/a/b".to_owned()),
-            (format!("/a/{}/b", &*text), format!("/a/qk_{id}_…/b")),
-            (format!("{0}.{0}", &*text), format!("qk_{id}_….qk_{id}_…")),
+            (format!("/a/{}/b", *text), format!("/a/qk_{id}_…/b")),
+            (format!("{0}.{0}", *text), format!("qk_{id}_….qk_{id}_…")),
             (format!("/qk_{id}"), format!("/qk_{id}")),
             ("/qk_".to_owned(), "/qk_".to_owned()),
             (text.to_uppercase(), format!("qk_{}_…", id.to_string().to_uppercase())),

@@ -397,8 +397,9 @@ fn read_token(token: &str) -> Result<(Wall, Vec<u8>), Problem> {
 
 /// Parses an RFC 3339 time, or a date, which stands for its start in UTC.
 fn read_instant(text: &str) -> Result<Wall, Problem> {
-    let of_date =
-        || Some(text.parse::<Date>().ok().filter(|_| text.len() == 10)?.to_zoned(TimeZone::UTC).ok()?.timestamp());
+    let of_date = || {
+        Some(text.parse::<Date>().ok().filter(|_| text.len() == 10)?.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp())
+    };
     let ms = text.parse::<Timestamp>().ok().or_else(of_date).and_then(|time| u64::try_from(time.as_millisecond()).ok());
     ms.map(Wall).ok_or_else(|| {
         Problem::invalid("window: must be current, previous, all, a date (2026-11-17) or a time (2026-11-17T09:30:00Z)")

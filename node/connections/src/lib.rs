@@ -159,7 +159,7 @@ impl ConnectionState {
     /// Sets the phase if the current one comes before `limit`.
     fn change(&self, phase: ConnectionPhase, limit: ConnectionPhase) -> bool {
         let next = |now: u8| (now < limit as u8).then_some(phase as u8);
-        self.phase.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok()
+        self.phase.try_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok()
     }
 }
 

@@ -99,7 +99,7 @@ impl SliceEndpoints {
             let holds = |name: &str| field(endpoint, "/conditions").get(name).and_then(Value::as_bool);
             let is_ready = holds("ready") != Some(false);
             let serves = is_ready || (holds("serving") == Some(true) && holds("terminating") == Some(true));
-            Some((field(endpoint, "/addresses/0").as_str()?.parse().ok()?, is_ready)).filter(|_| serves)
+            serves.then_some((field(endpoint, "/addresses/0").as_str()?.parse().ok()?, is_ready))
         };
         Self {
             ports: items(slice, "/ports").iter().filter_map(port).collect(),

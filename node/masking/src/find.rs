@@ -172,7 +172,7 @@ fn iban_length(country: [u8; 2]) -> Option<usize> {
 }
 
 /// The `count` letters and digits that start at `at`, without the gaps between them, and their end offset.
-fn spaced(bytes: &[u8], at: usize, count: usize) -> Option<(SmallVec<[u8; 36]>, usize)> {
+fn spaced(bytes: &[u8], at: usize, count: usize) -> Option<(SmallVec<u8, 36>, usize)> {
     let (mut letters, mut end) = (SmallVec::new(), at);
     for _ in 0..count {
         let next = gap::skip(bytes, end, true);

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 /// The pattern positions that the names so far have matched: each is a pattern id and the index of its next segment.
 /// The positions of one pattern are adjacent.
-pub(crate) type Positions = SmallVec<[(u16, u16); 4]>;
+pub(crate) type Positions = SmallVec<(u16, u16), 4>;
 
 impl MaskRules {
     /// The start positions of all patterns of the rules in `active`. A pattern id combines the index of the rule with

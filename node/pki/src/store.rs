@@ -203,7 +203,7 @@ impl Store {
     /// # Errors
     /// [`PkiError::File`].
     pub fn save_authority(&self, authority: &SigningAuthority) -> Result<(), PkiError> {
-        let text = Zeroizing::new(format!("{}{}", authority.certificates_pem(), &*authority.key_pem()));
+        let text = Zeroizing::new(format!("{}{}", authority.certificates_pem(), *authority.key_pem()));
         self.private.write(&authority_name(&authority.sha256()), text.as_bytes())
     }
 
@@ -241,7 +241,7 @@ impl Store {
     pub fn save_sealing_key(&self, key: &SealingKey) -> Result<(), PkiError> {
         let (text, id) = (Zeroizing::new(hex::encode(key.bytes())), hex::encode(key.id()));
         // Two lines, so that no resource can use the file as a credential: a credential file has one line.
-        let text = Zeroizing::new(format!("quorate sealing key\n{}\n", &*text));
+        let text = Zeroizing::new(format!("quorate sealing key\n{}\n", *text));
         self.private.write(&format!("{SEALING}{id}.key"), text.as_bytes())
     }
 

@@ -119,7 +119,7 @@ impl JoinToken {
     pub fn text(&self) -> Zeroizing<String> {
         let seed = Zeroizing::new(BASE64URL_NOPAD.encode(&*self.seed));
         let checksum = hex::encode(checksum(&self.seed, &self.authority));
-        Zeroizing::new(format!("qj_{}.{}{checksum}", &*seed, hex::encode(self.authority)))
+        Zeroizing::new(format!("qj_{}.{}{checksum}", *seed, hex::encode(self.authority)))
     }
 }
 

@@ -88,13 +88,11 @@ impl Recorder for Recording {
     fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
         self.resources
             .get(key, true)
-            .map_or_else(|| self.exporter_of(key).register_counter(key, metadata), Counter::from_arc)
+            .map_or_else(|| self.exporter_of(key).register_counter(key, metadata), Counter::from)
     }
 
     fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
-        self.resources
-            .get(key, false)
-            .map_or_else(|| self.exporter_of(key).register_gauge(key, metadata), Gauge::from_arc)
+        self.resources.get(key, false).map_or_else(|| self.exporter_of(key).register_gauge(key, metadata), Gauge::from)
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {

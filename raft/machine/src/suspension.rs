@@ -141,9 +141,7 @@ impl fmt::Display for Suspended {
         match self {
             Self::Ipv4([a, b, c, d]) => write!(f, "{a}.{b}.{c}.{d}"),
             Self::Ipv6Network(octets) => {
-                let groups = octets
-                    .chunks_exact(2)
-                    .map(|pair| pair.iter().fold(0_u16, |group, octet| group << 8 | u16::from(*octet)));
+                let groups = octets.as_chunks().0.iter().map(|pair| u16::from_be_bytes(*pair));
                 let mut groups: Vec<u16> = groups.collect();
                 while groups.last() == Some(&0) {
                     groups.pop();

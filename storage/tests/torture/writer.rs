@@ -80,7 +80,7 @@ fn write_checkpoint(dir: &DataDir, commits: u64) {
     if checkpoint.load(|_| ()).expect("checkpoint").is_none() {
         checkpoint.replace(history::records_after(commits), marker(commits)).expect("replace");
     }
-    for commit in commits + 1.. {
+    for commit in commits + 1..u64::MAX {
         checkpoint.commit(history::changes(commit), marker(commit)).expect("commit");
         say('C', commit);
     }

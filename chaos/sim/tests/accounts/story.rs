@@ -172,7 +172,10 @@ impl<'a> Teller<'a> {
             0 => Move::Credit(size),
             1 => Move::Grant(size),
             2 => Move::SwitchPlan,
-            3 => Move::Override(Some(self.amount(&[0, 3, 14])).filter(|_| !self.one_in(3))),
+            3 => {
+                let amount = self.amount(&[0, 3, 14]);
+                Move::Override((!self.one_in(3)).then_some(amount))
+            }
             4 => Move::Reset,
             5 | 8 => Move::Jump,
             6 => Move::Namesake,

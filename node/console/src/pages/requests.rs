@@ -107,7 +107,7 @@ fn read_period(since: &str, until: &str, now_ms: u64) -> Option<(u64, u64)> {
 
 /// Reads a time in UTC, unless it has an offset. A time of day means its last occurrence, and an empty text 0.
 fn read_time(text: &str, now_ms: u64) -> Option<u64> {
-    let dated = || Some(text.parse::<civil::DateTime>().ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp());
+    let dated = || Some(text.parse::<civil::DateTime>().ok()?.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp());
     if let Some(time) = text.parse::<Timestamp>().ok().or_else(dated) {
         return u64::try_from(time.as_millisecond()).ok();
     }

@@ -36,7 +36,7 @@ use strict_http::http1::response::FieldLines;
 #[derive(Default)]
 pub(crate) struct MeteredCall {
     /// In the same order as the route's costs. Fixed costs follow, and are held only until the call is admitted.
-    pub(crate) costs: SmallVec<[CallCost; 1]>,
+    pub(crate) costs: SmallVec<CallCost, 1>,
     /// `None` until the response begins, and if no cost is [`CostKnown::AtEnd`].
     answer: Option<Box<SeenResponse>>,
     /// `None` unless the route has a preset.
@@ -76,7 +76,7 @@ struct SeenResponse {
     is_scanned: bool,
     status: StatusCode,
     /// The numbers found in headers and trailers, each with its index into [`RouteCosts::of_head`].
-    pub(crate) fields: SmallVec<[(usize, Decimal); 1]>,
+    pub(crate) fields: SmallVec<(usize, Decimal), 1>,
 }
 
 impl RouteCosts {

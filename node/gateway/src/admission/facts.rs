@@ -20,7 +20,7 @@ pub(crate) struct AdmissionFacts {
     /// Which headers of interest the request arrived with.
     pub(crate) seen: FieldsSeen,
     /// Visible ASCII.
-    pub(crate) request_id: SmallVec<[u8; 32]>,
+    pub(crate) request_id: SmallVec<u8, 32>,
     /// The trace that the request belongs to, sampled or not.
     pub(crate) trace_parent: Trace,
     pub(crate) client: IpAddr,

@@ -92,8 +92,8 @@ pub(crate) struct LimitState {
     pub(crate) admitted_us: u64,
 }
 
-type RateLimitStatuses = SmallVec<[RateLimitStatus; 2]>;
-type SlotCharges = SmallVec<[SlotCharge; 4]>;
+type RateLimitStatuses = SmallVec<RateLimitStatus, 2>;
+type SlotCharges = SmallVec<SlotCharge, 4>;
 
 /// The result of an attempt to charge the limits.
 enum ChargeResult {
@@ -253,7 +253,7 @@ struct Attempt<'a> {
     /// See [`LimitState::admitted_us`].
     admitted_us: Cell<u64>,
     /// The node limits with reserved tokens: the index of each, and whether the overflow bucket was used.
-    pub(crate) held: SmallVec<[(usize, bool); 2]>,
+    pub(crate) held: SmallVec<(usize, bool), 2>,
     implicit: ImplicitCharges,
 }
 

@@ -52,7 +52,7 @@ fn unique(value: HeaderValue) -> HeaderValue {
 }
 
 /// Names of headers to remove. Nearly always there are few or none.
-type Names = SmallVec<[HeaderName; 8]>;
+type Names = SmallVec<HeaderName, 8>;
 
 /// Whether a header is hop-by-hop. The name may be in any case.
 fn is_hop_by_hop(name: &[u8]) -> bool {

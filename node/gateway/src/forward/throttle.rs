@@ -220,7 +220,7 @@ impl Throttle {
     }
 
     /// Wakes admitted requests. Must be called without the lock, since a woken request may finish at once.
-    fn call(&self, next: SmallVec<[ThrottleWaiter; 1]>) {
+    fn call(&self, next: SmallVec<ThrottleWaiter, 1>) {
         for ThrottleWaiter { caller, turn } in next {
             // The send fails if the client has just gone.
             if turn.send(()).is_err() {
@@ -253,7 +253,7 @@ impl ThrottleState {
     }
 
     /// Dequeues the requests that can proceed now.
-    fn next(&mut self) -> SmallVec<[ThrottleWaiter; 1]> {
+    fn next(&mut self) -> SmallVec<ThrottleWaiter, 1> {
         let limit = self.limit();
         std::iter::from_fn(|| self.room.next(limit)).filter_map(|ticket| self.waiting.remove(&ticket)).collect()
     }

@@ -38,9 +38,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescedWriter<S> {
         if slices.iter().map(|slice| slice.len()).fold(0, usize::saturating_add) > COPIED_BYTES_MAX {
             return stream.poll_write_vectored(cx, slices);
         }
-        let mut whole = SmallVec::<[u8; COPIED_BYTES_MAX]>::new();
+        let mut whole = SmallVec::<u8, COPIED_BYTES_MAX>::new();
         for slice in slices {
-            whole.extend_from_slice(slice);
+            whole.extend_from_slice_copy(slice);
         }
         stream.poll_write(cx, &whole)
     }

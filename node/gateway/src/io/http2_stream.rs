@@ -63,7 +63,7 @@ pub(crate) struct PresentHeaders {
 /// first head of a connection (`is_first`) does enter them, so that later heads can refer to the names.
 pub(crate) fn prepare_headers(headers: &mut HeaderMap, is_first: bool) -> PresentHeaders {
     let mut present = PresentHeaders::default();
-    let mut forbidden = SmallVec::<[HeaderName; 2]>::new();
+    let mut forbidden = SmallVec::<HeaderName, 2>::new();
     for (name, value) in headers.iter_mut() {
         match name.as_str() {
             "date" | "grpc-timeout" | "traceparent" | "x-request-id" => {

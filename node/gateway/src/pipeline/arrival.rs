@@ -36,7 +36,7 @@ pub(super) fn route<'s>(
     parts: &mut Parts,
 ) -> Result<RoutedRequest<'s>, Rejection> {
     if let Some(id) = headers::kept_request_id(&parts.headers).filter(|_| access.route.keeps_request_id()) {
-        context.facts.request_id = SmallVec::from_slice(id.as_bytes());
+        context.facts.request_id = SmallVec::from(id.as_bytes());
     }
     access.arrived = Some(Box::new(parts.headers.clone()));
     let taken = credentials::take(context, &access, compiled, target, parts);

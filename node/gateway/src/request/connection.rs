@@ -258,7 +258,7 @@ pub(crate) fn headers_of(address: IpAddr) -> HeaderValue {
     let value = match address {
         // `to_string` takes a thousand instructions, which matters if each request has its own connection.
         IpAddr::V4(address) => {
-            let mut text = smallvec::SmallVec::<[u8; 16]>::new();
+            let mut text = smallvec::SmallVec::<u8, 16>::new();
             for octet in address.octets() {
                 text.extend(itoa::Buffer::new().format(octet).bytes());
                 text.push(b'.');

@@ -70,8 +70,8 @@ impl RequestContext {
         worker.shared.in_flight.fetch_add(1, Ordering::Relaxed);
         let kept = if connection.is_trusted { headers::kept_request_id(&parts.headers) } else { None };
         let request_id = match kept {
-            Some(kept) => SmallVec::from_slice(kept.as_bytes()),
-            None => SmallVec::from_buf(headers::hex_id([worker.random.next(), worker.random.next()])),
+            Some(kept) => SmallVec::from(kept.as_bytes()),
+            None => SmallVec::from(headers::hex_id([worker.random.next(), worker.random.next()])),
         };
         let trusted = &worker.shared.settings.trusted_headers;
         let is_reported = if connection.is_trusted {

@@ -31,7 +31,7 @@ pub(crate) struct SeenCallers(HashMap<Suspended, SeenCaller>);
 #[derive(Default)]
 struct SeenCaller {
     requests: u64,
-    networks: SmallVec<[IpAddr; 2]>,
+    networks: SmallVec<IpAddr, 2>,
 }
 
 /// A node's baselines of its callers.

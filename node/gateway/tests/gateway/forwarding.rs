@@ -157,7 +157,7 @@ async fn the_access_log_has_one_line_per_request_and_no_secrets() {
     ask(cluster.address(), get("/refused\"", "qk_wrong_key")).await;
     ask(cluster.address(), get("//", "")).await;
     // A key in the path must be redacted, even if the path is rejected before its escapes are normalized.
-    ask(cluster.address(), get(&format!("/files/{}/x", &*key.text()), "")).await;
+    ask(cluster.address(), get(&format!("/files/{}/x", *key.text()), "")).await;
     ask(cluster.address(), get(&format!("/../%71{}", &key.text()[1..]), "")).await;
     cluster.gateway.drain(PATIENCE).await;
     let text = std::fs::read_to_string(&path).unwrap();

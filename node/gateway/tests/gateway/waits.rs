@@ -116,7 +116,7 @@ async fn credential(cluster: &mut Cluster, loss: Loss) -> (String, KeyId) {
         }
         _ => {
             let key = cluster.create_key("acme", Some(Wall(LATER_MS)), &[]).await;
-            (format!("x-api-key: {}", &*key.text()), key.id())
+            (format!("x-api-key: {}", *key.text()), key.id())
         }
     }
 }

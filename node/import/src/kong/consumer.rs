@@ -64,7 +64,7 @@ fn address_rule(plugin: Lookup<'_>) -> Option<String> {
     let is_general =
         ["route", "service", "consumer_group", "_config"].iter().all(|field| !plugin.get(field).is_there());
     let is_on = plugin.get("enabled").truth() != Some(false);
-    let config = Some(plugin.get("config")).filter(|_| is_general && is_on)?;
+    let config = (is_general && is_on).then_some(plugin.get("config"))?;
     let is_known = plugin.get("name").text()? == "ip-restriction";
     crate::plugin::address_lists(config, &[["allow", "whitelist"], ["deny", "blacklist"]])
         .filter(|_| is_known)

@@ -104,7 +104,7 @@ fn protect(draft: &mut Draft, source: &ActionSource<'_, '_>, route: &mut RouteDr
     }
     guard::certificates(source.scope, route);
     // nginx checks access after `return` and redirects. A request passes the rules of both locations of a `try_files`.
-    let own = Some(source.scope).filter(|_| route.answer.is_none());
+    let own = route.answer.is_none().then_some(source.scope);
     for scope in source.state.tried.map(|location| &location.scope).into_iter().chain(own) {
         guard::apply(draft, scope, route);
         auth_request::apply(draft, source, scope, route);

@@ -171,7 +171,7 @@ impl PathMap {
     pub fn emptied(&self) -> Option<Self> {
         let (last, prefix) = self.parts.split_last()?;
         let parts = match last {
-            PathPart::Rest(rest) => Some(prefix).filter(|_| rest.is_any())?,
+            PathPart::Rest(rest) => rest.is_any().then_some(prefix)?,
             _ => &self.parts,
         };
         Some(Self::new(parts.to_vec(), PathTarget::Pieces(Vec::new())))

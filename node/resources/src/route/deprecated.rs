@@ -50,7 +50,7 @@ impl Moment {
             text.parse::<Timestamp>().map_err(|_| wrong())?
         } else {
             let date = text.parse::<Date>().map_err(|_| wrong())?;
-            date.to_zoned(TimeZone::UTC).map_err(|_| wrong())?.timestamp()
+            date.to_zoned_datetime(TimeZone::UTC).map_err(|_| wrong())?.timestamp()
         };
         // The headers carry whole seconds, and HTTP dates have four-digit years.
         let is_sayable = (0..=253_402_300_799).contains(&time.as_second()) && time.subsec_nanosecond() == 0;

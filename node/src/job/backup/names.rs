@@ -50,7 +50,7 @@ impl BackupNames {
     /// Parses a name. `None` unless it is exactly a name that this cluster's nodes would write.
     pub(super) fn read(&self, name: &str) -> Option<BackupFile> {
         let (time, revision) = name.strip_prefix(&self.prefix)?.strip_suffix(SUFFIX)?.split_once("-r")?;
-        let made = DateTime::strptime(TIME_FORMAT, time).ok()?.to_zoned(TimeZone::UTC).ok()?;
+        let made = DateTime::strptime(TIME_FORMAT, time).ok()?.to_zoned_datetime(TimeZone::UTC).ok()?;
         let made_s = made.timestamp().as_second();
         let file = BackupFile { made_s, revision: revision.parse().ok()?, bytes: 0 };
         (self.write(&file).ok()? == name).then_some(file)

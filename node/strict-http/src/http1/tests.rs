@@ -337,8 +337,8 @@ fn cost_of_a_head() {
 
 #[test]
 fn header_name_comparison_ignores_only_ascii_case() {
-    for known in (b'a'..=b'z').chain(b'0'..=b'9').chain([b'-']) {
-        for byte in (b' '..=u8::MAX).chain([b'\t']) {
+    for known in (b'a'..=b'z').chain(b'0'..=b'9').chain(*b"-") {
+        for byte in (b' '..=u8::MAX).chain(*b"\t") {
             assert_eq!(is_named(&[b'X', byte], &[b'x', known]), byte.eq_ignore_ascii_case(&known), "{byte} {known}");
         }
     }

@@ -36,7 +36,7 @@ impl<'p> PathStem<'p> {
 /// Decodes a path until no escape is left, and looks for a dot segment wherever a reading can end a segment.
 fn check_decoded(path: &str) -> Result<(), PathError> {
     let mut decoded = Vec::with_capacity(path.len());
-    for mut byte in path.bytes().chain([b'/']) {
+    for mut byte in path.bytes().chain(*b"/") {
         while let [before @ .., b'%', high] = decoded.as_slice()
             && let Some((high, low)) = digit(*high).zip(digit(byte))
         {

@@ -244,7 +244,7 @@ impl Bookkeeper<'_> {
             let mut account = before.clone();
             let periods = account.periods_mut().list.iter_mut();
             let lost = Vec::from_iter(periods.flat_map(|period| {
-                period.restored_at = Some(self.at.wall).filter(|_| period.record.is_none());
+                period.restored_at = period.record.is_none().then_some(self.at.wall);
                 period.write_off(usize::MAX)
             }));
             if let UsageAccount::Booked(account) = &mut account {

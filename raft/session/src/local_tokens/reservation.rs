@@ -42,7 +42,7 @@ pub(super) enum ReservationSource {
 }
 
 /// A call's reservations, one per limit, in the order requested.
-pub type Reservations = SmallVec<[Reservation; 2]>;
+pub type Reservations = SmallVec<Reservation, 2>;
 
 /// Reserves tokens from all limits of a call, or from none. See [`super::admit`] for the rules on `now_us`.
 ///

@@ -45,7 +45,7 @@ impl UseExceptions {
     pub(super) fn count(&self, tokens: u64, cost: u64, is_estimate: bool) {
         let add = |to: &AtomicU64, more: u64| {
             let _: Result<_, _> =
-                to.fetch_update(Ordering::AcqRel, Ordering::Acquire, |it| Some(it.saturating_add(more)));
+                to.try_update(Ordering::AcqRel, Ordering::Acquire, |it| Some(it.saturating_add(more)));
         };
         let cost = cost.min(COST_MAX);
         add(&self.estimated, if is_estimate { cost } else { 0 });

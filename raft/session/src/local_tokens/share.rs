@@ -133,7 +133,7 @@ impl LocalShare {
         let (reserved, refilled) = (tokens.saturating_mul(self.token), self.refilled(now_us));
         let returned = tokens.saturating_sub(spent).saturating_mul(self.token);
         let settled = |used: u64| (used != CLOSED).then(|| used.max(self.floor(refilled)).saturating_sub(returned));
-        let _: Result<_, _> = self.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, settled);
+        let _: Result<_, _> = self.used.try_update(Ordering::AcqRel, Ordering::Acquire, settled);
         self.reserved.fetch_sub(reserved, Ordering::AcqRel);
     }
 
@@ -171,7 +171,7 @@ impl LocalShare {
     /// Adds tokens that the share never had: see [`super::Slot::give`].
     pub(super) fn give(&self, tokens: u64) {
         let less = |used: u64| (used != CLOSED).then(|| used.saturating_sub(tokens.saturating_mul(self.token)));
-        let _: Result<_, _> = self.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
+        let _: Result<_, _> = self.used.try_update(Ordering::AcqRel, Ordering::Acquire, less);
     }
 
     /// Undoes a withdrawal if `used` has not changed since. Otherwise the tokens are lost, because subtracting them
@@ -185,7 +185,7 @@ impl LocalShare {
     pub(super) fn subtract(&self, step: ShareWithdrawal) {
         let taken = step.after.saturating_sub(step.before.max(step.refilled));
         let less = |used: u64| if used == CLOSED { used } else { used.saturating_sub(taken) };
-        let _: Result<_, _> = self.used.fetch_update(Ordering::AcqRel, Ordering::Relaxed, |used| Some(less(used)));
+        let _: Result<_, _> = self.used.try_update(Ordering::AcqRel, Ordering::Relaxed, |used| Some(less(used)));
     }
 
     /// Whole tokens that could be spent at this instant.

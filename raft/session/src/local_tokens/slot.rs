@@ -163,7 +163,7 @@ pub fn admit(parts: &[(Arc<Slot>, u64)], now_us: u64) -> TokenResult {
 
 /// Like `admit` with a different bound on the arrival time, for simulations that show why the bound is needed.
 pub fn admit_arrived(parts: &[(Arc<Slot>, u64)], now_us: u64, arrived_us: u64) -> TokenResult {
-    let mut taken: SmallVec<[TakenTokens; PARTS_INLINE]> = SmallVec::new();
+    let mut taken: SmallVec<TakenTokens, PARTS_INLINE> = SmallVec::new();
     for (slot, cost) in parts {
         if let Some(tokens) = slot.take(*cost, now_us, arrived_us) {
             taken.push(tokens);
@@ -588,7 +588,7 @@ impl Holding {
         // INVARIANT: a take that fails writes nothing. If it subtracted and then added back, a close in between would
         // count the addition as returned tokens: `a_take_that_loses_a_race_returns_nothing_to_a_closed_holding`.
         let rest = |remaining: i64| (remaining >= cost).then(|| remaining.saturating_sub(cost));
-        self.remaining.fetch_update(Ordering::SeqCst, Ordering::Relaxed, rest).is_ok()
+        self.remaining.try_update(Ordering::SeqCst, Ordering::Relaxed, rest).is_ok()
     }
 
     /// Takes tokens for a call whose cost is not known yet: [`Holding::settle`] must follow.

@@ -216,8 +216,8 @@ impl Connection<'_> {
                 }
             }
             kind::SETTINGS if flags & flag::ACK == 0 => {
-                let shrinks = |setting: &[u8]| setting[..2] == [0, 1] && setting[2..] < [0, 0, 0x10, 0][..];
-                if body.chunks_exact(6).any(shrinks) {
+                let shrinks = |setting: &[u8; 6]| setting[..2] == [0, 1] && setting[2..] < [0, 0, 0x10, 0][..];
+                if body.as_chunks().0.iter().any(shrinks) {
                     return Err(Error::new(ErrorKind::Unsupported, "a dynamic table of less than 4096 bytes"));
                 }
                 frame(&mut self.out, kind::SETTINGS, flag::ACK, 0, [&[], &[]]);

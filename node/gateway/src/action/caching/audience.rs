@@ -58,7 +58,7 @@ pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) 
     parts.push(if lookup.caller.is_some() { b"identified" } else { b"" });
     // What the route itself tells the upstream about a request separates even responses that are marked as shared.
     let names = || CLIENT_URL_HEADERS.iter().chain(lookup.keyed);
-    let counts: SmallVec<[_; 8]> = names().map(|name| headers.get_all(name).iter().count().to_le_bytes()).collect();
+    let counts: SmallVec<_, 8> = names().map(|name| headers.get_all(name).iter().count().to_le_bytes()).collect();
     for (name, count) in names().zip(&counts) {
         parts.push(count);
         parts.extend(headers.get_all(name).iter().map(|value| value.as_bytes()));
@@ -81,7 +81,7 @@ pub(crate) fn keys(keys: &CacheKeys, lookup: &CacheLookup<'_>, is_masked: bool) 
         None => parts.push(b"anyone"),
     }
     parts.push(&caller_revision);
-    let mut separating: SmallVec<[_; 8]> = headers.iter().filter(|(name, _)| !is_harmless(name, route)).collect();
+    let mut separating: SmallVec<_, 8> = headers.iter().filter(|(name, _)| !is_harmless(name, route)).collect();
     // The order of the names depends on the client, and on which headers were removed.
     separating.sort_by_key(|(name, _)| name.as_str());
     parts.extend(separating.into_iter().flat_map(|(name, value)| [name.as_str().as_bytes(), value.as_bytes()]));

@@ -34,7 +34,7 @@ use std::{
 
 /// The limits that count the messages of one WebSocket.
 pub(crate) struct MessageLimits {
-    limits: SmallVec<[MessageLimit; 2]>,
+    limits: SmallVec<MessageLimit, 2>,
     cost: u64,
     wait: Option<Duration>,
     /// The pending wait for an allowance. The lock is never contended and only makes this type `Sync`.

@@ -38,7 +38,7 @@ pub(crate) enum HeldCost {
 
 pub(crate) struct NodeReservation {
     limit: Arc<WorkerLimit>,
-    subject: SmallVec<[u8; 32]>,
+    subject: SmallVec<u8, 32>,
     is_overflow: bool,
     tokens: u64,
 }

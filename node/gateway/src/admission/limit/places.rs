@@ -32,7 +32,7 @@ use tokio::time::Instant;
 pub(crate) struct HeldPlaces {
     /// Nearly every request has at most this one, which needs no allocation.
     first: Option<TakenPlace>,
-    others: Option<Box<SmallVec<[HeldPlace; 2]>>>,
+    others: Option<Box<SmallVec<HeldPlace, 2>>>,
 }
 
 enum HeldPlace {

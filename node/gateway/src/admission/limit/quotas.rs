@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 pub(crate) struct QuotaCharges {
     /// Nearly every request has at most this one, which needs no allocation.
     first: Option<Reservation>,
-    others: Option<Box<SmallVec<[QuotaCharge; 2]>>>,
+    others: Option<Box<SmallVec<QuotaCharge, 2>>>,
 }
 
 /// A reservation and its tokens.
@@ -31,7 +31,7 @@ struct QuotaCharge {
 
 /// The reserved tokens of a request's rates and node limits. Dropping this spends them.
 pub(crate) struct HeldRates<'w> {
-    charges: SmallVec<[QuotaCharge; 2]>,
+    charges: SmallVec<QuotaCharge, 2>,
     worker: &'w Worker,
 }
 

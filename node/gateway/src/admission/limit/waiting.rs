@@ -30,7 +30,7 @@ use std::{pin::pin, time::Duration};
 use tokio::time::Instant;
 
 /// One reservation for each cluster limit, or why there are none.
-pub(super) type ObtainedTokens = Result<SmallVec<[HeldCost; 2]>, NoTokens>;
+pub(super) type ObtainedTokens = Result<SmallVec<HeldCost, 2>, NoTokens>;
 
 /// Why a request got no tokens.
 #[derive(Clone, Copy)]
@@ -45,7 +45,7 @@ pub(super) enum NoTokens {
 
 /// Reserved tokens that are returned when they are dropped.
 struct UnspentTokens<'w> {
-    held: SmallVec<[HeldCost; 2]>,
+    held: SmallVec<HeldCost, 2>,
     worker: &'w Worker,
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn client_address(headers: &HeaderMap, peer: IpAddr, is_trusted: impl
 #[inline]
 pub(crate) fn named_client(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     let mut client = None;
-    let mut hops: SmallVec<[IpAddr; 8]> = SmallVec::new();
+    let mut hops: SmallVec<IpAddr, 8> = SmallVec::new();
     for value in headers.get_all(FORWARDED_FOR) {
         for hop in value.to_str().unwrap_or_default().split(',') {
             let Some(address) = address(hop.trim()) else {

@@ -104,7 +104,7 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
         }
         write_rest(out, has_date);
         if length.is_none() && may_have_length && status != StatusCode::NOT_MODIFIED {
-            length = if is_empty { Some(0).filter(|_| !rules.is_head) } else { body.size_hint().exact() };
+            length = if is_empty { (!rules.is_head).then_some(0) } else { body.size_hint().exact() };
             if let Some(length) = length {
                 write_length(out, length);
             } else if is_chunkable {
@@ -125,7 +125,7 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
             _ => {}
         }
         out.extend_from_slice(b"\r\n");
-        answer.body = Some(body).filter(|_| has_body && !is_empty);
+        answer.body = (has_body && !is_empty).then_some(body);
         answer
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The metered costs of a route, compiled for use on each request.
 #[derive(Clone)]
 pub(crate) struct RouteCosts {
-    pub(crate) costs: SmallVec<[LimitCost; 1]>,
+    pub(crate) costs: SmallVec<LimitCost, 1>,
     /// The preset of those costs that have one.
     pub(crate) preset: Option<Preset>,
     /// The JSON fields to read from request bodies.
@@ -86,7 +86,7 @@ impl RouteCosts {
                 meter: limit.cost_meter(),
             })
         };
-        let costs: SmallVec<[LimitCost; 1]> = enforced.iter().chain(shadow).enumerate().filter_map(one).collect();
+        let costs: SmallVec<LimitCost, 1> = enforced.iter().chain(shadow).enumerate().filter_map(one).collect();
         let of_request: Vec<ValuePath> =
             costs.iter().flat_map(|cost| cost.told.reserve.fields().chain(cost.model.as_deref())).cloned().collect();
         let preset = costs.iter().find_map(|cost| cost.told.preset);

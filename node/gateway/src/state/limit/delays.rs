@@ -65,7 +65,7 @@ impl DelayQueues {
         let mut queues = self.by_subject.lock();
         let own = queues.get(subject).map_or(0, |queue| queue.requests);
         let enter = |all: usize| (all + own < requests_max.div_ceil(DELAYED_PART)).then_some(all + 1);
-        of_node.fetch_update(Relaxed, Relaxed, enter).ok()?;
+        of_node.try_update(Relaxed, Relaxed, enter).ok()?;
         self.delayed.fetch_add(1, Relaxed);
         let empty = || DelayQueue { requests: 0, due_us: 0, refill_us: 0, first: Arc::new(Semaphore::new(1)) };
         let queue = queues.entry(subject.into()).or_insert_with(empty);

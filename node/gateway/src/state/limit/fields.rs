@@ -104,7 +104,7 @@ impl RateLimitFields {
     ) {
         let Some(policy) = self.policy.as_ref().filter(|_| !statuses.is_empty()) else { return };
         if let OwnFields::Map(headers) = ours {
-            let older: SmallVec<[HeaderName; 4]> =
+            let older: SmallVec<HeaderName, 4> =
                 headers.keys().filter(|name| name.as_str().starts_with(OLDER)).cloned().collect();
             for name in older {
                 headers.remove(name);

@@ -133,7 +133,7 @@ fn put(
     let config = plugin.config;
     // Without Redis, APISIX counts per node.
     let is_of_node = config.get("policy").text().is_none_or(|policy| policy == "local");
-    let counter = plugin.counter(Some("group").filter(|_| plugin.name == "limit-count"));
+    let counter = plugin.counter((plugin.name == "limit-count").then_some("group"));
     let name = limit::put(draft, &counter, wanted, rule, per, is_of_node);
     if per == "route" && (config.get("group").is_there() || !(route.name.is_empty() || plugin.owner == route.name)) {
         let text = "a count that several routes share is not supported, so each route has its own: divide the amount";

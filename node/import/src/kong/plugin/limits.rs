@@ -103,7 +103,7 @@ fn put(
     };
     // Each Kong node counts separately unless a shared store is configured.
     let is_local = plugin.config.either(&["policy", "strategy"]).text().is_none_or(|policy| policy == "local");
-    let namespace = Some("namespace").filter(|_| plugin.name == "rate-limiting-advanced");
+    let namespace = (plugin.name == "rate-limiting-advanced").then_some("namespace");
     let counter = format!("{window} {}", plugin.counter(namespace));
     let name = limit::put(draft, &counter, &format!("{}-{window}", plugin.owner), rule, &per, is_local);
     let is_first = draft.is_news(&format!("count {per} {counter}"));

@@ -50,7 +50,7 @@ impl OlderLimitFields {
         now: Wall,
     ) {
         let all = self.rules.iter().zip(statuses).enumerate();
-        let mut limits: SmallVec<[ReportedLimit; 4]> = all
+        let mut limits: SmallVec<ReportedLimit, 4> = all
             .filter_map(|(place, (own, status))| ReportedLimit::of(*own, amounts.get(place), *status, now))
             .collect();
         // The limit that binds most comes last, and so replaces the others.
