@@ -60,14 +60,16 @@ impl Compiled {
         if affects_all {
             changed.extend(self.index.numbers());
         }
-        let mut touches_mcp = false;
+        let mut touches_groups = false;
         for number in changed.union(&changes.users).copied() {
-            let is_mcp = |all: &Self| all.routes.get(number).is_some_and(|route| route.mcp().is_some());
-            touches_mcp |= is_mcp(self);
+            // A group of tools also inherits the masks of a route without `mcp` on its path.
+            let matters = |route: &Arc<CompiledRoute>| route.mcp().is_some() || !route.source.1.mask.is_empty();
+            let bears_on_groups = |all: &Self| all.routes.get(number).is_some_and(matters);
+            touches_groups |= bears_on_groups(self);
             self.put_route(registry, number, changed.contains(&number), &[]);
-            touches_mcp |= is_mcp(self);
+            touches_groups |= bears_on_groups(self);
         }
-        if touches_mcp {
+        if touches_groups {
             for (group, masks) in self.outdated_groups() {
                 self.put_route(registry, group, true, &masks);
             }

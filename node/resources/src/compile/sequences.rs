@@ -320,3 +320,16 @@ fn an_open_route_is_checked_against_the_protected_routes_that_fall_to_it() {
         assert_eq!(plan_indexed(Some(&index), &registry, &open, &Removal::Nothing, &OwnerClaim::NONE).is_ok(), is_ok);
     }
 }
+
+/// Random sequences rarely hit this.
+#[test]
+fn a_group_of_tools_follows_the_masks_of_a_route_without_mcp() {
+    let (mut registry, mut compiled) = (base(), Compiled::default());
+    let route = |more: &str| format!("routes: {{r5: {{hosts: [h.test], paths: [/a], upstream: u0, {more}}}}}");
+    let group = "routes: {r0: {hosts: [h.test], paths: [/a], upstream: u0, mcp: {tools: [t]}}}".to_owned();
+    for (text, masks) in [(group, 0), (route("mask: [{find: [email]}]"), 1), (route(""), 0)] {
+        force(&mut registry, &SequenceStep::Apply(text));
+        compiled = Compiled::new(&registry, &compiled);
+        assert_eq!(compiled.route_named(&Name::new("r0").unwrap()).unwrap().mask_settings().len(), masks);
+    }
+}
