@@ -60,8 +60,7 @@ fn quoted_strings_of_other_products_need_no_indentation() {
     assert_eq!(tree::to_json(&root).unwrap(), json!({ "a": { "b": "one\ntwo's three", "c": ["x y", "z"] }, "d": 1 }));
     let z = tree::position_of(&root, "/a/c/1");
     assert_eq!((z.line, z.column, z.offset), (7, 5, text.find('z')));
-    assert_eq!(tree::read("f", "a:\n  b: \"one\nc: 2\n").unwrap_err().line, 3);
-    assert!(resource_errors(text).concat().contains("invalid indentation"));
+    assert_eq!(tree::read("f", "a:\n  b: \"one\nc: 2\n").unwrap_err().line, 2);
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::{
     document::Resource,
     parse::path_of,
     resource_set::ResourceIndex,
-    tree::{TEXT_BYTES_MAX, Value, YamlNode},
+    tree::{Value, YamlNode},
 };
 use machine::{Registry, resource::Kind};
 use std::{
@@ -53,8 +53,6 @@ pub struct WorkBudget {
     steps_left: usize,
     /// Schemas and APIs are compiled one at a time and dropped, so their charges do not add to the others here.
     pub(crate) descriptions: CompileBudget,
-    /// Bytes of attached files that may still be parsed again, because they lack indentation.
-    pub(crate) reparsed_left: usize,
     /// The files that resources have named.
     attached: BTreeSet<String>,
     /// The resources of each kind so far.
@@ -69,7 +67,6 @@ impl Default for WorkBudget {
             bytes_left: Some(BYTES_MAX),
             steps_left: STEPS_MAX,
             descriptions,
-            reparsed_left: TEXT_BYTES_MAX,
             attached,
             counts: BTreeMap::new(),
             memory: MemoryClaim::default(),

@@ -2,7 +2,6 @@
 //! here. [`super::read`] interprets the nodes.
 
 mod causes;
-mod indentation;
 
 pub use causes::lookalike_note;
 pub(crate) use causes::note_lookalikes;
@@ -92,27 +91,17 @@ impl Value {
     }
 }
 
-/// Parses YAML or JSON that was written for another product. Unlike in a resource file, the lines of a quoted string may
-/// have any indentation.
+/// Parses YAML or JSON that was written for another product.
 ///
 /// # Errors
 /// The first syntax error, or the size limit that was exceeded.
 pub fn read(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
-    let mut reparsed_left = TEXT_BYTES_MAX;
-    read_within(file, text, NODES_MAX, &mut reparsed_left)
+    read_within(file, text, NODES_MAX)
 }
 
-/// Like [`read`], for at most `nodes_max` keys and values. The bytes that are parsed again with more indentation are
-/// taken from `reparsed_left`.
-pub(crate) fn read_within(
-    file: &str,
-    text: &str,
-    nodes_max: usize,
-    reparsed_left: &mut usize,
-) -> Result<YamlNode, Diagnostic> {
-    parse::<Value>(file, text, nodes_max).or_else(|error| {
-        indentation::read_indented(text, &error, nodes_max, reparsed_left).ok_or_else(|| noted(error, text))
-    })
+/// Like [`read`], for at most `nodes_max` keys and values.
+pub(crate) fn read_within(file: &str, text: &str, nodes_max: usize) -> Result<YamlNode, Diagnostic> {
+    parse::<Value>(file, text, nodes_max).map_err(|error| noted(error, text))
 }
 
 /// Parses a resource file of at most `nodes_max` keys and values. YAML includes JSON.

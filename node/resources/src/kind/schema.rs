@@ -26,12 +26,7 @@ impl DocumentReader<'_> {
         };
         let Some(file) = file_of(node) else { return self.compiled(node, path, None, compile) };
         let file = self.parsed(file, &Path::Key(path, "file"), attached)?;
-        match tree::read_within(
-            &file.name,
-            &file.text,
-            self.budget.memory.values_left(file.text.len()),
-            &mut self.budget.reparsed_left,
-        ) {
+        match tree::read_within(&file.name, &file.text, self.budget.memory.values_left(file.text.len())) {
             Ok(root) => {
                 let charged = self.budget.spend_on_attached(&file.name, file.text.len());
                 let charged = charged.and_then(|()| self.budget.spend_on_aliases(&root, file.text.len()));
