@@ -52,6 +52,6 @@ lint_and_test() {
   mkdir -p "$CARGO_TARGET_DIR/runner"
   ln -sf "$tools/cargo-nextest" "$CARGO_TARGET_DIR/runner"
   PATH=$CARGO_TARGET_DIR/runner:$PATH QUORATE_BIN_DIR=$CARGO_TARGET_DIR/debug QUORATE_TESTS_REQUIRE_ALL=1 \
-    cargo nextest run --workspace --tests "$@"
+    PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} cargo nextest run --workspace --tests "$@"
   step ''
 }
