@@ -31,13 +31,14 @@ fn programs() -> &'static (PathBuf, PathBuf) {
     })
 }
 
-/// Builds both programs in the target directory of the test binary (`target/<profile>/deps/cluster-…`).
+/// Builds both programs in the target directory of the test binary (`target/<profile>/build/tests/…`).
 ///
 /// The build selects the whole workspace and one test. Any other selection would unify the dependencies' features
 /// differently and rebuild them all. After `cargo test --workspace` little is left to build.
 fn build() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this program");
-    let directory = test.ancestors().nth(2).expect("target/<profile>/deps/<program>").to_path_buf();
+    let directory =
+        test.ancestors().find(|folder| folder.join(".cargo-lock").exists()).expect("target/<profile>").to_path_buf();
     let profile = match directory.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "test",
         Some(profile) => profile,
