@@ -290,7 +290,7 @@ impl NewFile {
 /// Generates a key pair. Returns the private key and a certificate signing request, both as PEM.
 pub fn key_pair(name: &str) -> Result<(Zeroizing<String>, String), Failure> {
     let made = || -> Result<_, rcgen::Error> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
         let mut subject = DistinguishedName::new();
         subject.push(DnType::CommonName, name);

@@ -449,7 +449,10 @@ async fn foreign_operator_and_node_certificates_fail_differently() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_node_that_still_listens_receives_no_commands() {
     let (bench, removed) = bench().await;
-    let (voter, own) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let (voter, own) = (
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    );
     know(&bench, &[fingerprint(&voter), removed.key().to_owned()]);
     // The node's certificate is from the cluster's CA, but it signs its membership proof with a key that it generated.
     removed.vouched_by(own, &[]);
@@ -476,13 +479,13 @@ async fn a_removed_node_that_still_listens_receives_no_commands() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_context_learns_voters_on_first_use_or_from_cluster_trust() {
     let (bench, node) = bench().await;
-    node.vouched_by(KeyPair::generate().unwrap(), &[]);
+    node.vouched_by(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &[]);
     assert_eq!(bench.run("cluster status").await.code, 0);
     assert_eq!(known(&bench), [node.key()]);
 
     // All voters were replaced while the context was not used.
     let newer = bench.node([]).await;
-    let other = KeyPair::generate().unwrap();
+    let other = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut voters = vec![fingerprint(&other), newer.key().to_owned()];
     voters.sort();
     newer.vouched_by(other, &voters[..]);

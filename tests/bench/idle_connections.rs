@@ -47,7 +47,9 @@ fn main() {
     setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).expect("a limit can be raised to the maximum");
     let counted = std::env::args().find_map(|argument| argument.parse().ok()).unwrap_or(COUNTED);
     let folder = tempfile::tempdir().expect("a folder");
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+    let signing_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
+    let params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
+    let made = rcgen::CertifiedKey { cert: params.self_signed(&signing_key).expect("a certificate"), signing_key };
     let [chain, key] = ["chain.pem", "key.pem"].map(|name| folder.path().join(name));
     fs::write(&chain, made.cert.pem()).expect("a file");
     fs::write(&key, made.signing_key.serialize_pem()).expect("a file");

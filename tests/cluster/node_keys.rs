@@ -58,7 +58,7 @@ fn asked(context: &Path, address: &str) -> [Code; 3] {
 }
 
 fn request() -> (KeyPair, String) {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let request = CertificateParams::default().serialize_request(&key).unwrap().pem().unwrap();
     (key, request)
 }
@@ -146,7 +146,7 @@ fn a_removed_node_is_refused_even_with_certificates_forged_with_the_ca_key() {
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, format!("node-{id}"));
         params.distinguished_name.push(DnType::OrganizationName, &cluster_id);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let file = folder.path().join(format!("forged-{id}.pem"));
         fs::write(&file, params.signed_by(&key, &issuer).unwrap().pem() + &key.serialize_pem()).unwrap();
         let forged = context(folder.path(), &format!("forged-{id}"), &removed, &file);

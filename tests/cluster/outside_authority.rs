@@ -28,7 +28,7 @@ pub(crate) struct Authority {
 
 impl Authority {
     pub(crate) fn new(name: &str) -> Self {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -68,7 +68,7 @@ fn refused(ran: &Ran, says: &str) {
 fn refuse_each(authority: &Authority, request: &Path, subject: &str, give: impl Fn(&Path) -> Ran) {
     let stranger = Authority::new("a stranger");
     let another = request.with_file_name("another.csr");
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let wanted = CertificateSigningRequestParams::from_pem(&fs::read_to_string(request).unwrap()).unwrap();
     fs::write(&another, wanted.params.serialize_request(&key).unwrap().pem().unwrap()).unwrap();
 
@@ -259,7 +259,7 @@ fn a_cluster_with_its_ca_key_signs_its_own_nodes_but_accepts_externally_signed_o
 
 /// Registers an operator whose key and certificate were created outside the cluster.
 fn register_an_operator(authority: &Authority, ctl: &Ctl, folder: &Path) {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, "ann");

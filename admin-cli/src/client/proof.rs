@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn another_known_voter_must_sign() {
-        let [first, second, removed] = [0; 3].map(|_| KeyPair::generate().unwrap());
+        let [first, second, removed] = [0; 3].map(|_| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let known = Voters::from([of(&first), of(&second), of(&removed)]);
         let check = |proof: &ProveMembershipReply, node: &KeyPair| check(proof, &CHALLENGE, &of(node), &known);
         let now = Voters::from([of(&first), of(&second)]);
@@ -108,7 +108,7 @@ mod tests {
 
         let forged = proof(&removed, &removed, &[&removed]);
         assert_eq!(check(&forged, &removed), Err("its membership proof is not signed by another voter"));
-        let invented = KeyPair::generate().unwrap();
+        let invented = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let forged = proof(&invented, &removed, &[&removed]);
         assert_eq!(check(&forged, &removed), Err("its membership proof is not signed by a known voter"));
         let forged = ProveMembershipReply { signer: second.subject_public_key_info(), ..forged };
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_proof_for_another_challenge_is_rejected() {
-        let [first, second] = [0; 2].map(|_| KeyPair::generate().unwrap());
+        let [first, second] = [0; 2].map(|_| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let known = Voters::from([of(&first), of(&second)]);
         let older = proof(&second, &first, &[&first, &second]);
         assert!(check(&older, &[8; CHALLENGE_BYTES], &of(&first), &known).is_err());
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_sole_voter_may_sign_its_own_proof() {
-        let [only, newer] = [0; 2].map(|_| KeyPair::generate().unwrap());
+        let [only, newer] = [0; 2].map(|_| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let proof = proof(&only, &only, &[&only, &newer]);
         let now = Voters::from([of(&only), of(&newer)]);
         assert_eq!(check(&proof, &CHALLENGE, &of(&only), &Voters::from([of(&only)])), Ok(proved(&now)));

@@ -40,7 +40,7 @@ impl Catalog {
     pub fn new(files: &Path) -> anyhow::Result<Self> {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)?;
         let revoked = CertificateRevocationListParams {
             this_update: date_time_ymd(2020, 1, 1),
             next_update: date_time_ymd(2200, 1, 1),
@@ -71,7 +71,7 @@ impl Catalog {
     pub fn issue(&self, name: &str) -> anyhow::Result<Pair> {
         let mut params = CertificateParams::new([name.to_owned()])?;
         params.distinguished_name.push(DnType::CommonName, name);
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let certificate = params.signed_by(&key, &self.authority)?;
         let sha256 = HEXLOWER.encode(&Sha256::digest(certificate.der()));
         Ok(Pair { chain: certificate.pem(), key: key.serialize_pem(), sha256 })

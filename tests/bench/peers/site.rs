@@ -41,7 +41,9 @@ impl Site {
     /// Creates the site and starts the upstreams.
     pub fn start(shape: Shape) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+        let signing_key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
+        let params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
+        let made = rcgen::CertifiedKey { cert: params.self_signed(&signing_key).expect("a certificate"), signing_key };
         let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
         let both = format!("{certificate}{key}");
         Self {

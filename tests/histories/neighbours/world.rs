@@ -179,7 +179,7 @@ impl Neighbourhood {
     }
 
     fn add_operator(&mut self, (team, _, number): (&str, &str, Number)) {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let request = rcgen::CertificateParams::default().serialize_request(&key).unwrap().pem().unwrap();
         let body = json!({ "name": team, "role": "operator", "team": team, "certificate_request_pem": request });
         let created = self.must("operators/create", body);

@@ -124,7 +124,7 @@ impl Run {
 
     /// Adds a signing request for a new key to a call.
     fn signing(&mut self, step: &Step, mut body: Value) -> Value {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let request = rcgen::CertificateParams::default().serialize_request(&key).unwrap();
         body["certificate_request_pem"] = request.pem().unwrap().into();
         self.secrets.insert(step.number, key.serialize_pem());

@@ -33,7 +33,7 @@ pub(super) fn leader_dies(random: &mut Random) -> Box<dyn Fault> {
 
 /// Generates a key and a certificate signing request for it.
 fn request() -> anyhow::Result<(KeyPair, String)> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let request = CertificateParams::default().serialize_request(&key)?.pem()?;
     Ok((key, request))
 }

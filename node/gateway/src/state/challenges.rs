@@ -100,7 +100,7 @@ fn proof(answer: &ChallengeResponse) -> Result<CertifiedKey, String> {
     let mut params = CertificateParams::new([answer.domain.clone()]).map_err(|error| error.to_string())?;
     params.distinguished_name = DistinguishedName::new();
     params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest.as_ref())];
-    let key = KeyPair::generate().map_err(|error| error.to_string())?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|error| error.to_string())?;
     let certificate = params.self_signed(&key).map_err(|error| error.to_string())?;
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
     let key = aws_lc_rs::default_provider().key_provider.load_private_key(key).map_err(|error| error.to_string())?;

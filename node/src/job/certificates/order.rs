@@ -239,7 +239,9 @@ impl PendingOrder {
 
     /// Creates the certificate request in DER. A repeated request has the same key, since the CA may act on either.
     fn certificate_request(&mut self) -> Result<Vec<u8>, rcgen::Error> {
-        let key = self.key.as_ref().map_or_else(KeyPair::generate, |key| KeyPair::from_pem(key))?;
+        // Every client accepts this curve, and its handshakes are the cheapest.
+        let new = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+        let key = self.key.as_ref().map_or_else(new, |key| KeyPair::from_pem(key))?;
         self.key = Some(Zeroizing::new(key.serialize_pem()));
         let mut params = CertificateParams::new(self.domains.clone())?;
         params.distinguished_name = DistinguishedName::new();
@@ -417,7 +419,8 @@ mod tests {
     async fn scripted(authority: &AcmeDirectory, script: &[(u16, &'static str, &'static str)]) -> Account {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
-        let key = URL_SAFE_NO_PAD.encode(KeyPair::generate().unwrap().serialize_der());
+        let key =
+            URL_SAFE_NO_PAD.encode(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der());
         let credentials = format!(r#"{{"id":"{address}/a/1","key_pkcs8":"{key}","directory":"{address}/dir"}}"#);
         let mut script = std::collections::VecDeque::from(script.to_vec());
         script.push_front((200, "0", r#"{"newNonce":"@/n","newAccount":"@/a","newOrder":"@/o","renewalInfo":"@/r"}"#));
@@ -500,7 +503,9 @@ mod tests {
             answers: Vec::new(),
         };
         assert!(order.finish().await.is_err() && order.is_resumable());
-        let key = KeyPair::from_pem(order.key.as_ref().unwrap()).unwrap().serialize_der();
+        let key = KeyPair::from_pem(order.key.as_ref().unwrap()).unwrap();
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        let key = key.serialize_der();
         let error = order.finish().await.err().unwrap();
         assert!((120..=180).contains(&error.pause.as_secs()) && order.is_resumable(), "{error:?}");
         let issued = order.finish().await.unwrap();
@@ -542,7 +547,8 @@ mod tests {
         let window = r#"{"suggestedWindow":{"start":"2027-01-03T00:00:00Z","end":"2027-01-05T00:00:00Z"}}"#.to_owned();
         let answering = tokio::spawn(answer(listener, vec![directory, window]));
 
-        let key = URL_SAFE_NO_PAD.encode(KeyPair::generate().unwrap().serialize_der());
+        let key =
+            URL_SAFE_NO_PAD.encode(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_der());
         let credentials = format!(r#"{{"id":"{address}/a/1","key_pkcs8":"{key}","directory":"{address}/dir"}}"#);
         let authority = client();
         let account = authority.account(credentials.as_bytes()).await.unwrap();

@@ -67,7 +67,7 @@ fn migrate_with_secrets(dev: &Dev, product: &str, text: &str) {
 
 #[test]
 fn a_public_key_from_a_variable_is_imported() {
-    let pem = rcgen::KeyPair::generate().unwrap().public_key_pem();
+    let pem = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().public_key_pem();
     let apisix = "consumers: [{ username: a, plugins: { jwt-auth: { key: a, algorithm: ES256, public_key: KEY } } }]
 routes: [{ uri: /a, upstream: { nodes: { 'a.test:80': 1 } }, plugins: { jwt-auth: {} } }]";
     let kong = "services: [{ url: 'http://a.test', routes: [{ paths: [/a] }], plugins: [{ name: jwt }] }]

@@ -83,7 +83,8 @@ impl Servers {
         let upstreams = [upstream(2, false), upstream(3, true)];
         let unused = TcpListener::bind("127.0.0.4:0").unwrap();
         unused.set_nonblocking(true).unwrap();
-        let (folder, key) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap());
+        let (folder, key) =
+            (tempfile::tempdir().unwrap(), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         fs::write(folder.path().join("secret"), format!("{MARKER}in-a-file-of-the-node-with-enough-bytes")).unwrap();
         let chain = |names: &[&str]| {
             let names = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
