@@ -16,7 +16,7 @@ use resources::{
 };
 use std::borrow::Cow;
 use strict_http::{
-    http1::{Fault, is_method, is_token},
+    http1::{Fault, is_method},
     path::{self, Canonical, PathError, ambiguity::Ambiguities},
 };
 
@@ -241,9 +241,6 @@ fn check_form(parts: &Parts) -> Result<(), Rejection> {
     if !is_method(parts.method.as_str().as_bytes()) {
         return Err(malformed(Fault::Method));
     }
-    if parts.headers.keys().any(|name| !name.as_str().bytes().all(is_token)) {
-        return Err(malformed(Fault::FieldName));
-    }
     let is_blank = |byte: Option<&u8>| matches!(byte, Some(b' ' | b'\t'));
     if parts.headers.values().any(|value| is_blank(value.as_bytes().first()) || is_blank(value.as_bytes().last())) {
         return Err(malformed(Fault::FieldValue));
@@ -402,9 +399,8 @@ mod tests {
 
     #[test]
     fn invalid_requests_that_the_http2_parser_accepts_are_rejected() {
-        let of = |method: &str, uri: &str, field: &str| {
-            let name = http::HeaderName::from_lowercase(field.as_bytes()).unwrap();
-            let request = Request::builder().version(Version::HTTP_2).method(method).uri(uri).header(name, "1");
+        let of = |method: &str, uri: &str| {
+            let request = Request::builder().version(Version::HTTP_2).method(method).uri(uri);
             let (parts, ()) = request.body(()).unwrap().into_parts();
             read(
                 &ListenerName::default(),
@@ -415,10 +411,9 @@ mod tests {
             .map(|_| ())
             .map_err(|rejection| rejection.reason.code())
         };
-        assert_eq!(of("GET", "http://a/x?y", "b"), Ok(()));
-        assert_eq!(of("get", "http://a/x?y", "b"), Err("method"));
-        assert_eq!(of("GET", "http://a?y", "b"), Err("target"));
-        assert_eq!(of("GET", "http://a/x?y", "b\"c"), Err("field-name"));
+        assert_eq!(of("GET", "http://a/x?y"), Ok(()));
+        assert_eq!(of("get", "http://a/x?y"), Err("method"));
+        assert_eq!(of("GET", "http://a?y"), Err("target"));
     }
 
     #[test]

@@ -137,7 +137,7 @@ mod tests {
     fn headers(fields: &[(&str, &str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();
         for (name, value) in fields {
-            headers.append(HeaderName::from_bytes(name.as_bytes()).unwrap(), value.parse().unwrap());
+            headers.append(HeaderName::from_bytes(name.as_bytes()).unwrap(), value.as_bytes().try_into().unwrap());
         }
         headers
     }

@@ -73,7 +73,7 @@ pub fn forwarded(bytes: &[u8]) {
         headers::for_upstream(&mut headers, is_beside.then_some(&mut lines), facts);
         for line in String::from_utf8_lossy(&lines).lines() {
             let (name, value) = line.split_once(": ").unwrap_or_default();
-            if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
+            if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value.as_bytes())) {
                 headers.append(name, value);
             }
         }

@@ -33,7 +33,7 @@ reasons! {
         HttpVersion: "http-version", "400", NoSetting,
             "The version is neither HTTP/1.1 nor HTTP/1.0.", "Use one of them, or HTTP/2.";
         FieldName: "field-name", "400", NoSetting,
-            "A header name is not a token, is longer than 256 characters, or has a space before the colon. Also in HTTP/2.",
+            "A header name is not a token, is longer than 256 characters, or has a space before the colon. In HTTP/2, an invalid name resets the stream.",
             "Correct the name.";
         FieldValue: "field-value", "400", NoSetting,
             "An HTTP/2 header value begins or ends with white space.", "Trim the value.";

@@ -58,7 +58,7 @@ impl AccessRequest<'_> {
     /// The credential in a place, as the value of a header that begins with `prefix`.
     #[must_use]
     pub fn as_header(&self, place: &CredentialPlace, prefix: &str) -> Option<HeaderValue> {
-        let mut value = HeaderValue::try_from(format!("{prefix}{}", read(place, self).ok()?)).ok()?;
+        let mut value = HeaderValue::try_from(format!("{prefix}{}", read(place, self).ok()?).into_bytes()).ok()?;
         value.set_sensitive(true);
         Some(value)
     }

@@ -76,7 +76,7 @@ impl PublicUrl {
     pub(crate) fn write_prefix(&self, headers: &mut HeaderMap) {
         if self.added.is_empty()
             && !self.removed.is_empty()
-            && let Ok(prefix) = HeaderValue::try_from(self.full_prefix())
+            && let Ok(prefix) = HeaderValue::from_bytes(self.full_prefix().as_bytes())
         {
             headers.insert(FORWARDED_PREFIX, prefix);
         }
@@ -105,7 +105,7 @@ impl PublicUrl {
                     header::REFRESH => map_refresh(text, |url| mapper.url(url)),
                     _ => mapper.url(text),
                 };
-                if let Some(mapped) = mapped.and_then(|mapped| HeaderValue::try_from(mapped).ok()) {
+                if let Some(mapped) = mapped.and_then(|mapped| HeaderValue::from_bytes(mapped.as_bytes()).ok()) {
                     *value = mapped;
                 }
             }

@@ -48,7 +48,7 @@ pub(crate) fn to_https(
     let location = format!("https://{}{port}{}{query}", target.host, path::forwarded(uri.path()));
     let mut response = Response::new(ResponseBody::text(Bytes::new()));
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
-    response.headers_mut().insert(header::LOCATION, HeaderValue::try_from(location).map_err(|_| no_host)?);
+    response.headers_mut().insert(header::LOCATION, HeaderValue::try_from(location.into_bytes()).map_err(|_| no_host)?);
     Ok(response)
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn redirect(
     uri: &Uri,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let location = route.location(redirect, &target.host, &target.path, &path::forwarded(uri.path()), uri.query());
-    let location = location.and_then(|location| HeaderValue::try_from(location).ok());
+    let location = location.and_then(|location| HeaderValue::try_from(location.into_bytes()).ok());
     let location = location.ok_or(Rejection::new(ProblemType::BadRequest, Reason::RedirectTarget))?;
     let mut response = Response::new(ResponseBody::text(Bytes::new()));
     *response.status_mut() = redirect.status;

@@ -88,7 +88,7 @@ pub(crate) async fn read(
     };
     let scheme = scheme.map(|scheme| format!("{scheme} ")).unwrap_or_default();
     let shown = Zeroizing::new(format!("{scheme}{}", *form.subject));
-    let mut shown = HeaderValue::try_from(shown.as_str()).map_err(|_| malformed("subject_token is malformed"))?;
+    let mut shown = HeaderValue::from_bytes(shown.as_bytes()).map_err(|_| malformed("subject_token is malformed"))?;
     shown.set_sensitive(true);
     parts.headers.insert(name, shown);
     context.facts.exchange = Some(Box::new(form.wish));

@@ -307,9 +307,9 @@ pub(super) fn challenge(context: &RequestContext, response: &mut Response<Respon
         _ => return,
     };
     let scope = scopes.map(|scopes| format!(r#", scope="{}""#, scopes.join(" "))).unwrap_or_default();
-    let Ok(ours) =
-        HeaderValue::try_from(format!(r#"Bearer resource_metadata="{}"{error}{scope}"#, resource.metadata_url))
-    else {
+    let Ok(ours) = HeaderValue::try_from(
+        format!(r#"Bearer resource_metadata="{}"{error}{scope}"#, resource.metadata_url).into_bytes(),
+    ) else {
         return;
     };
     // Clients read the first challenge.

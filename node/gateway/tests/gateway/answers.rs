@@ -56,13 +56,18 @@ async fn a_redirect_goes_only_to_the_configured_location() {
     let mut client = Client::connect(cluster.address()).await;
     for (path, status, location) in [
         ("/old/a/b?x=//evil.example", 308, "https://api.test/new/a/b?x=//evil.example"),
+        ("/old/a?q=é", 308, "https://api.test/new/a?q=é"),
         ("/old/", 308, "https://api.test/new/"),
         ("/home/a", 307, "/a"),
         ("/home//evil.example/a", 307, "/evil.example/a"),
         ("/home/https:/evil.example", 307, "/https:/evil.example"),
     ] {
         let reply = client.get(path, "").await;
-        assert_eq!((reply.status.as_u16(), reply.headers["location"].to_str().unwrap()), (status, location), "{path}");
+        assert_eq!(
+            (reply.status.as_u16(), reply.headers["location"].as_bytes()),
+            (status, location.as_bytes()),
+            "{path}"
+        );
         let url = format!("http://api.test{path}");
         let request = HypotheticalRequest {
             credential: Presented::Nothing,
@@ -99,9 +104,10 @@ async fn plain_http_can_be_redirected_to_https() {
     let cluster = Cluster::start_with(settings, RESOURCES).await;
     let mut client = Client::connect(cluster.address()).await;
     // Every path is redirected, also one without a route.
-    for (path, location) in [("/status?a=b", "https://api.test/status?a=b"), ("/nowhere", "https://api.test/nowhere")] {
+    for (path, location) in [("/status?a=é", "https://api.test/status?a=é"), ("/nowhere", "https://api.test/nowhere")]
+    {
         let reply = client.get(path, "").await;
-        assert_eq!((reply.status.as_u16(), reply.headers["location"].to_str().unwrap()), (308, location));
+        assert_eq!((reply.status.as_u16(), reply.headers["location"].as_bytes()), (308, location.as_bytes()));
     }
     // A proxy that terminates TLS reports the scheme of the original request.
     for (scheme, status) in [("http", "308"), ("https", "200")] {

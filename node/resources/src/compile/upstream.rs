@@ -217,7 +217,9 @@ impl CompiledUpstream {
         };
         let server_name = upstream.server_name.as_deref();
         let fixed_host = match &upstream.host {
-            HostHeader::Fixed { fixed } => Some(HeaderValue::from_str(fixed).map_err(|_| "host: is not a valid host")?),
+            HostHeader::Fixed { fixed } => {
+                Some(HeaderValue::from_bytes(fixed.as_bytes()).map_err(|_| "host: is not a valid host")?)
+            }
             HostHeader::Preserve | HostHeader::Target => None,
         };
         let boundary_of = |target: &Target| team.map(|targets| Arc::new(TargetBoundary::new(targets, &target.host)));
@@ -257,7 +259,7 @@ impl CompiledUpstream {
                 }
             };
             let (interval, timeout) = (or(check.interval, CHECK_INTERVAL), or(check.timeout, CHECK_TIMEOUT));
-            let host = check.host.as_deref().map(HeaderValue::from_str).transpose();
+            let host = check.host.as_deref().map(|host| HeaderValue::from_bytes(host.as_bytes())).transpose();
             let host = host.map_err(|_| "health: the host is not a valid header value")?;
             Ok::<_, String>(CompiledHealthCheck { probe, host, port: check.port, interval, timeout })
         });

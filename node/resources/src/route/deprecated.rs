@@ -115,7 +115,12 @@ impl DeprecationHeaders {
             (SUNSET, sunset.and_then(|sunset| DateTimePrinter::new().timestamp_to_rfc9110_string(&sunset.0).ok())),
             (header::LINK, link.as_ref().map(|link| format!("<{link}>; rel=\"deprecation\""))),
         ];
-        Self(texts.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::try_from(text?).ok()?))).collect())
+        Self(
+            texts
+                .into_iter()
+                .filter_map(|(name, text)| Some((name, HeaderValue::try_from(text?.into_bytes()).ok()?)))
+                .collect(),
+        )
     }
 
     /// Adds the headers, replacing the upstream's `Deprecation` and `Sunset`. The upstream's `Link` headers are kept.

@@ -276,7 +276,7 @@ fn content_type(text: &str) -> Result<(HeaderValue, ErrorEscaping), String> {
     let is_media = media.split_once('/').is_some_and(|(kind, subtype)| is_name(kind) && is_name(subtype));
     // Browsers read the last type of a list, and the values would be escaped for the first.
     let is_one = is_media && text.is_ascii() && !text.contains(',');
-    let Some(value) = HeaderValue::from_str(text.trim()).ok().filter(|_| is_one) else {
+    let Some(value) = HeaderValue::from_bytes(text.trim().as_bytes()).ok().filter(|_| is_one) else {
         return Err(format!("{text:?} is not a media type: write application/json or text/html, for example"));
     };
     if parts.filter_map(|part| part.strip_prefix("charset=")).any(|charset| charset.trim_matches('"') != "utf-8") {

@@ -296,7 +296,7 @@ fn headers<'t>(fields: impl Iterator<Item = (&'t str, Cow<'t, str>)>, place: &st
     for (number, (name, value)) in (1..).zip(fields) {
         let wrong = || format!("{place}: header {number} is invalid: write its name and its value");
         let name: HeaderName = name.trim().parse().map_err(|_| wrong())?;
-        let mut value = HeaderValue::from_str(value.trim()).map_err(|_| wrong())?;
+        let mut value = HeaderValue::from_bytes(value.trim().as_bytes()).map_err(|_| wrong())?;
         if value.is_empty() {
             return Err(wrong());
         }
