@@ -56,14 +56,14 @@ pub(super) fn find(
             versions.extend(PastRoute::of(&documents, name));
         }
         for (kind, changed, before) in change.documents.iter().filter(|_| !versions.is_empty()) {
-            let mut texts = before.iter().chain(after.get(&(*kind, changed.clone())));
+            let texts = || before.iter().chain(after.get(&(*kind, changed.clone())));
             let applies = match kind {
                 Kind::Route => changed == name,
                 Kind::Defaults => true,
-                Kind::Suspension => texts.any(|text| !exempts(changed, text, name)),
+                Kind::Suspension => texts().any(|text| !exempts(changed, text, name)),
                 Kind::Team => team == Some(changed),
                 Kind::Policy => {
-                    let scopes = policies.of_versions(&Vec::from_iter(texts.map(|text| (changed, text))));
+                    let scopes = policies.of_versions(&Vec::from_iter(texts().map(|text| (changed, text))));
                     let mut statements = scopes.iter().flat_map(|scopes| scopes.iter());
                     registry.team_of_document(*kind, changed).is_none_or(|owner| team == Some(owner))
                         && statements.any(|(scope, permits)| scope.includes(name) && (needs_permit || !permits))
