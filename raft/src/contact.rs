@@ -27,13 +27,9 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, timeout};
-use tonic::{Code, Status};
 
 /// The members with which a node has connections in both directions, and their processes.
 type Reached = BTreeMap<NodeId, Incarnation>;
-
-/// Stands for the process of a member whose release has no greetings. It can be dialed, but may be unable to dial back.
-const UNCONFIRMED: Incarnation = 0;
 
 /// A member's response to a greeting.
 struct Greeting {
@@ -44,11 +40,10 @@ struct Greeting {
 }
 
 impl Greeting {
-    /// Whether the member could dial back, and the round trip leaves room for leases. An older release does not say how
-    /// long it held the call, and counts as near.
+    /// Whether the member could dial back, and the round trip leaves room for leases.
     fn is_near(&self, timing: &Timing) -> bool {
-        let round_trip = self.reply.held_us.map(|held_us| self.took.saturating_sub(Duration::from_micros(held_us)));
-        !self.reply.reached_at.is_empty() && round_trip.is_none_or(|round_trip| round_trip <= timing.room().round_trip)
+        let round_trip = self.took.saturating_sub(Duration::from_micros(self.reply.held_us.unwrap_or(0)));
+        !self.reply.reached_at.is_empty() && round_trip <= timing.room().round_trip
     }
 }
 
@@ -64,13 +59,7 @@ impl Node {
             // A new connection: an open one may be stuck, or may predate a firewall's rule.
             let channel = self.peers.verify(node, &self.peers.address(node)?).await?;
             let began = Instant::now();
-            let reply = match ContactClient::new(channel).greet(request).await {
-                Ok(reply) => reply.into_inner(),
-                Err(status) if is_unknown_method(&status) => {
-                    GreetReply { process: UNCONFIRMED, ..GreetReply::default() }
-                }
-                Err(_) => return None,
-            };
+            let reply = ContactClient::new(channel).greet(request).await.ok()?.into_inner();
             Some(Greeting { node, reply, took: began.elapsed() })
         };
         let patience = within * 2 + self.timing.room().round_trip;
@@ -106,17 +95,12 @@ impl Node {
         holds.then_some(address)
     }
 
-    /// Those of these members that are near, or whose release cannot tell.
+    /// Those of these members that are near.
     async fn reach(&self, nodes: &BTreeSet<NodeId>, within: Duration) -> Reached {
         let greetings = self.greet(nodes, within).await.into_iter();
         greetings
-            .filter(|greeting| greeting.is_near(&self.timing) || greeting.reply.process == UNCONFIRMED)
+            .filter(|greeting| greeting.is_near(&self.timing))
             .map(|greeting| (greeting.node, greeting.reply.process))
             .collect()
     }
-}
-
-/// Whether a peer's release lacks the method. The cluster port denies what it does not know.
-fn is_unknown_method(status: &Status) -> bool {
-    matches!(status.code(), Code::Unimplemented | Code::PermissionDenied)
 }

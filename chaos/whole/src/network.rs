@@ -91,7 +91,6 @@ async fn connect(seat: &Seat, address: &str) -> io::Result<(u64, CountedStream)>
 /// Serves a node's cluster port for as long as the process lives.
 pub async fn serve(listener: TcpListener, services: Services, seat: Arc<Seat>) -> Result<(), tonic::transport::Error> {
     let cluster = Arc::clone(&seat.cluster);
-    let has_greetings = seat.id > cluster.old_nodes;
     Server::builder()
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -101,7 +100,7 @@ pub async fn serve(listener: TcpListener, services: Services, seat: Arc<Seat>) -
         .layer(MapResponseLayer::new(dated))
         .add_service(services.raft)
         .add_service(services.leader)
-        .add_optional_service(has_greetings.then_some(services.contact))
+        .add_service(services.contact)
         .serve_with_incoming(incoming(listener, &seat.sent))
         .await
 }

@@ -63,8 +63,6 @@ pub(super) struct Plan {
     /// Whether every node has all others in `cluster.peers`. Otherwise only one move takes place, because nodes that
     /// have all moved cannot find each other.
     pub(super) names_peers: bool,
-    /// This many nodes respond to no greeting, as in an upgrade. Such a run moves no node, and ends with closed ports only.
-    pub(super) old_nodes: u64,
     /// Per node: the rate error in parts per million, and the wall clock error in milliseconds.
     pub(super) clocks: Vec<(i64, i64)>,
     /// Per node: the timing of its first process.
@@ -223,7 +221,6 @@ impl Plan {
             random_order: random.chance(500),
             checks_liveness: shape.is_hostile() && mutation.is_none(),
             names_peers: seed % 11 < 4,
-            old_nodes: if seed % 13 == 7 { seed / 13 % 3 + 1 } else { 0 },
             clocks,
             profiles: (0..founders + spares).map(|_| profile.unwrap_or_default()).collect(),
             is_mixed: profile.is_none(),
@@ -270,7 +267,7 @@ impl Plan {
         if seed % 5 == 3 && shape.is_hostile() && mutation.is_none() {
             plan.fill_some_disks(&mut random);
         }
-        if plan.checks_liveness && plan.old_nodes == 0 {
+        if plan.checks_liveness {
             plan.disturb_contact(&mut random);
         }
         plan.work_ms *= stretch;

@@ -122,8 +122,6 @@ pub(super) struct Cluster {
     pub(super) last_call: Mutex<Option<CallOutcome>>,
     /// See [`super::plan::Plan::names_peers`].
     pub(super) names_peers: bool,
-    /// See [`super::plan::Plan::old_nodes`].
-    pub(super) old_nodes: u64,
     /// The intended number of voters.
     pub(super) voters: u8,
     /// See [`super::plan::Plan::eligible`].

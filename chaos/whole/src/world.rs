@@ -109,7 +109,6 @@ impl World<'_> {
             has_revoked: AtomicBool::new(false),
             last_call: Mutex::default(),
             names_peers: plan.names_peers,
-            old_nodes: plan.old_nodes,
             voters: plan.voters,
             eligible: plan.eligible,
             crowd: plan.crowd,

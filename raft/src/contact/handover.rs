@@ -5,7 +5,7 @@
 //! and the one with the highest [`Fitness`] takes over if that exceeds the leader's. Each handover raises the fitness,
 //! so the handovers end.
 
-use super::{Reached, UNCONFIRMED, is_unknown_method, merits::Merits, search::check_new_addresses};
+use super::{Reached, merits::Merits, search::check_new_addresses};
 use crate::{
     adapt::engine::RaftStatus, environment::SimulatedBug, forward::millis, node::Node,
     session::leader_state::LeaderState,
@@ -162,28 +162,22 @@ impl VoterContest<'_> {
     async fn heir(&self, has_rival: bool) -> Option<Heir> {
         let Self { node, leader_state, members, .. } = self;
         let missed = members - &self.served();
-        // Without a majority, leases are running out, and voters of an older release do not challenge this leader.
-        // Otherwise there is time to ignore a member that is restarting: it counts only if the same process is reached
-        // twice.
+        // Without a majority, leases are running out. Otherwise there is time to ignore a member that is restarting: it
+        // counts only if the same process is reached twice.
         let is_urgent = !self.status.is_majority(&self.served());
         let first = if is_urgent || missed.is_empty() { BTreeMap::new() } else { ask_voters(node, &missed).await };
-        if !is_urgent && !has_rival && first.values().flat_map(Reached::values).all(|process| *process == UNCONFIRMED) {
+        if !is_urgent && !has_rival && first.values().all(Reached::is_empty) {
             return None;
         }
         let (own, others) = tokio::join!(node.reach(&missed, node.timing.election_max), ask_voters(node, members));
-        // A member without greetings is taken to be unable to dial this node once its lease has run out.
-        let own =
-            own.into_iter().filter(|(id, process)| *process != UNCONFIRMED || self.silence(*id) < node.timing.silence);
-        let own = self.fitness(node.id, &(&self.served() | &own.map(|(id, _)| id).collect()));
+        let own = self.fitness(node.id, &(&self.served() | &own.into_keys().collect()));
         let is_fast = |voter: NodeId| node.merits(leader_state, voter).is_fast;
         // An election on a slow disk would interrupt a majority that is served.
         let may_take_over = |voter: NodeId| {
             !own.serves_majority || (node.fit(leader_state, voter).is_ok() && is_fast(voter) >= is_fast(node.id))
         };
         let heirs = others.into_iter().filter(|(voter, _)| may_take_over(*voter)).map(|(voter, mut reached)| {
-            let earlier = |id: &NodeId| {
-                first.get(&voter).and_then(|first| first.get(id)).copied().filter(|it| *it != UNCONFIRMED)
-            };
+            let earlier = |id: &NodeId| first.get(&voter).and_then(|first| first.get(id)).copied();
             reached.retain(|id, process| {
                 members.contains(id) && (!own.serves_majority || !missed.contains(id) || earlier(id) == Some(*process))
             });
@@ -227,18 +221,10 @@ async fn ask_voters(node: &Node, members: &BTreeSet<NodeId>) -> BTreeMap<NodeId,
     let within = node.timing.election_max;
     let mut voters = node.raft_status().voters.clone();
     voters.retain(|voter| node.is_eligible(*voter) && node.engine.is_followed_by(*voter, node.timing.silence / 2));
-    let voters = &voters;
     let ask = |voter: NodeId| async move {
         let request = ReachRequest { nodes: members.iter().copied().collect(), timeout_ms: millis(within) };
-        match ContactClient::new(node.peers.link(voter).await.ok()?.channel).reach(request).await {
-            Ok(reply) => Some((voter, reply.into_inner().reached.iter().map(|one| (one.node, one.process)).collect())),
-            // Its release cannot tell. It is likely to reach the voters that this node can dial.
-            Err(status) if is_unknown_method(&status) => Some((
-                voter,
-                voters.intersection(members).filter(|id| **id != node.id).map(|id| (*id, UNCONFIRMED)).collect(),
-            )),
-            Err(_) => None,
-        }
+        let reply = ContactClient::new(node.peers.link(voter).await.ok()?.channel).reach(request).await.ok()?;
+        Some((voter, reply.into_inner().reached.iter().map(|one| (one.node, one.process)).collect::<Reached>()))
     };
     let asked = join_all(voters.iter().map(|voter| timeout(within * 4, ask(*voter))).collect::<Vec<_>>());
     asked.await.into_iter().flatten().flatten().collect()

@@ -5,7 +5,7 @@
 //! name, at those in its settings, and at all that voters had before. A responding node is identified by its certificate
 //! and its registered key, never by its address.
 
-use super::{UNCONFIRMED, server::dial_back};
+use super::server::dial_back;
 use crate::{node::Node, session::leader_state::LeaderState, start::Identify, status::SessionStatus};
 use futures::future::join_all;
 use machine::member::NodeId;
@@ -97,11 +97,7 @@ pub(super) async fn check_new_addresses(node: &Node, leader_state: &LeaderState)
 async fn check_address(node: &Node, member: NodeId, address: String) {
     if member != node.id {
         dial_back(node, member, address, node.timing.dial).await;
-    } else if introduce(node, &acquaintances(node), node.timing.dial)
-        .await
-        .values()
-        .all(|reply| reply.process == UNCONFIRMED)
-    {
+    } else if introduce(node, &acquaintances(node), node.timing.dial).await.is_empty() {
         // No member can check the address, and new ones need it.
         node.peers.found(member, &address);
     }
@@ -135,7 +131,7 @@ fn acquaintances(node: &Node) -> BTreeSet<NodeId> {
 async fn introduce(node: &Node, members: &BTreeSet<NodeId>, within: Duration) -> BTreeMap<NodeId, GreetReply> {
     let (advertised, greetings) = (node.spec().address, node.greet(members, within).await);
     let replies: BTreeMap<_, _> = greetings.into_iter().map(|greeting| (greeting.node, greeting.reply)).collect();
-    if replies.values().any(|reply| reply.process != UNCONFIRMED) {
+    if !replies.is_empty() {
         node.peers.judge(node.id, &advertised, replies.values().any(|reply| reply.reached_at == advertised));
     }
     replies

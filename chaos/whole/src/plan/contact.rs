@@ -17,12 +17,6 @@ impl Plan {
 
     /// A further fault of a node outside the majority that must serve.
     pub(crate) fn lasting_fault(&self, random: &mut Random, node: usize) -> Action {
-        if self.old_nodes > 0 {
-            return Action::Firewall(
-                node,
-                Some(Firewall { is_silent: random.chance(500), spares_open: false, only: None }),
-            );
-        }
         match random.between(0, 9) {
             0..2 => Action::Kill(node),
             2..4 => Action::Cut(

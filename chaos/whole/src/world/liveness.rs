@@ -35,9 +35,6 @@ impl World<'_> {
         self.cluster.record.note(|known| known.figures.left_faulty += faulty.intersection(&voters).count() as u64);
         self.replace_failing(&healed);
         self.heal(&healed);
-        if self.plan.old_nodes > 0 {
-            self.heal(&(0..self.seats.len()).collect::<Vec<_>>());
-        }
         if self.draws_delays() && self.slow_random.chance(300) {
             self.slow_down_beside_faults(&left);
         }

@@ -69,13 +69,10 @@ impl World<'_> {
         self.slow_down(&slowness);
     }
 
-    /// Whether the run gets lasting delays. The room of mixed timings is not defined, an older release lacks the
-    /// greetings that measure it, and regions have delays of their own.
+    /// Whether the run gets lasting delays. The room of mixed timings is not defined, and regions have delays of
+    /// their own.
     pub(super) fn draws_delays(&self) -> bool {
-        self.plan.checks_liveness
-            && self.plan.old_nodes == 0
-            && !self.plan.is_mixed
-            && self.plan.shape.regions.is_none()
+        self.plan.checks_liveness && !self.plan.is_mixed && self.plan.shape.regions.is_none()
     }
 
     fn leader(&self) -> Option<usize> {
