@@ -28,6 +28,7 @@ mod team_reads;
 mod team_requests;
 mod teams;
 mod top;
+mod versions;
 
 /// Runs checks that share a cluster, and fails with the names of all that do.
 fn rows(rows: &[(&str, &dyn Fn())]) {

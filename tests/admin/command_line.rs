@@ -6,7 +6,7 @@ mod pem_files;
 pub mod terminal;
 
 use crate::shared::{ctl, dev};
-use std::{path::Path, process::Command};
+use std::process::Command;
 use tests::{cluster::quorate, programs};
 
 #[test]
@@ -55,59 +55,6 @@ fn both_programs_write_completions_and_a_man_page_for_each_command() {
         let failed = Command::new(program).arg("man").arg(pages.join(page)).output().unwrap();
         assert!(!failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains(page));
     }
-}
-
-/// Runs the build script of both programs the way cargo does. The test binaries cannot be used for this: they are debug
-/// builds, whose version omits the commit.
-#[test]
-fn the_version_of_a_release_build_includes_its_commit() {
-    let folder = tempfile::tempdir().unwrap();
-    let script = folder.path().join("commit");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/commit.rs");
-    let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    assert!(Command::new(rustc).args(["--edition", "2024", "-o"]).arg(&script).arg(source).status().unwrap().success());
-    let git = |arguments: &[&str]| {
-        let identity = ["-c", "user.name=a", "-c", "user.email=a@b.example"];
-        let mut git = Command::new("git");
-        git.current_dir(folder.path()).env("GIT_COMMITTER_DATE", "2027-01-02T03:04:05+01:00");
-        let said = git.args(identity).args(arguments).output().unwrap();
-        assert!(said.status.success(), "{said:?}");
-        String::from_utf8(said.stdout).unwrap().trim().to_owned()
-    };
-    let version_in = |package: &str, profile: &str, given: Option<&str>| {
-        let (mut command, package) = (Command::new(&script), folder.path().join(package));
-        std::fs::create_dir_all(&package).unwrap();
-        command.current_dir(package).env("PROFILE", profile).env("CARGO_PKG_VERSION", "1.2.3");
-        command.env_remove("QUORATE_COMMIT_TIME");
-        command.env_remove("QUORATE_COMMIT").envs(given.map(|commit| ("QUORATE_COMMIT", commit)));
-        let said = String::from_utf8(command.output().unwrap().stdout).unwrap();
-        let (_, version) = said.trim_end().split_once("cargo::rustc-env=QUORATE_VERSION=").expect("a version");
-        (version.to_owned(), said.contains("rerun-if-changed"))
-    };
-    let version = |profile, given| version_in("node", profile, given);
-    assert_eq!(version("release", None), ("1.2.3".to_owned(), false));
-    assert_eq!(version("release", Some("0123456789abcdef")).0, "1.2.3+0.g0123456 (0123456789ab)");
-    git(&["init", "--quiet"]);
-    git(&["commit", "--quiet", "--allow-empty", "--message", "first"]);
-    let commit = git(&["rev-parse", "HEAD"]);
-    assert_eq!(version("release", None), (format!("1.2.3+20270102020405.g{commit:.7} ({commit:.12})"), true));
-    git(&["tag", "v1.2.2"]);
-    assert!(version("release", None).0.starts_with("1.2.3+"));
-    git(&["tag", "v1.2.3"]);
-    assert_eq!(version("release", None).0, format!("1.2.3 ({commit:.12})"));
-    assert_eq!(version("debug", None), ("1.2.3".to_owned(), false));
-    for time in ["20270102020406", "20270102020407"] {
-        git(&["commit", "--quiet", "--allow-empty", "--message", "in the same second"]);
-        assert!(version("release", None).0.starts_with(&format!("1.2.3+{time}.g")), "{time}");
-    }
-    for (date, time) in [("2028-02-29T23:59:59", "20280229235959"), ("2028-12-31T00:00:00", "20281231000000")] {
-        let mut later = Command::new("git");
-        later.current_dir(folder.path()).env("GIT_COMMITTER_DATE", format!("{date}Z"));
-        later.args(["-c", "user.name=a", "-c", "user.email=a@b.example", "commit", "-q", "--allow-empty", "-m", date]);
-        assert!(later.status().unwrap().success());
-        assert!(version("release", None).0.starts_with(&format!("1.2.3+{time}.g")), "{time}");
-    }
-    assert_eq!(version_in("vendor/quorate/node", "release", None).0, "1.2.3");
 }
 
 #[test]

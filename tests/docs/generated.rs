@@ -6,6 +6,7 @@ mod maxima;
 
 use machine::{Feature, feature::RELEASES};
 use std::{collections::BTreeSet, fs, path::Path};
+use tests::releases::Release;
 
 /// Compares the rows of the last table under each heading with `rows`, which are pairs of a heading and a row.
 fn assert_current(page: &str, rows: &[(&str, String)]) {
@@ -68,8 +69,11 @@ fn the_page_of_health_problems_is_current() {
 #[test]
 fn the_lists_of_releases_and_features_are_current() {
     assert_eq!(RELEASES.last().unwrap().version, env!("CARGO_PKG_VERSION"), "a new version needs a row in RELEASES");
+    let frozen = Release::frozen().commit;
+    let current = RELEASES.iter().all(|release| release.commit != Some(&frozen)).then_some(&*frozen);
     let releases = RELEASES.iter().map(|release| {
-        let commit = release.commit.map_or_else(|| "in development".to_owned(), |commit| format!("`{commit}`"));
+        let commit = release.commit.or(current);
+        let commit = commit.map_or_else(|| "in development".to_owned(), |commit| format!("`{commit}`"));
         ("Compatibility", row(&[&commit, release.version, &release.level.to_string()]))
     });
     let features = Feature::ALL.iter().map(|feature| {

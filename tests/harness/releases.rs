@@ -15,9 +15,16 @@ pub struct Release {
 }
 
 impl Release {
-    /// The newest release that is frozen in `tests/releases`, or the one whose commit is in `QUORATE_RELEASE`.
+    /// The release whose commit is in `QUORATE_RELEASE`, or else [`Self::frozen`].
     pub fn last() -> Self {
-        Self::of(&std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| "1eb7e79".to_owned()))
+        std::env::var("QUORATE_RELEASE").map_or_else(|_| Self::frozen(), |commit| Self::of(&commit))
+    }
+
+    /// The newest release in `tests/releases`. Only that has a list of its interface.
+    pub fn frozen() -> Self {
+        let mut lists = fs::read_dir(root().join("tests/releases/interfaces")).expect("the frozen releases");
+        let list = lists.next().and_then(Result::ok).expect("a frozen interface").path();
+        Self::of(&list.file_stem().expect("a commit").to_string_lossy())
     }
 
     /// The release of a commit.

@@ -18,7 +18,7 @@ from debian import NODES, build, four_machines, script, shells_of
 from isolation import isolate, run, step, until
 from sessions import follow, typed
 from traffic import MODEL_SECONDS, Clients, upstream
-from versions import REPOSITORY
+from versions import CURRENT, REPOSITORY
 
 PROGRAMS = pathlib.Path(os.environ["QUORATE_BIN_DIR"]).resolve()
 STREAMS = int(os.environ.get("QUORATE_STREAMS", "5000"))
@@ -145,7 +145,7 @@ def check_admin_log(machine):
 
 
 def check(work, world):
-    package = build(work, PROGRAMS)
+    package = build(work, PROGRAMS, version=CURRENT)
     for machine in world.values():
         run("cp", package, machine.root / "root")
     page = REPOSITORY / "docs/install.md"

@@ -73,7 +73,7 @@ dpkg --purge quorate
 
 def packages(folder: pathlib.Path) -> pathlib.Path:
     """Builds the package, and that of a later commit, which has other default settings."""
-    package = build(folder, PROGRAMS)
+    package = build(folder, PROGRAMS, version=CURRENT)
     manual = [file.relative_to(REPOSITORY / "docs") for file in (REPOSITORY / "docs").rglob("*")]
     missing = [name for name in manual if not (folder / CURRENT / "usr/share/doc/quorate" / name).exists()]
     assert not missing, f"the package lacks {missing}"

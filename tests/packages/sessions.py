@@ -20,6 +20,8 @@ CHANGING = re.compile(
     r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b[0-9a-f]{32}\b|\b(revision|term|index|entry|after|level):? \d+(?![\d-])|\b\d+ (bytes|ms|s)\b|\b\d+m?s\b"
     r"|(?<= (yes|.no))( ([-+]?\d+(ms)?|-)){4}"
 )
+# The pages show the version of the release, and the programs under test have a suffix.
+SUFFIX = re.compile(r"(?<=\d)\+(dev|\d+\.g\w{7})\b")
 # On a busy machine the cluster may take longer to answer for a limit than requests wait for it by default.
 PATIENT = "echo 'defaults: { allowance_wait: 10s }' >patient.yaml && quoratectl apply -f patient.yaml"
 
@@ -113,7 +115,7 @@ def same(shown, output):
     """Whether an output is what a page shows."""
 
     def plain(lines):
-        return CHANGING.sub("#", "\n".join(" ".join(line.split()) for line in lines))
+        return CHANGING.sub("#", SUFFIX.sub("", "\n".join(" ".join(line.split()) for line in lines)))
 
     pattern = re.sub(r"(\\ )?…(\\ )?", ".*?", re.escape(plain(shown)))
     return re.fullmatch(pattern, plain(output.strip("\n").splitlines()), re.DOTALL) is not None

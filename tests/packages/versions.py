@@ -1,13 +1,12 @@
 """The two builds between which the scripts of this folder upgrade.
 
-Without an older build, the programs under test are packaged twice: as the tagged release, and as a later commit.
+Without an older build, the programs under test are packaged twice: as the frozen release, and as a later commit.
 QUORATE_OLD_PROGRAMS names a folder with both programs of an earlier release. QUORATE_RELEASE names its commit, by
 default the last frozen one, whose own scripts then package them.
 """
 
 import os
 import pathlib
-import re
 import tomllib
 
 from isolation import run
@@ -25,7 +24,7 @@ def version_of(programs: pathlib.Path) -> str:
 
 def old_deploy(work: pathlib.Path) -> pathlib.Path:
     """Checks out the earlier release, and returns its folder `deploy`."""
-    frozen = re.findall(r'commit: Some\("(\w+)"\)', (REPOSITORY / "raft/machine/src/feature.rs").read_text())
+    [frozen] = (REPOSITORY / "tests/releases/interfaces").iterdir()
     run("git", "clone", "--quiet", "--shared", "--no-checkout", REPOSITORY, work / "old-sources")
-    run("git", "-C", work / "old-sources", "checkout", "--quiet", os.environ.get("QUORATE_RELEASE", frozen[-1]))
+    run("git", "-C", work / "old-sources", "checkout", "--quiet", os.environ.get("QUORATE_RELEASE", frozen.stem))
     return work / "old-sources/deploy"

@@ -6,10 +6,10 @@
 
 use crate::{ProposalRejection, Registry};
 
-/// A release that raised the feature level. The level of the current one can change until it has a commit.
+/// A release that raised the feature level. The level of the current one can change until it is frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// Its commit. `None` for the current release, until its files are frozen in `tests/releases`.
+    /// Its commit. `None` for the current release, whose sources cannot contain it: `tests/releases` names it.
     pub commit: Option<&'static str>,
     /// The version that its programs report.
     pub version: &'static str,

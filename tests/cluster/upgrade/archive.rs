@@ -102,7 +102,8 @@ pub fn releases() -> PathBuf {
 /// The frozen files in a folder of `releases/`.
 pub fn frozen(folder: &str) -> Vec<PathBuf> {
     let files = fs::read_dir(releases().join(folder)).unwrap().map(|entry| entry.unwrap().path());
-    let mut found: Vec<PathBuf> = files.filter(|file| file.is_file() && !file.ends_with("README.md")).collect();
+    let is_frozen = |file: &PathBuf| file.is_file() && !file.ends_with("README.md") && !file.ends_with("sources.txt");
+    let mut found: Vec<PathBuf> = files.filter(is_frozen).collect();
     found.sort();
     assert!(!found.is_empty(), "nothing is frozen in releases/{folder}");
     found
