@@ -1,0 +1,56 @@
+#!/usr/bin/env python3
+"""Upgrades a cluster that relies on every default that 0.15.0 changed, by the steps of the changelog. All on loopback.
+
+    tests/upgrade_notes/run.py [PART_OF_A_NAME...]
+
+A name is that of a case, such as `stored_guard`. QUORATE_BIN_DIR has the new programs, and QUORATE_OLD_PROGRAMS those
+of 0.14.0, by default where tests/harness/releases.rs builds them. It needs openssl and Debian's modsecurity-crs.
+"""
+
+import os
+import resource
+import signal
+import sys
+from pathlib import Path
+
+import notes
+from cases import CASES
+from journeys import WithoutSteps, WithSteps
+from results import Results
+
+OLD_COMMIT = "1eb7e79"
+
+
+def programs() -> tuple[Path, Path]:
+    """The folders of the old and the new programs."""
+    cargo = Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo"))
+    releases = Path(os.environ.get("QUORATE_RELEASES_DIR", cargo / "quorate-releases"))
+    old = Path(os.environ.get("QUORATE_OLD_PROGRAMS") or releases / OLD_COMMIT)
+    new = Path(os.environ.get("QUORATE_BIN_DIR") or sys.exit("set QUORATE_BIN_DIR to the folder of the new programs"))
+    for program in [folder / name for folder in (old, new) for name in ("quorate", "quoratectl")]:
+        if not program.is_file():
+            sys.exit(f"{program} is missing: the step `upgrade` of .ci/release builds the programs of {OLD_COMMIT}")
+    return old.resolve(), new.resolve()
+
+
+def main(parts: list[str]) -> int:
+    chosen = [case for case in CASES if not parts or any(part in case.name for part in parts)]
+    if not chosen:
+        sys.exit("no such case. The cases are: " + ", ".join(case.name for case in CASES))
+    old, new = programs()
+    # An exit unwinds the stack, which stops the nodes.
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda *_: sys.exit("stopped by a signal"))
+    # One case holds more than 2,000 sockets.
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+
+    results = Results()
+    notes.check(CASES, results)
+    for journey in (WithSteps, WithoutSteps):
+        journey(chosen, old, new, results).run()
+    return results.finish()
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
