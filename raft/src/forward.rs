@@ -78,16 +78,25 @@ enum ForwardAttempt {
 
 /// Whether only a voter may submit this proposal: operators' commands, and the creation of operators.
 pub(crate) const fn needs_vote(proposal: &Proposal) -> bool {
-    matches!((&proposal.actor, &proposal.command), (Actor::Operator(_), _) | (_, Command::CreateOperator { .. }))
+    matches!(proposal.actor, Actor::Operator(_)) || admits_operator(&proposal.command)
+}
+
+/// Whether the command gives an operator a certificate. The voter that the operator has reached proposes it.
+const fn admits_operator(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::CreateOperator { .. }
+            | Command::LogInOperator { .. }
+            | Command::LogInTeamOperator(_)
+            | Command::LogInSubject(_)
+    )
 }
 
 /// Whether the leader takes this proposal from no other node: the writes of leader jobs, and of the bootstrap.
 pub(crate) const fn is_leaders_own(proposal: &Proposal) -> bool {
     match (&proposal.actor, &proposal.command) {
-        (Actor::Operator(_), _) | (Actor::Node(_), Command::AdmitMember { .. } | Command::CreateOperator { .. }) => {
-            false
-        }
-        (Actor::Node(_), command) => !command.is_own_report(),
+        (Actor::Operator(_), _) | (Actor::Node(_), Command::AdmitMember { .. }) => false,
+        (Actor::Node(_), command) => !command.is_own_report() && !admits_operator(command),
         (Actor::Bootstrap, _) => true,
     }
 }

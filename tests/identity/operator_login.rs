@@ -73,6 +73,21 @@ fn an_operator_logs_in_through_an_identity_provider() {
 }
 
 #[test]
+fn a_login_succeeds_at_every_voter() {
+    let Some(provider) = IdentityProvider::start() else { return };
+    let cluster = start(3, &provider.issuer(), "platform");
+    for place in 1..=3 {
+        let folder = tempfile::tempdir().unwrap();
+        let file = context_without_certificate(&cluster, folder.path());
+        let mut context: toml::Table = toml::from_str(&fs::read_to_string(&file).unwrap()).unwrap();
+        context["endpoints"] = vec![cluster.node(place).cluster.clone()].into();
+        fs::write(&file, context.to_string()).unwrap();
+        let told = log_in(&provider, &file);
+        assert_eq!(Ctl::new(&file).run_json(["consumers", "list"]).code, 0, "node {place}: {told}");
+    }
+}
+
+#[test]
 fn a_login_outlasts_a_rejected_scope_a_fault_and_a_request_to_slow_down() {
     let begun = r#"{"device_code":"d","user_code":"u","verification_uri":"v","expires_in":60,"interval":0}"#;
     let (issuer, requests) = scripted_provider(vec![
@@ -107,7 +122,7 @@ fn a_login_outlasts_a_rejected_scope_a_fault_and_a_request_to_slow_down() {
 #[test]
 fn an_operator_is_its_subject_whatever_its_address() {
     let Some(provider) = IdentityProvider::start() else { return };
-    let cluster = start(&provider.issuer(), "platform");
+    let cluster = start(1, &provider.issuer(), "platform");
     let (admin, folder) = (cluster.ctl(), tempfile::tempdir().unwrap());
     let file = context_without_certificate(&cluster, folder.path());
     let log_in_as = |subject: &str, mailbox: &str| {
@@ -131,7 +146,7 @@ fn an_operator_is_its_subject_whatever_its_address() {
 #[test]
 fn a_rejected_login_names_the_missing_mark_or_the_groups_that_arrived() {
     let Some(provider) = IdentityProvider::start() else { return };
-    let (cluster, folder) = (start(&provider.issuer(), "/platform"), tempfile::tempdir().unwrap());
+    let (cluster, folder) = (start(1, &provider.issuer(), "/platform"), tempfile::tempdir().unwrap());
     let file = context_without_certificate(&cluster, folder.path());
     let told = log_in(&provider, &file);
     assert!(told.contains(r#"claim "groups" lists "staff, platform""#), "{told}");
@@ -150,7 +165,7 @@ fn a_login_uses_pkce_if_the_provider_requires_it_and_shows_its_explanation() {
         (400, r#"{"error":"access_denied","error_description":"the user has declined"}"#),
         (400, r#"{"error":"unauthorized_client","error_description":"the flow is off"}"#),
     ]);
-    let (cluster, folder) = (start(&issuer, "platform"), tempfile::tempdir().unwrap());
+    let (cluster, folder) = (start(1, &issuer, "platform"), tempfile::tempdir().unwrap());
     let file = context_without_certificate(&cluster, folder.path());
     for explanation in ["the user has declined", "the flow is off"] {
         let done = Command::new(programs::quoratectl()).arg("--context").arg(&file).arg("login").output().unwrap();
@@ -165,14 +180,14 @@ fn a_login_uses_pkce_if_the_provider_requires_it_and_shows_its_explanation() {
     assert!(forms[2].ends_with(&format!("&code_challenge={challenge}&code_challenge_method=S256")), "{forms:?}");
 }
 
-/// One node, whose admins are in this group of the provider.
-fn start(issuer: &str, admins: &str) -> Cluster {
+/// A cluster whose admins are in this group of the provider.
+fn start(nodes: usize, issuer: &str, admins: &str) -> Cluster {
     let settings = [
         ("QUORATE_OPERATOR_LOGIN_ISSUER", issuer),
         ("QUORATE_OPERATOR_LOGIN_CLIENT_ID", "quoratectl"),
         ("QUORATE_OPERATOR_LOGIN_ADMINS", admins),
     ];
-    Cluster::start_with(1, &settings)
+    Cluster::start_with(nodes, &settings)
 }
 
 /// Runs `login`, approves its code, and returns all that it has printed.
