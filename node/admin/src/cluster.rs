@@ -58,8 +58,7 @@ impl Cluster for Admin {
         let silent = if observation.is_none() { self.raft().silent_peers().await } else { Vec::new() };
         let registry = &view.registry;
         let (local, voters) = (self.raft().local(), self.raft().voters());
-        let staying = registry.members.values().filter(|member| !member.is_leaving());
-        let level_max = staying.map(|member| member.feature_level_max).min().unwrap_or(0);
+        let level_max = crate::upgrade::supported_level(registry);
         let mut pending_changes = Vec::new();
         if registry.feature_level < level_max && !is_of_team {
             pending_changes.clone_from(&self.health.upgrade_reviews().of(&view).await?.stricter);

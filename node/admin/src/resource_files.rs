@@ -401,7 +401,6 @@ impl Admin {
         removal: &Removal,
         claim: &OwnerClaim,
     ) -> Result<ChangePlan, Problem> {
-        let level = view.registry.feature_level;
         let plan = {
             let (view, file, removal, claim) = (Arc::clone(view), Arc::clone(file), removal.clone(), claim.clone());
             let (latest, team) = (Arc::clone(&self.latest), caller.team.clone());
@@ -421,23 +420,7 @@ impl Admin {
             }
             PlanError::Outside(places) => wrong(places),
         })?;
-        // Members of an older release could not read the entry, so it must not even be proposed.
-        let needed = plan.changes.iter().map(|change| match change {
-            Change::PutDocument { kind, bytes, .. } => kind.feature_level().max(resources::fields_level(*kind, bytes)),
-            Change::PutLimit { bytes, .. } => resources::fields_level(Kind::Limit, bytes),
-            Change::PutPlannedLimit { bytes, .. } => {
-                Feature::Plans.level().max(resources::fields_level(Kind::Limit, bytes))
-            }
-            Change::PutSuspension { bytes, .. } => {
-                Feature::Suspensions.level().max(resources::fields_level(Kind::Suspension, bytes))
-            }
-            Change::PutSuspensionWithOptions { .. } => Feature::ResponseSuspensions.level(),
-            Change::SetOwner { .. } => Feature::Owners.level(),
-            _ => 0,
-        });
-        if let Some(needed) = needed.max().filter(|needed| *needed > level) {
-            return Err(ProposalRejection::NeedsFeatureLevel { needed }.into());
-        }
+        plan.warnings.extend(crate::upgrade::check_level(&view.registry, file, &plan.changes)?);
         plan.warnings.extend(file.unfilled.iter().cloned());
         if !self.settings.webhook {
             plan.warnings.extend(resources::webhook::needing_resources(file));

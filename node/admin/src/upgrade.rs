@@ -1,11 +1,17 @@
-//! Reviews the stored resources while an upgrade is not finalized. Only then can the cluster hold what an earlier release
-//! accepted and this one rejects, because finalizing refuses while it does.
+//! Reviews the stored resources and their changes while an upgrade is not finalized. Only then can the cluster hold what an
+//! earlier release accepted and this one rejects, because finalizing refuses while it does.
 
 use crate::resource_files::place;
-use machine::{FEATURE_LEVEL_MAX, View};
+use machine::{
+    FEATURE_LEVEL_MAX, Feature, ProposalRejection, Registry, View,
+    resource::{Change, Kind},
+};
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::Place;
-use resources::upgrade::UpgradeFindings;
+use resources::{
+    Diagnostic, ResourceFile, fields_level,
+    upgrade::{UpgradeFindings, level_without_opt_outs},
+};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -65,4 +71,42 @@ impl UpgradeReview {
         .places(self.unprotected.iter().take(PLACES_MAX).cloned().collect())
         .hint("correct them with `quoratectl apply`, then finalize again"))
     }
+}
+
+/// The highest feature level that all members support.
+pub(super) fn supported_level(registry: &Registry) -> u32 {
+    let staying = registry.members.values().filter(|member| !member.is_leaving());
+    staying.map(|member| member.feature_level_max).min().unwrap_or(0)
+}
+
+/// Rejects changes that members of an older release could not read, so that they are not even proposed. Opt-outs need
+/// only that no member runs such a release now. The result warns of them, because they stand in the way of a rollback.
+pub(super) fn check_level(
+    registry: &Registry,
+    file: &ResourceFile,
+    changes: &[Change],
+) -> Result<Option<Diagnostic>, Problem> {
+    let needed = needed_level(changes, fields_level);
+    if needed <= registry.feature_level {
+        return Ok(None);
+    }
+    if needed > supported_level(registry) || needed_level(changes, level_without_opt_outs) > registry.feature_level {
+        return Err(ProposalRejection::NeedsFeatureLevel { needed }.into());
+    }
+    let message = "the previous release cannot read the opt-outs in this change: finalize the upgrade, or remove them \
+                   before a node goes back to it";
+    Ok(Some(Diagnostic { file: file.name(), line: 0, column: 0, field: String::new(), message: message.to_owned() }))
+}
+
+fn needed_level(changes: &[Change], level_of: fn(Kind, &[u8]) -> u32) -> u32 {
+    let levels = changes.iter().map(|change| match change {
+        Change::PutDocument { kind, bytes, .. } => kind.feature_level().max(level_of(*kind, bytes)),
+        Change::PutLimit { bytes, .. } => level_of(Kind::Limit, bytes),
+        Change::PutPlannedLimit { bytes, .. } => Feature::Plans.level().max(level_of(Kind::Limit, bytes)),
+        Change::PutSuspension { bytes, .. } => Feature::Suspensions.level().max(level_of(Kind::Suspension, bytes)),
+        Change::PutSuspensionWithOptions { .. } => Feature::ResponseSuspensions.level(),
+        Change::SetOwner { .. } => Feature::Owners.level(),
+        _ => 0,
+    });
+    levels.max().unwrap_or(0)
 }

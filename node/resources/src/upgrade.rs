@@ -38,6 +38,26 @@ const TEAM_KEYS: &str = "only the keys of the team's own consumers are forwarded
 const NODE_PORTS: &str = "the team's resources cannot reach a port of a node";
 const CALLER_NAMES: &str = "the caller's name is sent only to an upstream with `forward_caller: true`";
 
+/// The fields that keep a resource as it was when finalizing makes it stricter.
+const OPT_OUTS: [(Kind, &str); 5] = [
+    (Kind::Issuer, "allow_http"),
+    (Kind::Issuer, "allow_id_tokens"),
+    (Kind::Issuer, "any_audience"),
+    (Kind::Issuer, "trust_addresses"),
+    (Kind::Upstream, "forward_caller"),
+];
+
+/// The feature level that a stored document needs, apart from its opt-outs. If those had to wait for the level, requests
+/// would be rejected between finalizing and the next write.
+#[must_use]
+pub fn level_without_opt_outs(kind: Kind, bytes: &[u8]) -> u32 {
+    let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_slice(bytes) else {
+        return crate::fields_level(kind, bytes);
+    };
+    fields.retain(|field, _| !OPT_OUTS.contains(&(kind, field)));
+    crate::fields_level(kind, serde_json::Value::Object(fields).to_string().as_bytes())
+}
+
 /// One way in which a resource has become stricter.
 struct StricterRule<'a> {
     resource_kind: ResourceKind,
@@ -78,7 +98,7 @@ impl ResourceFile {
 pub struct UpgradeFindings {
     /// The protections that do not apply as they are written.
     pub unprotected: Vec<Diagnostic>,
-    /// The resources that finalizing makes stricter, or whose correction needs the new level. One line for each.
+    /// The resources that finalizing makes stricter. One line for each.
     pub stricter: Vec<String>,
 }
 
@@ -91,13 +111,10 @@ impl UpgradeFindings {
         let team_of = |kind, name: &Name| registry.team_of_document(kind, name).cloned();
         let all = rules(&set, certified.map(|(name, _)| name).collect(), team_of).into_iter();
         let pending = all.filter(|rule| rule.waits_for.is_some_and(|feature| !registry.has(feature)));
-        let line = |kind, name: &Name, field: &str, text: &str| format!("{}: {text}", path_of(kind, name, field));
-        let (waiting, blocking): (Vec<_>, Vec<_>) =
-            ResourceSet::unprotected(registry).into_iter().partition(Finding::needs_new_level);
-        let waiting = waiting.iter().map(|one| line(one.resource_kind, &one.name, &one.field, &one.message));
-        let pending = pending.map(|rule| line(rule.resource_kind, rule.name, rule.field, rule.effect));
-        let unprotected = blocking.into_iter().map(Finding::without_file).collect();
-        Self { unprotected, stricter: waiting.chain(pending).collect() }
+        let line =
+            |rule: StricterRule| format!("{}: {}", path_of(rule.resource_kind, rule.name, rule.field), rule.effect);
+        let unprotected = ResourceSet::unprotected(registry).into_iter().map(Finding::without_file).collect();
+        Self { unprotected, stricter: pending.map(line).collect() }
     }
 }
 
@@ -186,10 +203,13 @@ fn has_bare_name(certificates: &BTreeSet<String>) -> bool {
 
 /// Introspection and the profile rejected ID tokens in 0.14.0 too.
 fn may_sign_id_tokens(issuer: &Issuer) -> bool {
-    issuer.introspection.is_none() && issuer.saml.is_none() && issuer.profile == TokenProfile::Any
+    !issuer.allow_id_tokens
+        && issuer.introspection.is_none()
+        && issuer.saml.is_none()
+        && issuer.profile == TokenProfile::Any
 }
 
 /// Any claim but `sub` can be a copy of the address.
 fn may_name_by_address(issuer: &Issuer) -> bool {
-    issuer.consumer.as_ref().is_some_and(|claim| claim.as_str() != "sub")
+    !issuer.trust_addresses && issuer.consumer.as_ref().is_some_and(|claim| claim.as_str() != "sub")
 }

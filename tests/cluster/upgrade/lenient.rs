@@ -119,3 +119,26 @@ fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
     assert_eq!(status(token("")), 403);
     assert_admitted(token(r#","email_verified":true"#));
 }
+
+#[test]
+fn opt_outs_can_be_applied_before_the_upgrade_is_finalized() {
+    let Some(archive) = Archive::unpack(&backup()) else { return };
+    let (node, ctl) = archive.restore(&[]);
+    ctl.run_with_input(["-o", "json", "secrets", "set", "signing"], SECRET).done();
+    let corrected = STEPS.iter().fold(RESOURCES.to_owned(), |file, (_, written, right)| file.replace(written, right));
+    let file = corrected
+        .replace("consumer: email,", "consumer: email, trust_addresses: true, allow_id_tokens: true,")
+        .replace(r#"["http://127.0.0.1:1"] }"#, r#"["http://127.0.0.1:1"], forward_caller: true }"#);
+    let apply = |file: &str| ctl.run_with_input(["apply", "--yes", "-f", "-"], file);
+
+    let other_field =
+        apply(&file.replace("forward_caller: true", "forward_caller: true, remove_headers: [x-quorate-subject]"));
+    assert!(other_field.code == 1 && other_field.stderr.contains("feature level 27"), "{other_field}");
+    let applied = apply(&file);
+    assert!(applied.code == 0 && applied.stderr.contains("cannot read the opt-outs"), "{applied}");
+
+    let finalized = ctl.run_json(["cluster", "finalize-upgrade", "--yes"]);
+    assert!(finalized.code == 0 && !finalized.stderr.contains("issuers.corp"), "{finalized}");
+    let claims = r#"{"iss":"corp","aud":"orders","sub":"7","email":"ann@example.com","typ":"ID"}"#;
+    node.client().send(get("/orders").bearer(&hs256(SECRET, claims))).problem(503, "upstream-unavailable");
+}

@@ -136,7 +136,7 @@ impl document::Issuer {
         self.clock_skew.map_or(tokens::CLOCK_SKEW_DEFAULT, Span::duration)
     }
 
-    /// Below [`Feature::StrictTokens`] an issuer cannot have these fields, so it behaves as if it did.
+    /// Below [`Feature::StrictTokens`] an issuer may not have these fields yet, so it behaves as if it did.
     const fn assume_opt_outs(&mut self) {
         self.any_audience |= self.lacks_audiences();
         self.allow_id_tokens = true;

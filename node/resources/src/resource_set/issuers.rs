@@ -212,11 +212,3 @@ fn is_exposed(url: &str) -> bool {
     let is_loopback = host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
     url.scheme() == Some(&Scheme::HTTP) && !is_loopback
 }
-
-impl Finding {
-    /// Whether the opt-out for this unprotected resource needs [`machine::Feature::StrictTokens`]. Such a finding must not
-    /// prevent the upgrade to that level.
-    pub(crate) fn needs_new_level(&self) -> bool {
-        self.resource_kind == ResourceKind::Document(Kind::Issuer) && self.field != "audiences"
-    }
-}
