@@ -23,7 +23,7 @@ pub(super) const NEEDS: [(&str, Need); 5] = [
     ("`quorate join`, and restoring the probes' backups", Need::DatedCommands),
 ];
 
-/// 29 MiB for an empty node, and what `docs/capacity.md` allows: 16 and 80 for the checkpoint, and 10 for the log.
+/// An empty node, and what `docs/capacity.md` allows for the checkpoint and the log.
 const MEMORY_BYTES_MAX: u64 = 135 << 20;
 /// The log's reserve of 30 MiB, and twice as much for entries, snapshots and the checkpoint of a small state.
 const DISK_BYTES_MAX: u64 = 90 << 20;

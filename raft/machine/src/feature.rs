@@ -165,7 +165,7 @@ features! {
     ManualSuspensions: 20, "[`suspensions add`](suspensions.md)";
     Decisions: 20, "[Decisions for another proxy](decisions.md)";
     McpRoutes: 20, "[MCP tools as routes](mcp.md)";
-    LastUse: 20, "The [last use of keys](leaving.md) across restarts", "Each node knows only its own since it started.";
+    LastUse: 20, "The [last use of keys](keys.md#unused-keys) across restarts", "Each node knows only its own since it started.";
     BarredConsumers: 21, "A team's consumer that others [disabled](teams.md#disabled-consumers) is rejected on every route",
         "Its tokens pass as subjects on routes that do not accept the team. A disabled consumer that an issuer without a \
          team can name cannot enter a team.";

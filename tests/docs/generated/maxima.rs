@@ -220,12 +220,12 @@ fn limits_and_billing() -> Vec<String> {
         row(&[
             "Pairs of a quota and a subject with [usage records](rules/limits.md#retention-of-records)",
             &count(usage::HISTORIES_MAX),
-            "A further pair gets no records.",
+            "A customer's record displaces the oldest. Any other further pair gets none.",
         ]),
         row(&[
             "Such pairs, for a quota that is not monthly to add one",
             &count(usage::SHORT_HISTORIES_MAX),
-            "Only monthly quotas get records for further subjects.",
+            "Only customers and monthly quotas get records for further subjects.",
         ]),
         row(&["Undelivered notices of usage", &count(usage::NOTICES_MAX), "The oldest is dropped."]),
     ]
@@ -263,7 +263,11 @@ fn history_and_audit() -> Vec<String> {
             "It needs [consent](resources.md#consent), and the history starts again.",
         ]),
         row(&["The setting `audit_entries_max`", &count(cap::AUDIT_ENTRIES_MAX), "It is rejected."]),
-        row(&["An audit entry's subject", &bytes(cap::AUDIT_SUBJECT_BYTES_MAX), "It is truncated."]),
+        row(&[
+            "An audit entry's subject",
+            &bytes(cap::AUDIT_SUBJECT_BYTES_MAX),
+            "That of a change continues in further entries.",
+        ]),
     ]
 }
 
