@@ -22,7 +22,7 @@ class Stops(enum.Enum):
 
     START = "an upgraded node does not start"
     TRAFFIC = "an upgraded node rejects the wanted requests"
-    PIPELINE = "health reports `protection_ineffective`"
+    PIPELINE = "health reports `protection_ineffective`, and `finalize-upgrade` refuses"
     LEVEL = "a finalized cluster rejects the wanted requests"
 
 

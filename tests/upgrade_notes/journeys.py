@@ -107,9 +107,12 @@ class WithSteps(Journey):
         self.roll("rollback", self.cluster.old, lambda case, node: case.at_rollback(node))
         self.roll("second upgrade", self.cluster.new, lambda case, node: case.at_restart(node))
 
-        # An operator needs time for the next command, and clients do not wait for it.
-        self.enter("finalized, before the last steps")
+        self.enter("the steps before finalizing")
         self.each(lambda case: case.before_finalize())
+        self.verify()
+
+        # Clients do not wait for the operator's next command.
+        self.enter("finalized, before the last steps")
         self.cluster.ctl("cluster", "finalize-upgrade", "--yes")
         self.cluster.is_finalized = True
         self.verify()
@@ -167,9 +170,14 @@ class WithoutSteps(Journey):
         self.each(self.must_not_suffer, self.stopping(Stops.LEVEL), CASES_AT_ONCE)
         self.must_name(self.stopping(Stops.PIPELINE), "health", self.cluster.problems("protection_ineffective"))
 
+        if self.stopping(Stops.PIPELINE):
+            refusal = self.cluster.ctl("cluster", "finalize-upgrade", "--yes", check=False)
+            assert refusal.returncode == 1, f"`finalize-upgrade` does not refuse: {refusal.stderr}"
+
         self.enter("late steps on 0.15.0")
         repaired = self.stopping(Stops.TRAFFIC, Stops.PIPELINE)
         self.each(lambda case: case.before_upgrade(), repaired)
+        self.each(lambda case: case.before_finalize(), repaired)
 
         self.enter("finalized")
         warnings = self.cluster.ctl("cluster", "finalize-upgrade", "--yes").stderr

@@ -100,7 +100,7 @@ class SeveralRoots(OverTls):
         super().__init__(cluster)
         self.genuine, self.forged = (signer.issue("orders.acme.test") for signer in (self.tls.acme, self.tls.globex))
 
-    def after_finalize(self):
+    def before_finalize(self):
         self.edit(("dns:", f"ca:{self.tls.acme.fingerprint}/dns:"))
 
     def wanted(self, node):

@@ -6,25 +6,25 @@ from web import Reply, Server, echo, expect, wait_for
 
 class ProxyHeaders(Case):
     note = "`trusted_proxies` are trusted only for"
-    named = ("routes.$name-shop",)
+    named = ("routes.$name-office",)
     resources = """
         routes:
           $name: { $here, paths: [/], authenticate: [none] }
-          $name-shop:
-            { $here, paths: [/], authenticate: [none], rewrite: { path: /shop },
-              match: { headers: { X-Forwarded-Host: shop.test } } }
+          $name-office:
+            { $here, paths: [/], authenticate: [none], rewrite: { path: /office },
+              match: { headers: { X-Real-IP: 192.0.2.7 } } }
     """
 
     def at_restart(self, node):
-        node.settings["gateway.trusted_headers"] = ["X-Forwarded-Host"]
+        node.settings["gateway.trusted_headers"] = ["X-Forwarded-Host", "X-Real-IP"]
 
     def at_rollback(self, node):
         del node.settings["gateway.trusted_headers"]
 
     def wanted(self, node):
-        seen = self.get(node, "/", {"x-forwarded-host": "shop.test"}).ok().json()
+        seen = self.get(node, "/", {"x-forwarded-host": "shop.test", "x-real-ip": "192.0.2.7"}).ok().json()
         expect(seen["headers"]["x-forwarded-host"] == "shop.test", "the upstream gets another X-Forwarded-Host")
-        expect(seen["path"] == "/shop", "the route's condition does not see X-Forwarded-Host")
+        expect(seen["path"] == "/office", "the route's condition does not see X-Real-IP")
 
     def unwanted(self, node):
         expect(self.get(node, "/", {"remote-user": "admin"}).forwarded("remote-user"), "Remote-User is dropped")

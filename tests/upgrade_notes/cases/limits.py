@@ -154,7 +154,7 @@ class CallerForModel(Model):
               cost: { preset: openai } }
     """
 
-    def after_finalize(self):
+    def before_finalize(self):
         self.edit(("$name: { targets:", "$name: { forward_caller: true, targets:"))
 
     def wanted(self, node):

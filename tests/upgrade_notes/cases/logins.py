@@ -20,6 +20,7 @@ class Provider:
     def __init__(self, cluster: Cluster):
         self.key, self.url = RsaKey(cluster.folder / "provider.key"), Server(self.respond).url
         self.user, self.lock = {}, threading.Lock()
+        self.redeemed, self.redeems_once = set(), False
         for node in cluster.nodes:
             node.settings["operator_login.issuer"] = self.url
             node.settings["operator_login.client_id"] = "quoratectl"
@@ -33,6 +34,9 @@ class Provider:
                 codes = {"device_code": unique(), "user_code": "CODE"}
                 return Reply(codes | {"verification_uri": self.url, "expires_in": 120, "interval": 0})
             case "/token":
+                if self.redeems_once and request.body in self.redeemed:
+                    return Reply({"error": "invalid_grant"}, 400)
+                self.redeemed.add(request.body)
                 now = int(time.time())
                 claims = {"iss": self.url, "aud": "quoratectl", "iat": now, "exp": now + 600, "groups": ["staff"]}
                 return Reply({"id_token": self.key.sign(claims | self.user)})
@@ -48,15 +52,17 @@ class Login(Case):
         super().__init__(cluster)
         self.provider = cluster.shared(Provider)
 
-    def log_in(self, node, **user):
+    def log_in(self, node, redeems_once=False, **user):
         admin = tomllib.loads(self.cluster.context.read_text())
         context = self.cluster.folder / f"{unique()}.toml"
-        fields = {"endpoints": [node.endpoint], "voters": admin["voters"]}
+        endpoints = [node.endpoint] + [other.endpoint for other in self.nodes if other is not node]
+        fields = {"endpoints": endpoints, "voters": admin["voters"]}
         fields["ca_pem"] = (self.cluster.context.parent / admin["ca"]).read_text()
         context.write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in fields.items()))
         with self.provider.lock:
-            self.provider.user = user
+            self.provider.user, self.provider.redeems_once = user, redeems_once
             ran = self.cluster.ctl("login", context=context, check=False)
+        assert "invalid_grant" not in ran.stderr, f"a login at {node.name} redeems its device code twice"
         assert ran.returncode in (0, REFUSED), ran.stderr
         expect(ran.returncode == 0, "the login is refused")
 
@@ -71,7 +77,8 @@ class LoginWithoutMark(Login):
         del node.settings["operator_login.trust_addresses"]
 
     def wanted(self, node):
-        self.log_in(node, sub="ada", email="ada@example.com")
+        # Real providers redeem a device code once. With them, 0.14.0 completes a login only at the leader.
+        self.log_in(node, redeems_once=node.programs == self.cluster.new, sub="ada", email="ada@example.com")
 
     def guarded(self, node):
         self.log_in(node, sub="eve", email="eve@example.com", email_verified=False)
@@ -86,7 +93,7 @@ class LoginWithNewSubject(Login):
         self.releases = True
 
     def wanted(self, node):
-        self.log_in_twice(node, self.releases)
+        self.log_in_twice(node, self.releases and self.cluster.is_finalized)
 
     def unwanted(self, node):
         self.log_in_twice(node, releases=False)

@@ -103,7 +103,7 @@ class McpServer(Case):
 
 
 class ToolScopes(McpServer):
-    note = "are enforced. Give them to the keys"
+    note = "A tool group's [`scopes`]"
     named = ("routes.$name-lookup.mcp.scopes",)
     resources = """
         issuers: { $name: { issuer: $name, $signed } }
@@ -123,6 +123,9 @@ class ToolScopes(McpServer):
 
     def before_upgrade(self):
         self.granted = self.scope
+        self.replace_key()
+
+    def replace_key(self):
         self.current = self.create_key(self.name, "--scopes", self.scope)["key"]
 
     def wanted(self, node):
@@ -134,7 +137,18 @@ class ToolScopes(McpServer):
 
 
 class ToolScopesWithColon(ToolScopes):
+    """No key can have this scope below level 27."""
+
     needed = "orders:read"
+    unwanted = None
+
+    def before_upgrade(self):
+        self.granted = self.scope
+        self.edit((', scopes: ["$scope"]', ""))
+
+    def after_finalize(self):
+        self.replace_key()
+        self.edit(("[lookup]", '[lookup], scopes: ["$scope"]'))
 
 
 class MaskOfBaseRoute(McpServer):

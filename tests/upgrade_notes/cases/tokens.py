@@ -34,7 +34,7 @@ class IdTokenAllowed(Case):
     named = ("issuers.$name",)
     resources = ONE_ISSUER
 
-    def after_finalize(self):
+    def before_finalize(self):
         self.edit(("$signed", "$signed, allow_id_tokens: true"))
 
     def wanted(self, node):
@@ -55,7 +55,7 @@ class UnmarkedAddress(Case):
           $name: permit(principal == Consumer::"ann@example.com", action, resource == Route::"$name");
     """
 
-    def after_finalize(self):
+    def before_finalize(self):
         self.edit(("issuer: $name,", "issuer: $name, trust_addresses: true,"))
 
     def wanted(self, node):
@@ -80,7 +80,7 @@ class DeletedConsumer(Case):
 
     def wanted(self, node):
         name = self.deleted_consumer()
-        if self.releases:
+        if self.releases and self.cluster.is_finalized:
             self.cluster.ctl("consumers", "release", name, "--yes")
         self.get(node, "/", self.bearer(azp=name)).ok()
 
@@ -176,10 +176,10 @@ class Introspected(Case):
 
 class IntrospectionAudience(Introspected):
     note = "Introspection needs `audiences`"
-    stops = Stops.LEVEL
+    stops = Stops.PIPELINE
     named = ("issuers.$name.introspection",)
 
-    def before_finalize(self):
+    def before_upgrade(self):
         self.edit(("$fields", "$fields, audiences: [api]"))
 
     def wanted(self, node):
@@ -191,10 +191,10 @@ class IntrospectionAudience(Introspected):
 
 class IntrospectionWithoutAudience(Introspected):
     note = "Introspection needs `audiences`"
-    stops = Stops.LEVEL
+    stops = Stops.PIPELINE
     named = ("issuers.$name.introspection",)
 
-    def after_finalize(self):
+    def before_finalize(self):
         self.edit(("$fields", "$fields, any_audience: true"))
 
     def wanted(self, node):
@@ -212,7 +212,7 @@ class IssuerWithoutTls(Introspected):
         self.fields = self.provider.fields(self.provider.url.replace("127.0.0.1", "[::ffff:127.0.0.1]"))
         self.fields += ", audiences: [api]"
 
-    def after_finalize(self):
+    def before_finalize(self):
         self.edit(("$fields", "$fields, allow_http: true"))
 
     def wanted(self, node):

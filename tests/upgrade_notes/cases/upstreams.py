@@ -60,7 +60,8 @@ class SlowStickyTarget(Case):
     named = ("upstreams.$name.balance",)
     is_slow = True
     resources = """
-        upstreams: { $name: { targets: ["$server", "$second"], balance: "hash:cookie", response_timeout: 1500ms } }
+        upstreams:
+          $name: { targets: ["$server", "$second"], balance: "hash:cookie:target", response_timeout: 1500ms }
         routes: { $name: { $here, paths: ["/{*rest}"], authenticate: [none] } }
     """
     first_attempt_seconds = 2
