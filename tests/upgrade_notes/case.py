@@ -45,6 +45,7 @@ class Case:
     callers: tuple[str, ...] = ()  # The consumers that get a key.
     named: tuple[str, ...] = ()  # The fields that `quorate check` must name.
     is_slow = False  # A slow case is skipped while the nodes run different releases.
+    refusal = ""  # With `Stops.START`, a part of the node's error.
     unwanted = guarded = None
 
     def __init_subclass__(cls):
@@ -132,7 +133,7 @@ class Case:
     def post_json(self, node: Node, path: str, value, headers=None) -> Response:
         return self.send(node, "POST", path, {"content-type": "application/json"} | (headers or {}), json.dumps(value))
 
-    def post_form(self, node: Node, path: str, form: str, headers=None) -> Response:
+    def post_form(self, node: Node, path: str, form: str | bytes, headers=None) -> Response:
         media = {"content-type": "application/x-www-form-urlencoded"}
         return self.send(node, "POST", path, media | (headers or {}), form)
 

@@ -154,11 +154,11 @@ class Cluster(contextlib.ExitStack):
     def apply(self, text: str, *options):
         self.ctl("apply", "-f", "-", *options, stdin=text)
 
-    def check_export(self) -> str:
+    def check_export(self, check: bool) -> str:
         """What the new `quorate check` says about an export."""
         file = self.folder / "export.yaml"
         file.write_text(self.ctl("export").stdout)
-        return run(self.new / "quorate", "check", file, check=False).stderr
+        return run(self.new / "quorate", "check", file, check=check).stderr
 
     def problems(self, *codes: str) -> str:
         """The messages of the health problems with these codes."""

@@ -1,4 +1,4 @@
-"""The two upgrades. One takes the changelog's steps. The other omits them, which proves that each case needs its step."""
+"""The two upgrades. One takes the changelog's steps. The other omits them, to prove that each case needs its step."""
 
 import json
 import re
@@ -60,8 +60,12 @@ class Journey:
             except Exception as error:  # noqa: BLE001
                 self.fail(case, f"{type(error).__name__}: {error}")
 
-        with ThreadPoolExecutor(at_once) as pool:
+        pool = ThreadPoolExecutor(at_once)
+        try:
             list(pool.map(attempt, self.cases if cases is None else cases))
+        finally:
+            # After a signal, the nodes must end at once.
+            pool.shutdown(wait=False, cancel_futures=True)
 
     def stopping(self, *stops: Stops) -> list[Case]:
         return [case for case in self.cases if case.stops in stops]
@@ -95,7 +99,7 @@ class WithSteps(Journey):
 
     def travel(self):
         self.each(self.relies_on_old_default, at_once=CASES_AT_ONCE)
-        self.must_name(self.cases, "`quorate check`", self.cluster.check_export())
+        self.must_name(self.cases, "`quorate check`", self.cluster.check_export(check=False))
 
         self.enter("the steps before the upgrade")
         self.each(lambda case: case.before_upgrade())
@@ -122,8 +126,7 @@ class WithSteps(Journey):
         self.verify()
         if problems := self.cluster.problems("protection_ineffective", "header_dropped", "states_differ"):
             raise Failed(f"health still reports: {problems}")
-        if errors := re.findall(r"^error.*", self.cluster.check_export(), re.MULTILINE):
-            raise Failed(f"`quorate check` still reports: {errors}")
+        self.cluster.check_export(check=True)
 
     def relies_on_old_default(self, case: Case):
         for node in case.nodes:

@@ -1,6 +1,7 @@
-"""Client certificates. One note needs a node without an HTTPS port and the others one with it, so they share the nodes."""
+"""Client certificates. One note concerns a node without an HTTPS port, so each case uses only some of the nodes."""
 
 import http.client
+import json
 import ssl
 
 from case import Case, Stops
@@ -51,6 +52,7 @@ class ListenerWithoutHttpsPort(OverTls):
     note = "also on a node without an HTTPS port"
     resources = """
         listeners: { partners: { port: $port, tls: true } }
+        certificates: { partners: { chain: $chain, key: "secret:partners", listeners: [partners] } }
         routes: { $name: { $here, paths: [/], listeners: [partners], authenticate: [none] } }
     """
     certificate = None
@@ -58,6 +60,12 @@ class ListenerWithoutHttpsPort(OverTls):
     def __init__(self, cluster):
         super().__init__(cluster)
         self.nodes, self.port = [self.tls.without_port], cluster.port()
+
+    def install(self):
+        key, begin, certificate = self.tls.server.read_text().partition("-----BEGIN CERTIFICATE")
+        self.cluster.ctl("secrets", "set", "partners", stdin=key)
+        self.chain = json.dumps(begin + certificate)
+        self.apply()
 
     def before_upgrade(self):
         self.certificate = self.tls.acme.issue("client.acme.test")

@@ -1,5 +1,6 @@
 """Policies that bind more requests, and requests that lose their access in flight."""
 
+import gzip
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -129,6 +130,25 @@ class MethodInForm(Case):
 
     def guarded(self, node):
         self.send(node, "DELETE", "/orders/7", self.key("clerk")).ok()
+
+
+class CompressedForm(Case):
+    note = "names a method that is not permitted"
+    resources = "routes: { $name: { $here, paths: [/], methods: [GET, POST], authenticate: [none] } }"
+    compresses = True
+
+    def before_upgrade(self):
+        self.compresses = False
+
+    def wanted(self, node):
+        self.send_form(node, b"note=a", self.compresses)
+
+    def unwanted(self, node):
+        self.send_form(node, b"_method=delete", compresses=True)
+
+    def send_form(self, node, form, compresses):
+        headers = {"content-encoding": "gzip"} if compresses else {}
+        self.post_form(node, "/", gzip.compress(form) if compresses else form, headers).ok()
 
 
 class BanWithoutIssuer(Case):
