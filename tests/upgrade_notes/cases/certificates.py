@@ -109,7 +109,10 @@ class SeveralRoots(OverTls):
         self.genuine, self.forged = (signer.issue("orders.acme.test") for signer in (self.tls.acme, self.tls.globex))
 
     def before_finalize(self):
-        self.edit(("dns:", f"ca:{self.tls.acme.fingerprint}/dns:"))
+        self.edit(('"]', f'", "ca:{self.tls.acme.fingerprint}/dns:orders.acme.test"]'))
+
+    def after_finalize(self):
+        self.edit(('"dns:orders.acme.test", ', ""))
 
     def wanted(self, node):
         expect(self.call(node, self.genuine).forwarded("x-quorate-consumer") == "acme", "it is another consumer")

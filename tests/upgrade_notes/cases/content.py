@@ -143,7 +143,6 @@ class OwnFirewallRule(BehindFirewall):
 class UntypedForm(BehindFirewall):
     note = "blocks a body without `Content-Type`"
     named = ("routes.$name.firewall",)
-    body, media = "note=gift", "application/x-www-form-urlencoded"
     is_typed = False
 
     def before_upgrade(self):
@@ -151,14 +150,19 @@ class UntypedForm(BehindFirewall):
 
     def wanted(self, node):
         self.send(node, "POST", "/", BROWSER, json.dumps({"id": 7})).ok()
-        self.send(node, "POST", "/", BROWSER | ({"content-type": self.media} if self.is_typed else {}), self.body).ok()
+        media = {"content-type": "application/x-www-form-urlencoded"} if self.is_typed else {}
+        self.send(node, "POST", "/", BROWSER | media, "note=gift").ok()
 
     def unwanted(self, node):
         self.send(node, "POST", "/", BROWSER, json.dumps({"id": "1' OR '1'='1"})).ok()
 
 
 class UntypedUpload(UntypedForm):
-    body, media = "day,orders\n1,7\n", "text/csv"
+    def before_upgrade(self):
+        self.edit(("firewall: {}", "firewall: { exclude: [{ rules: [200005] }] }"))
+
+    def wanted(self, node):
+        self.send(node, "POST", "/", BROWSER, "day,orders\n1,7\n").ok()
 
 
 class NestedJson(BehindFirewall):

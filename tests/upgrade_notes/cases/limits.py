@@ -1,9 +1,9 @@
-"""Limits, and the presets that meter language models."""
+"""Limits, suspensions, and the presets that meter language models."""
 
 import json
 
 from case import Case, Stops, unique
-from web import Reply, expect
+from web import Reply, expect, wait_for
 
 
 class SwitchedPlan(Case):
@@ -35,6 +35,38 @@ class SwitchedPlan(Case):
         for plan in ("free", "pro"):
             self.cluster.ctl("consumers", "update", consumer, "--set", f"plan={plan}")
         self.get(node, "/", key).ok()
+
+
+class SuspensionCap(Case):
+    """The wanted result is that the rule suspends 15 scanners at a time, as its default cap of 20 did."""
+
+    note = "default `suspended_max` follows"
+    stops = Stops.LEVEL
+    is_slow = True
+    resources = """
+        issuers: { $name: { issuer: $name, $signed } }
+        routes: { $name: { $here, paths: [/], authenticate: ["token:$name"], policies: off } }
+        suspensions: { $name: { after: 1/min, statuses: [404], routes: [$name], per: key, for: 1h } }
+    """
+
+    def respond(self, request):
+        return Reply({}, 404)
+
+    def before_finalize(self):
+        self.edit(("for: 1h", "for: 1h, suspended_max: 20"))
+
+    def wanted(self, node):
+        scanners = [self.bearer(sub=unique()) for _ in range(15)]
+
+        def are_suspended():
+            return {self.get(node, "/", scanner).status for scanner in scanners} == {429}
+
+        wait_for("the suspensions", lambda: are_suspended() or self.cluster.problems("suspensions_capped"))
+        result = are_suspended()
+        # Deleting the rule lifts its suspensions.
+        self.cluster.ctl("suspensions", "rules", "delete", self.name, "--yes")
+        self.apply()
+        expect(result, "the rule has reached its cap")
 
 
 class SharedClaim(Case):

@@ -45,7 +45,6 @@ class ConsumerIntoTeam(ForeignKey):
     note = "forwards only the keys of the team's consumers"
 
     def before_upgrade(self):
-        # docs/teams.md: a team's consumers are accepted only on its routes, and on those that name it.
         self.edit(
             ("[route/$name,", "[consumer/$name-user, route/$name,"),
             ("policies: off", "policies: off, accept_teams: [$name]"),
@@ -59,7 +58,6 @@ class RouteOutOfTeam(ForeignKey):
     note = "forwards only the keys of the team's consumers"
 
     def before_upgrade(self):
-        # docs/teams.md: a team's policies apply only to its routes, so they move too.
         self.edit(("owners: { $name:", "owners: { platform:"))
 
 

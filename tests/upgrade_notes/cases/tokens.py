@@ -68,6 +68,26 @@ class UnmarkedAddress(Case):
         self.get(node, "/", self.bearer(email="ann@example.com", email_verified=False)).ok()
 
 
+class UnverifiedAddress(Case):
+    note = "A token with `email_verified: false`"
+    named = ("issuers.$name.consumer",)
+    resources = """
+        issuers: { $name: { issuer: $name, $signed, consumer: email } }
+        consumers: { bob@example.com: {} }
+        routes: { $name: { $here, paths: [/], authenticate: ["token:$name"], policies: off } }
+    """
+    is_verified = False
+
+    def before_upgrade(self):
+        self.is_verified = True
+
+    def wanted(self, node):
+        self.get(node, "/", self.bearer(email="bob@example.com", email_verified=self.is_verified)).ok()
+
+    def unwanted(self, node):
+        self.get(node, "/", self.bearer(sub="eve", email="bob@example.com", email_verified=False)).ok()
+
+
 class DeletedConsumer(Case):
     note = "consumer that is deleted from then on"
     stops = Stops.LEVEL
