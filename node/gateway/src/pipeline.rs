@@ -107,22 +107,27 @@ async fn pass(
     }
     // Later stages borrow from these.
     let (connection, mut checks, mut repriced) = (Arc::clone(&context.connection), 0, None);
-    let (mut snapshot, arrived_uri);
+    let (mut snapshot, arrived_uri, mut routed);
 
     // After a wait, the request is decided again with the view that is current by then.
-    let (target, mut routed) = loop {
+    let target = loop {
         snapshot = Arc::clone(&context.record.snapshot);
-        let missing = match decide::decide(context, &connection.worker, &snapshot, parts, checks)? {
+        let missing = match decide::decide(context, &connection.worker, &snapshot, parts, checks) {
+            Decided::Rejected(rejection) => return Err(rejection),
             Decided::Answered(response) => return Ok(*response),
             Decided::Permitted(target, access) if arrival::has_work(&access, &snapshot.plan.compiled, &target) => {
                 arrived_uri = Box::new(parts.uri.clone());
                 let target = target.detached(&arrived_uri);
-                let routed = arrival::route(context, access, &snapshot.plan.compiled, &target, parts)?;
-                break (target, routed);
+                routed = arrival::route(context, access, &snapshot.plan.compiled, &target, parts)?;
+                break target;
             }
             Decided::Permitted(target, access) => {
-                let routed = RoutedRequest::new(context, access, &target, parts)?;
-                break (target, routed);
+                // `?` would copy it once more.
+                routed = match RoutedRequest::new(context, access, &target, parts) {
+                    Ok(routed) => routed,
+                    Err(rejection) => return Err(rejection),
+                };
+                break target;
             }
             Decided::Lacks(missing) => missing,
         };

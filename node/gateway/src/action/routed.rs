@@ -84,43 +84,44 @@ impl<'s> RoutedRequest<'s> {
             }
         };
         let rewritten = route.rewritten(&target.path, &spelled);
-        let uri = target::upstream_uri(&parts.uri, rewritten.as_deref().unwrap_or(&spelled));
-        let may_matter = snapshot.plan.has_cache && (route.cache.is_some() || !parts.method.is_safe());
-        let mut routed = Self {
-            access,
-            pool: None,
-            authority: target.authority.clone(),
-            uri: uri.ok_or(Rejection::new(ProblemType::BadRequest, Reason::Path))?,
-            spelled: if let Cow::Owned(spelled) = spelled { Some(spelled.into()) } else { None },
-            bytes_max: route.body_bytes_max.unwrap_or(shared.settings.caps.body_bytes_max),
-            cache_target: may_matter.then(|| Box::new(CacheTarget::new(shared, target, &parts.uri))),
-            public_url: None,
-            forwarded_key: None,
-            taken: None,
+        let Some(uri) = target::upstream_uri(&parts.uri, rewritten.as_deref().unwrap_or(&spelled)) else {
+            return Err(Rejection::new(ProblemType::BadRequest, Reason::Path));
         };
+        let (mut pool, mut forwarded_key, mut public_url) = (None, None, None);
         if !matches!(route.upstream, Ok(None)) {
             let choice = || match (
-                context.facts.mcp.as_deref().and_then(|mcp| mcp_part(context, mcp, &routed.access)),
+                context.facts.mcp.as_deref().and_then(|mcp| mcp_part(context, mcp, &access)),
                 route.split_by(),
             ) {
                 (Some(choice), _) => choice,
                 (None, Some(by)) => {
-                    let headers = routed.access.arrived.as_deref().unwrap_or(&parts.headers);
-                    hash(by.per(), &routed.access.traits(&context.facts, &context.record, headers), worker)
+                    let headers = access.arrived.as_deref().unwrap_or(&parts.headers);
+                    hash(by.per(), &access.traits(&context.facts, &context.record, headers), worker)
                 }
                 (None, None) => worker.random.next(),
             };
-            let pool = state.pool(&snapshot.view.registry, choice).ok_or(UNREADABLE)?;
-            routed.pool = Some(pool);
+            pool = state.pool(&snapshot.view.registry, choice);
+            let Some(upstream) = pool.map(|pool| pool.upstream()) else { return Err(UNREADABLE) };
             if route.forwards_key() {
                 let request = context.facts.access_request(target, &parts.headers);
-                routed.forwarded_key =
-                    ForwardedKey::of(&snapshot.plan.compiled, &routed.access, pool.upstream(), &request);
+                forwarded_key = ForwardedKey::of(&snapshot.plan.compiled, &access, upstream, &request);
             }
-            routed.public_url =
-                PublicUrl::of(route, pool.upstream(), target, connection.is_trusted.then_some(&parts.headers));
+            public_url = PublicUrl::of(route, upstream, target, connection.is_trusted.then_some(&parts.headers));
         }
-        Ok(routed)
+        let may_matter = snapshot.plan.has_cache && (route.cache.is_some() || !parts.method.is_safe());
+        // `access` is large, and is copied only once if no call follows it.
+        Ok(Self {
+            authority: target.authority.clone(),
+            spelled: if let Cow::Owned(spelled) = spelled { Some(spelled.into()) } else { None },
+            bytes_max: route.body_bytes_max.unwrap_or(shared.settings.caps.body_bytes_max),
+            cache_target: may_matter.then(|| Box::new(CacheTarget::new(shared, target, &parts.uri))),
+            taken: None,
+            access,
+            pool,
+            uri,
+            public_url,
+            forwarded_key,
+        })
     }
 
     /// The path as it is spelled for the upstream, before a rewrite.

@@ -21,6 +21,8 @@ use http::{Response, request::Parts};
 #[expect(clippy::large_enum_variant, reason = "the large variant is the usual one, and must not allocate")]
 pub(super) enum Decided<'r, 's> {
     Permitted(RequestTarget<'r>, AuthorizedRequest<'s>),
+    /// Not a `Result` around this type, which would copy the usual variant twice more.
+    Rejected(Rejection),
     /// The gateway responds before the caller is identified.
     Answered(Box<Response<ResponseBody>>),
     /// The request must be decided again after [`wait`].
@@ -38,9 +40,6 @@ pub(super) enum MissingInput<'s> {
 }
 
 /// Decides a request by `snapshot`. `checks` counts the slow checks that it has waited for.
-///
-/// # Errors
-/// If the request is rejected.
 #[inline(always)]
 pub(super) fn decide<'r, 's>(
     context: &mut RequestContext,
@@ -48,29 +47,30 @@ pub(super) fn decide<'r, 's>(
     snapshot: &'s Snapshot,
     parts: &'r Parts,
     checks: u8,
-) -> Result<Decided<'r, 's>, Rejection> {
+) -> Decided<'r, 's> {
     let is_first = checks == 0 && context.facts.exchange.is_none() && context.facts.mcp.is_none();
-    let target = match screen::screen(context, parts, is_first)? {
-        Screened::Answered(response) => return Ok(Decided::Answered(response)),
-        Screened::Target(target) => target,
+    let target = match screen::screen(context, parts, is_first) {
+        Ok(Screened::Target(target)) => target,
+        Ok(Screened::Answered(response)) => return Decided::Answered(response),
+        Err(rejection) => return Decided::Rejected(rejection),
     };
     let has_mcp = snapshot.plan.compiled.table.has_mcp();
     if has_mcp && let Some(response) = mcp::metadata(context, &target) {
-        return Ok(Decided::Answered(Box::new(response)));
+        return Decided::Answered(Box::new(response));
     }
     let access = match authorize(worker, &context.facts, &mut context.record, snapshot, &target, &parts.headers) {
         Ok(access) => access,
-        Err(Unauthorized::Rejected(rejection)) => return Err(rejection),
-        Err(Unauthorized::Unresolved(pending)) => return Ok(Decided::Lacks(MissingInput::Check(pending))),
-        Err(Unauthorized::Unread) => return Ok(Decided::Lacks(MissingInput::Form)),
+        Err(Unauthorized::Rejected(rejection)) => return Decided::Rejected(rejection),
+        Err(Unauthorized::Unresolved(pending)) => return Decided::Lacks(MissingInput::Check(pending)),
+        Err(Unauthorized::Unread) => return Decided::Lacks(MissingInput::Form),
     };
     if has_mcp && access.route.mcp().is_some() {
         if context.facts.mcp.is_none() {
-            return Ok(Decided::Lacks(MissingInput::Message(Box::new(access))));
+            return Decided::Lacks(MissingInput::Message(Box::new(access)));
         }
         mcp::note_caller(context, &access, &target, &parts.headers);
     }
-    Ok(Decided::Permitted(target, access))
+    Decided::Permitted(target, access)
 }
 
 /// Waits for what is `missing`. Then reads the clock, the lease and the view again. A request waits for one body at most.

@@ -93,47 +93,53 @@ impl RequestContext {
             None
         };
         let (is_grpc, method, uri) = (grpc::is_call(parts), parts.method.clone(), parts.uri.clone());
-        memory::boxed(|| Self {
-            facts: AdmissionFacts {
-                is_grpc,
-                seen,
-                request_id,
-                trace_parent: trace,
-                client,
-                origin,
-                method,
-                uri,
-                canonical: None,
-                exchange: None,
-                mcp: None,
-                asked: None,
-                listener: connection.listener.clone(),
-                scheme: connection.scheme(),
-                client_scheme: is_reported
-                    .then(|| headers::reported_scheme(&parts.headers))
-                    .flatten()
-                    .unwrap_or(connection.scheme()),
-                certificate: connection.tls.as_ref().and_then(|tls| tls.client.clone()),
-                is_trusted: connection.is_trusted,
-                vary: None,
-                is_proxy: connection.is_trusted && client == connection.peer,
-                connection_id: connection.id,
+        let reported_scheme = if is_reported { headers::reported_scheme(&parts.headers) } else { None };
+        let (listener, scheme) = (connection.listener.clone(), connection.scheme());
+        let certificate = connection.tls.as_ref().and_then(|tls| tls.client.clone());
+        let grpc_type = if is_grpc { grpc::other_codec(&parts.headers) } else { None };
+        let is_proxy = connection.is_trusted && client == connection.peer;
+        // With a call among its fields, the context would be built on the stack and copied.
+        memory::boxed(
+            #[inline(always)]
+            || Self {
+                facts: AdmissionFacts {
+                    is_grpc,
+                    seen,
+                    request_id,
+                    trace_parent: trace,
+                    client,
+                    origin,
+                    method,
+                    uri,
+                    canonical: None,
+                    exchange: None,
+                    mcp: None,
+                    asked: None,
+                    listener,
+                    scheme,
+                    client_scheme: reported_scheme.unwrap_or(scheme),
+                    certificate,
+                    is_trusted: connection.is_trusted,
+                    vary: None,
+                    is_proxy,
+                    connection_id: connection.id,
+                },
+                record: AccessRecord::new(current, notes),
+                upload: None,
+                guard: None,
+                agreed: None,
+                upgrade,
+                coding: None,
+                leaves_unread: false,
+                has_affinity_cookie: false,
+                grpc_type,
+                response_rules: None,
+                personal_headers: None,
+                open_write: None,
+                connection,
+                stream,
             },
-            record: AccessRecord::new(current, notes),
-            upload: None,
-            guard: None,
-            agreed: None,
-            upgrade,
-            coding: None,
-            leaves_unread: false,
-            has_affinity_cookie: false,
-            grpc_type: if is_grpc { grpc::other_codec(&parts.headers) } else { None },
-            response_rules: None,
-            personal_headers: None,
-            open_write: None,
-            connection,
-            stream,
-        })
+        )
     }
 
     /// See [`AdmissionFacts::counted_client`].
