@@ -17,18 +17,19 @@ const ID_TOKENS: &str = "its ID tokens are rejected: send access tokens, or set 
 const ADDRESSES: &str = "an address names a consumer only with `email_verified`, unless `trust_addresses` is set";
 const AUTHORITIES: &str = "if `client_ca` has several roots, a name counts only together with its CA";
 const BOUND: &str =
-    "a `forbid` or an environment binds it: add `unless` to the `forbid`, or remove `env`, to exempt it";
+    "a `forbid` or an environment binds it: add `unless` to the `forbid`, or permit others with `@from_environments`";
 const SCOPES: &str = "calls need these scopes";
 const MASKS: &str =
     "`*` also matches array elements, and paths lead into flattened names, JSON in strings and tools' texts";
 const SERVER_MASKS: &str = "the masks of a base route also apply to its groups of tools";
 const FORMS: &str = "URL-encoded forms are validated against their schemas";
-const UNTYPED: &str = "a body without `Content-Type` is blocked unless it is JSON: send its type";
+const UNTYPED: &str = "a body without `Content-Type` is blocked unless it is JSON: send a type that the firewall parses, or exclude rule 200005";
 const LISTINGS: &str = "a preset rejects listings of stored objects: serve them on a route without it";
 const MAXIMA: &str = "near the end of a quota, a call without a maximum output gets `default_max_tokens`";
 const FAILING: &str = "a `forbid` whose condition fails denies: test optional attributes and claims with `has`";
 const SUBJECTS: &str = "a `forbid` on a subject also applies if the token names a consumer";
 const SPELLINGS: &str = "the rule also covers other spellings of these routes' paths";
+const CORS_SPELLINGS: &str = "other spellings of its paths get 403 on a route without the same `cors`";
 const CACHE_KEYS: &str =
     "each unknown request header separates cached responses: list harmless ones in `ignore_headers`";
 const SHARED_CACHES: &str = "a CDN shares a response among callers only if it is marked `public`";
@@ -147,6 +148,7 @@ fn rules<'a>(
                     None,
                     SERVER_MASKS,
                 );
+                add(route.cors.is_some(), "cors", None, CORS_SPELLINGS);
                 add(route.firewall.is_some(), "firewall", None, UNTYPED);
                 add(route.cost.has_preset(), "cost", None, LISTINGS);
                 add(route.cost.has_preset(), "cost", None, MAXIMA);

@@ -369,6 +369,7 @@ routes:
   base: { paths: [/a], upstream: a, mcp: {}, mask: [{ find: [card] }] }
   chat: { paths: [/b], upstream: a, limits: [l], cost: { preset: openai } }
   fields: { paths: [/c], upstream: a, mask: [{ fields: [a] }] }
+  page: { paths: [/f], upstream: a, cors: { origins: ['https://a.example'] } }
   found: { paths: [/d], upstream: a, mask: [{ find: [card] }] }
   wall: { paths: [/e], upstream: a, firewall: {} }";
     let mut named =
@@ -377,6 +378,13 @@ routes:
     named.dedup();
     assert_eq!(
         named,
-        ["apis.form", "routes.base.mask", "routes.chat.cost", "routes.fields.mask", "routes.wall.firewall"]
+        [
+            "apis.form",
+            "routes.base.mask",
+            "routes.chat.cost",
+            "routes.fields.mask",
+            "routes.page.cors",
+            "routes.wall.firewall"
+        ]
     );
 }

@@ -147,24 +147,19 @@ fn check_resources(files: &[(&Path, String)], variables: Option<&FileVariables>)
     let errors = |places: Vec<_>| FileErrors(places.iter().map(line).collect());
     let resources = resources::ResourceFile::parse_with(texts, attached, variables).map_err(errors)?;
     let is_export = files.iter().any(|(_, text)| units::export::revision(text).is_some());
-    let stricter = if is_export { resources.stricter_resources() } else { Vec::new() };
     let places = resources.offline_errors();
+    // A cluster runs an export despite its errors, so its warnings matter beside them.
+    if !places.is_empty() && !is_export {
+        return Err(errors(places));
+    }
+    let stricter = if is_export { resources.stricter_resources() } else { Vec::new() };
+    let warnings = [resources.unpermitted_routes(), resources.guard_warnings(), resources.unfilled.clone(), stricter];
+    let warnings = warnings.iter().flatten().map(line);
     if !places.is_empty() {
-        let notes = stricter.iter().map(|place| format!("warning: {}", line(place)));
+        let notes = warnings.map(|warning| format!("warning: {warning}"));
         return Err(FileErrors(places.iter().map(line).chain(notes).collect()));
     }
-    Ok(Checked::Resources {
-        files: files.len(),
-        count: resources.len(),
-        warnings: resources
-            .unpermitted_routes()
-            .iter()
-            .chain(&resources.guard_warnings())
-            .chain(&resources.unfilled)
-            .chain(&stricter)
-            .map(line)
-            .collect(),
-    })
+    Ok(Checked::Resources { files: files.len(), count: resources.len(), warnings: warnings.collect() })
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "fits map_err")]

@@ -65,10 +65,11 @@ fn write_the_lenient_backup() {
 fn check_names_what_an_upgrade_changes_in_an_export() {
     let Some(archive) = Archive::unpack(&backup()) else { return };
     let file = archive.path("export.yaml");
-    fs::write(&file, text(&archive.facts, "export")).unwrap();
+    let by_dropped_header = "limits:\n  visitors: { rate: 5/s, per: 'header:X-Real-IP' }\n";
+    fs::write(&file, [text(&archive.facts, "export"), by_dropped_header].concat()).unwrap();
     let ran = quorate(&["check", file.to_str().unwrap()]);
     assert_eq!(ran.code, 1, "{ran}");
-    let stricter = ["routes.live", "issuers.corp.consumer", "consumers.exchange.certificates"];
+    let stricter = ["routes.live", "issuers.corp.consumer", "consumers.exchange.certificates", "limits.visitors"];
     for field in STEPS.map(|step| step.0).into_iter().chain(stricter) {
         assert!(ran.stderr.contains(field), "{field}: {ran}");
     }
