@@ -40,7 +40,7 @@ class SwitchedPlan(Case):
 class SuspensionCap(Case):
     """The wanted result is that the rule suspends 15 scanners at a time, as its default cap of 20 did."""
 
-    note = "default `suspended_max` follows"
+    note = "default `suspended_max`"
     stops = Stops.LEVEL
     is_slow = True
     resources = """
