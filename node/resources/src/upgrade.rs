@@ -15,6 +15,7 @@ use tokens::TokenProfile;
 
 const ID_TOKENS: &str = "its ID tokens are rejected: send access tokens, or set `allow_id_tokens`";
 const ADDRESSES: &str = "an address names a consumer only with `email_verified`, unless `trust_addresses` is set";
+const UNVERIFIED: &str = "a token with `email_verified: false` gets 403 if its address is a consumer's name";
 const AUTHORITIES: &str = "if `client_ca` has several roots, a name counts only together with its CA";
 const BOUND: &str =
     "a `forbid` or an environment binds it: add `unless` to the `forbid`, or permit others with `@from_environments`";
@@ -135,7 +136,9 @@ fn rules<'a>(
         match resource {
             Ok(Resource::Issuer(issuer)) => {
                 add(may_sign_id_tokens(issuer), "", Some(Feature::StrictTokens), ID_TOKENS);
-                add(may_name_by_address(issuer), "consumer", Some(Feature::StrictTokens), ADDRESSES);
+                add(may_name_by_address(issuer), "consumer", None, UNVERIFIED);
+                let needs_mark = may_name_by_address(issuer) && !issuer.trust_addresses;
+                add(needs_mark, "consumer", Some(Feature::StrictTokens), ADDRESSES);
             }
             Ok(Resource::Route(route)) => {
                 add(bound.contains(name), "", None, BOUND);
@@ -213,5 +216,5 @@ fn may_sign_id_tokens(issuer: &Issuer) -> bool {
 
 /// Any claim but `sub` can be a copy of the address.
 fn may_name_by_address(issuer: &Issuer) -> bool {
-    !issuer.trust_addresses && issuer.consumer.as_ref().is_some_and(|claim| claim.as_str() != "sub")
+    issuer.consumer.as_ref().is_some_and(|claim| claim.as_str() != "sub")
 }

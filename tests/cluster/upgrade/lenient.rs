@@ -73,6 +73,7 @@ fn check_names_what_an_upgrade_changes_in_an_export() {
     for field in STEPS.map(|step| step.0).into_iter().chain(stricter) {
         assert!(ran.stderr.contains(field), "{field}: {ran}");
     }
+    assert!(ran.stderr.contains("from 0.15.0, a token with `email_verified: false`"), "{ran}");
     assert!(!ran.stderr.contains("routes.site"), "{ran}");
 }
 
