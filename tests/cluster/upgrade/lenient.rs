@@ -65,7 +65,7 @@ fn write_the_lenient_backup() {
 fn check_names_what_an_upgrade_changes_in_an_export() {
     let Some(archive) = Archive::unpack(&backup()) else { return };
     let file = archive.path("export.yaml");
-    let by_dropped_header = "limits:\n  visitors: { rate: 5/s, per: 'header:X-Real-IP' }\n";
+    let by_dropped_header = "limits:\n  visitors: { rate: 5/s, per: 'header:X-Real-IP', max_subjects: 100 }\n";
     fs::write(&file, [text(&archive.facts, "export"), by_dropped_header].concat()).unwrap();
     let ran = quorate(&["check", file.to_str().unwrap()]);
     assert_eq!(ran.code, 1, "{ran}");
