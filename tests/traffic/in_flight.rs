@@ -146,6 +146,22 @@ fn a_request_without_a_place_gets_429_with_the_limits_headers() {
 }
 
 #[test]
+fn the_place_of_a_client_that_leaves_is_free_only_once_the_upstream_has_lost_its_request() {
+    let rig = Rig::new(Cluster::start_with(1, &[PATIENT, ("QUORATE_GATEWAY_WORKERS", "8")]));
+    rig.limit("left", "in_flight: 1, per: route");
+    thread::scope(|scope| {
+        for _ in 0..12 {
+            scope.spawn(|| {
+                while rig.upstream.arrived("left") < 500 {
+                    drop(rig.try_stream(1, "left"));
+                }
+            });
+        }
+    });
+    assert_eq!(rig.upstream.take_peak("left"), 1);
+}
+
+#[test]
 fn a_caller_that_sends_one_request_after_another_is_never_rejected() {
     let rig = Rig::shared();
     rig.limit("single", "in_flight: 1, per: consumer");

@@ -17,6 +17,8 @@ const READ_ON_MAX: Duration = Duration::from_secs(600);
 /// With `on_disconnect: cut`, the call costs its reserved output instead.
 #[cold]
 pub(crate) fn interrupted(mut context: Box<RequestContext>, content: &mut ResponseContent) {
+    // On every path, this closes the upstream's connection before the context frees the places.
+    let mut content = std::mem::take(content);
     let is_answered = context.record.problem.is_none();
     let call = context.record.call.as_mut().filter(|call| is_answered && call.follows_answer());
     let Some(model) = call.and_then(|call| call.model.as_mut()) else { return };
@@ -32,9 +34,9 @@ pub(crate) fn interrupted(mut context: Box<RequestContext>, content: &mut Respon
     let Some(runtime) = tokio::runtime::Handle::try_current().ok().filter(|_| context.record.reason.is_none()) else {
         return;
     };
-    let mut content = std::mem::take(content);
     runtime.spawn(async move {
         let read = tokio::time::timeout(READ_ON_MAX, poll_fn(|cx| poll_rest(&mut context, &mut content, cx))).await;
+        drop(content);
         if let Some(model) = context.record.call.as_mut().and_then(|call| call.model.as_mut()) {
             model.is_interrupted = read != Ok(true);
         }

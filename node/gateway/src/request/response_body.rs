@@ -122,6 +122,9 @@ impl Drop for ResponseBody {
             record.reason.is_none() && record.bytes_out > 0 && self.content.size_hint().exact() == Some(0);
         if record.call.is_some() {
             crate::request::interrupted::interrupted(context, self.content.as_mut());
+        } else {
+            // Closes the upstream's connection before the context frees the places, which another worker may take at once.
+            self.content = FilteredBody::default();
         }
     }
 }
