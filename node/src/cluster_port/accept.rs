@@ -239,11 +239,12 @@ impl Admission {
 /// Resolves when a connection without a certificate times out or is evicted.
 async fn anonymous_end(state: Arc<ConnectionState>) {
     let over = async {
-        let deadline = Instant::now() + ANONYMOUS_TIMEOUT;
-        loop {
-            sleep(ANONYMOUS_IDLE_TIMEOUT).await;
-            if !state.is_active() || Instant::now() >= deadline {
-                return;
+        // The idle time counts from the end of a call, whose response may not have been written yet.
+        let (began, mut active_at) = (Instant::now(), Instant::now());
+        while active_at.elapsed() < ANONYMOUS_IDLE_TIMEOUT && began.elapsed() < ANONYMOUS_TIMEOUT {
+            sleep(Duration::from_secs(1)).await;
+            if state.is_active() {
+                active_at = Instant::now();
             }
         }
     };
@@ -313,5 +314,26 @@ impl ConnectedPeer {
         }
         self.state.set(ConnectionPhase::Active);
         Ok(self.certificate.is_none().then(|| AnonymousRequest(Arc::clone(&self.state))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_anonymous_connection_is_idle_only_from_the_end_of_its_call() {
+        for (call_ms, closed_s) in [(0, 10), (9_999, 19), (19_999, 29), (60_000, 30)] {
+            let (state, began) = (Arc::new(ConnectionState::default()), Instant::now());
+            state.set(ConnectionPhase::Active);
+            let end = tokio::spawn(anonymous_end(Arc::clone(&state)));
+            let call = tokio::spawn(async move {
+                sleep(Duration::from_millis(call_ms)).await;
+                state.set(ConnectionPhase::Idle);
+            });
+            end.await.unwrap();
+            call.abort();
+            assert_eq!(began.elapsed().as_secs(), closed_s, "after a call of {call_ms} ms");
+        }
     }
 }
