@@ -113,7 +113,7 @@ import os
 from select_tests import *
 modules = black_box_modules()
 for folder, below, files in os.walk('tests'):
-    below[:] = set(below) - {'bench', 'harness', 'histories', 'kubernetes', 'prerequisites', 'protections', 'node_modules', '__pycache__'}
+    below[:] = set(below) - {'bench', 'harness', 'histories', 'kubernetes', 'prerequisites', 'protections', 'upgrade_notes', 'node_modules', '__pycache__'}
     for path in (Path(folder, name) for name in files if name not in ('Cargo.toml', 'tidy.rs')):
         if (path.suffix != '.rs' or 'fn ' in read(path)) and not modules_for(path, modules):
             print(path)";
