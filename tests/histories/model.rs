@@ -180,6 +180,7 @@ impl Model {
                 let (day, key) = (self.day, self.managed_key(actor, id)?);
                 require(!key.is_revoked && key.imported.is_none(), "the key is revoked or imported")?;
                 skip_if(key.last_day < day)?;
+                require(!overlaps || key.previous.is_none(), "the key's previous secret is still valid")?;
                 (key.previous, key.current) = (overlaps.then_some(key.current), number);
                 self.credentials.insert(number, Credential::Key(id));
             }

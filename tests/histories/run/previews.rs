@@ -151,7 +151,8 @@ fn is_reached(preview: &Value, route: Name) -> bool {
 fn is_noted(preview: &Value, model: &Model, credential: Number, route: Name) -> bool {
     let (source, mut phrases) = (model.source(credential), vec![format!("may gain the route {route}")]);
     if model.key_of(credential).is_some() {
-        return preview["access_notes"].to_string().contains(&format!("`api_key` may gain the route {route}"));
+        let mut notes = list(preview, "access_notes").iter().filter_map(Value::as_str);
+        return notes.any(|note| note.contains("`api_key`") && note.ends_with(&format!("may gain the route {route}")));
     }
     let consumer = model.holder(credential);
     phrases.extend(model.claims(source).map(|claims| format!("tokens of {} may gain every", claims.issuer)));
