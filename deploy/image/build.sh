@@ -26,7 +26,9 @@ user=65532
 # Puts what the program loads into the folder, where it looks for it.
 libraries() { # folder, program
   ldd "$2" | grep -o '/[^ ]*' | while read -r library; do
-    [ -e "$1$library" ] || [ -e "$work/base$library" ] || install -D "$(realpath "$library")" "$1$library"
+    # An image has no ld.so.cache, so its loader would not find a library such as that of a compiler in /opt.
+    [[ $library = /lib* || $library = /usr/lib* ]] && place=$library || place=/usr/lib/${library##*/}
+    [ -e "$1$place" ] || [ -e "$work/base$place" ] || install -D "$(realpath "$library")" "$1$place"
   done
 }
 

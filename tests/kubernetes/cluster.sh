@@ -379,7 +379,11 @@ image() { # name, programs
   for program; do
     program=$(command -v "$program") || die "a program for the image $name does not exist."
     install -D --target-directory "$root/usr/bin" "$program"
-    for library in $(ldd "$program" 2>/dev/null | grep --only-matching '/[^ ]*'); do install -D "$library" "$root$library"; done
+    for library in $(ldd "$program" 2>/dev/null | grep --only-matching '/[^ ]*'); do
+      # Without an ld.so.cache, the loader searches only its own folders.
+      [[ $library = /lib* ]] && place=$library || place=/usr/lib/${library##*/}
+      install -D "$library" "$root$place"
+    done
   done
   tar --create --file "$layout/new" --directory "$root" .
   layer=$(add_blob "$layout" "$layout/new" layer.v1.tar)
