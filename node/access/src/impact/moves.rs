@@ -55,7 +55,7 @@ pub(super) struct MoveSearch<'c> {
     /// By the route that the requests reach now, and the one that had or guarded them.
     found: BTreeMap<(&'c Name, Option<&'c Name>), MovedRequests<'c>>,
     rejected: Rejections<'c>,
-    /// Routes with conditions that may have stopped guarding other spellings of their paths.
+    /// Routes with conditions that may have begun or stopped guarding other spellings of their paths.
     unknown_guards: BTreeSet<&'c Name>,
 }
 
@@ -271,20 +271,24 @@ impl<'c> MoveSearch<'c> {
     /// The search for readings sees a sample without headers or a caller, so it misses guards that have conditions.
     fn find_unknown_guards(&mut self, [from, to]: [&CompiledRoute; 2], sample: RoutedSample<'_>) {
         let [before, after] = [self.states[0].0, self.states[1].0];
-        if from.respelling == Respelling::None || !before.table.may_respell(sample.path) {
-            return;
-        }
         let is_changed = |name: &Name| self.edited.contains(name);
-        for path in &before.spellings(sample.host, sample.path) {
-            let respelled = RoutedSample { path, ..sample };
-            let now = LazyCell::new(|| conditional_routes(after, respelled));
-            // An unchanged guard stops guarding if another route now takes its requests.
-            let may_be_hidden =
-                |name: &Name| now.iter().all(|it| it.name != *name) || now.iter().any(|it| is_changed(&it.name));
-            let guards = conditional_routes(before, respelled).into_iter().filter(|it| {
-                it.name != to.name && (is_changed(&to.name) || is_changed(&it.name) || may_be_hidden(&it.name))
-            });
-            self.unknown_guards.extend(guards.map(|guard| &guard.name));
+        // The first pass finds the guards that may end, and the second those that may begin.
+        for (route, state, other) in [(from, before, after), (to, after, before)] {
+            if route.respelling == Respelling::None || !state.table.may_respell(sample.path) {
+                continue;
+            }
+            for path in &state.spellings(sample.host, sample.path) {
+                let respelled = RoutedSample { path, ..sample };
+                let there = LazyCell::new(|| conditional_routes(other, respelled));
+                // An unchanged guard does not guard where another route takes its requests.
+                let may_be_hidden = |name: &Name| {
+                    there.iter().all(|it| it.name != *name) || there.iter().any(|it| is_changed(&it.name))
+                };
+                let guards = conditional_routes(state, respelled).into_iter().filter(|it| {
+                    it.name != to.name && (is_changed(&to.name) || is_changed(&it.name) || may_be_hidden(&it.name))
+                });
+                self.unknown_guards.extend(guards.map(|guard| &guard.name));
+            }
         }
     }
 

@@ -348,7 +348,16 @@ routes:
         [("", true), ("match: { role: staff }, ", true), ("hosts: [www.test], policies: off, ", false)]
     {
         let notes = impact_of(text, "hosts: [www.test], ", to).notes;
-        let has_note = notes.iter().any(|note| note.starts_with("other spellings") && note.ends_with(": staff"));
+        let has_note = notes.iter().any(|note| note.starts_with("other spellings") && note.ends_with(" staff"));
         assert_eq!(has_note, is_hidden, "{to}: {notes:?}");
     }
+}
+
+#[test]
+fn a_new_guard_with_conditions_gets_a_note() {
+    let text = "upstreams: { u: { targets: [http://a] } }\nroutes:\n  site: { paths: ['/{*r}'], upstream: u }\n";
+    let guard =
+        "routes:\n  staff: { paths: ['/a/{*r}'], match: { role: staff }, upstream: u, mask: [{ fields: [pan] }] }";
+    let notes = impact_of(text, "routes:", guard).notes;
+    assert!(notes.iter().any(|note| note.starts_with("other spellings") && note.ends_with(": staff")), "{notes:?}");
 }
