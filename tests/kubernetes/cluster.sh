@@ -147,7 +147,7 @@ reap_orphans() {
 # One admin certificate serves all components. Pods have service accounts, so RBAC applies to them.
 write_credentials() {
   local request=(openssl req -x509 -days 30 -nodes -newkey ec -pkeyopt ec_paramgen_curve:prime256v1)
-  "${request[@]}" -subj /CN=test-cluster -out ca.pem -keyout ca.key
+  "${request[@]}" -subj /CN=test-cluster -out ca.pem -keyout ca.key -addext keyUsage=critical,keyCertSign
   "${request[@]}" -subj /CN=admin/O=system:masters -out admin.pem -keyout admin.key -CA ca.pem -CAkey ca.key \
     -addext basicConstraints=CA:false \
     -addext "subjectAltName=DNS:kubernetes.default.svc,IP:10.96.0.1,IP:$CONTROL_ADDRESS"
