@@ -37,6 +37,8 @@ struct DeadlineList {
 #[derive(Default)]
 struct DeadlineEntry {
     due: u64,
+    /// Whether `due` was set after the last scan, whose time it counts from.
+    is_new: bool,
     waker: Option<Waker>,
 }
 
@@ -69,7 +71,7 @@ impl Deadlines {
             }
         };
         if let Some(place) = list.places.get_mut(index) {
-            place.due = due;
+            (place.due, place.is_new) = (due, true);
         }
         drop(list);
         Watch { deadlines: Arc::clone(self), index }
@@ -83,9 +85,13 @@ impl Deadlines {
             checks.tick().await;
             let rests = {
                 let mut list = self.list.lock();
-                list.now = self.now();
-                let now = list.now;
+                let now = self.now();
+                // A stalled worker serves its sockets before this scan. The stall must not shorten their deadlines.
+                let missed = now.saturating_sub(std::mem::replace(&mut list.now, now)).saturating_sub(1);
                 for place in &mut list.places {
+                    if std::mem::take(&mut place.is_new) {
+                        place.due = place.due.saturating_add(missed);
+                    }
                     if place.due <= now
                         && let Some(waker) = place.waker.take()
                     {
@@ -122,7 +128,7 @@ impl Watch {
         let mut list = self.deadlines.list.lock();
         let due = list.due(after);
         if let Some(place) = list.places.get_mut(self.index) {
-            place.due = due;
+            (place.due, place.is_new) = (due, true);
         }
     }
 
@@ -147,7 +153,7 @@ impl Drop for Watch {
     fn drop(&mut self) {
         let mut list = self.deadlines.list.lock();
         if let Some(place) = list.places.get_mut(self.index) {
-            *place = DeadlineEntry { due: NEVER, waker: None };
+            *place = DeadlineEntry { due: NEVER, is_new: false, waker: None };
             list.free.push(self.index);
         }
     }
@@ -171,6 +177,18 @@ mod tests {
             assert!(began.elapsed() >= after, "{ms} ms took {:?}", began.elapsed());
         }
         check.abort();
+    }
+
+    #[tokio::test]
+    async fn a_stall_does_not_shorten_the_next_deadline() {
+        let deadlines = Arc::new(Deadlines::new());
+        let _check = tokio::spawn(deadlines.clone().check());
+        let _keeps_scanning = deadlines.watch(Duration::from_secs(60));
+        tokio::time::sleep(2 * CHECK_INTERVAL).await;
+        std::thread::sleep(8 * CHECK_INTERVAL);
+        let (began, watch) = (Instant::now(), deadlines.watch(4 * CHECK_INTERVAL));
+        std::future::poll_fn(|cx| watch.poll(cx)).await;
+        assert!(began.elapsed() >= 3 * CHECK_INTERVAL, "{:?}", began.elapsed());
     }
 
     #[tokio::test]
