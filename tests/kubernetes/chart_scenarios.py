@@ -199,8 +199,8 @@ def a_forced_deletion_or_that_of_the_namespace_ends_the_wait() -> None:
 
 
 def upgrade_from_the_last_release() -> None:
-    frozen = re.findall(r'commit: Some\("(\w+)"\)', (kube.REPOSITORY / "raft/machine/src/feature.rs").read_text())
-    commit = os.environ.get("QUORATE_RELEASE", frozen[-1])
+    [frozen] = (kube.REPOSITORY / "tests/releases/interfaces").iterdir()
+    commit = os.environ.get("QUORATE_RELEASE", frozen.stem)
     cargo_home = os.environ.get("CARGO_HOME") or pathlib.Path.home() / ".cargo"
     releases = pathlib.Path(os.environ.get("QUORATE_RELEASES_DIR") or f"{cargo_home}/quorate-releases")
     programs = pathlib.Path(os.environ.get("QUORATE_OLD_PROGRAMS") or releases / commit)

@@ -125,15 +125,15 @@ class Build:
 
 
 def publish(programs: pathlib.Path | None = None, deploy: pathlib.Path = REPOSITORY / "deploy") -> Build:
-    """Builds the images and the chart with the scripts in `deploy`, and pushes every image."""
+    """Builds and pushes the images, and packages the chart in `deploy`."""
     programs = (programs or pathlib.Path(os.environ["QUORATE_BIN_DIR"])).resolve()
-    inputs = [*sorted(programs.glob("quorate*")), deploy / "image/build.sh"]
+    inputs = [*sorted(programs.glob("quorate*")), REPOSITORY / "deploy/image/build.sh"]
     stamps = [(file.name, file.stat().st_size, file.stat().st_mtime_ns) for file in inputs]
     # Two builds can have one version. Separate repositories keep a host from running the image that it pulled earlier.
     name = "quorate-" + hashlib.sha256(repr(stamps).encode()).hexdigest()[:8]
     folder = KUBERNETES_DIR / "state/builds" / name
     if not (folder / "pushed").exists():
-        run(deploy / "image/build.sh", programs, folder, env={"COMPRESSION": "1"})
+        run(REPOSITORY / "deploy/image/build.sh", programs, folder, env={"COMPRESSION": "1"})
         for image in json.loads((folder / "index.json").read_text())["manifests"]:
             tag = image["annotations"]["org.opencontainers.image.ref.name"]
             run("skopeo", "copy", "--quiet", f"oci:{folder}:{tag}", f"docker://{REGISTRY}/{name}:{tag}")
