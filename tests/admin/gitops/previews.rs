@@ -1,7 +1,10 @@
 //! `policies test`, `apply --watch` and the commands that delete tell what a change really does.
 
-use super::{assert_says, operator, routes, typed, watch::traffic};
-use std::{fs, net::TcpListener};
+use super::{
+    assert_says, operator, routes, typed,
+    watch::{traffic, traffic_with_pause},
+};
+use std::{fs, net::TcpListener, time::Duration};
 use tests::{Cluster, Upstream, client::get, free_port::free_port};
 
 #[test]
@@ -81,7 +84,7 @@ fn a_watch_rolls_back_a_route_that_closes_requests_of_another() {
     let route = |name: &str, fields: &str| format!("  {name}: {{ upstream: up, authenticate: [none], {fields} }}\n");
     let file = format!("limits: {{ many: {{ rate: 1000/s, per: route }} }}\n{}", routes(&echo.url(), &[]));
     ctl.apply(&(file + &route("site", "paths: ['/{*rest}']")));
-    let _load = traffic(cluster.node(1), &[get("/search/"), get("/upload")]);
+    let _load = traffic_with_pause(cluster.node(1), &[get("/search/"), get("/upload")], Duration::from_millis(100));
     for (fields, told, why) in [
         ("paths: [/upload], methods: [POST]", "GET /upload lose the route site", "did not arrive"),
         ("paths: [/search], limits: [many]", "GET /search/ lose the route site", "guards another spelling"),

@@ -23,10 +23,15 @@ use tests::{
 
 /// Repeats these requests, about 100 times a second.
 pub(super) fn traffic(node: &Node, calls: &[Call]) -> Load {
+    traffic_with_pause(node, calls, Duration::from_millis(10))
+}
+
+/// With a long pause, the rate stays the same when rejections replace slow responses.
+pub(super) fn traffic_with_pause(node: &Node, calls: &[Call], pause: Duration) -> Load {
     let load = Load::start(1, |_| {
         let (client, calls) = (node.client(), calls.to_vec());
         move || {
-            thread::sleep(Duration::from_millis(10));
+            thread::sleep(pause);
             calls.iter().try_for_each(|call| client.try_send(call.clone()).map(drop))
         }
     });
