@@ -17,6 +17,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use zeroize::Zeroizing;
 
 /// Maximum size of a file. The revocation lists of large CAs have tens of megabytes.
 const FILE_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -141,7 +142,7 @@ fn load_certificate(
     files: &config::value::CertificateFiles,
 ) -> Result<ServerCertificate, PkiError> {
     let chain = certificates(contents, &files.certificate)?;
-    let key = pem_blocks::first::<PrivateKeyDer<'_>>(read(contents, &files.key)?)
+    let key = pem_blocks::first::<PrivateKeyDer<'_>>(read(contents, &files.key)?.as_bytes())
         .map_err(|_| damaged(&files.key, "holds no private key in PEM"))?;
     ServerCertificate::new(chain, key).map_err(|error| match error {
         CertificateError::Key(_) => damaged(&files.key, &error.to_string()),
@@ -163,7 +164,7 @@ fn load_clients(contents: &CertificateContents, files: &config::ClientFiles) -> 
         |file: &Path, clients: &ClientAuthorities| clients.check().map_err(|error| damaged(file, &error.to_string()));
     check(&files.authorities, &clients)?;
     for file in &files.revoked {
-        let lists = pem_blocks::all::<CertificateRevocationListDer<'_>>(read(contents, file)?)
+        let lists = pem_blocks::all::<CertificateRevocationListDer<'_>>(read(contents, file)?.as_bytes())
             .map_err(|error| damaged(file, &format!("is not a revocation list in PEM: {error}")))?;
         if lists.is_empty() {
             return Err(damaged(file, "holds no revocation list in PEM"));
@@ -175,14 +176,16 @@ fn load_clients(contents: &CertificateContents, files: &config::ClientFiles) -> 
 }
 
 fn certificates(contents: &CertificateContents, file: &Path) -> Result<Vec<CertificateDer<'static>>, PkiError> {
-    let certificates: Vec<_> = pem_blocks::all(read(contents, file)?)
+    let certificates: Vec<_> = pem_blocks::all(read(contents, file)?.as_bytes())
         .map_err(|error| damaged(file, &format!("is not a list of certificates in PEM: {error}")))?;
     if certificates.is_empty() { Err(damaged(file, "holds no certificate in PEM")) } else { Ok(certificates) }
 }
 
-fn read<'c>(contents: &'c CertificateContents, file: &Path) -> Result<&'c [u8], PkiError> {
+/// The text of a file. Comments between its blocks may be in any encoding.
+fn read(contents: &CertificateContents, file: &Path) -> Result<Zeroizing<String>, PkiError> {
     let content = contents.get(file).ok_or_else(|| damaged(file, "was not read"))?;
-    content.as_ref().map(|bytes| bytes.as_slice()).map_err(|error| damaged(file, error))
+    let bytes = content.as_ref().map_err(|error| damaged(file, error))?;
+    units::text_file::from_bytes_lossy(bytes).map(Zeroizing::new).map_err(|error| damaged(file, &error.to_string()))
 }
 
 fn damaged(file: &Path, what: &str) -> PkiError {

@@ -146,6 +146,6 @@ pub(crate) fn read_bounded(path: &Path, bytes_max: usize) -> FileContent {
 }
 
 /// The text of a file's content.
-pub(crate) fn as_text(bytes: &[u8]) -> Result<&str, String> {
-    str::from_utf8(bytes).map_err(|_| "it is not valid UTF-8".to_owned())
+pub(crate) fn as_text(bytes: &[u8]) -> Result<Zeroizing<String>, String> {
+    units::text_file::from_bytes(bytes).map(Zeroizing::new).map_err(|error| error.to_string())
 }

@@ -90,7 +90,8 @@ fn init_accepts_only_certificates_that_match_its_signing_requests() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new("outside");
     let ca = folder.path().join("ca.pem");
-    fs::write(&ca, &authority.pem).unwrap();
+    let [as_powershell_saves, _] = crate::admin::saved_settings::as_windows_saves(&authority.pem);
+    fs::write(&ca, as_powershell_saves).unwrap();
     let requests = folder.path().join("requests");
     let node = Node::prepare(folder.path(), "n1", "");
 

@@ -43,9 +43,9 @@ impl RuleFiles {
                 if length > FILE_BYTES_MAX || files.len() == FILES_MAX {
                     return Err(RulesError::TooLarge);
                 }
-                let text = std::fs::read(&path).map_err(|error| failed(&path, &error))?;
+                let text = std::fs::read(&path).and_then(|bytes| units::text_file::from_bytes_lossy(&bytes));
                 let name = if part.is_empty() { name.to_owned() } else { format!("{part}/{name}") };
-                files.insert(name, String::from_utf8_lossy(&text).into_owned());
+                files.insert(name, text.map_err(|error| failed(&path, &error))?);
             }
         }
         if !files.keys().any(|name| name.starts_with("rules/") && name.ends_with(".conf")) {

@@ -233,14 +233,8 @@ pub fn authority_file(file: &Path, now_ms: u64) -> Result<TrustedAuthority, PkiE
 }
 
 fn read_file(file: &Path) -> Result<Zeroizing<String>, PkiError> {
-    let failed = |source| PkiError::File { file: file.to_owned(), source };
-    if std::fs::metadata(file).map_err(failed)?.len() > FILE_BYTES_MAX {
-        return Err(PkiError::Damaged {
-            file: file.to_owned(),
-            what: "it is too large to be a certificate".to_owned(),
-        });
-    }
-    std::fs::read_to_string(file).map(Zeroizing::new).map_err(failed)
+    let text = units::text_file::open(file, FILE_BYTES_MAX);
+    text.map(Zeroizing::new).map_err(|source| PkiError::File { file: file.to_owned(), source })
 }
 
 fn wrong<T>(what: String) -> Result<T, PkiError> {

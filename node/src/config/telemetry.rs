@@ -95,7 +95,7 @@ fn settle_inherited(
     {
         if endpoint.to_ascii_lowercase().starts_with("http://") {
             written.ca = None;
-        } else if !std::fs::read_to_string(file).is_ok_and(|ca| CompiledTarget::with_ca(&target, Some(&ca)).is_ok()) {
+        } else if !super::read(file, u64::MAX).is_ok_and(|ca| CompiledTarget::with_ca(&target, Some(&ca)).is_ok()) {
             // Falling back to the system's CAs would trust more than the variable allows.
             warn(format!("{CERTIFICATE}: is not a readable PEM file of CAs: no telemetry is exported"));
             return Ok(None);

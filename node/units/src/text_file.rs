@@ -22,9 +22,17 @@ pub fn open(path: &Path, bytes_max: u64) -> io::Result<String> {
 /// Reads text to its end, without its byte-order mark.
 ///
 /// # Errors
-/// As [`read_lossy`], and [`ErrorKind::InvalidData`] with the line of the first bytes that are not text.
+/// As [`read_lossy`] and [`from_bytes`].
 pub fn read(source: impl Read, bytes_max: u64) -> io::Result<String> {
-    let (text, malformed) = decode(&bytes(source, bytes_max)?)?;
+    from_bytes(&bytes(source, bytes_max)?)
+}
+
+/// The text of a file's content.
+///
+/// # Errors
+/// As [`from_bytes_lossy`], and [`ErrorKind::InvalidData`] with the line of the first bytes that are not text.
+pub fn from_bytes(bytes: &[u8]) -> io::Result<String> {
+    let (text, malformed) = decode(bytes)?;
     let Some(encoding) = malformed else { return Ok(text) };
     let line = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default().split('\n').count();
     Err(invalid(&format!("line {line} is not valid {}", encoding.name())))
@@ -33,9 +41,17 @@ pub fn read(source: impl Read, bytes_max: u64) -> io::Result<String> {
 /// Like [`read`], but bytes that are not text become [`char::REPLACEMENT_CHARACTER`].
 ///
 /// # Errors
-/// An I/O error, [`ErrorKind::FileTooLarge`] above `bytes_max`, or [`ErrorKind::InvalidData`] for a file of another format.
+/// An I/O error, [`ErrorKind::FileTooLarge`] above `bytes_max`, or as [`from_bytes_lossy`].
 pub fn read_lossy(source: impl Read, bytes_max: u64) -> io::Result<String> {
-    Ok(decode(&bytes(source, bytes_max)?)?.0)
+    from_bytes_lossy(&bytes(source, bytes_max)?)
+}
+
+/// Like [`from_bytes`], but bytes that are not text become [`char::REPLACEMENT_CHARACTER`].
+///
+/// # Errors
+/// [`ErrorKind::InvalidData`] for a file of another format.
+pub fn from_bytes_lossy(bytes: &[u8]) -> io::Result<String> {
+    Ok(decode(bytes)?.0)
 }
 
 fn bytes(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {

@@ -399,7 +399,7 @@ fn late(place: &str) -> BackupError {
 }
 
 async fn read_file(file: &OutsideFile) -> Result<Zeroizing<String>, BackupError> {
-    let text = file.read().await.and_then(|bytes| as_text(&bytes).map(|text| Zeroizing::new(text.to_owned())));
+    let text = file.read().await.and_then(|bytes| as_text(&bytes));
     text.map_err(|error| BackupError::File { path: file.path().to_owned(), source: io::Error::other(error) })
 }
 

@@ -126,7 +126,7 @@ impl Collector {
         let uri: Uri = settings.endpoint.parse().map_err(|_| "invalid URL".to_owned())?;
         let ca = settings.ca.as_ref().map(|file| {
             let content = OutsideFile::new(file.clone(), CA_BYTES_MAX).read_blocking();
-            let text = content.and_then(|bytes| as_text(&bytes).map(str::to_owned));
+            let text = content.and_then(|bytes| as_text(&bytes).map(|text| text.to_string()));
             text.map_err(|error| format!("{}: cannot be read: {error}", file.display()))
         });
         let target = CompiledTarget::with_ca(&Target::of(&uri)?, ca.transpose()?.as_deref())?;
@@ -285,7 +285,8 @@ fn file_headers(file: &OutsideFile, content: FileContent) -> Result<HeaderMap, S
     let name = file.path().display().to_string();
     let unreadable = |error: String| format!("{name}: cannot be read: {error}");
     let bytes = content.map_err(unreadable)?;
-    let lines = as_text(&bytes).map_err(unreadable)?.lines().filter(|line| !line.trim().is_empty());
+    let text = as_text(&bytes).map_err(unreadable)?;
+    let lines = text.lines().filter(|line| !line.trim().is_empty());
     let fields = lines.map(|line| line.split_once(':').unwrap_or((line, "")));
     headers(fields.map(|(name, value)| (name, Cow::Borrowed(value))), &name)
 }
