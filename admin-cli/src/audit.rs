@@ -124,13 +124,15 @@ pub async fn read(session: &Session, audit: Audit) -> Result<CommandOutput, Fail
 /// Prints existing and new entries, one per line, until the program is stopped. Fails over to another node if the
 /// stream is lost.
 pub async fn follow(session: &Session, audit: Audit) -> Result<(), Failure> {
-    let mut after = 0;
+    let mut after = None;
     loop {
-        let mut entries = open(session, &audit, after).await?;
+        let mut entries = open(session, &audit, after.unwrap_or(0)).await?;
         let ended = loop {
             match entries.message().await {
+                // A request cannot ask for the entries after number 0.
+                Ok(Some(entry)) if after >= Some(entry.number) => {}
                 Ok(Some(entry)) => {
-                    after = after.max(entry.number);
+                    after = Some(entry.number);
                     if !is_wanted(&audit, &entry) {
                         continue;
                     }

@@ -81,10 +81,12 @@ pub fn verify_file(path: &Path, since: Option<String>, printer: Printer) -> Resu
     let unreadable = |error: std::io::Error| Failure::usage(format!("{name} cannot be read: {error}"), "");
     let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
     let mut chain = VerifiedChain::new(since);
-    match file.fill_buf().map_err(unreadable)?.iter().find(|byte| !byte.is_ascii_whitespace()) {
-        Some(b'[' | b'{') => chain.add_all(file, &name)?,
-        _ => chain.add_all(snapshot::audit(path)?.as_slice(), &name)?,
-    }
+    let entries = match file.fill_buf().map_err(unreadable)? {
+        // Every backup begins so, also an encrypted one.
+        [] | [b'Q', b'U', b'O', b'R', ..] => snapshot::audit(path)?,
+        _ => units::text_file::read(file, u64::MAX).map_err(unreadable)?.into_bytes(),
+    };
+    chain.add_all(&entries, &name)?;
     printer.answer(&chain.finish(&name)?)
 }
 
@@ -103,16 +105,15 @@ impl VerifiedChain {
     }
 
     /// Adds entries from JSON: either one array or a stream of objects.
-    fn add_all(&mut self, mut source: impl BufRead, name: &str) -> Result<(), Failure> {
+    fn add_all(&mut self, source: &[u8], name: &str) -> Result<(), Failure> {
         let malformed = |error: serde_json::Error| {
             Failure::usage(
                 format!("{name} is not an audit log: {error}"),
                 "give a backup, or the output of quoratectl audit -o json",
             )
         };
-        let is_list = source.fill_buf().is_ok_and(|bytes| bytes.trim_ascii_start().starts_with(b"["));
-        let entries = Deserializer::from_reader(source);
-        if is_list {
+        let entries = Deserializer::from_slice(source);
+        if source.trim_ascii_start().starts_with(b"[") {
             let list = entries.into_iter::<Vec<EntryData>>().next().transpose().map_err(malformed)?;
             return list.into_iter().flatten().try_for_each(|entry| self.add(entry.try_into()?));
         }
@@ -155,7 +156,7 @@ impl VerifiedChain {
         }
         if self.since.as_ref() == Some(&digest) {
             self.found = Some(EntryPlace::of(&entry));
-        } else if self.entries == 0 && self.since.as_ref() == Some(&entry.previous) {
+        } else if self.entries == 0 && number > 0 && self.since.as_ref() == Some(&entry.previous) {
             // The digest belongs to the newest entry that was dropped from the log.
             self.found = Some(EntryPlace { number: number - 1, at: None });
         }

@@ -25,7 +25,14 @@ fn audit_verify_checks_backups_and_exports_and_detects_tampering() {
         assert_eq!(number(&found["since"], "number"), last, "{found}");
         assert!(number(&found["last"], "number") > last, "{found}");
         assert_ne!(text(&found, "digest"), digest);
+        assert_eq!(number(&found["first"], "number"), 0, "{found}");
         ctl.run_json(since(&"0f".repeat(32)).split(' ')).refused(1);
+    }
+
+    let plain = ctl.json(["audit", "verify", export]);
+    for bytes in super::saved_settings::as_windows_saves(&exported) {
+        fs::write(export, bytes).unwrap();
+        assert_eq!(ctl.json(["audit", "verify", export]), plain);
     }
 
     fs::write(changed, exported.replacen("consumer.disable", "consumer.enable", 1)).unwrap();

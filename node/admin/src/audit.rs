@@ -118,7 +118,7 @@ async fn send(
     sender: mpsc::Sender<Result<AuditEntry, Status>>,
 ) {
     let (mut views, team) = (raft.watch(), team.as_ref());
-    let mut next = wanted.after.saturating_add(1);
+    let mut next = if wanted.after == 0 { 0 } else { wanted.after.saturating_add(1) };
     if wanted.last > 0 {
         next = next.max(first_of_last(&raft.state(), team, wanted.last));
     }
