@@ -26,6 +26,7 @@ mod file;
 mod firewall;
 mod health;
 mod history;
+mod interruption;
 mod join_tokens;
 mod keys;
 mod limits;
@@ -142,7 +143,9 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
         AdminCommand::Members(verb) => members::run(session, verb).await?,
         AdminCommand::Operators(verb) => operators::run(session, verb).await?,
         AdminCommand::Ca(verb) => ca::run(session, verb).await?,
-        AdminCommand::Snapshot(SnapshotVerb::Save { file }) => snapshot::save(session, file).await?,
+        AdminCommand::Snapshot(SnapshotVerb::Save { file }) => {
+            interruption::interruptible(snapshot::save(session, file)).await?
+        }
         AdminCommand::Keys(verb) => keys::run(session, verb).await?,
         AdminCommand::Tokens(TokensVerb::Revoke(which)) => revocations::tokens(session, which).await?,
         AdminCommand::Certs(CertsVerb::Revoke { sha256, expires }) => {

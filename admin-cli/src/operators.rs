@@ -9,6 +9,7 @@ use crate::command_line::{NewCertificate, OperatorsVerb, RoleArg};
 use crate::context::ContextFile;
 use crate::exit::Failure;
 use crate::file::{self, StagedFile};
+use crate::interruption::interruptible;
 use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
@@ -95,7 +96,10 @@ async fn issue(
     let out = new_file(&request.name, new.out)?;
     match new.certificate {
         Some(certificate) => register(session, issuance, request, &certificate, out).await,
-        None => create(session, issuance, request, new.expires.map(|life| (life, new.renew)), out, pem_files).await,
+        None => {
+            let expires = new.expires.map(|life| (life, new.renew));
+            interruptible(create(session, issuance, request, expires, out, pem_files)).await
+        }
     }
 }
 

@@ -88,7 +88,7 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
         })
         .await?;
     let Some(watch) = watch else { return applied(reply) };
-    let interruption = watch::interruption();
+    let interruption = crate::interruption::interruption("the watch");
     // People see the changes at once. Programs get one document at the end.
     if session.printer.format() == Format::Table {
         session.printer.answer(&applied(reply.clone())?)?;

@@ -24,7 +24,6 @@ use proto::admin::{
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use volume::{EarlierTraffic, VanishedTraffic};
 
@@ -463,19 +462,6 @@ async fn roll_back(session: &Session, revision: u64, regressions: Vec<Regression
 async fn ask(session: &Session, request: WatchRequest) -> Result<WatchReply, Failure> {
     session.client.restart();
     session.client.read(async |channel| resources(channel).watch(request.clone()).await).await
-}
-
-/// Waits for Ctrl-C, or for the signal with which a pipeline cancels a job. From this call on, neither ends the process.
-pub fn interruption() -> impl Future<Output = Failure> {
-    let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
-    async move {
-        let (Ok(mut interrupt), Ok(mut terminate)) = signals else { return std::future::pending().await };
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-        Failure::local("the watch was interrupted")
-    }
 }
 
 fn sentences(regressions: &[Regression]) -> String {
