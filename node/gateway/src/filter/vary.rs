@@ -99,12 +99,15 @@ pub(crate) fn complete(
 pub(crate) fn before_rules(route: &CompiledRoute, headers: &HeaderMap) -> Option<HeaderMap> {
     let is_changed = route.masks.is_some()
         || route.headers().response.0.iter().any(|(name, _)| covers(name.as_str(), &header::VARY));
-    is_changed.then(|| copy(headers))
+    is_changed.then(|| remember(HeaderMap::new(), headers))
 }
 
-/// A copy of a response's `Vary`.
-pub(crate) fn copy(headers: &HeaderMap) -> HeaderMap {
-    headers.get_all(header::VARY).iter().map(|value| (header::VARY, value.clone())).collect()
+/// Adds a response's `Vary` to those that it had `earlier`.
+pub(crate) fn remember(mut earlier: HeaderMap, headers: &HeaderMap) -> HeaderMap {
+    for value in headers.get_all(header::VARY) {
+        earlier.append(header::VARY, value.clone());
+    }
+    earlier
 }
 
 fn items(headers: &HeaderMap, list: HeaderName) -> impl Iterator<Item = &[u8]> {

@@ -28,7 +28,7 @@ use crate::{
 };
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
-use http::{HeaderValue, Method, Response, StatusCode, Version, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Version, header, request::Parts};
 use http_body::Body as _;
 use reasons::Reason;
 use resources::compile::CompiledRoute;
@@ -349,7 +349,7 @@ pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: 
     }
     if is_changed && let Some(route) = context.record.route() {
         if !route.headers().always.is_empty() {
-            apply_always(&context, route, response);
+            apply_always(&context, route, earlier_vary.unwrap_or_default(), response);
         }
         if is_personal {
             // Last, so that no rule lets a shared cache store a login cookie.
@@ -407,12 +407,17 @@ fn separate_callers(context: &RequestContext, response: &mut Response<ResponseBo
 }
 
 /// Applies the rules for every response. They can replace `Vary` and `Cache-Control`, so this says again what the response
-/// depends on.
+/// depends on. `earlier` is the `Vary` that a response rule has replaced.
 #[inline(never)]
-fn apply_always(context: &RequestContext, route: &CompiledRoute, response: &mut Response<ResponseBody>) {
+fn apply_always(
+    context: &RequestContext,
+    route: &CompiledRoute,
+    earlier: HeaderMap,
+    response: &mut Response<ResponseBody>,
+) {
     let (always, origin) = (&route.headers().always, response.body().content.origin);
     let headers = response.headers_mut();
-    let earlier = vary::copy(headers);
+    let earlier = vary::remember(earlier, headers);
     filter::apply_rules(always, always, headers);
     if let Some(state) = context.record.snapshot.plan.route_states.get(route.index) {
         state.filters.restore_vary(origin, headers);

@@ -30,7 +30,12 @@ async fn a_response_that_depends_on_the_caller_varies_on_its_credential_or_is_pr
     let upstream = varying().await;
     let set = |side: &str, from: &str| format!("headers: {{ {side}: {{ set: {{ Tenant: {{ from: '{from}' }} }} }} }}");
     let service = "forward_auth: { upstream: s, copy_headers: [X-Auth-User, Tenant] }";
+    let twice = |always: &str| {
+        format!("headers: {{ response: {{ set: {{ Vary: Accept }} }}, always: {{ set: {{ {always} }} }} }}")
+    };
     let mut cases = vec![
+        (twice("Vary: Origin"), "X-Quorate-Consumer", KEYS),
+        (twice("Cache-Control: 'public, max-age=60, stale-while-revalidate=60'"), "X-Forwarded-For", "private"),
         (String::new(), "X-Quorate-Consumer", KEYS),
         (String::new(), "Accept, X-Quorate-Identity", KEYS),
         (String::new(), "X-Forwarded-For", "private"),
