@@ -172,7 +172,9 @@ fn assert_includes(now: &Value, then: &Value, place: &str) {
             .filter(|(name, _)| !name.starts_with("last_used"))
             .for_each(|(name, then)| assert_includes(&now[name], then, &format!("{place}.{name}"))),
         Value::Array(items) => {
-            items.iter().enumerate().for_each(|(at, then)| assert_includes(&now[at], then, &format!("{place}[{at}]")));
+            // Releases up to 0.14.0 did not list the audit entry 0.
+            let first = usize::from(now[0]["number"] == 0 && then[0]["number"] == 1);
+            (first..).zip(items).for_each(|(at, then)| assert_includes(&now[at], then, &format!("{place}[{at}]")));
         }
         _ => assert_eq!(now, then, "{place}"),
     }
