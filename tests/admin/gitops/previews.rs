@@ -84,13 +84,15 @@ fn a_watch_rolls_back_a_route_that_closes_requests_of_another() {
     let route = |name: &str, fields: &str| format!("  {name}: {{ upstream: up, authenticate: [none], {fields} }}\n");
     let file = format!("limits: {{ many: {{ rate: 1000/s, per: route }} }}\n{}", routes(&echo.url(), &[]));
     ctl.apply(&(file + &route("site", "paths: ['/{*rest}']")));
-    let _load = traffic_with_pause(cluster.node(1), &[get("/search/"), get("/upload")], Duration::from_millis(100));
-    for (fields, told, why) in [
-        ("paths: [/upload], methods: [POST]", "GET /upload lose the route site", "did not arrive"),
-        ("paths: [/search], limits: [many]", "GET /search/ lose the route site", "guards another spelling"),
+    for (fields, lost, why) in [
+        ("paths: [/upload], methods: [POST]", "/upload", "did not arrive"),
+        ("paths: [/search], limits: [many]", "/search/", "guards another spelling"),
     ] {
+        // A loss of three quarters stands out even in few requests.
+        let _load =
+            traffic_with_pause(cluster.node(1), &[lost, lost, lost, "/kept"].map(get), Duration::from_millis(50));
         let file = format!("routes:\n{}", route("new", fields));
-        assert_says(&typed(&ctl, "diff", &file), 0, told);
+        assert_says(&typed(&ctl, "diff", &file), 0, &format!("GET {lost} lose the route site"));
         let ran = typed(&ctl, "apply --watch 20s", &file);
         assert_says(&ran, 1, "and was rolled back");
         assert_says(&ran, 1, why);
