@@ -147,8 +147,10 @@ impl Reading<'_> {
             let words = format!("route {route}");
             all().filter(move |note| note.contains(&words))
         };
+        let team = self.probe.consumer.and_then(|name| self.states[1].team_of("consumers", name));
         let is_admitted = |route: &str| {
             self.has_row(route, "gains")
+                || team.is_some_and(|team| on(route).any(|note| note.contains(&format!("the team {team} may gain"))))
                 || on(route).any(|note| note.contains("outside the team may gain the route") && self.names_caller(note))
         };
         is_uncompared
