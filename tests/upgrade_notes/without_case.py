@@ -18,6 +18,8 @@ WITHOUT_CASE = [
     # These can stop traffic.
     Entry("runs only beside 0.14.0", "It concerns releases before 0.14.0.",
           "tests/cluster/upgrade/clusters.rs", "the_cluster_of_every_release_opens_whole"),
+    Entry("end with CR alone", "It concerns a file's encoding, and no stored resource.",
+          "node/units/tests/text_file.rs", "lines_that_end_with_a_carriage_return_alone_are_an_error"),
     Entry("has denied its name twice", "0.14.0 kept such addresses in memory, so the restart of an upgrade loses them.",
           "tests/cluster/names.rs", "a_name_that_is_gone_loses_its_addresses_and_connections"),
     Entry("A forward step of the clocks", "It needs clocks that step.",
@@ -66,8 +68,6 @@ WITHOUT_CASE = [
           "tests/admin/customer_view.rs", "one_command_says_why_a_customer_is_rejected_and_another_why_it_was"),
     Entry("with nodes of 0.14.0 or later", "It concerns releases before 0.14.0.",
           "tests/cluster/upgrade/rolling.rs", "a_rolling_upgrade_and_its_rollback_fail_no_request"),
-    Entry("end with CR alone", COMMAND,
-          "node/units/tests/text_file.rs", "lines_that_end_with_a_carriage_return_alone_are_an_error"),
     Entry("`explain` takes a credential", COMMAND,
           "tests/admin/policy_tests.rs", "explain_agrees_with_the_gateway_on_the_head_of_a_request"),
     Entry("Large admin requests", COMMAND,
