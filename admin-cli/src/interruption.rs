@@ -16,10 +16,10 @@ pub fn interruption(what: &str) -> impl Future<Output = Failure> {
     }
 }
 
-/// Drops `work` at a signal, which removes its staged files. It must not wait for the terminal.
-pub async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+/// Drops `work` at a signal, which removes its staged files, and fails with `hint`. It must not wait for the terminal.
+pub async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>, hint: &str) -> Result<T, Failure> {
     tokio::select! {
-        failure = interruption("the command") => Err(failure),
+        failure = interruption("the command") => Err(failure.with_hint(hint)),
         result = work => result,
     }
 }

@@ -144,7 +144,7 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
         AdminCommand::Operators(verb) => operators::run(session, verb).await?,
         AdminCommand::Ca(verb) => ca::run(session, verb).await?,
         AdminCommand::Snapshot(SnapshotVerb::Save { file }) => {
-            interruption::interruptible(snapshot::save(session, file)).await?
+            interruption::interruptible(snapshot::save(session, file), "nothing was saved").await?
         }
         AdminCommand::Keys(verb) => keys::run(session, verb).await?,
         AdminCommand::Tokens(TokensVerb::Revoke(which)) => revocations::tokens(session, which).await?,

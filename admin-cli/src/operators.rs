@@ -91,16 +91,19 @@ async fn issue(
     request: CreateOperatorRequest,
     new: NewCertificate,
 ) -> Result<CommandOutput, Failure> {
+    // It may come from the terminal, so it is read before any file is staged.
+    let certificate = new.certificate.map(|path| file::read_text(&path, CERTIFICATE_BYTES_MAX)).transpose()?;
     // First, because the context may be written into the same folder.
     let pem_files = new.pem_dir.as_deref().map(PemFiles::open).transpose()?;
     let out = new_file(&request.name, new.out)?;
-    match new.certificate {
-        Some(certificate) => register(session, issuance, request, &certificate, out).await,
-        None => {
-            let expires = new.expires.map(|life| (life, new.renew));
-            interruptible(create(session, issuance, request, expires, out, pem_files)).await
+    let expires = new.expires.map(|life| (life, new.renew));
+    let issue = async {
+        match certificate {
+            Some((pem, _)) => register(session, issuance, request, pem, out).await,
+            None => create(session, issuance, request, expires, out, pem_files).await,
         }
-    }
+    };
+    interruptible(issue, "its write may have taken effect: check quoratectl operators list").await
 }
 
 #[derive(Serialize)]
@@ -165,11 +168,10 @@ async fn register(
     session: &Session,
     issuance: Issuance,
     request: CreateOperatorRequest,
-    certificate: &Path,
+    certificate_pem: String,
     (file, path): (NewFile, PathBuf),
 ) -> Result<CommandOutput, Failure> {
     let (name, role) = (request.name.clone(), request.role.clone());
-    let (certificate_pem, _) = file::read_text(certificate, CERTIFICATE_BYTES_MAX)?;
     let request = CreateOperatorRequest { certificate_pem, ..request };
     let reply = ask(session, issuance, "quoratectl operators list", &request).await?;
     let key = format!("{name}.key");
