@@ -32,8 +32,10 @@ class SwitchedPlan(Case):
         self.cluster.ctl("consumers", "create", consumer, "--set", "plan=pro")
         key = {"x-api-key": self.create_key(consumer)["key"]}
         assert [self.get(node, "/", key).status for _ in range(requests)] == [200] * requests, "the burst is too small"
-        for plan in ("free", "pro"):
-            self.cluster.ctl("consumers", "update", consumer, "--set", f"plan={plan}")
+        self.cluster.ctl("consumers", "update", consumer, "--set", "plan=free")
+        # A bucket follows a plan only when a node next asks for its tokens.
+        self.get(node, "/", key)
+        self.cluster.ctl("consumers", "update", consumer, "--set", "plan=pro")
         self.get(node, "/", key).ok()
 
 
