@@ -411,6 +411,8 @@ impl ProxyPair {
         }
         let is_joined = path.split('/').any(|one| one.len() > 1 && one.starts_with('a'));
         let was_admitted = !matches!(old["status"].as_str(), "401" | "403");
+        // The route for all paths has its own timeout and limits.
+        let is_stopped = new["status"] == "504" || is_limited(&new);
         let is_own = |url: &String| url.starts_with(&format!("https://{}/", probe.host));
         match new.get("problem").map(String::as_str) {
             _ if is_same(&old, &new) => Ok(last),
@@ -444,7 +446,7 @@ impl ProxyPair {
             }
             _ if is_reported(UNMERGED)
                 && ["//", "%2F"].iter().any(|slash| probe.target.contains(slash))
-                && new.get("target").map_or(new["status"] == "504", |target| respelled(target) == path)
+                && new.get("target").map_or(is_stopped, |target| respelled(target) == path)
                 && (was_admitted || self.guarded_another_upstream(probe, &new)) =>
             {
                 Ok(Some(UNMERGED))
