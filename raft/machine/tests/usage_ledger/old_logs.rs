@@ -17,9 +17,9 @@ type FrozenLog = (Vec<(RecordKey, Record)>, Vec<(Entry, [u8; 4])>);
 
 #[test]
 fn logs_of_older_levels_replay_unchanged() {
-    let levels = [(14, 15), (16, 17), (18, 19), (20, 20), (21, 21), (22, 22), (23, 23), (24, 24), (25, 25), (26, 26)];
+    let levels = [(14, 15), (16, 17), (18, 19)].into_iter().chain((20..=27).map(|level| (level, level)));
     // These go from the usage history, and from the first ledger, to books in one step.
-    for (level, raised) in levels.into_iter().chain([(15, 25), (17, 25)]) {
+    for (level, raised) in levels.chain([(15, 25), (17, 25)]) {
         let bytes = frozen(&format!("level-{level}"), || encode_to_vec(generated(level, raised), standard()).unwrap());
         replay(&format!("level {level}"), decode_from_slice(&bytes, standard()).unwrap().0);
     }
