@@ -34,7 +34,7 @@ spec:
       containers:
         - name: quorate
           # The tag of your build (docs/upgrade.md#versions). `helm upgrade` does not change it.
-          image: quorate:0.15.0
+          image: quorate:0.16.0
           env:
             - name: QUORATE_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

@@ -127,8 +127,8 @@ problems! {
         "A node reports to the leader, but does not respond to the node that was asked.",
         "check the node's load, its advertised address, and the network between the two nodes";
     UnsupportedMix: "unsupported_mix", Warning, "Releases cannot run together",
-        "A member runs a release before 0.14.0, which is not supported beside this one.",
-        "return the upgraded nodes to their earlier release and upgrade to 0.14.0 first, or stop all nodes and upgrade them together";
+        "A member runs a release before 0.15.0, which is not supported beside this one.",
+        "return the upgraded nodes to their earlier release and upgrade to 0.15.0 first, or stop all nodes and upgrade them together";
     DiskLow: "disk_low", Warning, "A disk is nearly full",
         "A node has less free space than `disk_free_min`.",
         "free up space or enlarge the disk; never delete files under `data_dir`";

@@ -19,10 +19,10 @@ pub struct Release {
 
 /// The release that this build belongs to. INVARIANT: a new level needs a new row with a new version
 /// (`a_new_level_needs_a_new_version`).
-const CURRENT: Release = Release { commit: None, version: "0.15.0", level: 27 };
+const CURRENT: Release = Release { commit: None, version: "0.16.0", level: 28 };
 
 /// All releases, oldest first.
-pub const RELEASES: [Release; 21] = [
+pub const RELEASES: [Release; 22] = [
     Release { commit: Some("8528e00"), version: "0.1.0", level: 1 },
     Release { commit: Some("531072e"), version: "0.1.0", level: 7 },
     Release { commit: Some("36efa14"), version: "0.2.0", level: 8 },
@@ -43,6 +43,7 @@ pub const RELEASES: [Release; 21] = [
     Release { commit: Some("192e8d8"), version: "0.12.0", level: 24 },
     Release { commit: Some("218d570"), version: "0.13.0", level: 25 },
     Release { commit: Some("1eb7e79"), version: "0.14.0", level: 26 },
+    Release { commit: Some("1f141e5"), version: "0.15.0", level: 27 },
     CURRENT,
 ];
 
@@ -299,7 +300,7 @@ mod tests {
     use super::*;
 
     /// Every version that users have, with its level. Add a row for a new version, and never change one.
-    const PUBLISHED: [(&str, u32); 13] = [
+    const PUBLISHED: [(&str, u32); 14] = [
         ("0.3.0", 15),
         ("0.4.0", 16),
         ("0.5.0", 17),
@@ -313,6 +314,7 @@ mod tests {
         ("0.13.0", 25),
         ("0.14.0", 26),
         ("0.15.0", 27),
+        ("0.16.0", 28),
     ];
 
     #[test]
@@ -323,9 +325,11 @@ mod tests {
         assert!(since.is_sorted_by(|one, next| number(one) < number(next) && one.level <= next.level));
     }
 
+    /// The open level is empty until the first change of `apply` needs it.
     #[test]
-    fn every_level_has_a_feature_and_every_feature_a_release() {
+    fn every_closed_level_has_a_feature_and_every_feature_a_release() {
         let mut levels: Vec<u32> = Feature::ALL.iter().map(|feature| feature.level()).collect();
+        levels.push(FEATURE_LEVEL_MAX);
         levels.dedup();
         assert_eq!(levels, Vec::from_iter(2..=FEATURE_LEVEL_MAX));
     }

@@ -30,8 +30,8 @@ const JOIN_MS: u64 = MINUTE_MS;
 const ROTATION_MS: u64 = 2 * MINUTE_MS;
 /// Fewer requests a minute without a route are stray ones.
 const UNROUTED_MIN: u64 = 3;
-/// The feature level of 0.14.0, the oldest release that runs beside this one.
-const PEER_LEVEL_MIN: u32 = 26;
+/// The feature level of 0.15.0, the oldest release that runs beside this one.
+const PEER_LEVEL_MIN: u32 = 27;
 /// Maximum problems with one code: one for each member.
 const PER_CODE_MAX: usize = MEMBERS_MAX;
 
@@ -145,7 +145,7 @@ fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
             && facts.has_leader
             && node.is_reachable
         {
-            found.add(Code::UnsupportedMix, name, format!("{name} runs {version}, but its peers need 0.14.0 or later"));
+            found.add(Code::UnsupportedMix, name, format!("{name} runs {version}, but its peers need 0.15.0 or later"));
         }
         if let Some(address) = &node.unreachable_address {
             found.add(Code::AddressUnreachable, name, format!("{name} runs, but cannot be dialed at {address}"));
