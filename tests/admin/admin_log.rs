@@ -36,7 +36,7 @@ fn assert_complete(lines: &[Value]) -> &str {
 
 #[test]
 fn reads_writes_denials_and_disclosures_are_logged_without_their_content() {
-    let mut cluster = Cluster::first("admin_log = './admin.log'\nlog_format = 'json'");
+    let mut cluster = Cluster::single("admin_log = './admin.log'\nlog_format = 'json'");
     let (ctl, folder) = (cluster.ctl(), cluster.node(1).directory.clone());
     let (log, path) = (folder.join("admin.log"), |name: &str| folder.join(name).display().to_string());
     ctl.apply("consumers: { acme: { note: planted } }");
@@ -96,7 +96,7 @@ fn reads_writes_denials_and_disclosures_are_logged_without_their_content() {
 
 #[test]
 fn a_deleted_file_is_created_again_before_secrets_leave() {
-    let cluster = Cluster::first("admin_log = './admin.log'");
+    let cluster = Cluster::single("admin_log = './admin.log'");
     let log = cluster.node(1).directory.join("admin.log");
     wait_for_line(&log, &json!({ "event": "start" }));
     fs::remove_file(&log).unwrap();
@@ -106,7 +106,7 @@ fn a_deleted_file_is_created_again_before_secrets_leave() {
 
 #[test]
 fn by_default_the_lines_are_in_the_nodes_log_at_any_level_and_each_run_is_numbered() {
-    let mut cluster = Cluster::first("log_level = 'off'\nlog_format = 'json'");
+    let mut cluster = Cluster::single("log_level = 'off'\nlog_format = 'json'");
     let log = cluster.node(1).directory.join("run.err");
     for _ in 0..5 {
         assert_ne!(cluster.ctl().run(["keys", "revoke", "aaaaaaaaaaaaaaaa"]).code, 0);

@@ -73,7 +73,7 @@ fn audit_who_could_reports_past_access_after_it_was_removed() {
 
 #[test]
 fn every_resource_of_a_large_change_can_be_found() {
-    let cluster = tests::Cluster::first("");
+    let cluster = tests::Cluster::start(1);
     let ctl = cluster.ctl();
     let consumers: String = (1000..1200).map(|number| format!("  customer-{number}: {{}}\n")).collect();
     let applied =

@@ -36,7 +36,7 @@ fn a_full_disk_rejects_writes_until_space_is_freed() {
         return skip("mounting a small file system needs root");
     }
     let upstream = Upstream::echo();
-    let mut cluster = Cluster::first("disk_free_min = \"32MiB\"\n");
+    let mut cluster = Cluster::single("disk_free_min = \"32MiB\"\n");
     cluster.apply_example(&upstream.url());
     let filler = on_a_small_disk(cluster.node_mut(1));
 

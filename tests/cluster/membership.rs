@@ -106,7 +106,7 @@ fn another_node_takes_over_when_the_leader_is_removed() {
 
 #[test]
 fn changes_to_unknown_members_or_the_last_voter_are_refused() {
-    let cluster = Cluster::first("");
+    let cluster = Cluster::start(1);
     cluster.ctl().run_json(["members", "remove", "77"]).refused(1);
     cluster.ctl().run_json(["members", "promote", "nobody"]).refused(1);
     let refused = cluster.ctl().run_json(["members", "remove", "n1"]);

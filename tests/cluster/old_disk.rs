@@ -121,7 +121,7 @@ fn only_a_known_voter_stops_an_outdated_copy_wherever_it_has_moved() {
     restore(cluster.node_mut(2), &copy);
     cluster.node_mut(1).stop();
 
-    let other = Cluster::first("");
+    let other = Cluster::first_beside("");
     let node = cluster.node_mut(2);
     node.run_with(|command| _ = command.env("QUORATE_CLUSTER_PEERS", &other.node(1).cluster));
     let process = node.process.as_mut().unwrap();

@@ -261,7 +261,7 @@ fn the_new_fields_are_refused_until_the_upgrade_is_finalized() {
 
 #[test]
 fn explain_says_when_a_limit_would_reject_the_request() {
-    let (cluster, _upstream) = prepared(Cluster::first(""));
+    let (cluster, _upstream) = prepared(Cluster::start(1));
     let explain = || cluster.ctl().json(["explain", "GET", "/strict"]);
     assert_eq!(explain()["allowed"], true);
     assert_eq!(use_up(cluster.node(1), "/strict"), 90);

@@ -41,7 +41,7 @@ fn a_node_joins_after_two_rotations() {
 #[test]
 fn contexts_learn_each_ca_by_use_and_pem_files_last_for_one_rotation() {
     let Some(_) = programs::installed("curl") else { return };
-    let cluster = Cluster::first("");
+    let cluster = Cluster::start(1);
     let (admin, node, folder) = (cluster.ctl(), cluster.peer(), tempfile::tempdir().unwrap());
     let path = |name: &str| folder.path().join(name).display().to_string();
     admin.json([
@@ -72,7 +72,7 @@ fn contexts_learn_each_ca_by_use_and_pem_files_last_for_one_rotation() {
 
 #[test]
 fn a_rotation_names_the_join_tokens_that_it_ends() {
-    let cluster = Cluster::first("");
+    let cluster = Cluster::start(1);
     let ctl = cluster.ctl();
     let pool = || text(&ctl.json(["cluster", "join-token", "--nodes", "2"]), "id").to_owned();
     let listed = || ctl.run(["cluster", "join-token", "list"]).stdout;

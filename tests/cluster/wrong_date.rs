@@ -373,7 +373,7 @@ fn a_window_that_a_pending_step_ends_takes_no_grant_and_names_a_short_wait() {
 
 #[test]
 fn a_step_can_be_accepted_on_a_low_disk() {
-    let mut cluster = Cluster::first("");
+    let mut cluster = Cluster::start(1);
     cluster.node_mut(1).environment.push(("QUORATE_DISK_FREE_MIN", "1000000GiB".to_owned()));
     restart_all(&mut cluster, 0);
     tell_all(&cluster, 2 * DAY_MS);

@@ -80,13 +80,22 @@ impl Cluster {
         let permit = Permit::for_nodes(count);
         let mut cluster = Self { _permit: Some(permit), ..Self::begin("", environment, &change) };
         for _ in 1..count {
-            cluster.add_changed(&[], &change);
+            cluster.join_next(&[], &change);
         }
-        cluster.wait_until_voting(count.min(3));
+        // The first node votes from its start.
+        if count > 1 {
+            cluster.wait_until_voting(count.min(3));
+        }
         cluster
     }
 
-    /// Starts one node, with these lines at the top of its settings file.
+    /// Starts a node that stays alone, with these lines at the top of its settings file.
+    pub fn single(settings: &str) -> Self {
+        let permit = Permit::for_nodes(1);
+        Self { _permit: Some(permit), ..Self::first_beside(settings) }
+    }
+
+    /// Like `single`, with a permit for the nodes that the test adds.
     pub fn first(settings: &str) -> Self {
         let permit = Permit::take();
         Self { _permit: Some(permit), ..Self::first_beside(settings) }
@@ -121,6 +130,11 @@ impl Cluster {
 
     /// Like `add`, with a change of the node before it joins.
     pub fn add_changed(&mut self, arguments: &[&str], change: impl Fn(&mut Node)) -> u64 {
+        self.join_next(arguments, change);
+        self.id(&self.node(self.nodes.len()).name)
+    }
+
+    fn join_next(&mut self, arguments: &[&str], change: impl Fn(&mut Node)) {
         let mut node = self.prepare(&format!("n{}", self.nodes.len() + 1));
         change(&mut node);
         let token = self.token();
@@ -129,9 +143,7 @@ impl Cluster {
         assert_eq!(join.code, 0, "{join}");
         node.run();
         node.wait_ready();
-        let name = node.name.clone();
         self.nodes.push(node);
-        self.id(&name)
     }
 
     /// Creates the settings and directories for another node, without joining or starting it.

@@ -23,12 +23,16 @@ use tempfile::TempDir;
 
 /// Five ports for each of nine nodes, and two for the echo upstream.
 const PORTS_MAX: u16 = 47;
+/// How many nodes dev starts without `--nodes`.
+const NODES_DEFAULT: usize = 3;
 
 /// A running `quorate dev`.
 #[derive(Debug)]
 pub struct Dev {
     ready: Ready,
     process: Process,
+    /// Whether it is stopped instead of killed when it is dropped.
+    stops_gracefully: bool,
     _permit: Option<Permit>,
     _directory: TempDir,
 }
@@ -44,6 +48,14 @@ pub struct DevOptions {
     pub arguments: Vec<String>,
     /// The text of a file of faults for all nodes.
     pub faults: Option<&'static str>,
+}
+
+impl DevOptions {
+    /// How many nodes these options start.
+    fn node_count(&self) -> usize {
+        let value = self.arguments.iter().skip_while(|argument| *argument != "--nodes").nth(1);
+        value.map_or(NODES_DEFAULT, |count| count.parse().expect("a number of nodes"))
+    }
 }
 
 /// The ready file.
@@ -103,7 +115,7 @@ impl Dev {
 
     /// Waits for a permit, starts `quorate dev`, and waits for the ready file.
     pub fn start_with(options: DevOptions) -> Self {
-        let permit = Permit::take();
+        let permit = Permit::for_nodes(options.node_count());
         let mut dev = Self::start_beside(options);
         dev._permit = Some(permit);
         dev
@@ -115,8 +127,13 @@ impl Dev {
         let ready_file = directory.path().join("ready.json");
         let mut command = Self::command(&options, directory.path());
         command.arg("--ready-file").arg(&ready_file);
+        let keeps_data = command.get_args().any(|argument| argument == "--data-dir");
+        // Only dev knows the nodes that it has restarted, and a killed program writes no coverage profile.
+        let stops_gracefully = keeps_data
+            || command.get_args().any(|argument| argument == "--restart")
+            || std::env::var_os("LLVM_PROFILE_FILE").is_some();
         // Its own random choice could meet that of another test. A folder that is used again keeps its ports.
-        if !command.get_args().any(|argument| argument == "--data-dir") {
+        if !keeps_data {
             command.args(["--base-port", &free_ports(PORTS_MAX).to_string()]);
         }
         // Keep its temporary files inside our directory, so that they are removed with it.
@@ -128,7 +145,7 @@ impl Dev {
             // The file is written atomically, so it is complete if it exists.
             Ok::<_, std::io::Error>(serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}")))
         });
-        Self { ready, process, _permit: None, _directory: directory }
+        Self { ready, process, stops_gracefully, _permit: None, _directory: directory }
     }
 
     /// The command line for these options.
@@ -226,15 +243,26 @@ impl Drop for Dev {
         if std::thread::panicking() {
             eprintln!("{}", self.process.tail());
         }
-        // SIGTERM lets the process stop its nodes by itself. Nodes that are left after that are killed.
-        self.process.signal(Signal::TERM);
-        let started = Instant::now();
-        while self.process.ended().is_none() && started.elapsed() < Duration::from_secs(3) {
-            sleep(Duration::from_millis(20));
+        if self.stops_gracefully {
+            // SIGTERM lets the process stop its nodes by itself. Nodes that are left after that are killed.
+            self.process.signal(Signal::TERM);
+            wait_briefly(|| self.process.ended().is_some());
+        } else {
+            self.process.kill();
         }
         for node in &self.ready.nodes {
             node.kill();
         }
+        // A node that still writes could keep its folder from being removed.
+        wait_briefly(|| !self.ready.nodes.iter().any(|node| process::is_alive(node.pid)));
+    }
+}
+
+/// Waits up to 3 s for the condition. It never panics, since the test may be panicking already.
+fn wait_briefly(mut is_done: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !is_done() && started.elapsed() < Duration::from_secs(3) {
+        sleep(Duration::from_millis(20));
     }
 }
 

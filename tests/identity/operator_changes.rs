@@ -8,7 +8,7 @@ use tests::{
 
 #[test]
 fn an_operator_is_reissued_until_it_is_revoked() {
-    let cluster = Cluster::first("");
+    let cluster = Cluster::start(1);
     let (admin, folder) = (cluster.ctl(), tempfile::tempdir().unwrap());
     let path = |name: &str| folder.path().join(name).display().to_string();
     let reads = |file: &str| Ctl::new(path(file)).run_json(["members", "list"]);
@@ -46,7 +46,7 @@ fn an_operator_is_reissued_until_it_is_revoked() {
 
 #[test]
 fn a_context_that_is_copied_for_each_run_warns_before_it_expires() {
-    let cluster = Cluster::first("");
+    let cluster = Cluster::start(1);
     let folder = tempfile::tempdir().unwrap();
     let [secret, copy] = ["secret", "copy"].map(|name| folder.path().join(name));
     let create = ["operators", "create", "ci", "--role", "viewer", "--expires", "20s", "--renew", "--out"];
@@ -61,7 +61,7 @@ fn a_context_that_is_copied_for_each_run_warns_before_it_expires() {
 
 #[test]
 fn discarded_renewals_do_not_displace_a_reissued_certificate() {
-    let cluster = Cluster::first("");
+    let cluster = Cluster::start(1);
     let folder = tempfile::tempdir().unwrap();
     let [secret, copy, next] = ["secret", "copy", "next"].map(|name| folder.path().join(name));
     let create = ["operators", "create", "ci", "--role", "viewer", "--expires", "20min", "--renew", "--out"];
@@ -76,7 +76,7 @@ fn discarded_renewals_do_not_displace_a_reissued_certificate() {
 
 #[test]
 fn a_sign_up_warns_of_a_mistyped_plan_but_not_of_a_usual_one() {
-    let cluster = Cluster::first("");
+    let cluster = Cluster::start(1);
     let ctl = cluster.ctl();
     ctl.apply("limits: { plan: { quota: 10/month, per: consumer, plans: { pro: { quota: 100/month } } } }");
     let warns = |name: &str, plan: &str| {

@@ -28,7 +28,7 @@ fn an_operator_logs_in_through_an_identity_provider() {
     let Some(provider) = IdentityProvider::start() else { return };
     let log = tempfile::NamedTempFile::new().unwrap();
     let cluster = Cluster::start_with(
-        3,
+        1,
         &[
             ("QUORATE_OPERATOR_LOGIN_ISSUER", &provider.issuer()),
             ("QUORATE_OPERATOR_LOGIN_CLIENT_ID", "quoratectl"),

@@ -363,7 +363,7 @@ fn the_terraform_provider_supports_every_resource_kind() {
 fn an_interrupted_apply_records_every_key_that_it_created() {
     const KEYS: usize = 300;
     let Some(program) = programs::installed("tofu") else { return };
-    let cluster = Cluster::first("");
+    let cluster = Cluster::start(1);
     cluster.ctl().apply("consumers: { acme: {} }");
     let terraform = Terraform::new(program, &cluster, &[]);
     let provider = CONFIGURATION.split_once("variable").unwrap().0;

@@ -162,7 +162,7 @@ fn attacks_do_not_reach_the_upstream() {
 #[test]
 fn api_traffic_passes_the_stock_rules_and_is_inspected() {
     let Some(rules) = programs::core_rule_set() else { return };
-    let arguments = ["--firewall-rules", rules.to_str().unwrap()].map(str::to_owned).into();
+    let arguments = ["--nodes", "1", "--firewall-rules", rules.to_str().unwrap()].map(str::to_owned).into();
     let dev = Dev::start_with(DevOptions { arguments, ..DevOptions::default() });
     let upstream = Upstream::with(|seen| Reply { body: seen.body.clone(), ..Reply::default() });
     dev.ctl().apply(&resources(&upstream));

@@ -19,7 +19,7 @@ fn logged(node: &Node, call: Call) -> Value {
 
 #[test]
 fn a_line_has_the_host_and_the_headers_as_bounded_text_without_secrets() {
-    let cluster = Cluster::first("access_log_host = true\naccess_log_headers = ['User-Agent', 'Referer', 'X-Note']");
+    let cluster = Cluster::single("access_log_host = true\naccess_log_headers = ['User-Agent', 'Referer', 'X-Note']");
     cluster.ctl().apply(&format!(
         "consumers: {{ acme: {{}} }}\nroutes: {{ shop: {{ hosts: ['*.shop.test'], paths: [/a], {OPEN} }} }}"
     ));
@@ -54,7 +54,7 @@ fn a_line_has_the_host_and_the_headers_as_bounded_text_without_secrets() {
 
 #[test]
 fn a_header_in_which_a_route_has_accepted_credentials_is_withheld_on_every_path() {
-    let cluster = Cluster::first("access_log_headers = ['X-Partner', 'X_Ticket', 'X-Note']");
+    let cluster = Cluster::single("access_log_headers = ['X-Partner', 'X_Ticket', 'X-Note']");
     let call = || get("/other").header("x-partner", "a").header("x_ticket", "b").header("x-note", "c");
     let line = logged(cluster.node(1), call());
     assert_eq!(line["headers"], json!({ "x-partner": "a", "x_ticket": "b", "x-note": "c" }));

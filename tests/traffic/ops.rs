@@ -171,7 +171,7 @@ fn a_node_notifies_systemd_and_drains_on_sigterm() {
 #[test]
 fn the_access_log_records_requests_without_credentials() {
     let upstream = Upstream::echo();
-    let cluster = Cluster::first("");
+    let cluster = Cluster::start(1);
     cluster.apply_example(&upstream.url());
     let made = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
     let key = text(&made, "key");

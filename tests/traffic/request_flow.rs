@@ -173,7 +173,7 @@ fn hop_by_hop_headers_are_not_forwarded() {
 #[test]
 fn forwarded_headers_are_accepted_only_from_trusted_proxies() {
     let upstream = Upstream::echo();
-    let mut cluster = Cluster::first("");
+    let mut cluster = Cluster::start(1);
     cluster.apply_example(&upstream.url());
     let spoofed = || {
         get("/open/x")

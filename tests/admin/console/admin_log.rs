@@ -9,7 +9,7 @@ use tests::{Cluster, Ctl, client::get, free_port::free_port};
 #[test]
 fn the_console_logs_sessions_pages_and_a_revoked_operator_and_summarizes_polling() {
     let bind = format!("127.0.0.1:{}", free_port());
-    let mut cluster = Cluster::first(&format!("admin_log = './admin.log'\nconsole.bind = '{bind}'"));
+    let mut cluster = Cluster::single(&format!("admin_log = './admin.log'\nconsole.bind = '{bind}'"));
     let folder = cluster.node(1).directory.clone();
     let (log, context) = (folder.join("admin.log"), folder.join("ann.toml"));
     cluster.ctl().json(["operators", "create", "ann", "--role", "viewer", "--out", context.to_str().unwrap()]);

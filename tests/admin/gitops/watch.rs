@@ -463,7 +463,7 @@ fn a_watch_shows_its_progress_to_people_only() {
 #[test]
 fn a_deleted_certificate_is_restored_when_the_requests_for_its_host_vanish() {
     let address = format!("127.0.0.1:{}", free_port());
-    let cluster = Cluster::first(&format!("gateway_tls.bind = \"{address}\"\n"));
+    let cluster = Cluster::single(&format!("gateway_tls.bind = \"{address}\"\n"));
     let (ctl, own) = (cluster.ctl(), rcgen::generate_simple_self_signed(["shop.test".to_owned()]).unwrap());
     let file = |body: &str| {
         format!(

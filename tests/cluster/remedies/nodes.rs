@@ -118,7 +118,7 @@ pub(super) fn disk_low(row: Row) -> Option<Cured> {
         skip("mounting a small file system needs root");
         return None;
     }
-    let mut cluster = Cluster::first("disk_free_min = \"32MiB\"\n");
+    let mut cluster = Cluster::single("disk_free_min = \"32MiB\"\n");
     let filler = on_a_small_disk(cluster.node_mut(1));
     fill(&filler, 16 << 20);
     row.cure(&cluster.ctl(), "free up space", || fs::remove_file(filler).unwrap())
