@@ -7,22 +7,23 @@ It needs Debian, micromamba, Node.js 26, git, curl and openssl. It installs the 
 by default ~/.cache/quorate-applications. Only a missing skopeo is installed system-wide, which needs root.
 """
 
-import contextlib
+import functools
 import hashlib
 import io
 import json
 import os
 import re
 import shutil
-import signal
-import socket
 import subprocess
 import sys
 import tarfile
-import tempfile
-import time
 import traceback
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from kit import processes
+from kit.nodes import Cluster, Programs
 
 TOOLS = Path(os.environ.get("QUORATE_APPLICATIONS", Path.home() / ".cache/quorate-applications")).resolve()
 CONDA = {"weed": "seaweedfs=4.18", "etcd": "etcd=3.4", "rclone": "rclone=1.73", "gitea": "gitea=1.25"}
@@ -32,6 +33,8 @@ SECONDS_MAX = 300
 USER, PASSWORD = "tester", "only-for-this-test-7"
 ANY_PATH = ["encoded-slash", "semicolon", "empty-segment", "encoded-backslash", "encoded-percent"]
 FILE_NAMES = ["plain", "q3 + q4; final", "größe#1?.txt", "C:\\temp\\log", "saved%20page.html", "5%", "me@home,2"]
+
+wait_for = functools.partial(processes.wait_for, seconds=SECONDS_MAX)
 
 
 def install():
@@ -58,33 +61,23 @@ def install():
         os.execv(python, [python, *sys.argv])
 
 
-def wait_for(what, holds):
-    deadline = time.monotonic() + SECONDS_MAX
-    while not holds():
-        assert time.monotonic() < deadline, f"still waiting for {what}"
-        time.sleep(0.2)
-
-
 def expect(found, expected):
     assert found == expected, f"{found!r:.500} instead of {expected!r:.500}"
 
 
-class Site(contextlib.ExitStack):
+class Site(Cluster):
     """One workload's folder, processes and gateway."""
 
-    def open(self, programs):
-        self.programs, self.folder = programs, Path(self.enter_context(tempfile.TemporaryDirectory()))
+    def open(self):
         self.environment = {"PATH": f"{TOOLS}/conda/bin:{PATH}", "HOME": str(self.folder), "LANG": "C.UTF-8"}
         self.environment["NODE_PATH"] = f"{TOOLS}/node/node_modules"
         self.certificate("clients", "clients")
         signed = ["-CA", "clients.pem", "-CAkey", "clients.key", "-addext", "basicConstraints=CA:FALSE"]
         self.certificate("client", USER, *signed)
         self.write("first.json", {"consumers": {USER: {"certificates": [f"cn:{USER}"]}}})
-        ready = self.folder / "ready.json"
         options = ["--nodes=1", "--no-echo", "--config=first.json", f"--client-ca={self.folder}/clients.pem"]
-        self.start(programs / "quorate", "dev", *options, f"--ready-file={ready}", until=ready.exists)
-        facts = json.loads(ready.read_text())
-        self.key, self.ca, self.context = facts["api_key"], facts["ca"], facts["context"]
+        facts = self.start_dev(*options)
+        self.key, self.ca = facts["api_key"], facts["ca"]
         self.address = facts["nodes"][0]["gateway_tls"]
         self.url = f"https://{self.address}"
 
@@ -93,65 +86,18 @@ class Site(contextlib.ExitStack):
         resources = {"upstreams": {"app": upstream}, "routes": {"app": route | fields}}
         resources["limits"] = {"calls": {"quota": "100000/month", "per": "consumer"}}
         resources["defaults"] = {"allowance_wait": "10s"}
-        self.ctl("apply", "-f", self.write("resources.json", resources))
+        self.apply(resources)
         if "basic" in fields.get("authenticate", []):
             self.ctl("keys", "create", "--consumer", USER, "--basic-user", USER, "--password-stdin", stdin=PASSWORD)
         expect(json.loads(self.curl(f"{self.url}{prefix}/x"))["type"], "unauthenticated")
 
-    def ctl(self, *arguments, **options):
-        return self.run(self.programs / "quoratectl", "--context", self.context, *arguments, **options)
-
     def curl(self, *arguments):
-        return self.run("curl", "-sS", "--cacert", self.ca, *arguments)
+        return self.run("curl", "-sS", "--cacert", self.ca, *arguments).stdout
 
     def certificate(self, file, name, *options):
         files = ["-keyout", f"{file}.key", "-out", f"{file}.pem"]
         self.run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", *files, *options)
         return (self.folder / f"{file}.pem").read_text()
-
-    def write(self, name, content):
-        path = self.folder / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        content = json.dumps(content) if isinstance(content, (dict, list)) else content
-        path.write_bytes(content.encode() if isinstance(content, str) else content)
-        return path
-
-    def port(self):
-        """A port that stays bound, so that only a server that asks for it gets it."""
-        holder = self.enter_context(socket.socket())
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind(("127.0.0.1", 0))
-        return holder.getsockname()[1]
-
-    def run(self, *command, inside=".", stdin="", **options):
-        options |= {"cwd": self.folder / inside, "env": self.environment, "timeout": SECONDS_MAX}
-        ran = subprocess.run(
-            list(map(str, command)), input=stdin, capture_output=True, text=True, check=False, **options
-        )
-        assert ran.returncode == 0, f"{command}\n{ran.stdout}{ran.stderr}"
-        return ran.stdout
-
-    def start(self, *command, port=None, until=None, **options):
-        """Starts a process, waits for its port or a condition, and returns the file with its output."""
-
-        def listens():
-            with socket.socket() as probe:
-                return probe.connect_ex(("127.0.0.1", port)) == 0
-
-        def stop():
-            for number in (signal.SIGTERM, signal.SIGKILL):
-                with contextlib.suppress(ProcessLookupError, subprocess.TimeoutExpired):
-                    os.killpg(process.pid, number)
-                    process.wait(5)
-
-        descriptor, log = tempfile.mkstemp(dir=self.folder)
-        options |= {"cwd": self.folder, "env": self.environment, "stdout": descriptor, "stderr": descriptor}
-        process = subprocess.Popen(list(map(str, command)), stdin=subprocess.DEVNULL, start_new_session=True, **options)
-        os.close(descriptor)
-        self.callback(stop)
-        wait_for(command[0], lambda: process.poll() is not None or (until or listens)())
-        assert process.poll() is None, Path(log).read_text()[-2000:]
-        return Path(log)
 
 
 def targets(*ports, scheme="http"):
@@ -169,7 +115,7 @@ def seaweedfs(site):
     flags |= {"s3.config": site.write("users.json", {"identities": [identity]}), "s3.port.iceberg": 0, "dir": "."}
     flags |= {"ip": "127.0.0.1", "ip.bind": "127.0.0.1", "master.telemetry": "false", "volume.max": 30}
     flags |= {"master.volumeSizeLimitMB": 100, "s3.localSocket": "s3.sock", "filer.localSocket": "filer.sock"}
-    site.start("weed", "-logdir=.", "server", "-s3", *(f"-{k}={v}" for k, v in flags.items()), port=flags["s3.port"])
+    site.serve("weed", "-logdir=.", "server", "-s3", *(f"-{k}={v}" for k, v in flags.items()), port=flags["s3.port"])
     site.route(targets(flags["s3.port"]), allow_in_path=ANY_PATH, forward_key=True)
 
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
@@ -203,7 +149,7 @@ def gitea(site):
     site.run(*program, "migrate", **owner)
     user = [f"--username={USER}", f"--password={PASSWORD}", "--email=t@example.com", "--must-change-password=false"]
     site.run(*program, "admin", "user", "create", *user, **owner)
-    site.start(*program, "web", port=port, **owner)
+    site.serve(*program, "web", port=port, **owner)
     rewrite = {"path": "/{rest}", "cookies": True}
     site.route(targets(port), "/code", rewrite=rewrite, method_override=True, allow_in_path=["encoded-slash"])
     base, key = f"{site.url}/code", f"X-Api-Key: {site.key}"
@@ -241,7 +187,7 @@ def registry(site):
     for port in ports:
         storage = {"filesystem": {"rootdirectory": f"{site.folder}/data{port}"}}
         settings = {"version": "0.1", "http": {"addr": f"127.0.0.1:{port}"}, "storage": storage}
-        site.start("docker-registry", "serve", site.write(f"{port}.yml", settings), port=port)
+        site.serve("docker-registry", "serve", site.write(f"{port}.yml", settings), port=port)
     site.route(targets(ports[0]), authenticate=["basic"])
     site.write("trust/ca.crt", Path(site.ca).read_text())
     with tarfile.open(site.folder / "layer.tar.gz", "w:gz", compresslevel=1) as layer:
@@ -251,7 +197,7 @@ def registry(site):
     site.run("skopeo", "login", "--authfile=auth", "--cert-dir=trust", "-u", USER, "-p", PASSWORD, site.address)
     site.run(*copy, "--dest-cert-dir=trust", "tarball:layer.tar.gz", image)
     both = targets(*ports) | {"retry_on": [404], "balance": "round-robin"}
-    site.ctl("apply", "-f", site.write("both.json", {"upstreams": {"app": both}}))
+    site.apply({"upstreams": {"app": both}})
     for number in range(3):
         site.run(*copy, "--src-cert-dir=trust", image, f"dir:pulled{number}")
         expect(hashlib.sha256((site.folder / f"pulled{number}" / digest).read_bytes()).hexdigest(), digest)
@@ -261,7 +207,7 @@ def verdaccio(site):
     """npm has a token of its own in Authorization, so a client certificate identifies it."""
     port, rights = site.port(), {"access": USER, "publish": USER}
     settings = {"storage": "packages", "auth": {"htpasswd": {"file": "passwords"}}, "packages": {"**": rights}}
-    site.start("verdaccio", "--listen", f"127.0.0.1:{port}", "--config", site.write("npm.yaml", settings), port=port)
+    site.serve("verdaccio", "--listen", f"127.0.0.1:{port}", "--config", site.write("npm.yaml", settings), port=port)
     site.route(targets(port), authenticate=["client_certificate"], allow_in_path=["encoded-slash"])
     sign_up = ["-X", "PUT", "--json", json.dumps({"name": USER, "password": PASSWORD})]
     user = site.curl(
@@ -286,22 +232,23 @@ def etcd(site):
     port, peer = site.port(), f"http://127.0.0.1:{site.port()}"
     urls = [f"--{kind}-client-urls=http://127.0.0.1:{port}" for kind in ("listen", "advertise")]
     urls += [f"--{kind}-peer-urls={peer}" for kind in ("listen", "initial-advertise")]
-    site.start("etcd", "--name=only", f"--initial-cluster=only={peer}", *urls, port=port)
+    site.serve("etcd", "--name=only", f"--initial-cluster=only={peer}", *urls, port=port)
     upstream = targets(port) | {"protocol": "http2"}
     site.route(upstream, authenticate=["client_certificate"])
     client = ["etcdctl", "--endpoints", site.url, "--cacert", site.ca, "--cert", "client.pem", "--key", "client.key"]
     client += ["--dial-timeout=30s", "--command-timeout=30s"]
     site.run(*client, "put", "job", "queued")
-    watched = site.start(*client, "watch", "--rev=1", "job", until=lambda: True)
+    watched = site.spawn(*client, "watch", "--rev=1", "job").log
     wait_for("the first event", lambda: "queued" in watched.read_text())
     site.route(upstream, authenticate=["client_certificate"], response_timeout="40s")
     for outcome in ("SUCCESS", "FAILURE"):
-        expect(site.run(*client, "txn", stdin='value("job") = "queued"\n\nput job taken\n\n\n').split()[0], outcome)
+        ran = site.run(*client, "txn", stdin='value("job") = "queued"\n\nput job taken\n\n\n')
+        expect(ran.stdout.split()[0], outcome)
     wait_for("the second event", lambda: "taken" in watched.read_text())
-    lease = site.run(*client, "lease", "grant", 600).split()[1]
-    assert "TTL(600)" in site.run(*client, "lease", "keep-alive", "--once", lease)
+    lease = site.run(*client, "lease", "grant", 600).stdout.split()[1]
+    assert "TTL(600)" in site.run(*client, "lease", "keep-alive", "--once", lease).stdout
     site.run(*client, "snapshot", "save", "copy.db")
-    expect(json.loads(site.run("etcdctl", "snapshot", "status", "-w", "json", "copy.db"))["revision"], 3)
+    expect(json.loads(site.run("etcdctl", "snapshot", "status", "-w", "json", "copy.db").stdout)["revision"], 3)
 
 
 def webdav(site):
@@ -309,7 +256,7 @@ def webdav(site):
     port, trust = site.port(), {"ca": site.certificate("dav", "dav.internal"), "server_name": "dav.internal"}
     site.write("served/stale", "to be deleted")
     options = [f"--addr=127.0.0.1:{port}", "--cert=dav.pem", "--key=dav.key", f"--user={USER}", f"--pass={PASSWORD}"]
-    site.start("rclone", "serve", "webdav", "served", *options, port=port)
+    site.serve("rclone", "serve", "webdav", "served", *options, port=port)
     site.route(targets(port, scheme="https") | trust, authenticate=["basic"], forward_key=True, allow_in_path=ANY_PATH)
     site.run("rclone", "config", "create", "dav", "webdav", f"url={site.url}", f"user={USER}", f"pass={PASSWORD}")
     for name in FILE_NAMES:
@@ -344,22 +291,22 @@ def socket_io(site):
     """Two servers keep their sessions in memory. A client polls, or upgrades its session to a WebSocket."""
     ports = [site.port(), site.port()]
     for port in ports:
-        site.start("node", "-e", SOCKET_SERVER, port, port=port)
+        site.serve("node", "-e", SOCKET_SERVER, port, port=port)
     site.route(targets(*ports) | {"balance": "hash:cookie:io"})
-    replies = site.run("node", "-e", SOCKET_CLIENTS, site.url, site.ca, site.key).split()
+    replies = site.run("node", "-e", SOCKET_CLIENTS, site.url, site.ca, site.key).stdout.split()
     expect((len(replies), set(map(int, replies))), (72, set(ports)))
 
 
 def passes(workload, programs):
-    with Site() as site:
-        site.open(programs)
+    with Site(Programs.of(programs), seconds_max=SECONDS_MAX) as site:
+        site.open()
         try:
             workload(site)
             usage = ["-o", "json", "limits", "usage", "calls", "--subject", USER]
-            wait_for("the quota's count", lambda: re.search(r'"used": ?[1-9]', site.ctl(*usage)))
+            wait_for("the quota's count", lambda: re.search(r'"used": ?[1-9]', site.ctl(*usage).stdout))
         except Exception:  # noqa: BLE001 (the other workloads still run)
             traceback.print_exc()
-            print(site.ctl("requests", "list"), f"FAILED {workload.__name__}", sep="\n", flush=True)
+            print(site.ctl("requests", "list").stdout, f"FAILED {workload.__name__}", sep="\n", flush=True)
             return False
     print(f"ok     {workload.__name__}", flush=True)
     return True
@@ -370,7 +317,6 @@ def main():
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(workloads):
         sys.exit(f"{__doc__}\nNames: {' '.join(workloads)}")
     install()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     results = [passes(workloads[name], Path(sys.argv[1]).resolve()) for name in sys.argv[2:] or workloads]
     sys.exit(0 if all(results) else 1)
 

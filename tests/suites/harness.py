@@ -4,20 +4,19 @@ import contextlib
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 import traceback
-import urllib.request
 from pathlib import Path
 
-# Only a failure waits this long. Keycloak needs minutes to start on a busy machine.
-SECONDS_MAX = 600
+from kit.nodes import Cluster, Programs
+from kit.processes import run, wait_for
+
 # Set inside the namespaces, to the folder of the run.
 INSIDE = "QUORATE_SUITE_FOLDER"
-OUTPUT_CHARS_MAX = 3000
 
 
 def command_line(usage, names):
@@ -41,6 +40,7 @@ def isolate():
     if INSIDE in os.environ:
         run("ip", "link", "set", "lo", "up")
         os.chdir(os.environ[INSIDE])
+        tempfile.tempdir = os.environ[INSIDE]
         return
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     unshare = ["setpriv", "--pdeathsig=KILL", "unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
@@ -53,116 +53,33 @@ def isolate():
     sys.exit(inside.returncode)
 
 
-def wait_for(what, condition, seconds=SECONDS_MAX):
-    """Returns the first true value of `condition`."""
-    deadline = time.monotonic() + seconds
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
-        time.sleep(0.1)
-    return found
-
-
-def attempt(*command, stdin="", timeout=SECONDS_MAX, **options):
+def attempt(*command, **options):
     """Runs a command to its end. Its `stdout` has both outputs."""
-    options |= {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True, "errors": "replace"}
-    return subprocess.run(list(map(str, command)), input=stdin, timeout=timeout, check=False, **options)
+    return run(*command, check=False, stderr=subprocess.STDOUT, **options)
 
 
-def run(*command, **options):
-    """Returns the output of a command that must succeed."""
-    ran = attempt(*command, **options)
-    assert ran.returncode == 0, f"{' '.join(ran.args)}\n{ran.stdout[-OUTPUT_CHARS_MAX:]}"
-    return ran.stdout
+def self_signed(folder, name):
+    """Creates a certificate for 127.0.0.1. Returns its file and its key's."""
+    certificate, key = folder / f"{name}.pem", folder / f"{name}.key"
+    options = ["-newkey", "rsa:2048", "-noenc", "-subj", f"/CN={name}", "-out", certificate, "-keyout", key]
+    extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
+    run("openssl", "req", "-x509", *options, *extensions)
+    return certificate, key
 
 
-def listens(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+class ClusterOfOne(Cluster):
+    """A node with HTTPS and an access log. Unlike `quorate dev`, it has the defaults of production."""
 
+    def __init__(self, programs):
+        super().__init__(Programs.of(programs), ["--timeout", "60s"])
 
-def is_served(url):
-    try:
-        with urllib.request.urlopen(url, timeout=SECONDS_MAX):
-            return True
-    except OSError:
-        return False
-
-
-class Processes(contextlib.ExitStack):
-    """A folder, ports and background processes, which all end with the `with` block."""
-
-    def __init__(self):
-        super().__init__()
-        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory(dir="."))).resolve()
-
-    def port(self):
-        """A port that the kernel picks. It stays bound, so that no outgoing connection takes it."""
-        holder = self.enter_context(socket.socket())
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind(("127.0.0.1", 0))
-        return holder.getsockname()[1]
-
-    def certificate(self, name):
-        """Creates a self-signed certificate for 127.0.0.1. Returns its file and its key's."""
-        certificate, key = self.folder / f"{name}.pem", self.folder / f"{name}.key"
-        options = ["-newkey", "rsa:2048", "-noenc", "-subj", f"/CN={name}", "-out", certificate, "-keyout", key]
-        extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
-        run("openssl", "req", "-x509", *options, *extensions)
-        return certificate, key
-
-    def start(self, *command, **options):
-        """Returns the process. Its `log` is the file with its output."""
-        descriptor, log = tempfile.mkstemp(dir=self.folder)
-        options |= {"stdin": subprocess.DEVNULL, "stdout": descriptor, "stderr": descriptor, "process_group": 0}
-        process = subprocess.Popen(list(map(str, command)), **options)
-        os.close(descriptor)
-        process.log = Path(log)
-
-        @self.callback
-        def stop():
-            if process.poll() is None:
-                os.killpg(process.pid, signal.SIGKILL)
-                process.wait()
-
-        return process
-
-    def serve(self, *command, until, **options):
-        """Starts a server, and waits until it is ready."""
-        process = self.start(*command, **options)
-        wait_for(f"{command[0]} is ready", lambda: process.poll() is not None or until())
-        assert process.poll() is None, f"{command[0]} has exited\n{process.log.read_text()[-OUTPUT_CHARS_MAX:]}"
-        return process
-
-
-class Node:
-    """A cluster of one, from `init` and `run`. Unlike `quorate dev`, it has the defaults of production."""
-
-    def __init__(self, processes, programs, settings=""):
-        self.programs, self.folder = programs, processes.folder
-        self.plain_port, self.tls_port, cluster_port, ops_port = (processes.port() for _ in range(4))
-        self.certificate, key = processes.certificate("gateway")
-        file = self.folder / "node.toml"
-        file.write_text(f"""
-            name = "node"
-            data_dir = "data"
-            access_log = "./access.log"
-            gateway.bind = "127.0.0.1:{self.plain_port}"
-            gateway_tls.bind = "127.0.0.1:{self.tls_port}"
-            gateway_tls.certificates = [{{ certificate = "{self.certificate}", key = "{key}" }}]
-            cluster.bind = "127.0.0.1:{cluster_port}"
-            ops.bind = "127.0.0.1:{ops_port}"
-            \n{settings}""")
-        run(programs / "quorate", "init", "--config", file, "--context-dir", self.folder / "admin")
-        [self.context] = self.folder.glob("admin/*.toml")
-        ready = f"http://127.0.0.1:{ops_port}/readyz"
-        self.process = processes.serve(programs / "quorate", "run", "--config", file, until=lambda: is_served(ready))
-
-    def quoratectl(self, context=None):
-        """The start of a command line, by default for the first admin."""
-        return [str(self.programs / "quoratectl"), "--context", str(context or self.context), "--timeout", "60s"]
-
-    def apply(self, resources):
-        run(*self.quoratectl(), "apply", "-f", "-", stdin=resources)
+    def start(self, toml=""):
+        self.tls_port = self.port()
+        self.certificate, key = self_signed(self.folder, "gateway")
+        tls = {"bind": f"127.0.0.1:{self.tls_port}", "certificates": [{"certificate": self.certificate, "key": key}]}
+        settings = {"access_log": self.folder / "access.log", "gateway_tls": tls}
+        self.node = self.add_node("node", settings | tomllib.loads(toml))
+        self.start_nodes()
 
     def reason(self, request_id):
         """Why the node rejected a request, by its access log."""

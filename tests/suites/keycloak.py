@@ -14,14 +14,19 @@ import base64
 import json
 import re
 import ssl
+import sys
 import tomllib
+from pathlib import Path
 from urllib.parse import quote
 from xml.etree import ElementTree
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 import keycloak_server
-from harness import Processes, Results, attempt, command_line, isolate, run, wait_for
+from harness import ClusterOfOne, Results, attempt, command_line, isolate
 from keycloak_server import PASSWORD, Browser, Form, admin_token, send, token_by_browser
 from keycloak_site import PAGE, Guide, Site, table
+from kit.processes import Processes, wait_for
 
 ADMITTED = "200"
 DEVICE_GRANT = "oauth2.device.authorization.grant.enabled"
@@ -45,7 +50,7 @@ def labels(site):
 
 def tokens(site):
     realm, guide = site.realm, site.guide
-    site.node.apply(guide.resources)
+    site.cluster.apply(guide.resources)
     site.check("a token without the mapper is rejected", site.order(), "401 other-audience")
     site.add_audience("web", guide.audience)
     site.check("a user with the role is admitted", site.order(), ADMITTED)
@@ -64,14 +69,15 @@ def tokens(site):
 
 def default_audience(site):
     """Without a mapper the audience is `account`, for every client. Listing it would admit them all."""
-    site.node.apply(site.guide.resources)
+    site.cluster.apply(site.guide.resources)
     site.add_audience("web", site.guide.audience)
     site.realm.add_application("other")
     site.check("the page's audience is admitted", site.order(), ADMITTED)
-    explain = [*site.node.quoratectl(), "explain", "--token", "-", "GET", f"{site.url}/orders/7"]
+    explain = [*site.cluster.quoratectl(), "explain", "--token", "-", "GET", f"{site.url}/orders/7"]
     explained = attempt(*explain, stdin=site.realm.access_token("other", "alice")).stdout
     site.check("explain sends the operator to the provider", explained, says("have the provider add"))
-    applied = attempt(*site.node.quoratectl(), "apply", "-f", "-", stdin=site.guide.with_issuer("audiences: [account]"))
+    of_account = site.guide.with_issuer("audiences: [account]")
+    applied = attempt(*site.cluster.quoratectl(), "apply", "-f", "-", stdin=of_account)
     site.check(
         "apply rejects `account`", f"exit {applied.returncode}: {applied.stdout}", rejected_with("Audience mapper")
     )
@@ -84,7 +90,7 @@ def id_tokens(site):
     realm.add_application(client)
     site.add_audience(client, site.guide.audience)
     realm.add_user("bob", "barred")
-    site.node.apply(site.guide.resources)
+    site.cluster.apply(site.guide.resources)
     site.bar("barred")
     issued = realm.tokens(client, "bob")
     site.check("an access token is admitted", site.order(client=client), ADMITTED)
@@ -100,9 +106,9 @@ def client_roles(site, row):
     for user, client in (("bob", "orders-api"), ("carol", "web")):
         realm.add_user(user)
         realm.grant(user, guide.role, client)
-    site.node.apply(guide.resources)
+    site.cluster.apply(guide.resources)
     site.check("a client's role does not count at first", site.order("bob"), "403 not-permitted")
-    site.node.apply(guide.with_issuer(guide.value("`(roles: .+?)`", row).replace("CLIENT", "orders-api")))
+    site.cluster.apply(guide.with_issuer(guide.value("`(roles: .+?)`", row).replace("CLIENT", "orders-api")))
     site.check("it counts with the row's field", site.order("bob"), ADMITTED)
     site.check("another client's role does not", site.order("carol"), "403 not-permitted")
     site.check("the realm's role no longer does", site.order("alice"), "403 not-permitted")
@@ -114,9 +120,9 @@ def introspection(site, row):
     url = guide.value("`url` is `(.+?)`", row).replace("ISSUER", realm.issuer)
     realm.add_client(client, secret=PASSWORD)
     site.add_audience("web", guide.audience)
-    run(*site.node.quoratectl(), "secrets", "set", "keycloak", stdin=PASSWORD)
+    site.cluster.ctl("secrets", "set", "keycloak", stdin=PASSWORD)
     settings = {"url": url, "client_id": client, "client_secret": "secret:keycloak"}
-    site.node.apply(guide.with_issuer(f"introspection: {json.dumps(settings)}"))
+    site.cluster.apply(guide.with_issuer(f"introspection: {json.dumps(settings)}"))
     site.check("a token without the second mapper is rejected", site.order(), "401 inactive-token")
     site.add_audience("web", client)
     site.check("with it, a user with the role is admitted", site.order(), ADMITTED)
@@ -132,7 +138,7 @@ def mcp(site, row):
     realm, guide, resource = site.realm, site.guide, f"{site.url}/mcp"
     guide.value("`resource`, in an Audience mapper and in `audiences`", row)
     site.add_audience("web", guide.audience)
-    site.node.apply(guide.with_issuer(f'audiences: [{guide.audience}, "{resource}"]'))
+    site.cluster.apply(guide.with_issuer(f'audiences: [{guide.audience}, "{resource}"]'))
     route = {"paths": ["/mcp"], "upstream": "orders", "authenticate": ["token:keycloak"], "mcp": {"resource": resource}}
     site.add(routes={"mcp": route}, policies={"mcp": 'permit(principal, action, resource == Route::"mcp");'})
     site.check("the API's token is admitted to the API", site.order(), ADMITTED)
@@ -153,7 +159,7 @@ def mcp(site, row):
 def rfc9068(site, row):
     realm, guide = site.realm, site.guide
     site.add_audience("web", guide.audience)
-    site.node.apply(guide.with_issuer(row))
+    site.cluster.apply(guide.with_issuer(row))
     site.check("a default token is rejected", site.order(), "401 other-token-type")
     guide.value(r"`at\+jwt` header type", row)
     realm.change_client("web", attributes={"access.token.header.type.rfc9068": "true"})
@@ -202,7 +208,7 @@ def add_saml_client(site, roles):
     descriptor = ElementTree.fromstring(send("GET", f"{realm.issuer}/protocol/saml/descriptor").text)
     pem = ssl.DER_cert_to_PEM_cert(base64.b64decode(descriptor.findtext(".//{*}X509Certificate")))
     site.add(issuers={"own": {"issuer": "https://api.example.com", "audiences": ["orders"], "jwks_url": "cluster"}})
-    site.node.apply(guide.with_issuer(roles, f"saml: {json.dumps(pem)}").replace("token:keycloak", "token:own"))
+    site.cluster.apply(guide.with_issuer(roles, f"saml: {json.dumps(pem)}").replace("token:keycloak", "token:own"))
     route = {"paths": ["/token"], "methods": ["POST"], "exchange": {"issuer": "own"}, "policies": "off"}
     site.add(routes={"token": route | {"authenticate": ["token:keycloak"]}})
 
@@ -232,8 +238,8 @@ def exchange(site, xml):
 
 def behind_the_gateway(site, row):
     """The gateway terminates TLS. Keycloak's URLs must name the gateway, which also fetches the keys through itself."""
-    realm, guide, ca = site.realm, site.guide, site.node.certificate
-    front = f"https://127.0.0.1:{site.node.tls_port}"
+    realm, guide, ca = site.realm, site.guide, site.cluster.certificate
+    front = f"https://127.0.0.1:{site.cluster.tls_port}"
     issuer = realm.issuer.replace(realm.server, front)
     route = {"paths": ["/realms/{*rest}", "/admin/{*rest}"], "upstream": "keycloak", "authenticate": ["none"]}
     site.add(upstreams={"keycloak": {"targets": [realm.server]}}, routes={"keycloak": route})
@@ -242,7 +248,7 @@ def behind_the_gateway(site, row):
     site.check("the issuer is the gateway's URL, whatever a client claims", discovered["issuer"], issuer)
 
     site.add_audience("web", guide.audience)
-    site.node.apply(guide.with_issuer(f"ca: {json.dumps(ca.read_text())}").replace(realm.server, front))
+    site.cluster.apply(guide.with_issuer(f"ca: {json.dumps(ca.read_text())}").replace(realm.server, front))
     token = token_by_browser(issuer, "web", "alice", ca=ca)
     site.check("a login through the gateway is admitted", site.get(token), ADMITTED)
     site.check("a token from Keycloak's own address is rejected", site.order(), "401 unknown-issuer")
@@ -255,7 +261,7 @@ def behind_the_gateway(site, row):
     site.check("the admin API reads a role", read(guide.role), ADMITTED)
     site.check("a role with a slash is rejected", read("sales/europe"), "400 path")
     field = guide.value("`(allow_in_path: .+?)`", row)
-    site.node.apply(f"routes: {{ keycloak: {json.dumps(route).removesuffix('}')}, {field} }} }}")
+    site.cluster.apply(f"routes: {{ keycloak: {json.dumps(route).removesuffix('}')}, {field} }} }}")
     site.check("with the row's field, it is read", read("sales/europe"), ADMITTED)
 
 
@@ -293,7 +299,7 @@ def revoked_operator(site):
     site.check("she logs in", site.log_in("ada"), says("Logged in as ada@example.com"))
     site.realm.change_user("ada", email="ada.second@example.com")
     site.check("she keeps her name with a new address", site.log_in("ada"), says("Logged in as ada@example.com"))
-    run(*site.node.quoratectl(), "operators", "revoke", "ada@example.com", "--yes")
+    site.cluster.ctl("operators", "revoke", "ada@example.com", "--yes")
     site.check("the revocation ends her access", site.administers("ada"), False)
     site.realm.change_user("ada", email="ada.third@example.com")
     site.check("another address does not bring her back", site.log_in("ada"), rejected_with("was revoked"))
@@ -327,8 +333,8 @@ def execute(selected, programs, server):
         results.fail(PAGE.name, f"The row {row!r} has no case.")
     for case in CASES:
         if case.__name__ in selected:
-            with results.part(case.__name__), Processes() as processes:
-                site = Site(processes, programs, guide, server, results)
+            with results.part(case.__name__), ClusterOfOne(programs) as cluster:
+                site = Site(cluster, guide, server, results)
                 if case in ROWS:
                     case(site, ROWS[case])
                 else:

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import parse_qsl, quote, urlencode, urljoin, urlsplit
 
-from harness import SECONDS_MAX, is_served
+from kit.processes import SECONDS_MAX, fetch
 
 VERSION = "26.7.3"
 DEPENDENCY_PLUGIN = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0"
@@ -54,12 +54,12 @@ def install():
 def start(processes, *options):
     """Returns the server's URL."""
     port = processes.port()
-    url = f"http://127.0.0.1:{port}"
+    address = f"127.0.0.1:{port}"
     listener = ["--http-enabled=true", "--http-host=127.0.0.1", f"--http-port={port}", "--hostname-strict=false"]
     admin = {"KC_BOOTSTRAP_ADMIN_USERNAME": "admin", "KC_BOOTSTRAP_ADMIN_PASSWORD": PASSWORD}
     command = [HOME / "bin/kc.sh", "start", "--optimized", "--cache=local", *listener, *options]
-    processes.serve(*command, env=os.environ | JAVA | admin, until=lambda: is_served(f"{url}/realms/master"))
-    return url
+    processes.serve(*command, environment=JAVA | admin, until=lambda: fetch(address, "/realms/master")[0] == 200)
+    return f"http://{address}"
 
 
 @dataclass

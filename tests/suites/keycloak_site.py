@@ -8,8 +8,9 @@ import threading
 import tomllib
 from pathlib import Path
 
-from harness import SECONDS_MAX, Node, attempt, wait_for
+from harness import attempt
 from keycloak_server import Browser, Realm, send
+from kit.processes import SECONDS_MAX, wait_for
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/keycloak.md"
 PAGE_SERVER = "https://id.example.com"
@@ -64,20 +65,20 @@ class Orders(http.server.BaseHTTPRequestHandler):
 class Site:
     """One case's realm and node. The realm has the client `web` and the user `alice`, who has the page's role."""
 
-    def __init__(self, processes, programs, guide, server, results):
-        self.processes, self.guide, self.results = processes, guide, results
-        self.realm = processes.enter_context(Realm(server, guide.realm))
+    def __init__(self, cluster, guide, server, results):
+        self.cluster, self.guide, self.results = cluster, guide, results
+        self.realm = cluster.enter_context(Realm(server, guide.realm))
         self.realm.add_application("web")
         self.realm.add_user("alice", guide.role)
-        self.node = Node(processes, programs, guide.login)
-        self.url = f"http://127.0.0.1:{self.node.plain_port}"
-        orders = processes.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Orders))
+        cluster.start(guide.login)
+        self.url = f"http://127.0.0.1:{cluster.node.port}"
+        orders = cluster.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Orders))
         threading.Thread(target=orders.serve_forever, daemon=True).start()
-        processes.callback(orders.shutdown)
+        cluster.callback(orders.shutdown)
         self.add(upstreams={"orders": {"targets": [f"http://127.0.0.1:{orders.server_port}"]}})
 
     def add(self, **resources):
-        self.node.apply(json.dumps(resources))
+        self.cluster.apply(resources)
 
     def add_audience(self, client, audience):
         self.realm.add_mapper(client, "Audience", {"Included Custom Audience": audience})
@@ -89,7 +90,7 @@ class Site:
 
     def outcome(self, response):
         """The status, and the node's reason if it has rejected the request."""
-        reason = response.status >= 400 and self.node.reason(response.headers["X-Request-Id"])
+        reason = response.status >= 400 and self.cluster.reason(response.headers["X-Request-Id"])
         return f"{response.status} {reason}" if reason else str(response.status)
 
     def get(self, token, path="/orders/7"):
@@ -106,11 +107,11 @@ class Site:
 
     def log_in(self, user):
         """Runs `quoratectl login`, and approves it in a browser. Returns its output."""
-        admin = tomllib.loads(self.node.context.read_text())
-        context = self.node.context.with_stem(user)
+        admin = tomllib.loads(self.cluster.context.read_text())
+        context = self.cluster.context.with_stem(user)
         context.touch(0o600)
         context.write_text("".join(f"{name} = {json.dumps(admin[name])}\n" for name in ("endpoints", "voters", "ca")))
-        login = self.processes.start(*self.node.quoratectl(context), "login")
+        login = self.cluster.spawn(*self.cluster.quoratectl(context), "login")
         wait_for("a code", lambda: login.poll() is not None or "shows the code" in login.log.read_text())
         if address := re.search(r"open (http\S+)", login.log.read_text()):
             browser = Browser()
@@ -120,7 +121,7 @@ class Site:
 
     def administers(self, user):
         """Whether the user's context can do what only an admin may."""
-        quoratectl = self.node.quoratectl(self.node.context.with_stem(user))
+        quoratectl = self.cluster.quoratectl(self.cluster.context.with_stem(user))
         return attempt(*quoratectl, "cluster", "join-token").returncode == 0
 
     def check(self, what, found, expected):

@@ -26,7 +26,10 @@ from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree
 
-from harness import OUTPUT_CHARS_MAX, Node, Processes, Results, attempt, command_line, isolate, listens
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from harness import ClusterOfOne, Results, attempt, command_line, isolate, self_signed
+from kit.processes import OUTPUT_CHARS_MAX, must_run
 from protocols_adapter import Gateway
 
 CACHE = Path(os.environ.get("QUORATE_PROTOCOL_SUITES", Path.home() / ".cache/quorate-protocol-suites")).resolve()
@@ -154,13 +157,13 @@ def interop(gateway, processes, tls):
     """With `tls`, both sides of the node have TLS."""
     port = processes.port()
     server, client = [f"--port={port}"], ["--server_host=127.0.0.1", f"--server_port={gateway.port(tls)}"]
-    certificate, key = processes.certificate("upstream")
+    certificate, key = self_signed(processes.folder, "upstream")
     if tls:
         trusted = processes.folder / "trusted.pem"
         trusted.write_text(gateway.certificate)
         server += ["--use_tls", f"--tls_cert_file={certificate}", f"--tls_key_file={key}"]
         client += ["--use_tls", "--use_test_ca", f"--ca_file={trusted}"]
-    processes.serve(GRPC.folder / "server", *server, until=lambda: listens(port))
+    processes.serve(GRPC.folder / "server", *server, port=port)
     gateway.forward_to(port, 2, certificate.read_text() if tls else "")
 
     # The soak cases must not measure the load of this machine.
@@ -276,11 +279,12 @@ def main():
     results = Results()
     for name in selected:
         _, suite, expected = SUITES[name]
-        with results.part(name), Processes() as processes:
-            node = Node(processes, programs)
-            gateway = Gateway(node.quoratectl(), node.plain_port, node.tls_port, node.certificate.read_text())
-            judge(name, suite(gateway, processes), expected, results)
-            assert node.process.poll() is None, f"the node has exited\n{node.process.log.read_text()}"
+        with results.part(name), ClusterOfOne(programs) as cluster:
+            cluster.start()
+            node = cluster.node
+            gateway = Gateway(cluster.quoratectl(), node.port, cluster.tls_port, cluster.certificate.read_text())
+            judge(name, suite(gateway, cluster), expected, results)
+            must_run(node.process)
     results.finish()
 
 

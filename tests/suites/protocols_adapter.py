@@ -14,7 +14,9 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import run
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from kit.processes import run
 
 # Field numbers, from the suite's server_compat.proto and client_compat.proto.
 HTTP_VERSION = 2
