@@ -9,7 +9,8 @@ import textwrap
 import time
 import uuid
 
-from cluster import Cluster, Node
+from cluster import Cluster
+from kit.nodes import Node
 from signing import hs256
 from web import SECONDS_MAX, Reply, Request, Response, Server, echo, send
 

@@ -1,12 +1,13 @@
 """The two upgrades. One takes the changelog's steps. The other omits them, to prove that each case needs its step."""
 
-import json
 import re
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 from case import SIGNING_SECRET, Case, Stops
-from cluster import Cluster, Failed, Node
+from cluster import Cluster
+from kit.nodes import Node
+from kit.processes import Failed
 from results import Results
 from web import Rejected
 
@@ -41,7 +42,7 @@ class Journey:
         self.cases = [kind(self.cluster) for kind in self.kinds]
         self.cluster.start()
         self.cluster.ctl("secrets", "set", "signing", stdin=SIGNING_SECRET)
-        self.cluster.apply(json.dumps({"upstreams": {case.name: {"targets": [case.server]} for case in self.cases}}))
+        self.cluster.apply({"upstreams": {case.name: {"targets": [case.server]} for case in self.cases}})
         self.each(lambda case: case.install())
 
     def enter(self, stage: str):

@@ -9,9 +9,10 @@ of 0.14.0, by default where tests/harness/releases.rs builds them. It needs open
 
 import os
 import resource
-import signal
 import sys
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 import notes
 from cases import CASES
@@ -38,9 +39,6 @@ def main(parts: list[str]) -> int:
     if not chosen:
         sys.exit("no such case. The cases are: " + ", ".join(case.name for case in CASES))
     old, new = programs()
-    # An exit unwinds the stack, which stops the nodes.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: sys.exit("stopped by a signal"))
     # One case holds more than 2,000 sockets.
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))

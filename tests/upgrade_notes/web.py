@@ -1,18 +1,22 @@
 """HTTP for the cases: a client for the gateway, and the servers behind it."""
 
 import contextlib
+import functools
 import http.client
 import http.server
 import json
 import threading
-import time
 from dataclasses import dataclass, field
 from email.message import Message
+
+from kit import processes
 
 # Long enough for unoptimised programs on a busy machine.
 SECONDS_MAX = 120
 # These say nothing about an upgrade note, so they must not count as a rejection that a case expects.
 TROUBLES = {"isolated", "overloaded", "limit-unavailable", "no-route"}
+
+wait_for = functools.partial(processes.wait_for, seconds=SECONDS_MAX)
 
 
 class Rejected(Exception):
@@ -22,15 +26,6 @@ class Rejected(Exception):
 def expect(holds, otherwise: str):
     if not holds:
         raise Rejected(otherwise)
-
-
-def wait_for(what: str, condition):
-    deadline = time.monotonic() + SECONDS_MAX
-    while not (found := condition()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"still waiting for {what}")
-        time.sleep(0.05)
-    return found
 
 
 @dataclass

@@ -4,7 +4,8 @@ import json
 from pathlib import Path
 
 from case import Case, Stops
-from cluster import Cluster, Failed, run
+from cluster import Cluster
+from kit.processes import Failed
 from web import Reply, expect
 
 CORE_RULE_SET = Path("/usr/share/modsecurity-crs/rules")
@@ -126,12 +127,12 @@ class OwnFirewallRule(BehindFirewall):
         (self.rules / "REQUEST-900-EXCLUSION-RULES-BEFORE-CRS.conf").write_text(rule)
 
     def before_upgrade(self):
-        check = [self.cluster.new / "quorate", "check", self.nodes[0].write_settings()]
-        ran = run(*check, check=False)
+        check = [self.cluster.new.quorate, "check", self.nodes[0].write_settings()]
+        ran = self.cluster.run(*check, check=False)
         self.write_rule("^debug")
         if ran.returncode == 0 or self.refusal not in ran.stderr:
             raise Failed(f"`quorate check node.toml` does not reject the rule: {ran.stderr}")
-        run(*check)
+        self.cluster.run(*check)
 
     def wanted(self, node):
         self.get(node, "/?mode=plain", BROWSER).ok()
