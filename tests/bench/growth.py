@@ -14,6 +14,8 @@ import random
 import sys
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 from sizes import firewall, rows
 from sizes.site import Site, Unavailable
 

@@ -21,10 +21,13 @@ import time
 from collections import Counter
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 import instructions
+from kit.nodes import Node, Programs
 from places import endings
 from places.client import Connection, open_stream
-from places.cluster import Cluster, Node, cluster_of_three
+from places.cluster import Cluster, cluster_of_three
 
 # How long a client waits after a rejection. It ignores Retry-After, so that the limit stays saturated.
 RETRY_SECONDS = 0.02
@@ -44,7 +47,7 @@ def main() -> None:
     parser.add_argument("--clients-per-place", type=float, default=1.25, help="in the row `saturation`")
     parser.add_argument("--scope", default="cluster", choices=["cluster", "node"], help="`node` must miss the goals")
     options = parser.parse_args()
-    options.programs = options.programs.resolve()
+    options.programs = Programs.of(options.programs.resolve())
     rows = options.row or [*ROWS, "instructions"]
     for name in filter(ROWS.__contains__, rows):
         asyncio.run(measure(name, options))
@@ -81,7 +84,7 @@ async def faults(cluster: Cluster, _: argparse.Namespace) -> None:
             elif fault == "partition":
                 cluster.cut(node)
             else:
-                node.signal(signal.SIGSTOP)
+                node.process.send_signal(signal.SIGSTOP)
             await asyncio.sleep(FAULT_SECONDS - 1)
             peak = (await cluster.seen("faults")).peak
             await asyncio.sleep(1)
@@ -125,7 +128,7 @@ async def saturation(cluster: Cluster, options: argparse.Namespace) -> None:
 async def sequential(cluster: Cluster, options: argparse.Namespace) -> None:
     """One caller with one place sends each request as soon as it has the last byte of the one before."""
     await cluster.limit("single", 1)
-    connections = [await Connection.open(node.gateway) for node in cluster.nodes]
+    connections = [await Connection.open(node.port) for node in cluster.nodes]
     orders = {
         "one node": itertools.repeat(connections[0]),
         "random nodes": iter(lambda: random.choice(connections), None),
@@ -187,7 +190,7 @@ async def dead(cluster: Cluster, _: argparse.Namespace) -> None:
 async def log_entries(cluster: Cluster, options: argparse.Namespace) -> None:
     """Counts the log entries of a caller well below its limit, and of open streams."""
     await cluster.limit("light", 32)
-    connections = [await Connection.open(node.gateway) for node in cluster.nodes]
+    connections = [await Connection.open(node.port) for node in cluster.nodes]
 
     async def call(seconds: float) -> int:
         end, count = time.monotonic() + seconds, 0
@@ -212,13 +215,10 @@ async def log_entries(cluster: Cluster, options: argparse.Namespace) -> None:
     close(connections + streams)
 
 
-def count_instructions(programs: Path) -> None:
+def count_instructions(programs: Programs) -> None:
     print("instructions", flush=True)
     instructions.hide_auxiliary_vector()
-    rate, places = (
-        instructions.count(programs / "quorate", programs / "quoratectl", instructions.ROWS[row])
-        for row in ["limit", "in-flight"]
-    )
+    rate, places = (instructions.count(programs, instructions.ROWS[row]) for row in ["limit", "in-flight"])
     figure = f"{places:,}, and {rate:,} under a rate ({places / rate - 1:+.1%})"
     report("instructions for a request", figure, "at most 3 % more", places <= 1.03 * rate)
 
@@ -228,7 +228,7 @@ async def h2load(cluster: Cluster, name: str, clients: int, seconds: float):
     """Like `competing`, for clients that stay on their nodes and retry at once. They cost little CPU."""
     served: Counter[str] = Counter()
     options = ["--h1", f"--clients={clients // 3}", f"--duration={int(seconds) + WARM_UP_SECONDS + 1}"]
-    urls = [f"http://127.0.0.1:{node.gateway}/{name}/work" for node in cluster.nodes]
+    urls = [f"http://127.0.0.1:{node.port}/{name}/work" for node in cluster.nodes]
     running = [await asyncio.create_subprocess_exec("h2load", *options, url, stdout=subprocess.PIPE) for url in urls]
     try:
         yield served
@@ -252,7 +252,7 @@ async def competing(cluster: Cluster, name: str, clients: int, moves: bool):
                 status = 0
                 with contextlib.suppress(ConnectionError):
                     if node.name not in connections or connections[node.name].is_closed:
-                        connections[node.name] = await Connection.open(node.gateway)
+                        connections[node.name] = await Connection.open(node.port)
                     status = await connections[node.name].request(f"/{name}/work")
                 if status == 200:
                     served[node.name] += 1
@@ -277,7 +277,7 @@ async def open_streams(nodes: list[Node], name: str, count: int, seconds_max: fl
     streams: list[Connection] = []
 
     async def one(node: Node) -> None:
-        while not (stream := await open_stream(node.gateway, f"/{name}/stream")):
+        while not (stream := await open_stream(node.port, f"/{name}/stream")):
             await asyncio.sleep(RETRY_SECONDS)
         streams.append(stream)
 
@@ -293,7 +293,7 @@ async def report_free_places(cluster: Cluster, name: str, places: int) -> None:
     free = []
     for node in cluster.nodes:
         streams = await open_streams([node], name, places, seconds_max=10)
-        further = [await open_stream(other.gateway, f"/{name}/stream") for other in cluster.nodes]
+        further = [await open_stream(other.port, f"/{name}/stream") for other in cluster.nodes]
         free.append((await cluster.seen(name)).running)
         close(streams + [stream for stream in further if stream])
     report("free places afterwards, from each node", str(free), f"exactly {places}", free == [places] * 3)

@@ -9,24 +9,24 @@ Needs valgrind, nginx and openssl.
 """
 
 import argparse
-import contextlib
 import ctypes
 import errno
 import hashlib
 import http.client
 import json
-import os
 import platform
 import re
 import socket
 import ssl
 import struct
-import subprocess
-import tempfile
-import time
-from collections.abc import Callable, Iterator
+import sys
 from dataclasses import dataclass, field
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
+from kit.nodes import Cluster, Node, Programs
+from kit.processes import Failed, retry
 
 KEY = "instructions-benchmark-key-0123456789abcdef"
 REQUESTS = 1_000
@@ -88,9 +88,10 @@ def main() -> None:
     parser.add_argument("--quoratectl", required=True, type=Path)
     parser.add_argument("--row", action="append", choices=ROWS, help="default: all but decisions, which need 0.8.0")
     options = parser.parse_args()
+    builds = [Programs(build.resolve(), options.quoratectl.resolve()) for build in options.builds]
     hide_auxiliary_vector()
     for name in options.row or [name for name, row in ROWS.items() if not row.endpoint]:
-        counts = [count(build.resolve(), options.quoratectl.resolve(), ROWS[name]) for build in options.builds]
+        counts = [count(build, ROWS[name]) for build in builds]
         cells = (f"{each:>9,} ({each / counts[0] - 1:+.1%})" for each in counts[1:])
         print(f"{name:<12}{counts[0]:>9,}", *cells, flush=True)
 
@@ -114,26 +115,26 @@ def hide_auxiliary_vector() -> None:
     prctl(set_seccomp, filter_mode, struct.pack("HP", len(steps), ctypes.addressof(program)), 0, 0)
 
 
-def count(quorate: Path, quoratectl: Path, row: Row) -> int:
+def count(programs: Programs, row: Row) -> int:
     """Returns the worker's instructions for one request."""
-    with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as processes:
-        folder = Path(temporary)
-        upstream, gateway, cluster = free_ports(3)
-        processes.enter_context(running(nginx(folder, upstream, row.response_bytes)))
-        settings = write_settings(folder, row, gateway, cluster)
-        run(quorate, "init", "--config", settings, "--context-dir", folder / "context")
+    with Cluster(programs, seconds_max=START_SECONDS_MAX, shows_errors=True) as cluster:
+        folder = cluster.folder
+        upstream = cluster.port()
+        cluster.spawn(*nginx(folder, upstream, row.response_bytes))
+        node = add_node(cluster, row)
+        cluster.init()
         callgrind = ["valgrind", "--quiet", "--tool=callgrind", "--separate-threads=yes", "--fair-sched=yes"]
         callgrind += ["--compress-strings=no", f"--callgrind-out-file={folder}/counts"]
-        node = processes.enter_context(running([*callgrind, quorate, "run", "--config", settings]))
-        configure(folder, quoratectl, row, upstream)
+        node.spawn(*callgrind)
+        configure(cluster, row, upstream)
 
-        client = connect(folder, row, gateway)
-        eventually(lambda: request(client, row))
+        client = connect(folder, row, node.port)
+        retry(lambda: request(client, row), START_SECONDS_MAX)
         totals = []
         for _ in range(ROUNDS + 1):
             for _ in range(row.requests):
                 request(client, row)
-            run("callgrind_control", "--dump", str(node.pid))
+            cluster.run("callgrind_control", "--dump", node.process.pid)
             totals.append(take_worker_total(folder))
         # The first round includes the start of the node.
         return min(totals[1:]) // row.requests
@@ -149,28 +150,25 @@ def nginx(folder: Path, port: int, response_bytes: int) -> list[str | Path]:
     return ["nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"]
 
 
-def write_settings(folder: Path, row: Row, gateway: int, cluster: int) -> Path:
-    listener = f'bind = "127.0.0.1:{gateway}"'
+def add_node(cluster: Cluster, row: Row) -> Node:
+    settings = {"voters": 1, "timing": "wan", "log_level": "error", "ops.bind": "off", "gateway.workers": 1}
+    node = cluster.add_node("counted", settings)
+    bind = node.settings["gateway.bind"]
     if row.endpoint:
-        listener = f'bind = "127.0.0.1:0"\n[decisions]\n{listener}\nclients = ["127.0.0.1/32"]'
+        node.settings |= {"gateway.bind": "127.0.0.1:0", "decisions": {"bind": bind, "clients": ["127.0.0.1/32"]}}
     if row.full_stack:
         subject = ["-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1"]
-        files = ["-keyout", folder / "key.pem", "-out", folder / "chain.pem"]
-        run("openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "group:P-256", *subject, *files)
-        certificates = 'certificates = [{ certificate = "chain.pem", key = "key.pem" }]'
-        listener = f'bind = "off"\n[gateway_tls]\n{listener}\n{certificates}'
-    log = "./access.log" if row.full_stack else "off"
-    path = folder / "node.toml"
-    path.write_text(
-        f'name = "counted"\ndata_dir = "data"\nvoters = 1\ntiming = "wan"\nlog_level = "error"\naccess_log = "{log}"\n'
-        f'[cluster]\nbind = "127.0.0.1:{cluster}"\n[ops]\nbind = "off"\n[gateway]\nworkers = 1\n{listener}\n'
-    )
-    return path
+        files = ["-keyout", "key.pem", "-out", "chain.pem"]
+        cluster.run("openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "group:P-256", *subject, *files)
+        certificate = {"certificate": cluster.folder / "chain.pem", "key": cluster.folder / "key.pem"}
+        node.settings["gateway_tls"] = {"bind": bind, "certificates": [certificate]}
+        node.settings |= {"gateway.bind": "off", "access_log": "./access.log"}
+    return node
 
 
-def configure(folder: Path, quoratectl: Path, row: Row, upstream: int) -> None:
+def configure(cluster: Cluster, row: Row, upstream: int) -> None:
     destination = "decide_only: true" if row.endpoint else "upstream: up"
-    (folder / "resources.yaml").write_text(
+    resources = (
         f"upstreams: {{ up: {{ targets: ['http://127.0.0.1:{upstream}'] }} }}\n"
         "consumers: { acme: { roles: [caller], plan: pro } }\n"
         "policies: { callers: 'permit(principal in Role::\"caller\", action, resource);' }\n"
@@ -178,10 +176,9 @@ def configure(folder: Path, quoratectl: Path, row: Row, upstream: int) -> None:
         f"routes: {{ all: {{ paths: [/], {destination}, {row.route} }} }}\n"
     )
     digest = hashlib.sha256(KEY.encode()).hexdigest()
-    (folder / "keys.csv").write_text(f"sha256,consumer,name,scopes,expires\n{digest},acme,,,\n")
-    os.environ["QUORATE_CONTEXT"] = str(folder / "context" / "context.toml")
-    eventually(lambda: run(quoratectl, "apply", "-f", folder / "resources.yaml"))
-    run(quoratectl, "keys", "import", folder / "keys.csv")
+    keys = cluster.write("keys.csv", f"sha256,consumer,name,scopes,expires\n{digest},acme,,,\n")
+    retry(lambda: cluster.apply(resources), START_SECONDS_MAX)
+    cluster.ctl("keys", "import", keys)
 
 
 def connect(folder: Path, row: Row, port: int) -> http.client.HTTPConnection:
@@ -206,7 +203,7 @@ def request(client: http.client.HTTPConnection, row: Row) -> None:
     response = client.getresponse()
     body = response.read()
     if response.status != 200:
-        raise RuntimeError(f"the gateway responded with {response.status}: {body!r}")
+        raise Failed(f"the gateway responded with {response.status}: {body!r}")
 
 
 def take_worker_total(folder: Path) -> int:
@@ -221,37 +218,6 @@ def take_worker_total(folder: Path) -> int:
     if not total:
         raise RuntimeError("no thread ran the gateway's listener: use a build with symbols")
     return total
-
-
-def run(*command: str | Path) -> None:
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise RuntimeError(f"{command[0]} failed: {done.stdout}{done.stderr}")
-
-
-@contextlib.contextmanager
-def running(command: list[str | Path]) -> Iterator[subprocess.Popen[bytes]]:
-    with subprocess.Popen(command) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
-
-
-def eventually(attempt: Callable[[], None]) -> None:
-    deadline = time.monotonic() + START_SECONDS_MAX
-    while True:
-        try:
-            return attempt()
-        except RuntimeError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.5)
-
-
-def free_ports(number: int) -> list[int]:
-    with contextlib.ExitStack() as sockets:
-        return [sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(number)]
 
 
 if __name__ == "__main__":

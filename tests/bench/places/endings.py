@@ -23,7 +23,7 @@ numbers = itertools.count()
 
 async def run(cluster: Cluster, requests: int, clients: int) -> dict[str, Counter[str]]:
     """Sends requests until this many were not rejected. Returns the outcomes of each ending."""
-    await cluster.apply(resources(cluster))
+    await asyncio.to_thread(cluster.apply, resources(cluster))
     outcomes: defaultdict[str, Counter[str]] = defaultdict(Counter)
     sent = 0
 
@@ -33,7 +33,7 @@ async def run(cluster: Cluster, requests: int, clients: int) -> dict[str, Counte
         while sent < requests:
             if connection.is_closed:
                 # Some clients move, so that places move between the nodes too.
-                port = random.choice(cluster.nodes).gateway if random.random() < 0.1 else port
+                port = random.choice(cluster.nodes).port if random.random() < 0.1 else port
                 connection = await Connection.open(port)
             name, (ending, *arguments) = random.choice(ENDINGS)
             try:
@@ -50,7 +50,7 @@ async def run(cluster: Cluster, requests: int, clients: int) -> dict[str, Counte
                 await asyncio.sleep(0.1)
             outcomes["revocation"]["a closed connection"] += await revoke_streams(cluster)
 
-    await asyncio.gather(revoke(), *(loop(cluster.nodes[number % 3].gateway) for number in range(clients)))
+    await asyncio.gather(revoke(), *(loop(cluster.nodes[number % 3].port) for number in range(clients)))
     return outcomes
 
 
@@ -141,12 +141,13 @@ async def next_headers(connection: Connection) -> tuple[int, bytes]:
 
 async def revoke_streams(cluster: Cluster) -> int:
     """Opens a stream on each node with a new key, and revokes the key. Returns how many streams that has ended."""
-    key, streams = await cluster.ctl("keys", "create", "--consumer", "acme"), []
+    key = await asyncio.to_thread(cluster.json, "keys", "create", "--consumer", "acme")
+    streams = []
     for node in cluster.nodes:
-        while not (stream := await open_stream(node.gateway, f"/{NAME}/stream/keyed", f"x-api-key: {key['key']}\r\n")):
+        while not (stream := await open_stream(node.port, f"/{NAME}/stream/keyed", f"x-api-key: {key['key']}\r\n")):
             await asyncio.sleep(0.01)
         streams.append(stream)
-    await cluster.ctl("keys", "revoke", key["id"])
+    await asyncio.to_thread(cluster.json, "keys", "revoke", key["id"])
     for stream in streams:
         with contextlib.suppress(ConnectionError):
             await asyncio.wait_for(stream.until(lambda: False), 30)

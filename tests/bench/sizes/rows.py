@@ -38,7 +38,7 @@ def open_route(name: str, **fields) -> dict:
 
 
 def key_of(site: Site, consumer: str) -> dict:
-    return {"x-api-key": site.ctl("keys", "create", "--consumer", consumer, "-q").strip()}
+    return {"x-api-key": site.ctl("keys", "create", "--consumer", consumer, "-q").stdout.strip()}
 
 
 def routes(site: Site, draw: Random, size: int):
@@ -56,7 +56,7 @@ def routes(site: Site, draw: Random, size: int):
     file, key = site.write("routes.json", resources), key_of(site, "c")
     one = site.write("one.json", {"routes": {first: route(first, methods=["GET"])}})
     case = site.write("cases.json", {"cases": [{"consumer": "c", "url": f"/{first}/a", "expect": "allow"}]})
-    yield "quorate check", "whole", site.once(site.command, site.programs / "quorate", "check", file)
+    yield "quorate check", "whole", site.once(site.run, site.programs.quorate, "check", file)
     for verb in ("diff", "apply"):
         yield f"{verb} of all", "whole", site.once(site.ctl, verb, "-f", file)
     yield "a request", "one", site.request(f"/{first}/a", headers=key)
@@ -119,7 +119,7 @@ def issuers(site: Site, draw: Random, size: int):
     """A route that accepts an issuer for each customer."""
     every, secret = [f"c-{name}" for name in names(draw, size)], f"{draw.getrandbits(256):064x}"
     site.start({})
-    site.ctl("secrets", "set", "s", text=secret)
+    site.ctl("secrets", "set", "s", stdin=secret)
     resources = {
         "issuers": {name: {"issuer": name, "audiences": ["a"], "shared_secret": "secret:s"} for name in every},
         "routes": {"a": route("a", policies="off", authenticate=["token:c-*"])},
@@ -178,14 +178,14 @@ def terraform(site: Site, draw: Random, size: int):
     if not tofu:
         raise Unavailable("tofu")
     site.start({})
-    (site.folder / "terraform-provider-quorate").symlink_to(site.programs / "quoratectl")
+    (site.folder / "terraform-provider-quorate").symlink_to(site.programs.quoratectl)
     overrides = f'provider_installation {{\n dev_overrides {{\n "quorate/quorate" = "{site.folder}"\n }}\n}}\n'
     environment = {"TF_CLI_CONFIG_FILE": site.write("tofurc", overrides), "QUORATE_CONTEXT": str(site.context)}
     described = {f"r{name}": {"name": name, "spec": open_route(name)} for name in names(draw, size)}
     providers = {"required_providers": {"quorate": {"source": "quorate/quorate"}}}
     site.write("main.tf.json", {"terraform": providers, "resource": {"quorate_route": described}})
     for verb in (["apply", "-auto-approve"], ["plan"]):
-        yield verb[0], "whole", site.once(site.command, tofu, *verb, environment=environment)
+        yield verb[0], "whole", site.once(site.run, tofu, *verb, environment=environment)
 
 
 def importers(site: Site, draw: Random, size: int):
@@ -226,8 +226,8 @@ def importers(site: Site, draw: Random, size: int):
     }
     for number, (name, content) in enumerate(inputs.items()):
         file = site.write(f"{number}.{'conf' if 'nginx' in name else 'json'}", content)
-        command = [site.programs / "quorate", "import", name.split(",")[0], file, "-o", f"{number}.yaml"]
-        yield name, "whole", site.once(site.command, *command)
+        command = [site.programs.quorate, "import", name.split(",")[0], file, "-o", f"{number}.yaml"]
+        yield name, "whole", site.once(site.run, *command)
 
 
 # Each group with its usual size.

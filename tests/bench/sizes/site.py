@@ -3,15 +3,14 @@
 import contextlib
 import http.client
 import json
-import os
 import resource
-import socket
 import ssl
 import subprocess
-import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
+
+from kit.nodes import Cluster, Programs
 
 RULES = Path("/usr/share/modsecurity-crs")
 ROUNDS = 5
@@ -20,11 +19,6 @@ ROUND_SECONDS = 0.1
 
 class Unavailable(Exception):
     """A row needs a program that is not installed."""
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
 
 
 def process_seconds(process: subprocess.Popen) -> float:
@@ -54,36 +48,19 @@ def exchange(connection: http.client.HTTPConnection, path: str, body: str | None
     return response
 
 
-class Site(contextlib.ExitStack):
+class Site(Cluster):
     def __init__(self, programs: Path) -> None:
-        super().__init__()
-        self.programs = programs
-        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
-        self.ports = {name: free_port() for name in ("gateway", "cluster", "ops", "console")}
+        super().__init__(Programs.of(programs), ["--timeout", "5min"])
         self.node: subprocess.Popen | None = None
 
-    def write(self, name: str, content: object) -> str:
-        (self.folder / name).write_text(content if isinstance(content, str) else json.dumps(content))
-        return str(self.folder / name)
-
-    def spawn(self, port: int, *command: object) -> subprocess.Popen:
-        log = self.enter_context((self.folder / f"{port}.log").open("w"))
-        process = self.enter_context(subprocess.Popen(list(map(str, command)), stdout=log, stderr=log))
-        self.callback(process.kill)
-        while process.poll() is None:
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
-                return process
-            time.sleep(0.05)
-        raise RuntimeError((self.folder / f"{port}.log").read_text())
-
     def nginx(self, server: str, main: str = "", http_block: str = "") -> tuple[int, subprocess.Popen]:
-        port = free_port()
+        port = self.port()
         kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
         paths = " ".join(f"{kind}_temp_path {self.folder}/{kind};" for kind in kinds)
         settings = f"""{main} daemon off; master_process off; pid {self.folder}/{port}.pid; events {{}}
             http {{ {paths} access_log off; keepalive_requests 1000000; client_body_buffer_size 1m; {http_block}
                 server {{ listen 127.0.0.1:{port}; {server} }} }}"""
-        return port, self.spawn(port, "nginx", "-e", "stderr", "-c", self.write(f"{port}.conf", settings))
+        return port, self.serve("nginx", "-e", "stderr", "-c", self.write(f"{port}.conf", settings), port=port)
 
     def start(self, resources: dict, has_firewall: bool = False) -> None:
         """Starts the node. The upstream `u` responds to `/files/NAME` with that file, to `/v1/` with
@@ -95,27 +72,15 @@ class Site(contextlib.ExitStack):
             location / {{ return 200 '{{}}'; }} location /files/ {{ alias {self.folder}/; }}
             location /v1/ {{ rewrite ^ /files/events.sse last; }}"""
         )
-        binds = {name: f'[{name}]\nbind = "127.0.0.1:{port}"\n' for name, port in self.ports.items()}
-        binds["gateway"] += 'workers = 1\nlag_max = "30s"\n' + f'firewall_rules = "{RULES}"\n' * has_firewall
-        top = 'name = "n"\ndata_dir = "data"\nvoters = 1\naccess_log = "off"\n'
-        settings, program = self.write("node.toml", top + "".join(binds.values())), self.programs / "quorate"
-        self.command(program, "init", "--config", settings, "--context-dir", self.folder / "context")
-        self.context = next((self.folder / "context").glob("*.toml"))
-        self.node = self.spawn(self.ports["ops"], program, "run", "--config", settings)
-        while exchange(self.connect(self.ports["ops"]), "/readyz", None, {}, None).status != 200:
-            time.sleep(0.1)
+        node = self.add_node("n", {"voters": 1, "gateway.workers": 1, "gateway.lag_max": "30s"})
+        self.ports = {"gateway": node.port, "cluster": node.cluster_port, "ops": node.ops_port, "console": self.port()}
+        node.settings["console.bind"] = f"127.0.0.1:{self.ports['console']}"
+        if has_firewall:
+            node.settings["gateway.firewall_rules"] = RULES
+        self.start_nodes()
+        self.node = node.process
         upstreams = {"u": {"targets": [f"http://127.0.0.1:{self.upstream}"]}} | resources.get("upstreams", {})
-        self.ctl("apply", "-f", self.write("start.json", resources | {"upstreams": upstreams}))
-
-    def command(self, *words: object, text: str = "", environment: dict | None = None) -> str:
-        options = {"cwd": self.folder, "env": os.environ | (environment or {}), "input": text, "text": True}
-        done = subprocess.run(list(map(str, words)), capture_output=True, check=False, **options)
-        assert done.returncode == 0, f"{words}: {done.stdout[-500:]} {done.stderr[-900:]}"
-        return done.stdout
-
-    def ctl(self, *words: object, text: str = "") -> str:
-        program = self.programs / "quoratectl"
-        return self.command(program, "--context", self.context, "--timeout", "5min", *words, text=text)
+        self.apply(resources | {"upstreams": upstreams})
 
     def seconds(self) -> float:
         """The CPU time so far of the node and of all commands."""
@@ -162,7 +127,7 @@ class Site(contextlib.ExitStack):
 
     def console(self) -> Callable[[str], float]:
         """Signs in, and returns a function that times a page."""
-        code = json.loads(self.ctl("-o", "json", "console"))["address"].split("#")[1].split("=")[-1]
+        code = self.json("console")["address"].split("#")[1].split("=")[-1]
         origin = f"http://127.0.0.1:{self.ports['console']}"
         headers = {"origin": origin, "content-type": "application/x-www-form-urlencoded"}
         response = exchange(self.connect(self.ports["console"]), "/sign-in", f"code={code}", headers, None)
