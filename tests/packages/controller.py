@@ -20,7 +20,11 @@ import threading
 import urllib.parse
 from typing import Any
 
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+
 from isolation import isolate, run, step, until
+from kit.nodes import Cluster, Programs
+from kit.processes import fetch
 
 PROGRAMS = pathlib.Path(sys.argv[1]).resolve()
 CHART = pathlib.Path(__file__).resolve().parents[2] / "deploy/helm/quorate"
@@ -39,19 +43,6 @@ def wait(what: str, condition: Any) -> Any:
 def start(log: str, *command: Any, **options: Any) -> subprocess.Popen[bytes]:
     with open(f"{log}.log", "ab") as file:
         return subprocess.Popen([str(part) for part in command], stdout=file, stderr=file, **options)
-
-
-def fetch(address: str, path: str) -> tuple[int, str]:
-    """The status is 0 if the connection fails."""
-    connection = http.client.HTTPConnection(address, timeout=60)
-    try:
-        connection.request("GET", path)
-        response = connection.getresponse()
-        return response.status, response.read().decode()
-    except OSError:
-        return 0, ""
-    finally:
-        connection.close()
 
 
 def connect() -> http.client.HTTPSConnection:
@@ -209,8 +200,7 @@ class Controller:
 
 
 def control(*arguments: Any, stdin: str = "") -> Json:
-    flags = ["--context", json.loads(pathlib.Path("ready.json").read_text())["context"], "--yes", "--output", "json"]
-    return json.loads(run(PROGRAMS / "quoratectl", *flags, "--timeout", f"{WAIT_SECONDS}s", *arguments, input=stdin))
+    return cluster.json("--yes", "--timeout", f"{WAIT_SECONDS}s", *arguments, stdin=stdin)
 
 
 def revision() -> int:
@@ -265,10 +255,7 @@ def put_certificate() -> str:
 
 def install() -> None:
     pathlib.Path("empty.yaml").write_text("consumers: { acme: {} }\n")
-    flags = "--no-echo --config empty.yaml --data-dir dev --ready-file ready.json"
-    dev = start("dev", PROGRAMS / "quorate", "dev", *flags.split())
-    wait("quorate dev is ready", lambda: pathlib.Path("ready.json").exists() or dev.poll() is not None)
-    assert dev.poll() is None, pathlib.Path("dev.log").read_text()
+    cluster.start_dev("--no-echo", "--config", "empty.yaml", "--data-dir", "dev")
     start_api_server()
     for kind, plural in [("GatewayClass", "gatewayclasses"), ("Gateway", "gateways"), ("HTTPRoute", "httproutes")]:
         define(kind, plural)
@@ -430,6 +417,8 @@ if __name__ == "__main__":
     # A busy disk would delay every write of etcd and of the nodes.
     run("mount", "-t", "tmpfs", "tmpfs", work)
     os.chdir(work)
+    cluster = Cluster(Programs.of(PROGRAMS), folder=work, seconds_max=WAIT_SECONDS)
+    cluster.environment["HOME"] = str(work)
     try:
         main()
     except BaseException:

@@ -4,7 +4,10 @@
 """
 import base64, http.server, json, os, pathlib, subprocess, sys, threading, time
 
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
+
 from isolation import isolate, run, step, until
+from kit.nodes import Cluster, Programs
 from sessions import PATIENT, Shell, follow, typed
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
@@ -76,9 +79,9 @@ commands = typed(page)
 start = next(number for number, one in enumerate(commands) if one.command.startswith("quorate dev "))
 tokens = next(number for number, one in enumerate(commands) if one.command == "quoratectl apply -f tokens.yaml") + 1
 follow(page, commands[:start], shells)
-with (work / "dev.log").open("w") as log:
-    dev = subprocess.Popen([*commands[start].command.split(), "--ready-file", "ready.json"], cwd=work, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-until("the cluster is ready", lambda: (work / "ready.json").exists() or dev.poll() is not None)
+cluster = Cluster(Programs.of(PROGRAMS), folder=work, seconds_max=60)
+cluster.environment = environment
+cluster.start_dev(*commands[start].command.removeprefix("quorate dev ").split())
 step("the cluster is there")
 try:
     follow(page, commands[start + 1 : start + 2], shells)
@@ -90,7 +93,7 @@ try:
     Service.keys = None
     follow(page, commands[tokens:], shells)
 except BaseException:
-    print((work / "dev.log").read_text()[-3000:])
+    print(cluster.dev.log.read_text()[-3000:])
     raise
 step("all is well")
 # The cluster ends with the process namespace.
