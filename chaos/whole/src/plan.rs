@@ -6,6 +6,7 @@ mod low_disk;
 mod mixed;
 mod old_disk;
 mod removals;
+pub(super) mod script;
 mod takeover;
 
 use super::{
@@ -16,6 +17,7 @@ use super::{
 };
 use machine::{FEATURE_LEVEL_MAX, cap::MEMBERS_MAX, feature::older_levels, member::MemberStanding};
 use raft::{Profile, Timing};
+use script::Script;
 use sim::random::Random;
 use storage::fs::Loss;
 
@@ -139,6 +141,8 @@ pub(super) enum Action {
     LowDisk(usize, bool),
     /// Checks that this node leads.
     ExpectLeader(usize),
+    /// Checks that another node than this one leads.
+    ExpectFollower(usize),
     /// Sets the shortest voter timeout.
     ShortenVoterTimeout,
     /// Checks that a write was acknowledged in this many milliseconds before now.
@@ -180,6 +184,7 @@ impl Action {
             | Self::Image(_)
             | Self::LowDisk(..)
             | Self::ExpectLeader(_)
+            | Self::ExpectFollower(_)
             | Self::ShortenVoterTimeout
             | Self::ExpectWriteWithin(_)
             | Self::Latency(..)
@@ -197,8 +202,9 @@ impl Plan {
     pub(super) fn of(seed: u64, mutation: Option<Mutation>, shape: Shape) -> Self {
         let mut random = Random::new(seed);
         let founders = *random.pick(&[3, 3, 4, 5]).unwrap_or(&3);
-        let founders = shape.nodes.unwrap_or(founders);
-        let spares = random.between(0, 1).min(MEMBERS_MAX as u64 - founders);
+        let founders = shape.script.map(Script::nodes).or(shape.nodes).unwrap_or(founders);
+        let spares_max = if shape.script.is_some() { 0 } else { MEMBERS_MAX as u64 - founders };
+        let spares = random.between(0, 1).min(spares_max);
         let voters = shape.voters.unwrap_or(if founders == 5 { 5 } else { 3 });
         let ppm_max = random.between(0, PPM_MAX);
         let clocks = (0..founders + spares).map(|_| (signed(&mut random, ppm_max), signed(&mut random, 200))).collect();
@@ -250,6 +256,9 @@ impl Plan {
         }
         if shape.low_disk {
             plan.fill_the_voters_disks(&mut random);
+        }
+        if let Some(script) = shape.script {
+            plan.follow(script);
         }
         plan.adversary(&mut random, mutation);
         if shape.date_step {

@@ -1,7 +1,7 @@
 //! The size and geography of a simulated cluster, as the command line sets them. Whatever it leaves open, the seed
 //! decides.
 
-use super::Mutation;
+use super::{Mutation, plan::script::Script};
 use clap::{Args, ValueEnum, builder::TypedValueParser as _, value_parser};
 use machine::cap::MEMBERS_MAX;
 use raft::Profile;
@@ -49,6 +49,9 @@ pub(super) struct Shape {
     /// Inject no faults but these: a majority of the voters is removed at once, and the leader may restart meanwhile.
     #[arg(long, conflicts_with_all = ["calm", "failover", "old_disk", "low_disk", "date_step", "takeover"])]
     pub(super) removals: bool,
+    /// Inject no faults but those of this script.
+    #[arg(long, conflicts_with_all = ["nodes", "regions", "timing", "seconds", "calm", "failover", "old_disk", "low_disk", "date_step", "removals"])]
+    pub(super) script: Option<Script>,
     /// Add a crowd of callers under one rate [default: for odd seeds above 10,000].
     #[arg(long)]
     with_crowd: bool,
@@ -81,7 +84,8 @@ impl Shape {
             || self.old_disk
             || self.low_disk
             || self.takeover
-            || self.removals)
+            || self.removals
+            || self.script.is_some())
     }
 
     /// The timing of all nodes; `None` if they differ.
@@ -111,6 +115,7 @@ impl Shape {
     /// The options as they are typed.
     pub(super) fn arguments(&self) -> Vec<String> {
         let timing = self.timing.and_then(|timing| timing.to_possible_value());
+        let script = self.script.and_then(|script| script.to_possible_value());
         let numbers = [
             ("nodes", self.nodes),
             ("voters", self.voters.map(u64::from)),
@@ -120,6 +125,7 @@ impl Shape {
         let numbers = numbers.into_iter().filter_map(|(name, number)| Some(format!("--{name}={}", number?)));
         numbers
             .chain(timing.map(|timing| format!("--timing={}", timing.get_name())))
+            .chain(script.map(|script| format!("--script={}", script.get_name())))
             .chain(self.date_step.then(|| "--date-step".to_owned()))
             .chain(self.calm.then(|| "--calm".to_owned()))
             .chain(self.failover.then(|| "--failover".to_owned()))

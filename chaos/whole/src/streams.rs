@@ -65,7 +65,8 @@ impl Streams {
                 // Without a spare, the second death of a takeover costs the majority.
                 let lacks_spare = cluster.shape.takeover && cluster.shape.nodes == Some(3);
                 let shape = cluster.shape;
-                let may_lose_leases = shape.is_hostile() || shape.old_disk || shape.removals || lacks_spare;
+                let may_lose_leases =
+                    shape.is_hostile() || shape.old_disk || shape.removals || shape.script.is_some() || lacks_spare;
                 if cut > 0 && expiry_us > 0 && (without_us < least_us || !may_lose_leases) {
                     cluster
                         .record

@@ -492,6 +492,11 @@ impl World<'_> {
                     seat.cluster.record.violated(format!("node {} should lead: {}", seat.id, self.state()));
                 }
             }),
+            Action::ExpectFollower(at) => self.to(at, |seat| {
+                if !self.members().any(|other| other.id != seat.id && other.leads.load(Ordering::Relaxed)) {
+                    seat.cluster.record.violated(format!("node {} should follow: {}", seat.id, self.state()));
+                }
+            }),
             Action::Transfer(at) => self.tell(Order::Transfer(at as u64 + 1)),
             Action::Stand(at, standing) => {
                 self.seats.get(at).is_some_and(|seat| seat.is_admitted())

@@ -138,6 +138,23 @@ async fn a_late_response_to_a_heartbeat_does_not_confirm_the_leader() {
     panic!("the read waited for a confirmation in only {conclusive} of 100 rounds");
 }
 
+/// Heartbeats that still arrive keep the follower from voting for a leader that can hear it. Nothing else causes a dial
+/// here: the log is idle, the follower keeps its lease, and the third voter does not reach it either.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_dials_again_when_its_heartbeats_get_no_response() {
+    let cluster = Cluster::of(3).await;
+    cluster.agree().await;
+    let leader = cluster.leader().await;
+    let follower = if leader == 1 { 2 } else { 1 };
+    cluster.has_lease(follower).await;
+    let before = cluster.links.dials(leader, follower);
+    cluster.links.hold([Held::AnswersOf(follower)]);
+    // On a busy machine, an election may end the heartbeats first.
+    let is_deposed = || cluster.node(leader).local().role != RaftRole::Leader;
+    until("another dial", async || (cluster.links.dials(leader, follower) > before || is_deposed()).then_some(()))
+        .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quorum_rounds_do_not_open_new_calls() {
     let cluster = Cluster::of(3).await;

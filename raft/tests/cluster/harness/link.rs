@@ -25,6 +25,7 @@ pub(crate) struct Links {
     cut: Arc<watch::Sender<BTreeSet<NodeId>>>,
     held: Arc<watch::Sender<BTreeSet<Held>>>,
     endorsed: Arc<Mutex<BTreeMap<NodeId, Endorsed>>>,
+    dials: Arc<Mutex<BTreeMap<(NodeId, NodeId), usize>>>,
     /// The number of gRPC calls that have arrived at any node.
     pub(crate) calls: Arc<AtomicUsize>,
 }
@@ -55,6 +56,11 @@ impl Links {
         self.held.send_replace(held.into_iter().collect());
     }
 
+    /// How often one node has dialed another.
+    pub(crate) fn dials(&self, from: NodeId, to: NodeId) -> usize {
+        self.dials.lock().unwrap().get(&(from, to)).copied().unwrap_or(0)
+    }
+
     /// The members' endorsement of a calling node, if it has one.
     pub(crate) fn endorsed(&self, node: NodeId) -> Option<Endorsed> {
         self.endorsed.lock().unwrap().get(&node).copied()
@@ -70,7 +76,9 @@ impl Links {
     /// The dialer with which `from` connects to other nodes.
     pub(crate) fn dial(&self, from: NodeId) -> Dial {
         let (cut, held) = (Arc::clone(&self.cut), Arc::clone(&self.held));
+        let dials = Arc::clone(&self.dials);
         Arc::new(move |to, address| {
+            *dials.lock().unwrap().entry((from, to)).or_default() += 1;
             let (cut, held) = (Arc::clone(&cut), Arc::clone(&held));
             async move {
                 let endpoint = Endpoint::from_shared(format!("http://{address}"))
