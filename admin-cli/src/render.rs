@@ -414,16 +414,13 @@ fn err(text: &str) {
 mod tests {
     use super::*;
     use crate::exit::Exit;
-    use std::path::PathBuf;
 
-    /// Compares with `tests/golden/NAME`; `UPDATE_GOLDEN=1` writes it.
+    /// Compares with `tests/golden/NAME.snap`. Snapshots ignore the end of a text.
     fn golden(name: &str, text: &str) {
-        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
-        if std::env::var_os("UPDATE_GOLDEN").is_some() {
-            std::fs::write(&path, text).unwrap();
-        }
-        let wanted = std::fs::read_to_string(&path).unwrap_or_default();
-        assert_eq!(wanted, text, "{name} differs; UPDATE_GOLDEN=1 accepts the new text");
+        assert_eq!(text, format!("{}\n", text.trim_end_matches('\n')), "{name} must end in one line break");
+        insta::with_settings!({ snapshot_path => "../tests/golden", prepend_module_to_snapshot => false, omit_expression => true }, {
+            insta::assert_snapshot!(name, text);
+        });
     }
 
     #[test]
@@ -443,11 +440,11 @@ mod tests {
                 Block::Text("done".into()),
             ],
         );
-        golden("answer.table.txt", &answer.text(Format::Table).unwrap());
-        golden("answer.json.txt", &answer.text(Format::Json).unwrap());
-        golden("answer.yaml.txt", &answer.text(Format::Yaml).unwrap());
-        golden("item.json.txt", &answer.item(Format::Json).unwrap());
-        golden("item.yaml.txt", &answer.item(Format::Yaml).unwrap());
+        golden("answer.table", &answer.text(Format::Table).unwrap());
+        golden("answer.json", &answer.text(Format::Json).unwrap());
+        golden("answer.yaml", &answer.text(Format::Yaml).unwrap());
+        golden("item.json", &answer.item(Format::Json).unwrap());
+        golden("item.yaml", &answer.item(Format::Yaml).unwrap());
     }
 
     #[test]
@@ -496,8 +493,8 @@ mod tests {
             ],
             ..Failure::new(Exit::Refused, "invalid", "the file has 2 mistakes", "nothing was applied")
         };
-        golden("failure.table.txt", &failure_text(&failure, Format::Table));
-        golden("failure.json.txt", &failure_text(&failure, Format::Json));
-        golden("failure.yaml.txt", &failure_text(&failure, Format::Yaml));
+        golden("failure.table", &failure_text(&failure, Format::Table));
+        golden("failure.json", &failure_text(&failure, Format::Json));
+        golden("failure.yaml", &failure_text(&failure, Format::Yaml));
     }
 }

@@ -1,5 +1,5 @@
 //! Runs the real binary against in-process fake nodes over real mutual TLS. Checks its output, its exit codes, and what
-//! it sends when nodes fail. `UPDATE_GOLDEN=1` updates the golden files.
+//! it sends when nodes fail. `INSTA_UPDATE=always` updates the golden files.
 
 #![allow(
     clippy::expect_used,
@@ -26,7 +26,7 @@ use proto::admin::{Place, WriteOptions};
 use rcgen::KeyPair;
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,12 +133,12 @@ fn unused_address() -> String {
     Box::leak(Box::new(socket)).local_addr().unwrap().to_string()
 }
 
+/// Compares with `golden/NAME.snap`. Snapshots ignore the end of a text.
 fn golden(name: &str, text: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, text).unwrap();
-    }
-    assert_eq!(std::fs::read_to_string(&path).unwrap_or_default(), text, "{name}; UPDATE_GOLDEN=1 accepts it");
+    assert_eq!(text, format!("{}\n", text.trim_end_matches('\n')), "{name} must end in one line break");
+    insta::with_settings!({ snapshot_path => "golden", prepend_module_to_snapshot => false, omit_expression => true }, {
+        insta::assert_snapshot!(name, text);
+    });
 }
 
 fn id(options: &Option<WriteOptions>) -> (Vec<u8>, u64) {
@@ -234,7 +234,7 @@ async fn command_output_matches_the_golden_files() {
             }
             let both =
                 if ran.stderr.is_empty() { ran.stdout } else { format!("{}--- stderr\n{}", ran.stdout, ran.stderr) };
-            golden(&format!("{name}.{format}.txt"), &both);
+            golden(&format!("{name}.{format}"), &both);
         }
     }
 }
@@ -679,6 +679,6 @@ async fn an_unexpected_decision_fails_the_test_of_policies() {
 #[tokio::test(flavor = "multi_thread")]
 async fn help_is_stable() {
     let bench = Bench::new();
-    golden("help.txt", &bench.run("--help").await.stdout);
-    golden("help-keys-create.txt", &bench.run("keys create --help").await.stdout);
+    golden("help", &bench.run("--help").await.stdout);
+    golden("help-keys-create", &bench.run("keys create --help").await.stdout);
 }

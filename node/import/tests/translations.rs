@@ -1,5 +1,5 @@
 //! Realistic configurations and their translations. Each file in `tests/kong`, `tests/nginx` and so on has an
-//! `.expected` file next to it. `UPDATE_EXPECTED=1` rewrites them; review the diff before you commit it.
+//! `.snap` file next to it. `INSTA_UPDATE=always` rewrites them; review the diff before you commit it.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
@@ -57,32 +57,32 @@ fn imported(source: ImportSource, file: &Path) -> String {
     out
 }
 
+/// Whether a file is a configuration. A test that fails leaves its output in `NAME.snap.new`.
+fn is_input(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension != "snap" && extension != "new")
+}
+
 #[test]
 fn configurations_are_imported_as_expected() {
     std::env::set_current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests")).unwrap();
-    let mut wrong = String::new();
     let mut count = 0;
     for source in ImportSource::value_variants() {
         let folder = source.to_possible_value().unwrap().get_name().to_owned();
         let mut files: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
-        files.retain(|path| path.is_file() && path.extension().is_some_and(|extension| extension != "expected"));
+        files.retain(|path| path.is_file() && is_input(path));
         files.sort();
         for path in files {
             let said = imported(*source, &path);
             for secret in SECRETS {
                 assert!(!said.contains(secret), "{secret} is in what comes out of {}", path.display());
             }
-            let expected = Path::new(&format!("{}.expected", path.display())).to_path_buf();
-            if std::env::var_os("UPDATE_EXPECTED").is_some() {
-                fs::write(&expected, &said).unwrap();
-            } else if fs::read_to_string(&expected).unwrap_or_default() != said {
-                writeln!(wrong, "== {}\n{said}", path.display()).unwrap();
-            }
+            insta::with_settings!({ snapshot_path => &folder, prepend_module_to_snapshot => false, omit_expression => true }, {
+                insta::assert_snapshot!(path.file_name().unwrap().to_str().unwrap(), said);
+            });
             count += 1;
         }
     }
     assert!(count > 5);
-    assert!(wrong.is_empty(), "{wrong}");
 }
 
 /// The example in each product's documentation page matches the command's real output.
@@ -151,7 +151,7 @@ mod hostile {
         for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
             if path.is_dir() {
                 found.extend(files(&path));
-            } else if path.extension().is_some_and(|extension| extension != "expected") {
+            } else if is_input(&path) {
                 found.push(path);
             }
         }
@@ -169,6 +169,7 @@ mod hostile {
         /// Real configurations with some words replaced. Either the output can be applied, or the import reports why it
         /// failed.
         #[test]
+        #[ignore = "in-process"]
         fn mutated_configurations_yield_valid_resources_or_diagnostics(
             source in prop::sample::select(ImportSource::value_variants().to_vec()),
             which in any::<prop::sample::Index>(),

@@ -1,5 +1,5 @@
 //! Resource files as operators write them, and the resulting plans and diagnostics. Each `.yaml` file in
-//! `tests/resource_files` has an `.expected` file next to it. `UPDATE_EXPECTED=1` rewrites them; review the diff before
+//! `tests/resource_files` has a `.snap` file next to it. `INSTA_UPDATE=always` rewrites them; review the diff before
 //! you commit it.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
@@ -105,18 +105,13 @@ fn files_are_read_as_expected() {
     files.retain(|path| path.extension().is_some_and(|extension| extension == "yaml"));
     files.sort();
     assert!(!files.is_empty());
-    let mut wrong = String::new();
     for path in files {
         let file_name = path.file_name().unwrap().to_str().unwrap();
         let said = run(file_name, &fs::read_to_string(&path).unwrap());
-        let expected_path = path.with_extension("expected");
-        if std::env::var_os("UPDATE_EXPECTED").is_some() {
-            fs::write(&expected_path, &said).unwrap();
-        } else if fs::read_to_string(&expected_path).unwrap_or_default() != said {
-            writeln!(wrong, "== {file_name}\n{said}").unwrap();
-        }
+        insta::with_settings!({ snapshot_path => "resource_files", prepend_module_to_snapshot => false, omit_expression => true }, {
+            insta::assert_snapshot!(path.file_stem().unwrap().to_str().unwrap(), said);
+        });
     }
-    assert!(wrong.is_empty(), "{wrong}");
 }
 
 #[test]

@@ -25,6 +25,7 @@ const METRICS_PAGE: &str = "docs/metrics.md";
 const DEPTH_MAX: usize = 8;
 
 #[test]
+#[ignore = "tools"]
 fn the_interface_of_the_last_release_remains() {
     let Some(_) = programs::installed("curl") else { return };
     let (now, changelog) = (interface(&root()), fs::read_to_string(root().join("CHANGELOG.md")).unwrap());
@@ -37,7 +38,7 @@ fn the_interface_of_the_last_release_remains() {
 }
 
 #[test]
-#[ignore = "writes a file of the repository"]
+#[ignore = "by-hand: writes a file of the repository"]
 fn freeze_the_interface() {
     let (file, source) = (new_frozen_file("interfaces", "txt"), tempfile::tempdir().unwrap());
     let packed = source.path().join("source.tar");
@@ -56,8 +57,10 @@ fn interface(source: &Path) -> Lines {
     resource_fields(&mut lines, &[]);
     running_node(&mut lines);
     for file in files(&source.join(GOLDEN_OUTPUT)) {
-        let Some(name) = file.file_name().unwrap().to_str().unwrap().strip_suffix(".json.txt") else { continue };
-        for value in serde_json::Deserializer::from_slice(&fs::read(&file).unwrap()).into_iter().map_while(Result::ok) {
+        let Some(name) = file.file_name().unwrap().to_str().unwrap().strip_suffix(".json.snap") else { continue };
+        let snapshot = fs::read_to_string(&file).unwrap();
+        let (_, printed) = snapshot.split_once("\n---\n").expect("the head of a snapshot");
+        for value in serde_json::Deserializer::from_str(printed).into_iter().map_while(Result::ok) {
             json_fields(&mut lines, &format!("json quoratectl {name} "), &value);
         }
     }

@@ -1,5 +1,5 @@
-//! Each file in `scenarios` has objects and requests, and an `.expected` file with the whole translation.
-//! `UPDATE_EXPECTED=1` rewrites those; review the diff before you commit it.
+//! Each file in `scenarios` has objects and requests, and a `.snap` file with the whole translation.
+//! `INSTA_UPDATE=always` rewrites those; review the diff before you commit it.
 
 use super::*;
 use std::{fmt::Write, fs, path::Path};
@@ -47,10 +47,9 @@ fn scenarios_translate_as_expected() {
         Vec::from_iter(files.map(|entry| entry.unwrap().path()).filter(|path| path.extension().unwrap() == "yaml"));
     assert!(!files.is_empty());
     for path in files {
-        let (said, expected) = (describe(&yaml(&fs::read_to_string(&path).unwrap())), path.with_extension("expected"));
-        if std::env::var_os("UPDATE_EXPECTED").is_some() {
-            fs::write(&expected, &said).unwrap();
-        }
-        assert!(fs::read_to_string(&expected).unwrap_or_default() == said, "{}\n{said}", path.display());
+        let said = describe(&yaml(&fs::read_to_string(&path).unwrap()));
+        insta::with_settings!({ snapshot_path => "../../scenarios", prepend_module_to_snapshot => false, omit_expression => true }, {
+            insta::assert_snapshot!(path.file_stem().unwrap().to_str().unwrap(), said);
+        });
     }
 }
