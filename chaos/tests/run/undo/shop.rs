@@ -158,7 +158,8 @@ impl Shop {
     }
 
     fn run(&self, line: &str, input: &str) -> Ran {
-        self.cluster.ctl().run_with_input(["-o", "json"].into_iter().chain(line.split(' ')), input)
+        // An unoptimised node on a busy machine can take longer than the default of 15 s for a file of 4 MB.
+        self.cluster.ctl().run_with_input(["-o", "json", "--timeout", "2m"].into_iter().chain(line.split(' ')), input)
     }
 
     /// Replaces `{NAME}` with a file, the id of a key or a record, or a field of the `reply` that is to be undone.

@@ -13,7 +13,10 @@ use hyper::body::Incoming;
 use machine::Wall;
 use session::lease::LeaseKeeper;
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -81,7 +84,9 @@ struct Streaming {
     lease: Arc<Lease>,
     allowances: Arc<Allowances>,
     key: String,
-    silent: Upstream,
+    /// The requests that have arrived at `/silent`. An accepted connection alone may not have carried one.
+    unanswered: Arc<AtomicUsize>,
+    _silent: Upstream,
     _upstream: Upstream,
 }
 
@@ -89,7 +94,13 @@ impl Streaming {
     /// Its node waits through a fault of 30 s, so that a slow machine does not end the wait.
     async fn start() -> Self {
         let upstream = endless().await;
-        let silent = Upstream::start(|_| std::future::pending::<Response<AnyBody>>()).await;
+        let unanswered = Arc::new(AtomicUsize::new(0));
+        let counter = unanswered.clone();
+        let silent = Upstream::start(move |_| {
+            counter.fetch_add(1, Ordering::SeqCst);
+            std::future::pending::<Response<AnyBody>>()
+        })
+        .await;
         let pace = RefreshSettings { patience_us: 40_000_000, ..PACE };
         let allowances = Arc::new(Allowances::new(7, 1, pace, AllowanceCaps::default(), Arc::new(SystemClock)));
         let options = GatewayOptions { workers: 1, allowances: Arc::clone(&allowances), ..settings() };
@@ -113,7 +124,7 @@ routes:
         );
         let mut cluster = Cluster::start_with(options, &text).await;
         let key = cluster.create_key("acme", None, &[]).await.text().to_string();
-        Self { cluster, lease, allowances, key, silent, _upstream: upstream }
+        Self { cluster, lease, allowances, key, unanswered, _silent: silent, _upstream: upstream }
     }
 
     async fn stream_with(&self, path: &str, key: &str) -> Incoming {
@@ -166,7 +177,7 @@ async fn streams_survive_a_short_fault_and_end_after_a_long_one() {
 async fn a_request_without_a_response_is_told_that_the_node_is_isolated() {
     let node = Streaming::start().await;
     let reply = tokio::spawn(crate::harness::ask(node.cluster.address(), get("/silent", &node.key)));
-    until("the request", || node.silent.accepted.load(Ordering::SeqCst) > 0).await;
+    until("the request", || node.unanswered.load(Ordering::SeqCst) > 0).await;
     node.cut_off();
     assert_eq!(reply.await.unwrap().problem(), "503 isolated");
 }
@@ -177,7 +188,7 @@ async fn a_write_without_a_response_is_not_told_to_retry() {
     let mut request = get("/silent", &node.key);
     *request.method_mut() = http::Method::POST;
     let reply = tokio::spawn(crate::harness::ask(node.cluster.address(), request));
-    until("the request", || node.silent.accepted.load(Ordering::SeqCst) > 0).await;
+    until("the request", || node.unanswered.load(Ordering::SeqCst) > 0).await;
     node.cut_off();
     assert_eq!(reply.await.unwrap().problem(), "502 upstream-unavailable");
 }
