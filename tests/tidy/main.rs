@@ -7,6 +7,8 @@
     reason = "a test fails by panicking"
 )]
 
+mod added_lines;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -182,7 +184,7 @@ fn every_test_file_is_compiled() {
         let manifest = fs::read_to_string(root().join(folder).join("../Cargo.toml")).unwrap_or_default();
         is_program
             || manifest.contains(&format!("\"tests/{name}.rs\""))
-            || ["main", "lib", "tidy"].contains(&name)
+            || ["main", "lib"].contains(&name)
             || parents.iter().filter_map(|parent| sources.get(parent)).any(declares)
             || sources.values().any(is_named)
     };
@@ -232,6 +234,21 @@ fn both_programs_share_their_compiled_dependencies() {
     }
 }
 
+#[test]
+fn running_and_testing_share_their_compiled_dependencies() {
+    let tree = |selection: &str| {
+        // With a target, the tree keeps the dependencies of build scripts apart from those of the programs.
+        let line = format!("tree --offline --target host-tuple --prefix none --format {{p}}|{{f}} {selection}");
+        let output = Command::new(env!("CARGO")).args(line.split_whitespace()).current_dir(root()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).replace(" (*)", "")
+    };
+    let tested = tree("--workspace");
+    let run = tree("--edges normal,build");
+    let different = run.lines().find(|line| !tested.lines().any(|other| other == *line));
+    assert_eq!(different, None, "give it the features of `cargo test --workspace` in tests/features/Cargo.toml");
+}
+
 /// Cargo unifies features among the packages of one command, so the controller needs a command of its own.
 #[test]
 fn the_default_and_the_shipped_programs_are_built_without_the_controller() {
@@ -243,7 +260,8 @@ fn the_default_and_the_shipped_programs_are_built_without_the_controller() {
     let has_kube = |tree: &str| tree.lines().any(|line| line.starts_with("kube v") || line.starts_with("k8s-openapi"));
     let shipped = tree("-p quorate -p quoratectl");
     assert!(has_kube(&tree("-p quorate-controller")) && shipped.contains("tokio v") && !has_kube(&shipped));
-    assert_eq!(tree(""), shipped, "`cargo run` must select only these two");
+    assert!(!has_kube(&tree("")), "`cargo run` must not compile the controller");
+    assert!(!shipped.contains("test-features"), "the features of tests must not ship");
     for file in ["README.md", "docs/building.md", "deploy/pgo/build.sh"] {
         let text = fs::read_to_string(root().join(file)).expect("a file").replace("\\\n", "");
         let is_shared = |line: &&str| line.contains("cargo ") && line.contains("quoratectl");
