@@ -30,6 +30,7 @@ FIXTURES = {
     "tests/browser": "browser",
     "tests/dated.rs": "dated::",
     "tests/identity_provider": "identity_provider",
+    "tests/kit": ".py\"",
     "tests/mcp": "--prefix tests/mcp",
     "tests/packages": "packages",
     "tests/releases": "releases",

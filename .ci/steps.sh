@@ -1,4 +1,4 @@
-# The steps that .ci/run and .ci/quick share. They run in the copy that .ci/warm makes.
+# The steps that .ci/run, .ci/quick and .ci/slow share. They run in the copy that .ci/warm makes.
 # shellcheck shell=bash
 tools=${QUORATE_TEST_TOOLS:-${CARGO_HOME:-$HOME/.cargo}/quorate-tools}/bin
 timings=()
@@ -33,25 +33,26 @@ prepare() {
     [ "$attempt" -lt 30 ] || exit 1
     sleep 5
   done
-
-  step 'format'
-  cargo fmt --all --check
 }
 
-# Lints and builds the whole workspace, and runs the README's test command with these further arguments. A smaller
-# selection of packages would give the dependencies other features, and compile them again.
-lint_and_test() {
+# This step and the next select the whole workspace. A smaller selection of packages would give the dependencies other
+# features, and compile them again.
+lint() {
+  step 'format'
+  cargo fmt --all --check
+
   step 'clippy'
   cargo clippy --workspace --all-targets -- -D warnings
+}
 
+# Builds the programs and the tests, and sets the environment in which tests run.
+build() {
   step 'build'
   cargo build --profile test --workspace --bins --tests
 
-  step 'tests'
   # Only this program: the other pinned ones must not hide the system's.
   mkdir -p "$CARGO_TARGET_DIR/runner"
   ln -sf "$tools/cargo-nextest" "$CARGO_TARGET_DIR/runner"
-  PATH=$CARGO_TARGET_DIR/runner:$PATH QUORATE_BIN_DIR=$CARGO_TARGET_DIR/debug QUORATE_TESTS_REQUIRE_ALL=1 \
-    PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} cargo nextest run --workspace --tests "$@"
-  step ''
+  export PATH=$CARGO_TARGET_DIR/runner:$PATH QUORATE_BIN_DIR=$CARGO_TARGET_DIR/debug QUORATE_TESTS_REQUIRE_ALL=1
+  export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} INSTA_UPDATE=no
 }

@@ -36,6 +36,7 @@ fn green(options: &Options) -> Conclusion {
 }
 
 #[test]
+#[ignore = "chaos"]
 fn a_cluster_keeps_its_promises_while_it_is_broken() {
     tests::calendar::avoid_midnight();
     assert_eq!(green(&options(4, 45, &KINDS)), Conclusion::Green);

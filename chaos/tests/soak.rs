@@ -10,6 +10,7 @@ use chaos::soak::{
 use std::time::Duration;
 
 #[test]
+#[ignore = "chaos"]
 fn a_short_soak() {
     let options = Options {
         seed: 7,

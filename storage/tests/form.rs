@@ -41,16 +41,16 @@ impl Form {
 /// Makes the tests `plain::NAME` and `encrypted::NAME` of each function that takes a [`Form`]. A function that is not
 /// listed is reported as dead code.
 macro_rules! in_both_forms {
-    ($($name:ident),+ $(,)?) => {
+    ($($(#[$group:meta])? $name:ident),+ $(,)?) => {
         mod plain {
-            $(#[test]
+            $(#[test] $(#[$group])?
             fn $name() {
                 super::$name(crate::form::Form::Plain);
             })+
         }
 
         mod encrypted {
-            $(#[test]
+            $(#[test] $(#[$group])?
             fn $name() {
                 super::$name(crate::form::Form::Encrypted);
             })+

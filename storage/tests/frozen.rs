@@ -115,7 +115,7 @@ fn write_snapshot(data: &DataDir) -> PathBuf {
 
 /// Creates the frozen files of a new format. Never run it again for an old format.
 #[test]
-#[ignore = "makes files to be committed"]
+#[ignore = "by-hand: makes files to be committed"]
 fn freeze() {
     let dir = PathBuf::from(std::env::var("QUORATE_FREEZE_TO").unwrap());
     let data = Form::Encrypted.data_dir(&dir).unwrap();

@@ -103,4 +103,7 @@ fn fill(path: &std::path::Path) {
     drop(file.sync_all());
 }
 
-in_both_forms!(checkpoint_snapshot_and_log_report_and_survive_a_full_disk);
+in_both_forms!(
+    #[ignore = "tools"]
+    checkpoint_snapshot_and_log_report_and_survive_a_full_disk
+);

@@ -142,4 +142,7 @@ fn mixed(number: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-in_both_forms!(nothing_acknowledged_is_lost_by_power_loss);
+in_both_forms!(
+    #[ignore = "tools"]
+    nothing_acknowledged_is_lost_by_power_loss
+);

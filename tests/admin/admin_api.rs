@@ -100,6 +100,7 @@ fn operator(ctl: &Ctl, folder: &Path, role: &str) -> Ctl {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_admin_api_is_served_as_json_to_the_same_operators() {
     let Some(_) = programs::installed("curl") else { return };
     let cluster = Cluster::start(1);
@@ -216,6 +217,7 @@ fn schemathesis(api: &Api) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_long_list_is_rejected_before_it_is_decoded() {
     let Some(_) = programs::installed("curl") else { return };
     let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());

@@ -88,6 +88,7 @@ fn check_reads_settings_and_resource_files_offline() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn init_join_and_run_refuse_a_data_directory_in_the_wrong_state() {
     let mut first = Cluster::first("");
 

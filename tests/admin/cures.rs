@@ -54,6 +54,7 @@ struct CureBench {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_printed_line_cures_each_reason_and_opens_only_what_it_names() {
     let mut bench = CureBench::start();
     bench.add_bystanders();

@@ -69,6 +69,7 @@ fn obstacle<'a>(view: &'a Value, key: &str, route: &str) -> Option<&'a Value> {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_view_of_a_consumer_predicts_the_gateways_status() {
     let seed = std::env::var("QUORATE_VIEW_SEED").map_or(1, |seed| seed.parse().unwrap());
     let (cluster, mut dice) = (Cluster::start(1), Dice(seed));
@@ -264,6 +265,7 @@ fn the_view_never_says_that_all_requests_pass_while_one_is_rejected() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn one_command_says_why_a_customer_is_rejected_and_another_why_it_was() {
     let mut cluster = Cluster::start(1);
     let (ctl, client) = (cluster.ctl(), cluster.node(1).client());

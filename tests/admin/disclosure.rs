@@ -57,6 +57,7 @@ fn probe(
 }
 
 #[test]
+#[ignore = "tools"]
 fn no_method_tells_a_provisioner_about_other_owners() {
     let Some(_) = programs::installed("curl") else { return };
     let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
@@ -100,6 +101,7 @@ fn no_method_tells_a_provisioner_about_other_owners() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_pasted_key_reaches_no_error_log_or_audit_entry() {
     let Some(_) = programs::installed("curl") else { return };
     let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());

@@ -7,6 +7,7 @@ use tests::{Dev, DevOptions, Upstream, client::get, cluster::quorate, eventually
 const README_URL: &str = "http://127.0.0.1:8000";
 
 #[test]
+#[ignore = "tools"]
 fn the_readme_puts_a_key_and_a_limit_before_an_api() {
     let upstream = Upstream::echo();
     let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md")).unwrap();
@@ -71,6 +72,7 @@ fn dev_starts_again_after_an_interrupted_first_start_and_names_a_revoked_key() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn dev_prints_the_commands_and_warnings_of_a_file() {
     let config = r#"
 consumers: { acme: {} }

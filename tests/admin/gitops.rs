@@ -276,6 +276,7 @@ fn the_cluster_rejects_only_writes_that_add_a_violation() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn messages_names_and_contexts_say_what_was_done_where() {
     let (cluster, home) = (Cluster::start(1), tempfile::tempdir().unwrap());
     let (ctl, file) = (cluster.ctl(), routes("http://127.0.0.1:9", &["orders"]));
@@ -318,6 +319,7 @@ fn messages_names_and_contexts_say_what_was_done_where() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn on_a_terminal_apply_asks_before_it_closes_a_busy_route() {
     let Some(script) = programs::installed("script") else { return };
     let (cluster, upstream, folder) = (Cluster::start(1), tests::Upstream::echo(), tempfile::tempdir().unwrap());

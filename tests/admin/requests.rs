@@ -47,6 +47,7 @@ fn rejected(client: &Client, call: impl Fn() -> Call) -> Answer {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_request_id_leads_to_its_cause_from_any_node_even_without_a_majority() {
     let settings = [PATIENT, ("QUORATE_ACCESS_LOG", "off"), ("QUORATE_GATEWAY_TRUSTED_PROXIES", "127.0.0.1/32")];
     let mut cluster = Cluster::start_with(3, &settings);

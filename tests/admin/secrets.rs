@@ -41,6 +41,7 @@ pub fn files_with(folder: &Path, text: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn upstream_credentials_are_revealed_only_to_the_upstream() {
     let upstream = Upstream::echo();
     let files = tempfile::tempdir().unwrap();

@@ -36,6 +36,7 @@ pub fn curl(folder: &Path, node: &str, path: &str, body: &Value) -> (u16, Value)
 }
 
 #[test]
+#[ignore = "tools"]
 fn concurrent_sign_ups_succeed_on_every_node_and_are_safe_to_retry() {
     let Some(_) = programs::installed("curl") else { return };
     let (cluster, folder) = (Cluster::start(3), tempfile::tempdir().unwrap());
@@ -187,6 +188,7 @@ fn a_provisioner_manages_only_the_consumers_of_the_api() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_node_renews_its_certificate_for_a_new_advertised_host() {
     let Some(_) = programs::installed("curl") else { return };
     let (mut cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
@@ -208,6 +210,7 @@ fn a_node_renews_its_certificate_for_a_new_advertised_host() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_reused_idempotency_key_gives_away_no_key_and_drops_no_write() {
     let Some(_) = programs::installed("curl") else { return };
     let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());

@@ -23,6 +23,7 @@ routes:
 }
 
 #[test]
+#[ignore = "nodes"]
 fn one_frame_of_top_shows_problems_with_and_without_a_majority() {
     let mut cluster = Cluster::start(3);
     let upstream = Upstream::echo();

@@ -45,6 +45,7 @@ fn a_mistyped_limit_neither_repeats_nor_erases_use() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_record_says_whose_use_it_is_and_under_which_terms() {
     let Some(_) = programs::installed("curl") else { return };
     let mut shop = Shop::start(1);

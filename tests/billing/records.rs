@@ -9,6 +9,7 @@ use tests::{
 };
 
 #[test]
+#[ignore = "tools"]
 fn a_cursor_returns_each_record_and_correction_once() {
     let Some(_) = programs::installed("curl") else { return };
     let mut shop = Shop::start(1);

@@ -22,6 +22,7 @@ fn restore(shop: &mut Shop, backup: &str, revision: &Value, more: &[&str]) -> Va
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_restore_keeps_a_survivors_records_and_admits_what_it_lost() {
     let Some(_) = programs::installed("faketime") else { return };
     let mut shop = Shop::start(1);
@@ -70,6 +71,7 @@ fn a_restore_keeps_a_survivors_records_and_admits_what_it_lost() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_customer_that_the_backup_lacks_keeps_its_count_or_gets_an_incomplete_record() {
     let Some(_) = programs::installed("faketime") else { return };
     let mut shop = Shop::start(1);

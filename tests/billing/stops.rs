@@ -30,6 +30,7 @@ fn expect_nothing_lost(shop: &Shop) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_stop_of_all_nodes_loses_nothing() {
     let mut shop = busy_shop();
     let nodes = &mut shop.dated.cluster.nodes;

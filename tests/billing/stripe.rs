@@ -53,6 +53,7 @@ fn meter(events: Events) -> Upstream {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_stripe_recipe_sends_each_record_and_correction_once() {
     let Some(python) = programs::python_with("stripe") else { return };
     let mut shop = Shop::start(1);

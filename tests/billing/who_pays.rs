@@ -65,6 +65,7 @@ fn a_call_that_outlasts_its_window_is_billed_for_that_window() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn an_election_at_midnight_loses_no_use() {
     let mut shop = Shop::start(3);
     shop.customer("acme", "free");

@@ -16,6 +16,7 @@ use tests::{
 };
 
 #[test]
+#[ignore = "tools"]
 fn a_scheduled_backup_can_be_restored() {
     let Some(store) = ObjectStore::start() else { return };
     let upstream = Upstream::echo();
@@ -82,6 +83,7 @@ fn a_scheduled_backup_can_be_restored() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_bucket_gets_its_virtual_host_and_encryption_headers() {
     let Some(store) = ObjectStore::start() else { return };
     let recorder = OutsideServer::before(&store.bucket, ServerFault::None);

@@ -261,6 +261,7 @@ fn a_node_that_stops_loses_no_request() {
 /// Restarts nodes and backends one at a time under every kind of traffic that the gateway supports. HAProxy retries
 /// only refused connections, so a missing response fails the test. A stream may end only as its protocol specifies.
 #[test]
+#[ignore = "tools"]
 fn a_rolling_restart_behind_haproxy_fails_no_request_and_no_stream() {
     let upstream = upstream();
     let (mut backends, mut services) =

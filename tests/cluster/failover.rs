@@ -70,6 +70,7 @@ fn dev_restarts_a_killed_node_if_configured_to() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_killed_leader_comes_back_and_catches_up() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
@@ -88,6 +89,7 @@ fn a_killed_leader_comes_back_and_catches_up() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn without_a_majority_admin_commands_fail_fast_and_name_the_missing_nodes() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);

@@ -22,6 +22,7 @@ fn state<'a>(written: &'a Value, name: &str) -> &'a str {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_short_timeout_fails_with_the_result_and_the_default_outlasts_a_lost_leader() {
     let links = Links::default();
     let cluster = Cluster::start_changed(3, |node| {
@@ -51,6 +52,7 @@ fn a_short_timeout_fails_with_the_result_and_the_default_outlasts_a_lost_leader(
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_clone_does_not_confirm_for_its_original_even_under_the_next_leader() {
     let mut cluster = Cluster::start(2);
     cluster.add(&["--learner"]);

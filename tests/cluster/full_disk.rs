@@ -31,6 +31,7 @@ use tests::{
 /// serving reads and traffic. Writes resume once space is freed. The disk is filled first in steps, then all at once
 /// during concurrent writes.
 #[test]
+#[ignore = "tools"]
 fn a_full_disk_rejects_writes_until_space_is_freed() {
     if !can_mount() {
         return skip("mounting a small file system needs root");
@@ -99,6 +100,7 @@ fn fill_under_writes(cluster: &Cluster, filler: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_leader_with_a_low_disk_hands_over_so_that_a_key_can_be_revoked() {
     if !can_mount() {
         return skip("mounting a small file system needs root");
@@ -121,6 +123,7 @@ fn a_leader_with_a_low_disk_hands_over_so_that_a_key_can_be_revoked() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn access_can_be_withdrawn_while_most_disks_are_low() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
@@ -172,6 +175,7 @@ fn spend_the_reserve(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_low_disk_stops_neither_the_keys_of_a_provider_nor_compaction() {
     let signing_key = Arc::new(Mutex::new(Ed25519KeyPair::generate().unwrap()));
     let published = Arc::clone(&signing_key);
@@ -215,6 +219,7 @@ routes: {{ api: {{ paths: [/api], respond: {{}}, policies: off, authenticate: [t
 /// A follower with a full disk stops appending log entries but keeps running. The other nodes make progress, and the
 /// follower catches up once space is freed.
 #[test]
+#[ignore = "tools"]
 fn a_follower_with_a_full_disk_keeps_running_and_catches_up_later() {
     if !can_mount() {
         return skip("mounting a small file system needs root");

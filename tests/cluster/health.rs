@@ -46,6 +46,7 @@ pub(super) fn restart(cluster: &mut Cluster, place: usize, environment: &[(&'sta
 }
 
 #[test]
+#[ignore = "nodes"]
 fn faults_of_nodes_are_named_until_they_heal() {
     let mut cluster = Cluster::start(3);
     let ctl = cluster.ctl();
@@ -118,6 +119,7 @@ fn without_a_leader_the_status_names_the_voters_and_gives_one_remedy() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_busy_path_that_loses_its_route_is_warned_of_and_reported() {
     let cluster = Cluster::start(2);
     // The traffic is on the node that is not asked.

@@ -91,6 +91,7 @@ fn until_lines_are_dropped(node: &Node) -> u64 {
 }
 
 #[test]
+#[ignore = "tools"]
 fn on_the_disk_of_the_data_ordinary_lines_stop_first_then_required_lines_then_admin_lines() {
     if !can_mount() {
         return skip("mounting a small file system needs root");
@@ -134,6 +135,7 @@ fn on_the_disk_of_the_data_ordinary_lines_stop_first_then_required_lines_then_ad
 }
 
 #[test]
+#[ignore = "tools"]
 fn on_a_disk_of_logs_the_access_log_leaves_room_for_the_admin_log() {
     if !can_mount() {
         return skip("mounting a small file system needs root");

@@ -207,6 +207,7 @@ fn removing_all_voters_at_once_keeps_the_ca_key() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_node_that_may_vote_again_keeps_the_ca_key_but_a_demoted_node_deletes_it() {
     let cluster = Cluster::start(3);
     cluster.nodes.iter().for_each(tests::cluster::Node::wait_for_authority_key);
@@ -251,6 +252,7 @@ fn the_endpoints_of_a_context_follow_the_voters() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_new_node_that_is_far_behind_gets_a_snapshot() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::first("");
@@ -274,6 +276,7 @@ fn a_new_node_that_is_far_behind_gets_a_snapshot() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn certificates_of_the_cluster_are_rotated() {
     let mut cluster = Cluster::start(3);
     let before = cluster.ctl().json(["ca", "status"]);

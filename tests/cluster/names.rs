@@ -91,6 +91,7 @@ impl NamedSite {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_plain_target_is_resolved_by_every_source_of_the_system() {
     let Some(files) = NameFiles::new() else { return };
     let [own, first, second] = [(); 3].map(|()| MockNameServer::start());
@@ -133,6 +134,7 @@ fn a_plain_target_is_resolved_by_every_source_of_the_system() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn an_unresolved_name_is_told_from_a_refused_connection() {
     let Some((site, dns)) = NamedSite::start("") else { return };
     dns.set("closed.test", &["127.0.0.9"], 1);
@@ -164,6 +166,7 @@ fn an_unresolved_name_is_told_from_a_refused_connection() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_failed_query_for_one_family_keeps_its_addresses() {
     let Some((site, dns)) = NamedSite::start("") else { return };
     // The upstream does not listen at the second.
@@ -182,6 +185,7 @@ fn a_failed_query_for_one_family_keeps_its_addresses() {
 
 /// The upstream keeps its connections open, and requests keep them busy, so no new connection prompts a lookup.
 #[test]
+#[ignore = "tools"]
 fn a_name_that_is_gone_loses_its_addresses_and_connections() {
     let Some((mut site, dns)) = NamedSite::start("search a.test") else { return };
     let upstream = Upstream::echo();
@@ -209,6 +213,7 @@ fn a_name_that_is_gone_loses_its_addresses_and_connections() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn only_the_server_that_supplied_a_name_can_take_it_away() {
     let Some(files) = NameFiles::new() else { return };
     let [first, supplier] = [(); 2].map(|()| MockNameServer::start());
@@ -245,6 +250,7 @@ fn only_the_server_that_supplied_a_name_can_take_it_away() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_final_dot_skips_the_search_domains_and_is_not_sent() {
     let Some((site, dns)) = NamedSite::start("search a.test\noptions ndots:5") else { return };
     let upstream = Upstream::echo();
@@ -264,6 +270,7 @@ routes: {{ {scheme}: {{ paths: [/{scheme}], upstream: {scheme}, authenticate: [n
 
 /// As when the pods behind a headless Service are replaced: the old addresses drop packets long before the TTL ends.
 #[test]
+#[ignore = "tools"]
 fn a_request_follows_a_name_whose_addresses_stop_accepting() {
     let Some((site, dns)) = NamedSite::start("") else { return };
     // The kernel drops further SYNs once the accept queue is full.
@@ -296,6 +303,7 @@ fn a_request_follows_a_name_whose_addresses_stop_accepting() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn nodes_that_know_each_other_by_name_outlive_their_name_servers() {
     let Some(files) = (0..3).map(|_| NameFiles::new()).collect::<Option<Vec<_>>>() else { return };
     let names = ["n1.test", "n2.test", "n3.test"];
@@ -341,6 +349,7 @@ fn nodes_that_know_each_other_by_name_outlive_their_name_servers() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_node_keeps_its_address_after_its_name_is_gone() {
     let Some(files) = NameFiles::new() else { return };
     let dns = MockNameServer::start();

@@ -45,6 +45,7 @@ fn stops(node: &mut Node, cause: &str) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_voter_stops_until_it_has_joined_again_and_a_learner_catches_up() {
     let mut cluster = Cluster::start_with(3, &[PATIENT]);
     cluster.add(&["--learner"]);
@@ -80,6 +81,7 @@ fn a_voter_stops_until_it_has_joined_again_and_a_learner_catches_up() {
 
 /// With two voters, the stop costs the majority. Either node can then continue alone.
 #[test]
+#[ignore = "nodes"]
 fn a_stopped_voter_can_still_be_recovered_as_the_only_member() {
     let mut cluster = Cluster::start_with(2, &[PATIENT]);
     cluster.node(2).wait_for_authority_key();
@@ -95,6 +97,7 @@ fn a_stopped_voter_can_still_be_recovered_as_the_only_member() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_copy_from_before_two_ca_rotations_and_a_damaged_log_stop_with_the_remedy() {
     let mut cluster = Cluster::first("");
     cluster.add(&["--learner"]);
@@ -113,6 +116,7 @@ fn a_copy_from_before_two_ca_rotations_and_a_damaged_log_stop_with_the_remedy() 
 }
 
 #[test]
+#[ignore = "nodes"]
 fn only_a_known_voter_stops_an_outdated_copy_wherever_it_has_moved() {
     let mut cluster = Cluster::first("");
     cluster.add(&["--learner"]);

@@ -124,6 +124,7 @@ fn requests_wait_through_a_stall_of_every_disk() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_node_without_a_majority_admits_its_part_across_a_crash_and_books_it() {
     let (mut cluster, _upstream) = prepared(Cluster::start(3));
     cluster.ctl().apply(LOCAL);
@@ -155,6 +156,7 @@ fn a_node_without_a_majority_admits_its_part_across_a_crash_and_books_it() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_node_that_restarts_alone_serves_from_its_disk_and_remembers_revocations() {
     let (mut cluster, _upstream) = prepared(Cluster::start(3));
     let balancers = [Balancer::haproxy(&cluster.nodes), Balancer::nginx(&cluster.nodes)];
@@ -177,6 +179,7 @@ fn a_node_that_restarts_alone_serves_from_its_disk_and_remembers_revocations() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn serve_isolated_opens_all_routes_until_a_lease_arrives_and_is_audited() {
     let (mut cluster, _upstream) = pair();
     let order = |node: &Node, time: &str, code: i32, says: &str| {

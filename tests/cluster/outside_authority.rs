@@ -124,6 +124,7 @@ fn init_accepts_only_certificates_that_match_its_signing_requests() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_cluster_runs_on_certificates_from_an_external_ca() {
     let _permit = Permit::take();
     let upstream = Upstream::echo();

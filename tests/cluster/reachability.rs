@@ -37,6 +37,7 @@ fn a_leader_behind_a_closed_port_hands_over() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_mistyped_address_is_named_and_not_registered() {
     let mut cluster = Cluster::start(3);
     let typo = format!("127.0.0.1:{}", free_port());
@@ -96,6 +97,7 @@ fn a_first_node_learns_of_its_wrong_address_from_the_second() {
 
 /// The vote of a restarted node becomes due without a write, which would show that the log does not reach it.
 #[test]
+#[ignore = "nodes"]
 fn a_node_that_the_leader_cannot_dial_gets_no_vote() {
     let links = Links::default();
     let mut cluster = Cluster::start_changed(1, |node| links.attach(node));
@@ -114,6 +116,7 @@ fn a_node_that_the_leader_cannot_dial_gets_no_vote() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_name_that_leads_elsewhere_is_first_blamed_on_dns_caches() {
     let links = Links::default();
     let mut cluster = Cluster::start_changed(3, |node| links.attach(node));

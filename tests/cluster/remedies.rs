@@ -20,20 +20,21 @@ use tests::{
 };
 
 macro_rules! remedies {
-    (tested { $($(#[$slow:meta])? $code:ident => $file:ident::$test:ident,)+ } omitted { $($other:ident => $why:literal,)+ }) => {
-        $(#[test] $(#[$slow])?
+    ($($group:literal { $($code:ident => $file:ident::$test:ident,)+ })+ omitted { $($other:ident => $why:literal,)+ }) => {
+        $($(#[test]
+        #[ignore = $group]
         fn $test() {
             let _: Option<Cured> = $file::$test(Row { code: HealthCode::$code, patience: Duration::from_secs(120) });
-        })+
+        })+)+
 
         const _: fn(HealthCode) = |code| match code {
-            $(HealthCode::$code)|+ | $(HealthCode::$other)|+ => {}
+            $($(HealthCode::$code)|+)|+ | $(HealthCode::$other)|+ => {}
         };
     };
 }
 
 remedies! {
-    tested {
+    "nodes" {
         NoResponse => nodes::no_response,
         NoLeader => nodes::no_leader,
         WritesBlocked => nodes::writes_blocked,
@@ -79,9 +80,9 @@ remedies! {
         BackupFailing => jobs::backup_failing,
         NoticesUndelivered => jobs::notices_undelivered,
         SuspensionsCapped => jobs::suspensions_capped,
-        #[ignore = "takes 11 minutes, on a clock that tests cannot move"]
+    }
+    "release: they take 11 and 4 minutes, on a clock that tests cannot move" {
         BackupOverdue => jobs::backup_overdue,
-        #[ignore = "takes 4 minutes, on a clock that tests cannot move"]
         StatesNotCompared => jobs::states_not_compared,
     }
     omitted {

@@ -50,6 +50,7 @@ fn a_dead_pool_member_yields_its_name_and_its_place_and_a_running_one_does_not()
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_replacement_logs_its_progress_and_no_false_alarm() {
     let (mut cluster, links) = (Cluster::start(1), Links::default());
     cluster.add_changed(&["--learner"], |node| links.attach(node));

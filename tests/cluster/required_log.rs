@@ -87,6 +87,7 @@ impl LogVolume {
 }
 
 #[test]
+#[ignore = "tools"]
 fn every_request_at_a_required_upstream_has_a_line_through_kills_and_a_full_disk() {
     let kills = std::env::var("QUORATE_KILLS").map_or(KILLS, |kills| kills.parse().expect("QUORATE_KILLS is a number"));
     let Some(volume) = LogVolume::mount() else { return };
@@ -176,6 +177,7 @@ fn load(client: Client, route: &'static str, threads: usize) -> Load {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_documented_check_finds_every_missing_line() {
     if programs::installed("jq").is_none() {
         return;

@@ -72,6 +72,7 @@ fn dev_ends_with_its_children_on_sigterm() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn all_nodes_restart_in_any_order() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);

@@ -47,6 +47,7 @@ fn owned_node(parent: &Path, name: &str) -> Node {
 }
 
 #[test]
+#[ignore = "tools"]
 fn no_command_of_root_takes_a_data_directory_from_its_owner() {
     if !rustix::process::geteuid().is_root() {
         return programs::skip("acting for another user needs root");

@@ -39,6 +39,7 @@ fn a_node_joins_after_two_rotations() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn contexts_learn_each_ca_by_use_and_pem_files_last_for_one_rotation() {
     let Some(_) = programs::installed("curl") else { return };
     let cluster = Cluster::start(1);

@@ -63,6 +63,7 @@ fn wait_until_forgotten(cluster: &Cluster, name: &str) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn every_machine_of_a_cluster_is_replaced_under_load() {
     let zones = [("n1", "east"), ("n2", "east"), ("n3", "west")];
     let mut cluster = Cluster::start_changed(3, |node| {

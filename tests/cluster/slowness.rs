@@ -52,6 +52,7 @@ fn metric(node: &Node, name: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn slow_disks_are_reported_and_elect_a_leader_after_a_stop_and_after_a_crash() {
     let mut cluster = Cluster::start(3);
     cluster.ctl().apply(LIMITED);
@@ -101,6 +102,7 @@ fn voters_replace_a_leader_whose_link_is_slow_and_show_the_round_trip() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_leader_moves_to_its_zones_and_returns_after_a_restart() {
     let mut cluster = Cluster::start_changed(3, |node| {
         let zone = format!("zone-{}", node.name);

@@ -17,6 +17,7 @@ fn node(cluster: &Cluster, name: &str) -> Value {
 }
 
 #[test]
+#[ignore = "tools"]
 fn two_of_four_nodes_die_one_timeout_apart() {
     let mut cluster = Cluster::start(4);
     let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };

@@ -55,7 +55,7 @@ fn root() -> PathBuf {
 /// Writes the archive that all later releases must be able to read: a data directory, a backup, and a description of
 /// their contents.
 #[test]
-#[ignore = "writes a file of the repository"]
+#[ignore = "by-hand: writes a file of the repository"]
 fn freeze_a_node() {
     let (commit, archive) = (name_to_freeze(), new_frozen_file("", "tar.xz"));
     let mut cluster = Cluster::start(1);
@@ -135,6 +135,7 @@ const RETIRED: [&str; 4] =
     ["service Targets:", "message LookRequest:", "message LookReply:", "message Fenced: FENCE_STATE_UNREACHABLE"];
 
 #[test]
+#[ignore = "tools"]
 fn protocols_and_formats_stay_compatible_with_every_release() {
     let Some(_) = tests::programs::installed("xz") else { return };
     for archive in frozen("") {
@@ -196,6 +197,7 @@ fn lacks_the_ledger(ctl: &Ctl) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn data_written_by_every_release_can_be_opened() {
     let upstream = Upstream::echo();
     for file in frozen("") {

@@ -18,6 +18,7 @@ use tests::{Cluster, Upstream, client::get, eventually, json::text};
 macro_rules! cell {
     ($state:ident, tested($test:path)) => {
         #[test]
+        #[ignore = "nodes"]
         fn $state() {
             let _: Option<Outlived> = $test();
         }

@@ -144,6 +144,7 @@ fn days_ahead(cluster: &Cluster) -> u64 {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_step_of_all_clocks_that_is_corrected_loses_nothing() {
     // Longer than a month, and than the life of the nodes' certificates.
     const STEP_MS: u64 = 40 * DAY_MS;
@@ -253,6 +254,7 @@ fn a_revocation_covers_a_step_of_up_to_an_hour() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn one_slow_clock_does_not_steer_the_date_while_a_voter_is_down() {
     let mut cluster = Cluster::start_changed(3, crate::dated::obey_faults);
     let leader = cluster.leader();
@@ -270,6 +272,7 @@ fn one_slow_clock_does_not_steer_the_date_while_a_voter_is_down() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_step_is_followed_when_an_admin_accepts_it() {
     let upstream = Upstream::echo();
     let (cluster, key) = with_spent_quota(&upstream, "day");
@@ -306,6 +309,7 @@ fn a_step_is_followed_when_an_admin_accepts_it() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn wrong_clocks_at_a_boot_end_no_window_and_revocations_work_meanwhile() {
     const STEP_MS: u64 = 15 * DAY_MS;
     let upstream = Upstream::echo();
@@ -337,6 +341,7 @@ fn wrong_clocks_at_a_boot_end_no_window_and_revocations_work_meanwhile() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_voter_that_was_paused_beyond_its_certificate_reconnects() {
     let upstream = Upstream::echo();
     let (mut cluster, key) = with_spent_quota(&upstream, "month");

@@ -64,6 +64,7 @@ fn every_command_is_documented() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn every_test_that_the_security_review_names_exists() {
     let page = page("security.md");
     let rows = page.lines().skip_while(|line| !line.starts_with("| question |")).take_while(|line| !line.is_empty());
@@ -81,14 +82,31 @@ fn every_test_that_the_security_review_names_exists() {
     assert!(missing.is_empty(), "docs/security.md names tests that do not exist or are ignored: {missing:?}");
 }
 
-/// Adds the names of the tests in and below a folder. An ignored test has its `#[ignore]` after `#[test]`, and is left out.
+#[test]
+fn each_guarantee_has_a_quick_test() {
+    let page = page("internals/testing.md");
+    let rows: Vec<&str> = page.lines().skip_while(|line| !line.starts_with("| guarantee |")).skip(2).take(6).collect();
+    assert_eq!(rows.len(), 6);
+    for (number, row) in (1..).zip(rows) {
+        assert!(row.starts_with(&format!("| {number}. ")), "{row}");
+        let (module, test) = row.split('`').nth(1).unwrap().rsplit_once("::").unwrap();
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(module.replace("::", "/")).with_extension("rs");
+        let source = std::fs::read_to_string(file).unwrap();
+        assert!(source.contains(&format!("#[test]\nfn {test}(")), "{module} has no quick test {test}");
+    }
+}
+
+/// Adds the names of the tests in and below a folder. It leaves out those that `.ci/run` does not run.
 fn add_tests(folder: &Path, tests: &mut BTreeSet<String>) {
     for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() && !path.ends_with("node_modules") {
             add_tests(&path, tests);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = std::fs::read_to_string(&path).unwrap();
-            let lines = || text.lines().map(str::trim);
+            let is_slow = |line: &&str| {
+                workspace_groups::slow().any(|(name, _)| line.starts_with(&format!("#[ignore = \"{name}")))
+            };
+            let lines = || text.lines().map(str::trim).filter(|line| !is_slow(line));
             let is_test = |line: &str| line == "#[test]" || line.starts_with("#[tokio::test");
             let heads = lines().zip(lines().skip(1)).filter(|(attribute, _)| is_test(attribute));
             tests.extend(heads.filter_map(|(_, head)| Some(head.split_once("fn ")?.1.split_once('(')?.0.to_owned())));
@@ -97,11 +115,13 @@ fn add_tests(folder: &Path, tests: &mut BTreeSet<String>) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn documented_recipes_work_as_described() {
     live("recipes.py", &["curl", "ip", "jq", "openssl"]);
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_documentation_is_a_site_without_broken_links() {
     if programs::installed("mdbook").is_none() {
         return;

@@ -101,11 +101,13 @@ struct Step {
 
 /// This tour kills a node, so it needs a cluster of its own.
 #[test]
+#[ignore = "tools"]
 fn the_five_minute_tour_works_as_described() {
     type_tours(&Dev::start(), &[("tour.md", "## Keys, limits and a lost leader")]);
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_guide_to_a_paid_api_works_as_described() {
     let Some(_) = programs::installed("faketime").and_then(|_| programs::installed("openssl")) else { return };
     let (dated, echo) = (DatedCluster::start(3), Upstream::echo());
@@ -120,12 +122,14 @@ fn the_guide_to_a_paid_api_works_as_described() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_guides_to_sign_ups_and_owners_work_as_described() {
     type_tours(&Dev::start(), &[("sign-ups.md", "## Example")]);
     type_tours(&Dev::start(), &[("owners.md", "## Example")]);
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_guides_to_traffic_access_and_limits_work_as_described() {
     let Some(_) = programs::installed("openssl") else { return };
     let pages = [
@@ -148,16 +152,19 @@ fn the_guides_to_traffic_access_and_limits_work_as_described() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_guide_to_failed_requests_works_as_described() {
     type_tours(&Dev::start(), &[("requests.md", "## Example")]);
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_guide_to_mcp_works_as_described() {
     type_tours(&Dev::start(), &[("mcp.md", "## Example")]);
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_guide_to_decisions_works_as_described() {
     let address = format!("127.0.0.1:{}", tests::free_port::free_port());
     let settings = [("QUORATE_DECISIONS_BIND", address.as_str()), ("QUORATE_DECISIONS_CLIENTS", "127.0.0.1/32")];
@@ -171,16 +178,19 @@ fn the_guide_to_decisions_works_as_described() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_guide_to_rollbacks_works_as_described() {
     type_tours(&Dev::start(), &[("history.md", "## Example")]);
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_guide_to_teams_works_as_described() {
     type_tours(&Dev::start(), &[("teams.md", "## Example")]);
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_guide_to_changes_through_git_works_as_described() {
     let (production, staging, echo) = (Cluster::first(""), Cluster::first_beside(""), Upstream::echo());
     let home = tempfile::tempdir().unwrap();

@@ -29,7 +29,7 @@ pub fn is_in_own_network() -> bool {
         return false;
     }
     let (program, test) = (std::env::current_exe().unwrap(), thread::current());
-    let ran = unshared().arg(program).args(["--exact", test.name().unwrap()]).output().unwrap();
+    let ran = unshared().arg(program).args(["--ignored", "--exact", test.name().unwrap()]).output().unwrap();
     let output = String::from_utf8_lossy(&ran.stdout);
     assert!(output.contains("ok. 1 passed"), "{output}");
     false

@@ -29,6 +29,7 @@ const MOVES: u64 = 40;
 const SPAN_MS: u64 = 8 * DAY_MS;
 
 #[test]
+#[ignore = "generated"]
 fn generated_accounts_keep_the_book() {
     let (seeds, mut groups) = (seeds_or(FIXED_SEEDS), BTreeMap::<_, Vec<_>>::new());
     let failures = in_parallel(seeds.clone(), |seed| {

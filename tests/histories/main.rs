@@ -33,6 +33,7 @@ const FIXED_SEEDS: Range<u64> = 0..8;
 const LONG_RUN: u64 = 1_000;
 
 #[test]
+#[ignore = "generated"]
 fn generated_histories_keep_the_laws() {
     let seeds = seeds_or(FIXED_SEEDS);
     let (mut reach, mut groups) = (reach::Reach::default(), BTreeMap::<_, Vec<_>>::new());
@@ -61,6 +62,7 @@ fn generated_histories_keep_the_laws() {
 }
 
 #[test]
+#[ignore = "generated"]
 fn stored_histories_keep_the_laws() {
     let cases = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/histories/cases")).unwrap();
     let failures = in_parallel(cases.map(|entry| entry.unwrap().path()), |path| {

@@ -36,6 +36,7 @@ struct WatchScene {
 }
 
 #[test]
+#[ignore = "generated"]
 fn generated_mistakes_never_pass_a_watch() {
     let failures = in_parallel(seeds_or(FIXED_SEEDS), |seed| {
         let scene = WatchScene::of(seed);

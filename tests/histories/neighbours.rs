@@ -43,6 +43,7 @@ struct Reading<'r> {
 }
 
 #[test]
+#[ignore = "generated"]
 fn generated_neighbours_gain_only_what_was_announced() {
     let seeds = seeds_or(FIXED_SEEDS);
     let (mut kept, mut broken) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, (BTreeSet<u64>, String)>::new());

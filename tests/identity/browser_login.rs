@@ -18,6 +18,7 @@ use tests::{
 };
 
 #[test]
+#[ignore = "tools"]
 fn the_documented_login_lasts_through_refreshes_until_logout() {
     let (Some(chromium), Some(program)) = (Chromium::installed(), programs::installed("oauth2-proxy")) else { return };
     let dev = single_node();
@@ -53,6 +54,7 @@ fn the_documented_login_lasts_through_refreshes_until_logout() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_token_in_a_cookie_authenticates_only_forms_of_the_same_origin() {
     let Some(chromium) = Chromium::installed() else { return };
     let dev = single_node();

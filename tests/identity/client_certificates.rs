@@ -271,6 +271,7 @@ fn refusals(node: &Node) -> BTreeMap<String, u64> {
 }
 
 #[test]
+#[ignore = "tools"]
 fn hostile_certificates_are_refused_each_for_its_reason() {
     let Some(openssl) = Openssl::new() else { return };
     prepare(&openssl);

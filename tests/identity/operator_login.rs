@@ -24,6 +24,7 @@ use tests::{
 };
 
 #[test]
+#[ignore = "tools"]
 fn an_operator_logs_in_through_an_identity_provider() {
     let Some(provider) = IdentityProvider::start() else { return };
     let log = tempfile::NamedTempFile::new().unwrap();
@@ -73,6 +74,7 @@ fn an_operator_logs_in_through_an_identity_provider() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_login_succeeds_at_every_voter() {
     let Some(provider) = IdentityProvider::start() else { return };
     let cluster = start(3, &provider.issuer(), "platform");
@@ -120,6 +122,7 @@ fn a_login_outlasts_a_rejected_scope_a_fault_and_a_request_to_slow_down() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn an_operator_is_its_subject_whatever_its_address() {
     let Some(provider) = IdentityProvider::start() else { return };
     let cluster = start(1, &provider.issuer(), "platform");
@@ -144,6 +147,7 @@ fn an_operator_is_its_subject_whatever_its_address() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_rejected_login_names_the_missing_mark_or_the_groups_that_arrived() {
     let Some(provider) = IdentityProvider::start() else { return };
     let (cluster, folder) = (start(1, &provider.issuer(), "/platform"), tempfile::tempdir().unwrap());

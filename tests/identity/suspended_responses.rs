@@ -103,6 +103,7 @@ fn guesses_on_three_nodes_are_suspended_across_a_change_of_leader() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_broken_upstream_suspends_at_most_20_of_1000_keys() {
     let cluster = Cluster::start(1);
     let _upstream = add_routes(&cluster, "after: 1/day, per: key");

@@ -80,6 +80,7 @@ impl KeyHolder {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_identity_provider_is_needed_only_to_fetch_new_signing_keys() {
     let Some(mut provider) = IdentityProvider::start() else { return };
     let upstream = Upstream::echo();
@@ -154,6 +155,7 @@ fn the_identity_provider_is_needed_only_to_fetch_new_signing_keys() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn cached_opaque_tokens_are_accepted_while_their_provider_is_down() {
     let Some(mut provider) = IdentityProvider::start() else { return };
     let upstream = Upstream::echo();
@@ -199,6 +201,7 @@ policies:
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_token_is_revoked_on_every_node_when_the_command_returns() {
     let Some(provider) = IdentityProvider::start() else { return };
     let upstream = Upstream::echo();
@@ -319,6 +322,7 @@ routes:
 }
 
 #[test]
+#[ignore = "tools"]
 fn credentials_are_exchanged_for_tokens_that_are_revoked_with_them() {
     const KEY: &str = "urn:quorate:token-type:api-key";
     const TOKEN: &str = "urn:ietf:params:oauth:token-type:access_token";

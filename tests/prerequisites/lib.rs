@@ -29,6 +29,7 @@ pub fn skip(reason: &str) {
 
 /// Finds a program, or an absolute path that `tools.txt` lists. Calls [`skip`] if it is missing.
 pub fn installed(name: &str) -> Option<PathBuf> {
+    assert_slow(name, env::args());
     let mut rows = TOOLS.lines().filter(|line| !line.starts_with('#')).map(|line| line.split_whitespace().collect());
     let row: Vec<&str> = rows.find(|row: &Vec<&str>| row.get(1) == Some(&name)).unwrap_or_default();
     let (folders, remedy) = match row.as_slice() {
@@ -48,6 +49,7 @@ pub fn installed(name: &str) -> Option<PathBuf> {
 
 /// The Python interpreter that has the pinned versions of these comma-separated modules. Calls [`skip`] if it lacks one.
 pub fn python_with(modules: &str) -> Option<PathBuf> {
+    assert_slow(modules, env::args());
     let python = pinned_folder().join("python3");
     let imported = Command::new(&python).args(["-c", &format!("import {modules}")]).output();
     if imported.is_ok_and(|output| output.status.success()) {
@@ -70,6 +72,12 @@ pub fn search_path() -> OsString {
 /// The folder in which cargo keeps what outlasts a checkout.
 pub fn cargo_home() -> PathBuf {
     folder_in("CARGO_HOME").unwrap_or_else(|| folder_in("HOME").unwrap_or_default().join(".cargo"))
+}
+
+/// The quick tests need no tool, also on a machine that has it.
+fn assert_slow(tool: &str, arguments: impl IntoIterator<Item = String>) {
+    let is_slow = arguments.into_iter().any(|one| ["--ignored", "--include-ignored", "--bench"].contains(&&*one));
+    assert!(is_slow, "this test needs {tool}, so it belongs in a slow group: add #[ignore = \"tools\"]");
 }
 
 fn pinned_folder() -> PathBuf {
@@ -96,7 +104,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    #[ignore = "the child process of the other tests"]
+    #[ignore = "by-hand: the child process of the other tests"]
     fn probe() {
         installed(&env::var("TOOL").unwrap_or_else(|_| "sh".to_owned()));
     }
@@ -128,6 +136,12 @@ mod tests {
         let report = format!("SKIPPED tests::probe: helm is not installed: {RUN_INSTALLER}\n");
         assert_eq!(look_for("helm", ("path/helm", 0o755), &[]), (true, report));
         assert_eq!(look_for("helm", (".cargo/quorate-tools/bin/helm", 0o755), &[]), (true, String::new()));
+    }
+
+    #[test]
+    #[should_panic = "this test needs sh, so it belongs in a slow group"]
+    fn a_quick_test_cannot_ask_for_a_tool() {
+        assert_slow("sh", ["--exact".to_owned()]);
     }
 
     #[test]

@@ -42,6 +42,7 @@ struct Report {
 }
 
 #[test]
+#[ignore = "generated"]
 fn every_protection_holds_wherever_it_is_accepted() {
     let (world, proofs) = (World::read(), data::proofs());
     let (Some(rules), Some(files)) = (programs::core_rule_set(), site::certificates(&world)) else { return };

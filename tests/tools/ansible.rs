@@ -27,6 +27,7 @@ const PLAYBOOK: &str = r#"
 "#;
 
 #[test]
+#[ignore = "tools"]
 fn ansible_declares_plans_owners_and_overrides_idempotently() {
     let Some(program) = programs::installed("ansible-playbook") else { return };
     let cluster = Cluster::start(1);
@@ -77,6 +78,7 @@ fn ansible_declares_plans_owners_and_overrides_idempotently() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_task_that_leaves_a_node_pending_fails_and_returns_its_key() {
     const PLAYBOOK: &str = r#"
 - hosts: localhost

@@ -50,6 +50,7 @@ fn root() -> PathBuf {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_kept_build_follows_the_content_of_the_checkout() {
     let Some(repository) = Repository::create() else { return };
     for (change, word, compiles) in [
@@ -68,6 +69,7 @@ fn the_kept_build_follows_the_content_of_the_checkout() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn what_the_checkout_lacks_cannot_pass() {
     let Some(repository) = Repository::create() else { return };
     let check = ".ci/warm sh -c 'cargo build && $CARGO_TARGET_DIR/debug/word'";
@@ -79,6 +81,7 @@ fn what_the_checkout_lacks_cannot_pass() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_folder_with_other_files_is_not_used_for_the_copy() {
     let Some(repository) = Repository::create() else { return };
     let refused = repository.run("mkdir -p ../kept/source; touch ../kept/source/mine; .ci/warm true");
@@ -87,6 +90,7 @@ fn a_folder_with_other_files_is_not_used_for_the_copy() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_quick_check_selects_the_tests_of_a_change() {
     let Some(_) = programs::installed("python3").and(programs::installed("git")) else { return };
     for (path, selected, left_out) in [
@@ -106,6 +110,7 @@ fn the_quick_check_selects_the_tests_of_a_change() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn every_file_of_the_black_box_tests_selects_a_module() {
     let Some(python) = programs::installed("python3") else { return };
     let script = "
@@ -113,8 +118,8 @@ import os
 from select_tests import *
 modules = black_box_modules()
 for folder, below, files in os.walk('tests'):
-    below[:] = set(below) - {'bench', 'harness', 'histories', 'kubernetes', 'prerequisites', 'protections', 'upgrade_notes', 'node_modules', '__pycache__'}
-    for path in (Path(folder, name) for name in files if name not in ('Cargo.toml', 'tidy.rs')):
+    below[:] = set(below) - {'bench', 'features', 'groups', 'harness', 'histories', 'kubernetes', 'prerequisites', 'protections', 'tidy', 'upgrade_notes', 'node_modules', '__pycache__'}
+    for path in (Path(folder, name) for name in files if name != 'Cargo.toml'):
         if (path.suffix != '.rs' or 'fn ' in read(path)) and not modules_for(path, modules):
             print(path)";
     let output =
@@ -123,6 +128,7 @@ for folder, below, files in os.walk('tests'):
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_killed_check_neither_passes_nor_frees_the_copy() {
     let Some(repository) = Repository::create() else { return };
     for signal in ["TERM", "HUP", "KILL"] {
@@ -140,6 +146,7 @@ fn a_killed_check_neither_passes_nor_frees_the_copy() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_release_check_resumes_and_lists_what_did_not_run() {
     let Some(repository) = Repository::create() else { return };
     repository.done(r"printf 'once product mkdir ../ran\nlate code test -e ../fixed; true\ncut all [ -e ../fixed ] || kill $PPID\n' >.ci/release-steps");

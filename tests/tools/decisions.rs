@@ -350,6 +350,7 @@ routes:
 
 /// One test, because the cluster and the proxies take longer to start than any step takes.
 #[test]
+#[ignore = "tools"]
 fn every_proxy_decides_like_the_gateway() {
     if !DecidingProxy::are_installed() {
         return;

@@ -115,11 +115,13 @@ type LazyConnection = (Client, Option<Connection>);
 type StartProxy = fn(&Path, &mut OldProxy, &str);
 
 #[test]
+#[ignore = "generated"]
 fn generated_nginx_configurations_mean_the_same_after_the_import() {
     compare_generated("nginx", nginx::start, nginx::generate, 0..8);
 }
 
 #[test]
+#[ignore = "generated"]
 fn generated_traefik_configurations_mean_the_same_after_the_import() {
     compare_generated("traefik", traefik::start, traefik::generate, 0..8);
 }

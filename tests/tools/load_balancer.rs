@@ -60,6 +60,7 @@ fn no_request_fails(cluster: &mut Cluster, balancer: &Balancer) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn no_request_fails_behind_haproxy_when_nodes_are_killed_or_stopped() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start_with(3, &[PATIENT]);
@@ -70,6 +71,7 @@ fn no_request_fails_behind_haproxy_when_nodes_are_killed_or_stopped() {
 
 /// Each request takes longer than HAProxy needs to detect a dead connection.
 #[test]
+#[ignore = "tools"]
 fn haproxy_repeats_the_requests_of_a_vanished_machine_and_keeps_those_of_a_draining_node() {
     if !is_in_own_network() {
         return;
@@ -139,6 +141,7 @@ fn the_balancers_wait_longer_than_any_timeout_of_the_gateway() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn no_request_fails_behind_nginx_when_nodes_are_killed_or_stopped() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start_with(3, &[PATIENT]);
@@ -150,6 +153,7 @@ fn no_request_fails_behind_nginx_when_nodes_are_killed_or_stopped() {
 /// If a node reset the connections of rejected uploads, nginx would mark it as failed and temporarily send it no
 /// requests, including those of other clients.
 #[test]
+#[ignore = "tools"]
 fn refused_uploads_through_nginx_do_not_affect_other_clients() {
     let upstream = Upstream::echo();
     let cluster = Cluster::start(3);
@@ -182,6 +186,7 @@ fn refused_uploads_through_nginx_do_not_affect_other_clients() {
 
 /// Each repetition would be billed.
 #[test]
+#[ignore = "tools"]
 fn no_balancer_repeats_a_request_that_an_upstream_has_responded_to() {
     let upstream = Upstream::with(|seen| {
         let status = seen.target.rsplit('/').next().unwrap().parse().unwrap();
@@ -204,6 +209,7 @@ fn no_balancer_repeats_a_request_that_an_upstream_has_responded_to() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn an_isolated_node_costs_no_request_behind_nginx() {
     let (upstream, links) = (Upstream::echo(), Links::default());
     let mut cluster = Cluster::start_changed(3, |node| links.attach(node));
@@ -230,6 +236,7 @@ fn an_isolated_node_costs_no_request_behind_nginx() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn websockets_pass_through_nginx() {
     let backend = Backend::start();
     let cluster = Cluster::start(3);
@@ -242,6 +249,7 @@ fn websockets_pass_through_nginx() {
 
 /// The nodes trust the balancer for the listed headers, so it must strip a client's own.
 #[test]
+#[ignore = "tools"]
 fn balancers_drop_proxy_headers_that_clients_send() {
     let upstream = Upstream::echo();
     let names = ["X-Forwarded-Host", "X-Forwarded-Prefix", "Forwarded", "X-Real-IP", "Remote-User", "Client-Cert"];
@@ -262,6 +270,7 @@ fn balancers_drop_proxy_headers_that_clients_send() {
 
 /// HAProxy forwards TCP and passes the client's address with the PROXY protocol, versions 1 and 2.
 #[test]
+#[ignore = "tools"]
 fn haproxy_passes_the_client_address_with_the_proxy_protocol() {
     let upstream = Upstream::echo();
     let environment = [("QUORATE_GATEWAY_PROXY_PROTOCOL", "true"), ("QUORATE_GATEWAY_TRUSTED_PROXIES", "127.0.0.2/32")];
@@ -286,6 +295,7 @@ fn haproxy_passes_the_client_address_with_the_proxy_protocol() {
 /// With two of three nodes down, the last one is isolated. The balancer falls back to it because `/serving` is 200. It
 /// still serves routes with `when_isolated: serve`.
 #[test]
+#[ignore = "tools"]
 fn haproxy_falls_back_to_an_isolated_node_for_routes_that_allow_it() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);

@@ -55,6 +55,7 @@ fn every_alert_has_a_runbook_and_a_test_case() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn each_alert_fires_alone_and_not_too_early() {
     let Some(promtool) = programs::installed("promtool") else { return };
     let tested = Command::new(promtool)
@@ -66,6 +67,7 @@ fn each_alert_fires_alone_and_not_too_early() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn dashboards_match_the_output_of_their_generator() {
     let Some(node) = programs::installed("node") else { return };
     let folder = tempfile::tempdir().unwrap();
@@ -203,6 +205,7 @@ fn compared(query: &str) -> String {
 }
 
 #[test]
+#[ignore = "tools"]
 fn every_panel_and_rule_query_returns_data_from_a_live_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let backups = folder.path().to_str().unwrap().to_owned();

@@ -92,6 +92,7 @@ fn listen(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> (u16, Arc<Atomi
 }
 
 #[test]
+#[ignore = "tools"]
 fn servers_with_tls_are_reached_through_the_proxy_of_the_environment() {
     let made = rcgen::generate_simple_self_signed(["id.test".to_owned()]).unwrap();
     let key = rustls_pki_types::PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());

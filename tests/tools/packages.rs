@@ -26,6 +26,7 @@ pub fn live(script: &str, needs: &[&str]) {
 }
 
 #[test]
+#[ignore = "packages"]
 fn machines_with_the_package_form_a_cluster_and_recover_from_disasters() {
     let needs = [
         "ansible-playbook",
@@ -44,6 +45,7 @@ fn machines_with_the_package_form_a_cluster_and_recover_from_disasters() {
 }
 
 #[test]
+#[ignore = "packages"]
 fn a_purge_empties_a_data_directory_that_is_a_mount_point() {
     if !Command::new("unshare").args(["--mount", "true"]).output().is_ok_and(|ran| ran.status.success()) {
         return programs::skip("a mount namespace needs root");
@@ -60,18 +62,21 @@ fn a_purge_empties_a_data_directory_that_is_a_mount_point() {
 }
 
 #[test]
+#[ignore = "packages"]
 fn the_chart_renders_what_its_values_say() {
     let Some(_) = programs::python_with("kubernetes_validate, yaml") else { return };
     live("chart.py", &["helm"]);
 }
 
 #[test]
+#[ignore = "packages"]
 fn the_chart_installs_and_upgrades_on_a_real_control_plane() {
     let needs = ["etcd", "git", "helm", "ip", "kube-apiserver", "kube-controller-manager", "kubectl", "openssl"];
     live("control_plane.py", &needs);
 }
 
 #[test]
+#[ignore = "packages"]
 fn the_controller_follows_a_real_api_server_and_survives_its_faults() {
     live("controller.py", &["etcd", "helm", "ip", "kube-apiserver", "kubectl", "openssl"]);
 }

@@ -32,6 +32,7 @@ fn run((python, script): &(PathBuf, PathBuf), arguments: &[&str]) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_autobahn_websocket_suite_passes() {
     let Some(script) = script("websocket.py", "kosoku, websockets") else { return };
     let folder = tempfile::tempdir().unwrap();
@@ -45,6 +46,7 @@ routes: {{ autobahn: {{ hosts: [\"127.0.0.1\"], paths: [\"/\"], upstream: autoba
 }
 
 #[test]
+#[ignore = "tools"]
 fn all_grpc_call_types_work_with_grpcio_clients() {
     let Some(script) = script("grpc_calls.py", "grpc") else { return };
     let folder = tempfile::tempdir().unwrap();
@@ -60,6 +62,7 @@ routes: {{ grpcio: {{ hosts: [grpcio.test], paths: [\"/{{service}}/{{method}}\"]
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_node_that_is_cut_off_ends_websockets_grpc_calls_and_downloads() {
     let scripts = ["websocket.py", "grpc_calls.py", "long_calls.py"].map(|name| script(name, "grpc, websockets"));
     let [Some(websocket), Some(grpc), Some(long_calls)] = scripts else { return };
@@ -98,7 +101,7 @@ routes:
 }
 
 #[test]
-#[ignore = "installs seven applications, and takes minutes"]
+#[ignore = "release: installs seven applications, and takes minutes"]
 fn real_applications_work_with_their_own_clients() {
     let Some(script) = script("applications.py", "venv") else { return };
     run(&script, &[programs::quorate().parent().unwrap().to_str().unwrap()]);

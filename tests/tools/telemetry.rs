@@ -261,12 +261,17 @@ fn telemetry_is_exported_and_a_collector_outage_blocks_no_request() {
         assert_eq!(received.authorization.last().map(String::as_str), Some("Bearer second"), "the file was read again");
     }
     serving.shutdown_background();
-    told_to_a_real_collector(&mut cluster, &key);
 }
 
-/// Exports to a third-party collector, over both gRPC and HTTP.
-fn told_to_a_real_collector(cluster: &mut Cluster, key: &str) {
+#[test]
+#[ignore = "tools"]
+fn a_third_party_collector_gets_all_signals_over_grpc_and_http() {
     let Some(program) = programs::installed("rotel-agent") else { return };
+    let mut cluster = Cluster::start(1);
+    let upstream = Upstream::echo();
+    cluster.ctl().apply(&resources(&upstream.url()));
+    let key = cluster.ctl().key("acme");
+    cluster.node_mut(1).stop();
     let folder = tempfile::tempdir().unwrap();
     let [grpc, http] = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
     let mut command = Command::new(program);
@@ -280,12 +285,14 @@ fn told_to_a_real_collector(cluster: &mut Cluster, key: &str) {
         node.environment.extend([
             ("QUORATE_TELEMETRY_ENDPOINT", format!("http://{address}")),
             ("QUORATE_TELEMETRY_PROTOCOL", protocol.to_owned()),
+            ("QUORATE_TELEMETRY_SIGNALS", "traces,metrics,logs".to_owned()),
+            ("QUORATE_TELEMETRY_SAMPLE", "parent".to_owned()),
             ("QUORATE_TELEMETRY_SAMPLE_RATIO", "1".to_owned()),
             ("QUORATE_TELEMETRY_SERVICE_NAME", protocol.to_owned()),
         ]);
         node.run();
         node.wait_ready();
-        node.client().send(get("/orders/7").key(key)).ok();
+        node.client().send(get("/orders/7").key(&key)).ok();
         node.stop();
         eventually("the collector has traces, metrics and logs", || {
             let said = format!("{}{}", rotel.stdout(), rotel.stderr());

@@ -229,6 +229,7 @@ fn changed(changes: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "tools"]
 fn terraform_creates_updates_and_destroys_cluster_resources() {
     let Some(program) = programs::installed("tofu") else { return };
     let (cluster, upstream) = (Cluster::start(1), Upstream::echo());
@@ -360,6 +361,7 @@ fn the_terraform_provider_supports_every_resource_kind() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn an_interrupted_apply_records_every_key_that_it_created() {
     const KEYS: usize = 300;
     let Some(program) = programs::installed("tofu") else { return };
@@ -425,6 +427,7 @@ resource "quorate_limit_override" "burst" {
 "#;
 
 #[test]
+#[ignore = "tools"]
 fn terraform_manages_plans_and_overrides() {
     let Some(program) = programs::installed("tofu") else { return };
     let cluster = Cluster::start(1);
@@ -494,6 +497,7 @@ fn terraform_manages_plans_and_overrides() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn terraform_creates_over_nothing_and_deletes_no_key_of_others() {
     let Some(program) = programs::installed("tofu") else { return };
     let cluster = Cluster::start(1);

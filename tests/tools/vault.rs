@@ -16,6 +16,7 @@ use tests::{
 const LIFETIME: u64 = 15;
 
 #[test]
+#[ignore = "tools"]
 fn files_that_a_vault_agent_renews_take_effect() {
     let (Some(vault), Some(nginx)) = (programs::installed("vault"), programs::installed("nginx")) else { return };
     let home = tempfile::tempdir().unwrap();

@@ -26,6 +26,7 @@ fn connections_each() -> usize {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_flood_of_connections_closes_no_port_even_while_the_leader_dies() {
     let connections = connections_each();
     let folder = tempfile::tempdir().unwrap();

@@ -90,6 +90,7 @@ impl Gate {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_hundred_parallel_calls_share_the_last_thousand_tokens() {
     let used: Arc<[AtomicU64; 2]> = Arc::default();
     let log = Arc::clone(&used);

@@ -14,6 +14,7 @@ policies:
 "#;
 
 #[test]
+#[ignore = "tools"]
 fn no_spelling_that_express_serves_escapes_a_guard() {
     let Some(node) = programs::installed("node") else { return };
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("mcp");

@@ -2,7 +2,7 @@
 
 use crate::{docs::tours, shared};
 use rustix::process::Signal;
-use std::fs;
+use std::{fs, path::Path};
 use tests::{
     Answer, Dev, DevOptions, Upstream,
     client::{call, get},
@@ -50,24 +50,29 @@ routes:
     )
 }
 
+fn start_with_rules(folder: &Path) -> Dev {
+    let arguments = ["--firewall-rules", folder.to_str().unwrap()].map(str::to_owned).into();
+    Dev::start_with(DevOptions { arguments, ..DevOptions::default() })
+}
+
+#[test]
+#[ignore = "tools"]
+fn the_tours_of_the_features_work_as_described() {
+    let Some(installed) = programs::core_rule_set() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("rules")).unwrap();
+    for file in TOUR_FILES {
+        fs::copy(installed.join(file), folder.path().join(file)).unwrap();
+    }
+    tours::type_all(&start_with_rules(folder.path()));
+}
+
 #[test]
 fn attacks_do_not_reach_the_upstream() {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("rules")).unwrap();
-    let core_rules = programs::core_rule_set();
-    match &core_rules {
-        Some(installed) => {
-            for file in TOUR_FILES {
-                fs::copy(installed.join(file), folder.path().join(file)).unwrap();
-            }
-        }
-        None => fs::write(folder.path().join("rules/first.conf"), RULES).unwrap(),
-    }
-    let arguments = ["--firewall-rules", folder.path().to_str().unwrap()].map(str::to_owned).into();
-    let dev = Dev::start_with(DevOptions { arguments, ..DevOptions::default() });
-    if core_rules.is_some() {
-        tours::type_all(&dev);
-    }
+    fs::write(folder.path().join("rules/first.conf"), RULES).unwrap();
+    let dev = start_with_rules(folder.path());
 
     // SIGHUP reloads the rules without a restart.
     let rules = |check: &dyn Fn(&Value) -> bool| {
@@ -160,6 +165,7 @@ fn attacks_do_not_reach_the_upstream() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn api_traffic_passes_the_stock_rules_and_is_inspected() {
     let Some(rules) = programs::core_rule_set() else { return };
     let arguments = ["--nodes", "1", "--firewall-rules", rules.to_str().unwrap()].map(str::to_owned).into();

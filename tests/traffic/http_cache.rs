@@ -93,6 +93,7 @@ routes: {{ written: {{ hosts: [written.test], paths: ['/{{*rest}}'], upstream: w
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_http_cache_conformance_suite_passes() {
     let Some(node) = programs::installed("node") else { return };
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("identity_provider");

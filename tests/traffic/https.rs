@@ -81,6 +81,7 @@ fn an_expiring_certificate_is_reported_and_reloaded_without_closing_connections(
 }
 
 #[test]
+#[ignore = "nodes"]
 fn renewed_files_take_effect_without_a_signal() {
     // As in a Kubernetes volume, each file is a link through `..data`, which is a link to the current version.
     let folder = tempfile::tempdir().unwrap();

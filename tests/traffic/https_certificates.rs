@@ -150,6 +150,7 @@ fn made(name: &str) -> (Vec<u8>, String, String) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     let (plain, encrypted) = (Balancer::default(), Balancer::default());
     let ports = (plain.start(), encrypted.start());

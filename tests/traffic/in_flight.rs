@@ -146,6 +146,7 @@ fn a_request_without_a_place_gets_429_with_the_limits_headers() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_place_of_a_client_that_leaves_is_free_only_once_the_upstream_has_lost_its_request() {
     let rig = Rig::new(Cluster::start_with(1, &[PATIENT, ("QUORATE_GATEWAY_WORKERS", "8")]));
     rig.limit("left", "in_flight: 1, per: route");
@@ -344,6 +345,7 @@ fn limits_usage_shows_the_places_of_each_node() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_light_caller_and_a_long_stream_write_no_log_entries() {
     let rig = Rig::new(Cluster::start_with(3, &[PATIENT]));
     rig.limit("light", "in_flight: 32, per: consumer");

@@ -61,6 +61,7 @@ fn wait_until_admitted(witness: &Witness, count: u64) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_quota_admits_exactly_its_number_over_all_nodes() {
     let limits = [
         ("ten", "quota: 10/month, per: key"),
@@ -109,6 +110,7 @@ fn a_quota_that_is_used_up_stays_used_up_when_all_nodes_are_killed() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_killed_node_loses_at_most_the_tokens_it_held() {
     // The usage lists what a dead node holds for only one lease.
     let cluster = Cluster::start_changed(3, |node| node.environment.push((PATIENT.0, PATIENT.1.to_owned())));
@@ -140,6 +142,7 @@ fn a_killed_node_loses_at_most_the_tokens_it_held() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_rate_is_never_exceeded_while_nodes_are_killed_and_paused() {
     let limits = [
         ("slow", "rate: 50/s, burst: 20, per: key"),
@@ -180,6 +183,7 @@ fn a_rate_is_never_exceeded_while_nodes_are_killed_and_paused() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn many_infrequent_callers_cost_few_log_entries_and_a_bursting_caller_is_still_limited() {
     const CALLERS: u64 = 1_000;
     let limit = "rate: 50/s, burst: 60, per: 'header:x-caller', max_subjects: 10000";

@@ -19,6 +19,7 @@ routes:
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_listener_is_reported_as_open_only_if_every_node_has_opened_it() {
     let mut cluster = Cluster::start_changed(3, |node| {
         node.environment.push(("QUORATE_GATEWAY_LISTENERS_BIND", format!("127.0.0.{}", &node.name[1..])));

@@ -73,6 +73,7 @@ fn upstream_connections_count_too_and_idle_ones_make_room() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_memory_limit_follows_the_cgroup_while_the_node_runs() {
     if !Command::new("unshare").args(["--mount", "true"]).output().is_ok_and(|ran| ran.status.success()) {
         return skip("a mount namespace needs root");

@@ -88,6 +88,7 @@ routes:
 }
 
 #[test]
+#[ignore = "nodes"]
 fn paused_nodes_lose_nothing() {
     let mut billed = Billed::start();
     for place in 1..=3 {
@@ -103,6 +104,7 @@ fn paused_nodes_lose_nothing() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_crash_leaves_few_tokens_unconfirmed_and_an_operator_can_forgive_them() {
     let mut billed = Billed::start();
     for place in 1..=3 {
@@ -174,6 +176,7 @@ routes: { api: { paths: [/], respond: {}, policies: off, limits: [monthly] } }",
 }
 
 #[test]
+#[ignore = "nodes"]
 fn calls_in_turn_overrun_a_quota_once_and_are_charged_in_full() {
     let billed = Billed::start();
     let statuses: Vec<u16> = (0..9).map(|call| billed.send(call % 3 + 1, "/chat").status).collect();

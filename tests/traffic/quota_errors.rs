@@ -155,6 +155,7 @@ fn a_quota_whose_last_tokens_are_only_reserved_is_not_spent() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_providers_sdks_do_not_sleep_on_a_spent_quota() {
     let Some(python) = programs::python_with("openai, anthropic, google.genai") else { return };
     let (mut cluster, _upstream, key) = models();

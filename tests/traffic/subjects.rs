@@ -222,6 +222,7 @@ fn the_same_claim_of_two_issuers_is_counted_apart_by_issuer() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn overage_admits_exactly_the_quota_and_the_overage() {
     let plans =
         "pro: { quota: 5/month }, capped: { quota: 4/month, overage: 0 }, open: { quota: 1/month, overage: unlimited }";

@@ -55,6 +55,7 @@ fn no_request_fails_when_a_new_upstream_release_dies() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn failing_splits_roll_back_and_targets_follow_dns_changes() {
     let dns = free_port();
     let cluster = Cluster::start_with(3, &[PATIENT, ("QUORATE_GATEWAY_DNS_SERVERS", &format!("127.0.0.1:{dns}"))]);

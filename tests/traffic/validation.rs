@@ -259,6 +259,7 @@ components:
 
 /// Schemathesis, a third-party tool, generates valid and invalid requests from the same OpenAPI document.
 #[test]
+#[ignore = "tools"]
 fn schemathesis_finds_no_wrongly_accepted_or_refused_request() {
     let Some(program) = programs::installed("schemathesis") else { return };
     let upstream = mirror();

@@ -93,6 +93,7 @@ macro_rules! targets {
     ($($name:ident)*) => {
         $(
             #[test]
+            #[ignore = "generated"]
             fn $name() {
                 take(*ALL.iter().find(|target| target.name == stringify!($name)).unwrap());
             }

@@ -53,7 +53,7 @@ fn log_entry(index: u64, entry: &Entry) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "makes files to be committed"]
+#[ignore = "by-hand: makes files to be committed"]
 fn log_record() {
     let entries: Vec<Vec<u8>> = (1..).zip(base::entries()).map(|(index, entry)| log_entry(index, entry)).collect();
     put("log_record", "cluster", &with(1, &pieces::join(entries.iter().map(Vec::as_slice))));
@@ -82,7 +82,7 @@ fn log_record() {
 }
 
 #[test]
-#[ignore = "makes files to be committed"]
+#[ignore = "by-hand: makes files to be committed"]
 fn snapshots() {
     let place = frozen("place-1");
     let records: Vec<(Vec<u8>, Vec<u8>)> =
@@ -115,7 +115,7 @@ fn asked(call: impl FnOnce(Box<dyn FnOnce(Result<(), Error>) + Send>)) {
 }
 
 #[test]
-#[ignore = "makes files to be committed"]
+#[ignore = "by-hand: makes files to be committed"]
 fn log_segments() {
     let settings = LogSettings {
         segment_bytes: 700,
@@ -160,7 +160,7 @@ fn log_segments() {
 }
 
 #[test]
-#[ignore = "makes files to be committed"]
+#[ignore = "by-hand: makes files to be committed"]
 fn checkpoints() {
     let edits = [
         ("flipped", checkpoint::edit(0, 1, 3_000, 4, 0)),
@@ -177,7 +177,7 @@ fn checkpoints() {
 }
 
 #[test]
-#[ignore = "makes files to be committed"]
+#[ignore = "by-hand: makes files to be committed"]
 fn peer_messages() {
     let raft = [
         "append-1",
@@ -229,7 +229,7 @@ fn peer_messages() {
 }
 
 #[test]
-#[ignore = "makes files to be committed"]
+#[ignore = "by-hand: makes files to be committed"]
 fn admin_messages() {
     let write = Some(admin::WriteOptions {
         request_random: vec![7; 16],
@@ -336,7 +336,7 @@ fn admin_messages() {
 }
 
 #[test]
-#[ignore = "makes files to be committed"]
+#[ignore = "by-hand: makes files to be committed"]
 fn resource_files() {
     put("resource_file", "base.yaml", base::RESOURCES.as_bytes());
     for entry in

@@ -2,7 +2,7 @@
 //! decision, `Retry-After`, balance and record. The history oracle plays the same stories on a real node, so `book`,
 //! `shop`, `story` and `judge` use nothing but each other.
 //!
-//! `QUORATE_SEEDS=0..1000 cargo test -p sim accounts` runs more seeds.
+//! `QUORATE_SEEDS=0..1000 cargo test -p sim accounts -- --ignored` runs more seeds.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod book;
@@ -40,6 +40,7 @@ const RARE_SEEDS: [u64; 14] =
 const MOVES: u64 = 50;
 
 #[test]
+#[ignore = "simulations"]
 fn every_decision_and_bill_is_the_books() {
     let seeds = std::env::var("QUORATE_SEEDS").map_or(0..SEEDS, |text| {
         let (first, end) = text.split_once("..").unwrap();

@@ -20,6 +20,7 @@ fn a_caller_on_one_or_two_nodes_rarely_needs_the_log_in_any_cluster() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn shares_cost_a_caller_near_its_limit_few_requests() {
     for (nodes, spread) in [(3, 3), (30, 1), (30, 30)] {
         let it = run(Crowd { per_second: 45, ..Crowd::light(nodes, spread) });
@@ -28,6 +29,7 @@ fn shares_cost_a_caller_near_its_limit_few_requests() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn entries_have_a_ceiling_that_falls_with_the_number_of_nodes() {
     for (nodes, most) in [(3, 400), (30, 67), (100, 40)] {
         for per_second in [2_000, 10_000] {
@@ -38,6 +40,7 @@ fn entries_have_a_ceiling_that_falls_with_the_number_of_nodes() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn an_overloaded_leader_keeps_serving_new_callers() {
     for nodes in [3, 30] {
         let [best, twice] = [2_000, 4_000].map(|per_second| run(Crowd::new_callers(nodes, per_second)));
@@ -49,6 +52,7 @@ fn an_overloaded_leader_keeps_serving_new_callers() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn a_slow_or_erratic_disk_is_not_taken_for_an_overload() {
     for disk_us in [(0, 200_000), (150_000, 150_000), (0, 400_000)] {
         let it = run(Crowd { disk_us, item_us: 10, ..Crowd::new_callers(3, 2_000) });
@@ -57,6 +61,7 @@ fn a_slow_or_erratic_disk_is_not_taken_for_an_overload() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn an_overloaded_leader_keeps_serving_busy_callers() {
     let [best, twice] = [1_500, 3_000].map(|callers| run(Crowd { seconds: 8, ..Crowd::busy(callers) }));
     assert!(best.admitted * 100 > best.requests * 90, "{best:?}");

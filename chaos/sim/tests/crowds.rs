@@ -32,6 +32,7 @@ const SETTINGS: CrowdSettings = CrowdSettings {
 };
 
 #[test]
+#[ignore = "simulations"]
 fn changing_amounts_are_never_exceeded_in_a_crowd() {
     let seeds = std::env::var("QUORATE_CROWD_SEEDS").map_or(24, |seeds| seeds.parse().unwrap());
     let implicit: u64 = (0..seeds).map(|seed| CrowdRun::new(seed).run().map_err(|it| (seed, it)).unwrap()).sum();

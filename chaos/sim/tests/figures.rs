@@ -18,6 +18,7 @@ fn measured(load: Steady) -> Figures {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn a_limit_is_used_to_the_full_where_its_burst_covers_two_cycles() {
     for burst in [20, 50, 200, 1_000] {
         let figures = measured(load(1_000, burst, 3_000));
@@ -35,6 +36,7 @@ fn a_steady_bucket_is_renewed_about_once_a_second_by_each_node() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn entries_do_not_grow_with_requests() {
     for (few, many) in [
         (load(1_000, 2_000, 50), load(1_000, 2_000, 500)),

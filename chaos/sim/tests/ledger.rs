@@ -1,7 +1,7 @@
 //! The usage ledger: the real state machine and three real nodes, with edits, rollbacks, deletions, credit, window
 //! ends, elections, crashes and lost messages. `world` makes the moves, and `checks` compares the bills with the calls.
 //!
-//! `QUORATE_LEDGER_SEEDS=1000 cargo test --release -p sim ledger` runs more seeds.
+//! `QUORATE_LEDGER_SEEDS=1000 cargo test --release -p sim ledger -- --ignored` runs more seeds.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod checks;
@@ -13,6 +13,7 @@ use world::{BillingBug, BillingRun};
 const SEEDS: u64 = 48;
 
 #[test]
+#[ignore = "simulations"]
 fn bills_match_the_calls_whatever_operators_and_faults_do() {
     let seeds = std::env::var("QUORATE_LEDGER_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
     let failure =
@@ -34,6 +35,7 @@ fn use_from_before_the_ledger_is_in_its_records() {
 
 /// The first four are what earlier levels did, which derive the report from the meter.
 #[test]
+#[ignore = "planted-bugs"]
 fn each_bug_is_found() {
     let (before_lasting, before_ledger) = (Feature::LastingUsage.level() - 1, Feature::UsageLedger.level() - 1);
     for (level, bug, failure) in [

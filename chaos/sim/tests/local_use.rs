@@ -70,6 +70,7 @@ fn local_use_stays_within_its_bounds_and_is_booked_once() {
 }
 
 #[test]
+#[ignore = "planted-bugs"]
 fn each_broken_rule_is_noticed() {
     use BrokenRule::{BookingNotSaved, CreditBeforeTheWrite, ForgottenBeforeEnforced, RatesStartFull};
     for rule in [CreditBeforeTheWrite, RatesStartFull, BookingNotSaved, ForgottenBeforeEnforced] {

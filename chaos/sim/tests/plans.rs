@@ -25,6 +25,7 @@ const SEEDS: u64 = 24;
 const PLANS: [(&str, u64, u64); 3] = [("free", 40, 3), ("pro", 400, 12), ("top", 4_000, 90)];
 
 #[test]
+#[ignore = "simulations"]
 fn changing_amounts_are_never_exceeded_and_all_use_is_reported() {
     for seed in 0..SEEDS {
         assert_eq!(PlanRun::new(seed, true).run(), Ok(()), "seed {seed}");
@@ -32,6 +33,7 @@ fn changing_amounts_are_never_exceeded_and_all_use_is_reported() {
 }
 
 #[test]
+#[ignore = "planted-bugs"]
 fn nodes_that_keep_their_tokens_and_denials_fail_the_checks() {
     let failures: Vec<String> = (0..SEEDS).filter_map(|seed| PlanRun::new(seed, false).run().err()).take(8).collect();
     assert!(failures.iter().any(|failure| failure.starts_with("G1")), "{failures:?}");
@@ -39,6 +41,7 @@ fn nodes_that_keep_their_tokens_and_denials_fail_the_checks() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn edits_of_the_kind_of_a_limit_neither_add_nor_remove_reported_use() {
     let level = Feature::LastingUsage.level();
     let run = |seed, level| PlanRun::with_levels(seed, RunLevels::only(level)).edit_kinds();

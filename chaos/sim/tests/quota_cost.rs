@@ -1,6 +1,6 @@
 //! What light callers of a monthly quota cost: the real state machine and three real nodes, on simulated time and
 //! without faults. A run is deterministic, so its bytes and instructions can be compared between commits:
-//! `cargo test -p sim --test quota_cost -- --ignored --nocapture`, under callgrind for the instructions.
+//! `cargo test -p sim --test quota_cost measure -- --ignored --nocapture`, under callgrind for the instructions.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, clippy::print_stdout, reason = "a test that measures")]
 
 use machine::{
@@ -103,7 +103,7 @@ fn a_stop_returns_the_shares_of_all_resting_customers() {
 
 /// `QUORATE_CALLERS` callers send one and a half requests each, to random nodes. All use is then reported.
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "by-hand: a measurement"]
 fn measure_a_crowd() {
     let callers = std::env::var("QUORATE_CALLERS").map_or(20_000, |text| text.parse().unwrap());
     let (mut cluster, mut random, requests) = (QuotaCluster::new(), Random::new(1), callers * 3 / 2);

@@ -10,12 +10,14 @@ const SEEDS: std::ops::RangeInclusive<u64> = 1..=120;
 const SEEDS_TO_FIND: u64 = 1_000;
 
 #[test]
+#[ignore = "simulations"]
 fn every_promise_holds_over_the_fixed_seeds() {
     let acknowledged = keeps_every_promise(Scenario::Chance, SEEDS);
     assert!(acknowledged > 500, "only {acknowledged} writes were put to the test");
 }
 
 #[test]
+#[ignore = "simulations"]
 fn every_promise_holds_in_every_scene() {
     for scenario in Scenario::ALL {
         keeps_every_promise(scenario, 1..=30);
@@ -23,6 +25,7 @@ fn every_promise_holds_in_every_scene() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn shares_bear_light_callers() {
     let runs = (1..=20).map(|seed| run(Scenario::Shares, seed, None));
     let (by_share, shares) =
@@ -32,6 +35,7 @@ fn shares_bear_light_callers() {
 
 /// `QUORATE_CROWD_SEEDS=2000` runs more seeds.
 #[test]
+#[ignore = "simulations"]
 fn every_promise_holds_in_a_crowd() {
     let seeds = std::env::var("QUORATE_CROWD_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(10);
     keeps_every_promise(Scenario::Crowds, 31..=30 + seeds);
@@ -51,6 +55,7 @@ fn keeps_every_promise(scenario: Scenario, seeds: std::ops::RangeInclusive<u64>)
 }
 
 #[test]
+#[ignore = "simulations"]
 fn a_seed_says_it_all() {
     for seed in 1..=3 {
         assert_eq!(run(Scenario::Chance, seed, None), run(Scenario::Chance, seed, None));
@@ -63,6 +68,7 @@ fn a_seed_says_it_all() {
 macro_rules! finds {
     ($($name:ident: $mutation:ident by $scenario:ident from $first:literal,)+) => {
         $(#[test]
+        #[ignore = "planted-bugs"]
         fn $name() {
             let mut seeds = $first..$first + SEEDS_TO_FIND;
             let mutation = Some(Mutation::$mutation);

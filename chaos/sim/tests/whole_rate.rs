@@ -33,6 +33,7 @@ const SETTINGS: CrowdSettings = CrowdSettings {
 
 /// `QUORATE_CROWD_SEEDS=2000` runs more seeds.
 #[test]
+#[ignore = "simulations"]
 fn a_subject_lacks_only_what_it_has_used_itself() {
     let seeds = std::env::var("QUORATE_CROWD_SEEDS").map_or(16, |seeds| seeds.parse().unwrap());
     let run = |seed| RateRun::new(seed, FEATURE_LEVEL_MAX).run().map_err(|it| (seed, it)).unwrap();
@@ -41,16 +42,19 @@ fn a_subject_lacks_only_what_it_has_used_itself() {
 }
 
 #[test]
+#[ignore = "planted-bugs"]
 fn finds_a_seat_that_is_returned_without_draining() {
     finds(|run| run.settings.drain_max_us = 0);
 }
 
 #[test]
+#[ignore = "planted-bugs"]
 fn finds_shares_that_refill_at_the_slowest_plan_s_rate() {
     finds(|run| run.trio.hides_plans = true);
 }
 
 #[test]
+#[ignore = "planted-bugs"]
 fn finds_the_refill_that_two_edits_cost_at_the_previous_level() {
     finds(|run| run.trio.state.registry.feature_level = Feature::WholeRates.level() - 1);
 }

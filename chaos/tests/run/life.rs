@@ -10,6 +10,7 @@ use tests::{cluster::quorate, programs};
 
 /// In a process of its own, because the names of network namespaces follow from the process id.
 #[test]
+#[ignore = "chaos"]
 fn a_cluster_lives_through_some_months() {
     if programs::installed("faketime").is_none() {
         return;

@@ -13,6 +13,7 @@ fn whole(arguments: &[&str]) -> (bool, String) {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn every_promise_holds_over_the_fixed_seeds() {
     let (held, said) = whole(&["--first", "11", "--seeds", "2", "--jobs", "1"]);
     assert!(held, "{said}");
@@ -20,17 +21,34 @@ fn every_promise_holds_over_the_fixed_seeds() {
     assert!(writes.is_some_and(|writes| writes > 20), "too little was put to the test: {said}");
 }
 
-/// Seed 740: the leader kept using an abandoned stream for a node that came back, so the node got nothing after its
-/// snapshot. Seed 1163: a call was denied for the tokens that its own node got in advance. Seed 2687: the heartbeats of a
-/// leader that heard no response kept a voter from voting. Seed 3493: so did those of one that never committed.
-/// Seed 4376: a leader with a wrong date took its successor's clock for the wrong one. Seed 10248656: a leader in a crash
-/// loop won every election. Seed 6: an upgrade from level 7 forgot the use of a share.
+/// Seed 6 exceeds a quota if a node gets a share of it before the cluster keeps tallies. A change of the plan can end
+/// that, so `a_quota_asks_for_no_share_until_the_cluster_keeps_tallies` checks the rule itself.
 #[test]
-fn the_seeds_that_found_defects_are_green() {
-    for seed in ["6", "740", "1163", "2687", "3493", "4376", "10248656"] {
-        let (held, said) = whole(&["--first", seed, "--seeds", "1", "--jobs", "1"]);
-        assert!(held, "{said}");
-    }
+#[ignore = "simulations"]
+fn a_quota_holds_through_an_upgrade() {
+    let (held, said) = whole(&["--seed", "6"]);
+    assert!(held, "{said}");
+}
+
+#[test]
+#[ignore = "simulations"]
+fn a_leader_that_never_commits_is_replaced() {
+    let (held, said) = whole(&["--script", "leader-without-commit", "--seed", "1"]);
+    assert!(held, "{said}");
+}
+
+#[test]
+#[ignore = "simulations"]
+fn a_leader_with_a_wrong_date_hands_over_to_a_better_connected_voter() {
+    let (held, said) = whole(&["--script", "leader-with-wrong-date", "--seed", "1"]);
+    assert!(held, "{said}");
+}
+
+#[test]
+#[ignore = "simulations"]
+fn a_restarted_leader_leaves_the_election_to_the_others() {
+    let (held, said) = whole(&["--script", "leader-restarts", "--seed", "1"]);
+    assert!(held, "{said}");
 }
 
 /// The number that follows `text` in the simulator's output.
@@ -41,6 +59,7 @@ fn number_after(said: &str, text: &str) -> u64 {
 
 /// Five reports a second, their replies, and a few keepalive pings. Heartbeats would at least double that.
 #[test]
+#[ignore = "simulations"]
 fn an_idle_learner_only_reports_and_follows_the_next_leader() {
     let (held, said) = whole(&["--seed", "1", "--nodes", "6", "--seconds", "4", "--failover"]);
     assert!(held, "{said}");
@@ -50,6 +69,7 @@ fn an_idle_learner_only_reports_and_follows_the_next_leader() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn a_step_of_the_date_outlasts_a_failover_and_a_restart_without_being_followed() {
     let (held, said) = whole(&["--seed", "1", "--date-step"]);
     assert!(held, "{said}");
@@ -57,6 +77,7 @@ fn a_step_of_the_date_outlasts_a_failover_and_a_restart_without_being_followed()
 }
 
 #[test]
+#[ignore = "simulations"]
 fn only_a_spare_keeps_writes_going_when_a_second_voter_dies() {
     let (held, said) = whole(&["--seed", "1", "--nodes", "4", "--takeover"]);
     assert!(held, "{said}");
@@ -64,9 +85,8 @@ fn only_a_spare_keeps_writes_going_when_a_second_voter_dies() {
     assert!(!held && said.contains("no write was acknowledged"), "{said}");
 }
 
-/// In seed 19, a leader commits its own removal while the only other voter cannot win an election without it. In
-/// seed 89, the remaining voter has applied only the first of two removals, which is the leader's.
 #[test]
+#[ignore = "simulations"]
 fn writes_resume_after_a_majority_of_the_voters_is_removed() {
     for seed in ["19", "89"] {
         let (held, said) = whole(&["--removals", "--seed", seed]);
@@ -75,6 +95,7 @@ fn writes_resume_after_a_majority_of_the_voters_is_removed() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn three_regions_survive_their_leader() {
     let (held, said) = whole(&["--seed", "1", "--nodes", "3", "--regions", "3", "--seconds", "6", "--failover"]);
     assert!(held, "{said}");
@@ -85,6 +106,7 @@ fn three_regions_survive_their_leader() {
 
 /// Seed 19 restores a follower. With seed 27 a voter lags, which fails without the survey.
 #[test]
+#[ignore = "simulations"]
 fn a_node_with_an_older_disk_catches_up_or_stops() {
     for (seed, stopped) in [("19", 1), ("27", 0)] {
         let (held, said) = whole(&["--old-disk", "--seed", seed]);
@@ -93,18 +115,21 @@ fn a_node_with_an_older_disk_catches_up_or_stops() {
 }
 
 #[test]
+#[ignore = "simulations"]
 fn a_leader_with_a_low_disk_hands_over_to_a_voter_with_room() {
     let (held, said) = whole(&["--low-disk", "--seed", "1"]);
     assert!(held && number_after(&said, "leaders=") >= 2, "{said}");
 }
 
 #[test]
+#[ignore = "simulations"]
 fn a_crowd_stays_within_its_rate_through_faults() {
     let (held, said) = whole(&["--with-crowd", "--seed", "11"]);
     assert!(held && number_after(&said, "implicit=") > 200, "{said}");
 }
 
 #[test]
+#[ignore = "simulations"]
 fn a_seed_says_it_all() {
     let [first, second] = [(); 2].map(|()| whole(&["--seed", "11"]));
     assert!(first.1.contains("trace"), "{}", first.1);
@@ -116,6 +141,7 @@ fn a_seed_says_it_all() {
 macro_rules! finds {
     ($($name:ident: $mutation:literal from $first:literal as $($promise:literal)|+,)+) => {
         $(#[test]
+        #[ignore = "planted-bugs"]
         fn $name() {
             let (held, said) = whole(&["--mutation", $mutation, "--first", $first, "--seeds", "40", "--until-found", "--jobs", "1"]);
             assert!(!held, "no seed shows it: {said}");

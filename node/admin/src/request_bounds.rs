@@ -168,6 +168,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "in-process"]
     fn every_list_of_every_admin_method_is_bounded_before_it_is_decoded() {
         let mut lists = 0;
         for method in Method::all().filter(|method| method.path().starts_with("/quorate.admin.")) {

@@ -16,6 +16,7 @@ fn every_redirect_of_a_long_list_gets_a_route() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn a_route_accepts_the_tokens_of_more_consumers_than_a_list_has_items() {
     let consumer =
         |number| format!("- {{ username: c{number}, jwt_secrets: [{{ key: k{number}, secret: s{number:040} }}] }}\n");

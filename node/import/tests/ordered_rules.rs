@@ -208,6 +208,7 @@ fn traefik_features_without_an_equivalent_are_closed_or_reported() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn rules_that_multiply_are_refused() {
     let conditions: String = (0..40).map(|number| format!("if ($http_x_{number}) {{ add_header A b; }}")).collect();
     let text = format!("server {{ location / {{ {conditions} proxy_pass http://u; }} }}");
@@ -572,6 +573,7 @@ fn conditions_on_headers_that_only_proxies_may_send_are_reported() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn an_unknown_option_is_reported_in_every_map_of_a_traefik_configuration() {
     let middlewares = serde_json::json!({
         "a": {"forwardAuth": {"address": "http://check"}},

@@ -506,6 +506,7 @@ fn protection_that_cannot_be_read_never_counts_as_absent() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn more_routes_are_closed_than_one_policy_holds() {
     let locations: Vec<String> =
         (0..1_000).map(|number| format!("location /p{number}/ {{ auth_basic staff; }}")).collect();

@@ -54,6 +54,7 @@ fn changed(text: &str, old: &str, new: &str) -> String {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn a_value_of_another_shape_never_changes_the_output_in_silence() {
     let mut silent = Vec::new();
     for (source, text) in [(Kong, KONG), (Apisix, APISIX), (Traefik, TRAEFIK)] {

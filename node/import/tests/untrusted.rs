@@ -33,6 +33,7 @@ fn a_router_with_a_loop_or_too_many_middlewares_is_closed() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn products_of_lists_are_refused() {
     let (hosts, paths, long) = (numbered(1_000, "hN.test"), numbered(1_000, "/pN"), "x".repeat(100_000));
     let variable =

@@ -312,6 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "in-process"]
     fn a_refusal_fits_a_header() {
         let place = Place { field: "𝄞".repeat(5_000), message: "x".repeat(1 << 20), ..Place::default() };
         let problem = Problem::invalid_places("y".repeat(1 << 20), vec![place; 3_000]);

@@ -306,6 +306,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "in-process"]
     fn a_stored_document_loads_however_many_parts_refine_its_lists() {
         let parts = vec![json!({"minItems": 1}); 500];
         let list = json!({"type": "array", "items": {"type": "integer"}});

@@ -39,6 +39,7 @@ fn checked(compiled: &BodySchema, schema: &Value, body: &str) -> Result<(), Inva
 }
 
 #[test]
+#[ignore = "in-process"]
 fn recursion_through_any_two_keywords_takes_bounded_memory() {
     for back in [json!({"$ref": "#"}), json!({"$dynamicRef": "#node"})] {
         let ways = ways(&back);

@@ -222,7 +222,7 @@ fn the_deepest_body_and_longest_reference_chain_fit_the_stack() {
 
 /// Run it by itself: `cargo test --release -p validation -- --ignored --nocapture`.
 #[test]
-#[ignore = "it measures"]
+#[ignore = "by-hand: it measures"]
 fn measure_validation_cost() {
     let schema = order();
     for items in [2, 20, 200, 2_000] {
@@ -269,6 +269,7 @@ fn a_long_text_with_many_small_states_is_cheap() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn a_search_is_charged_by_the_matches_that_it_holds_open() {
     let outcome = |schema: Value, text: String| wrong(&BodySchema::compile(&schema).unwrap(), &json!(text).to_string());
     for start in ["e", "é"] {
@@ -305,6 +306,7 @@ fn ordinary_records_reuse_the_states_of_wide_patterns() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn a_name_is_charged_for_each_pattern_that_searches_it() {
     let names =
         |count, name: fn(usize) -> String| (0..count).map(|at| (name(at), json!({"minimum": 0}))).collect::<Value>();
@@ -398,6 +400,7 @@ fn a_brief_check_gives_up_on_a_costly_body() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn only_texts_that_are_hard_for_a_wide_pattern_take_too_many_steps() {
     let wide = "a[ab]{1000}[cd]";
     let schema = json!({"patternProperties": {wide: true}, "properties": {

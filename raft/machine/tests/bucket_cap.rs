@@ -151,7 +151,7 @@ fn expired_allowances_kept_per_quota_are_capped() {
 
 /// Fills a state with the maximum number of buckets. Takes several seconds and 2 GB.
 #[test]
-#[ignore = "takes memory: run with --ignored"]
+#[ignore = "long: takes much memory"]
 fn buckets() {
     let (limits, mut buckets) = (limits(), Buckets::default());
     let mut bucket = Bucket::full(&limits[&Name::new("quota").unwrap()], at(0));

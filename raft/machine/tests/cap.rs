@@ -304,7 +304,7 @@ fn revocations() {
 /// When the table of remembered requests is full, admin writes are rejected, but revocations and the cluster's own
 /// housekeeping still succeed. A day later all writes succeed again, however many requests there were.
 #[test]
-#[ignore = "remembers four million requests: ten seconds, and half a gigabyte"]
+#[ignore = "long: remembers four million requests: ten seconds, and half a gigabyte"]
 fn requests() {
     let mut cluster = Cluster::new();
     cluster.ask(Command::ImportKeys((0..10).map(imported).collect())).unwrap();

@@ -60,6 +60,7 @@ proptest! {
 
     /// Every entry that can be decoded can be applied, and the invariants still hold afterwards.
     #[test]
+    #[ignore = "in-process"]
     fn corrupted_entries_preserve_the_invariants(
         entries in histories(),
         spoilt in any::<Index>(),
@@ -82,6 +83,7 @@ proptest! {
 
     /// Corrupted, lost, duplicated or swapped records are either rejected or yield a valid state that keeps working.
     #[test]
+    #[ignore = "in-process"]
     fn corrupted_records_yield_a_valid_state_or_an_error(
         entries in histories(),
         with in vec((any::<Index>(), any::<u8>()), 0..3),

@@ -83,6 +83,7 @@ async fn a_disk_below_its_watermark_rejects_only_large_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in-process"]
 async fn without_a_majority_no_write_is_acknowledged() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;

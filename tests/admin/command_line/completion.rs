@@ -53,6 +53,7 @@ fn assert_typed(home: &Path, shell: &str, setup: &str, lines: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn shells_complete_the_names_of_the_chosen_cluster() {
     let cluster = Cluster::start(1);
     let (ctl, home) = (cluster.ctl(), home(&cluster));

@@ -47,6 +47,7 @@ const PATHS: [&str; 14] = [
 ];
 
 #[test]
+#[ignore = "tools"]
 fn what_nginx_rejects_is_rejected() {
     let Some(nginx) = programs::installed("nginx") else { return };
     let dev = Dev::start_with(DevOptions { arguments: vec!["--nodes".into(), "1".into()], ..DevOptions::default() });
@@ -106,6 +107,7 @@ fn migrate_edited(dev: &Dev, product: &str, text: &str, flags: &[&str], edit: fn
 }
 
 #[test]
+#[ignore = "tools"]
 fn nginx_cors_rewrites_and_the_first_server_behave_as_in_nginx() {
     let Some(nginx) = programs::installed("nginx") else { return };
     let (dev, upstream, folder) = (one_node(), Upstream::echo(), tempfile::tempdir().unwrap());

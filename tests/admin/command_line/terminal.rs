@@ -14,6 +14,7 @@ pub fn shown(ctl: &Ctl, variables: &str, line: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "tools"]
 fn tables_fit_a_terminal_and_keep_every_number_and_id_whole() {
     let cluster = Cluster::start(1);
     let (ctl, consumer) = (cluster.ctl(), "a-customer-with-a-long-name@billing.example.com");
@@ -47,6 +48,7 @@ fn tables_fit_a_terminal_and_keep_every_number_and_id_whole() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn only_a_colour_terminal_gets_coloured_states_and_diffs() {
     let cluster = Cluster::start(1);
     let (ctl, file) = (cluster.ctl(), cluster.node(1).config().with_file_name("changed.yaml"));

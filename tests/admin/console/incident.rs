@@ -138,6 +138,7 @@ fn grant_more(incident: &Incident, chromium: &Chromium) {
 
 /// One test, because most of its time is spent waiting for samples. The grant is made while the badge recovers.
 #[test]
+#[ignore = "tools"]
 fn a_failing_route_leads_to_a_rollback_and_a_request_id_to_a_grant() {
     let incident = Incident::start();
     let browser = Browser::of(&incident.dev, &incident.dev.ctl());

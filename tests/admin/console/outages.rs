@@ -10,6 +10,7 @@ fn badge(desk: &Desk, text: &str) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn an_outage_is_never_green() {
     let upstream = Upstream::echo();
     let route =

@@ -114,6 +114,7 @@ fn top_shows(cluster: &Cluster, wanted: &[[&str; 3]]) -> Vec<Value> {
 
 /// One test, because most of its time is spent waiting for baselines. Node 2 has the traffic, and node 1 is asked.
 #[test]
+#[ignore = "tools"]
 fn what_is_slower_than_usual_is_shown_with_its_cause_also_after_a_restart() {
     let (is_incident, faults) = (Arc::new(AtomicBool::new(false)), tempfile::NamedTempFile::new().unwrap());
     fs::write(&faults, SPEED).unwrap();

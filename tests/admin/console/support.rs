@@ -94,6 +94,7 @@ pub(super) fn secret(page: &Answer) -> Option<String> {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_form_that_is_sent_twice_acts_once() {
     let company = Company::start();
     let browser = Browser::of(&company.dev, &company.shop);
@@ -320,6 +321,7 @@ fn no_page_shows_a_team_the_data_of_others() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_teams_operator_does_the_support_tasks_in_a_browser() {
     let Some(chromium) = Chromium::installed() else { return };
     let company = Company::start();

@@ -78,6 +78,7 @@ policies:
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_watch_rolls_back_a_route_that_closes_requests_of_another() {
     let (cluster, echo) = (Cluster::start(1), Upstream::echo());
     let ctl = cluster.ctl();

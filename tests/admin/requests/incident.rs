@@ -26,6 +26,7 @@ fn statuses(reply: &Value) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "tools"]
 fn two_timeouts_are_not_buried_under_routine_rejections() {
     let cluster = Cluster::start(2);
     let upstream = Upstream::with(|_| Reply { after: Duration::from_secs(600), ..Reply::default() });
@@ -93,6 +94,7 @@ fn the_history_can_leave_out_sign_ups() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_warning_comes_before_its_prompt() {
     let cluster = Cluster::start(2);
     let ctl = cluster.ctl();

@@ -91,6 +91,7 @@ fn revoking_an_operator_lists_what_it_leaves_behind() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_login_is_confined_to_the_team_of_its_group() {
     let Some(provider) = IdentityProvider::start() else { return };
     let cluster = Cluster::start_with(

@@ -233,6 +233,7 @@ routes: { token: { paths: [/token], methods: [POST], exchange: { issuer: gateway
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_team_cannot_take_over_a_client_certificate() {
     let Some(openssl) = Openssl::new() else { return };
     let authority = "basicConstraints=critical,CA:TRUE\n";

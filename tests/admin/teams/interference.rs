@@ -35,6 +35,7 @@ struct Tally {
 }
 
 #[test]
+#[ignore = "generated"]
 fn a_team_neither_affects_others_nor_learns_about_them() {
     // The worlds count on monthly quotas, and many seeds take hours.
     let dated = [("a", DatedCluster::start(1)), ("b", DatedCluster::start(1))];
@@ -110,7 +111,9 @@ impl Drop for Reproduction<'_> {
         if thread::panicking() {
             self.commands.iter().for_each(|command| eprintln!("  {}", command.line));
             let (seed, next) = (self.seed, self.seed + 1);
-            eprintln!("QUORATE_TEAM_SEEDS={seed}..{next} cargo test -p tests --test cluster teams::interference");
+            eprintln!(
+                "QUORATE_TEAM_SEEDS={seed}..{next} cargo test --workspace teams::interference -- --include-ignored"
+            );
         }
     }
 }

@@ -13,7 +13,7 @@
 //! `measure` (the rounds) and `report` (the tables). Some experiments are separate: `accuracy` (how accurately several
 //! gateways enforce one limit), `saturation` (what happens to an overloaded backend) and `crowd` (many callers).
 //!
-//! `cargo test` also runs this program. It then measures nothing, and only has each installed peer validate its
+//! The group `tools` also runs this program. It then measures nothing, and only has each installed peer validate its
 //! generated configuration.
 #![allow(
     clippy::expect_used,
@@ -79,14 +79,15 @@ fn main() {
     }
 }
 
-/// The `cargo test` mode: checks that the installed peers accept their generated configurations.
+/// The `cargo test` mode: checks that the installed peers accept their generated configurations. It reads its arguments
+/// as the usual test runner would for one test of the group `tools`.
 fn check(arguments: &[String]) {
-    if arguments.iter().any(|argument| argument == "--ignored") {
-        return;
+    let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
+    if has("--list") {
+        return println!("configurations: test");
     }
-    if arguments.iter().any(|argument| argument == "--list") {
-        println!("configurations: test");
-        return;
+    if !has("--ignored") && !has("--include-ignored") {
+        return println!("test configurations ... ignored, tools");
     }
     let filters: Vec<&String> = arguments.iter().filter(|argument| !argument.starts_with('-')).collect();
     if !filters.is_empty() && !filters.iter().any(|filter| "configurations".contains(filter.as_str())) {

@@ -11,6 +11,7 @@ use tests::{
 };
 
 #[test]
+#[ignore = "tools"]
 fn a_read_only_directory_keeps_its_revocations_and_is_refused_while_its_node_runs() {
     if !can_mount() {
         return skip("a read-only mount needs root");

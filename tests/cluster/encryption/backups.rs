@@ -22,6 +22,7 @@ fn restore(node: &Node, backup: &Path, revision: u64, more: &[&str]) -> Ran {
 }
 
 #[test]
+#[ignore = "tools"]
 fn one_key_and_one_backup_restore_everything() {
     let Some(store) = ObjectStore::start() else { return };
     let (upstream, folder) = (Upstream::echo(), tempfile::tempdir().unwrap());
@@ -91,6 +92,7 @@ fn each_change_of_keys_causes_one_backup(settings: &[(&'static str, &str)], all:
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_backup_in_a_folder_is_due_when_the_keys_change() {
     let folder = tempfile::tempdir().unwrap();
     each_change_of_keys_causes_one_backup(&[("QUORATE_BACKUP_FOLDER", utf8(folder.path()))], || {
@@ -101,6 +103,7 @@ fn a_backup_in_a_folder_is_due_when_the_keys_change() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_backup_in_a_bucket_is_due_when_the_keys_change() {
     let Some(store) = ObjectStore::start() else { return };
     let (credentials, bucket) = (tempfile::NamedTempFile::new().unwrap(), format!("{}/quorate", store.bucket));

@@ -34,6 +34,7 @@ fn no_planted_value_is_in_any_file_of_an_encrypted_cluster_or_its_backups() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_planted_values_are_found_in_a_plain_cluster() {
     let found = live(None).findings();
     let is_in = |what: &str, place: &str| found.get(what).into_iter().flatten().any(|path| path.starts_with(place));

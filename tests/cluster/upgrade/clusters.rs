@@ -46,6 +46,7 @@ const LISTINGS: [&str; 5] = ["keys list", "consumers list", "operators list", "c
 pub const ADMIN: &str = "n1/data/operator/context.toml";
 
 #[test]
+#[ignore = "tools"]
 fn the_cluster_of_every_release_opens_whole() {
     for file in frozen("clusters") {
         let Some(archive) = Archive::unpack(&file) else { return };
@@ -84,6 +85,7 @@ fn the_cluster_of_every_release_opens_whole() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn the_backup_of_every_release_is_restored_whole() {
     for file in frozen("clusters") {
         let Some(archive) = Archive::unpack(&file) else { return };
@@ -181,7 +183,7 @@ fn assert_includes(now: &Value, then: &Value, place: &str) {
 }
 
 #[test]
-#[ignore = "writes a file of the repository"]
+#[ignore = "by-hand: writes a file of the repository"]
 fn freeze_a_cluster() {
     let (archive, folder) = (new_frozen_file("clusters", "tar.xz"), tempfile::tempdir().unwrap());
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();

@@ -48,7 +48,7 @@ fn backup() -> PathBuf {
 }
 
 #[test]
-#[ignore = "writes a file of the repository, with the programs of 1eb7e79"]
+#[ignore = "by-hand: writes a file of the repository, with the programs of 1eb7e79"]
 fn write_the_lenient_backup() {
     assert!(!backup().exists(), "it is frozen already");
     let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
@@ -62,6 +62,7 @@ fn write_the_lenient_backup() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn check_names_what_an_upgrade_changes_in_an_export() {
     let Some(archive) = Archive::unpack(&backup()) else { return };
     let file = archive.path("export.yaml");
@@ -78,6 +79,7 @@ fn check_names_what_an_upgrade_changes_in_an_export() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
     let Some(archive) = Archive::unpack(&backup()) else { return };
     let (node, ctl) = archive.restore(&[]);
@@ -123,6 +125,7 @@ fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn opt_outs_can_be_applied_before_the_upgrade_is_finalized() {
     let Some(archive) = Archive::unpack(&backup()) else { return };
     let (node, ctl) = archive.restore(&[]);

@@ -31,6 +31,7 @@ fn assert_migrated(ran: &Ran) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn wrong_certificates_and_missing_data_stop_the_migration_before_it_begins() {
     let Some(archive) = archive() else { return };
     let nodes = nodes(&archive);
@@ -57,6 +58,7 @@ fn wrong_certificates_and_missing_data_stop_the_migration_before_it_begins() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn an_interrupted_migration_can_be_repeated() {
     let Some(archive) = archive() else { return };
     let mut nodes = nodes(&archive);
@@ -92,6 +94,7 @@ fn an_interrupted_migration_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn only_nodes_whose_certificates_were_given_are_trusted() {
     let Some(_) = tests::programs::installed("curl") else { return };
     let Some(archive) = archive() else { return };
@@ -120,6 +123,7 @@ fn only_nodes_whose_certificates_were_given_are_trusted() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_cluster_with_an_external_ca_is_migrated_without_the_ca_key() {
     let Some(archive) = archive() else { return };
     let mut nodes = nodes(&archive);
@@ -160,6 +164,7 @@ fn wait_for_log(node: &Node, message: &str) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_first_node_that_has_never_run_needs_no_certificates() {
     let Some(archive) = archive() else { return };
     let mut node = archive.node("never-run", "data-never-run");

@@ -21,7 +21,7 @@ use tests::{
 };
 
 #[test]
-#[ignore = "builds the release before, which takes minutes"]
+#[ignore = "release: builds the release before, which takes minutes"]
 fn leadership_is_transferred_between_releases_in_both_directions() {
     let older = Release::last().quorate();
     let mut cluster = Cluster::start_changed(3, |node| {
@@ -42,7 +42,7 @@ fn leadership_is_transferred_between_releases_in_both_directions() {
 }
 
 #[test]
-#[ignore = "builds the release before, which takes minutes"]
+#[ignore = "release: builds the release before, which takes minutes"]
 fn a_leader_behind_a_closed_port_hands_over_beside_older_voters() {
     let older = Release::last().quorate();
     for upgraded in [1, 2] {
@@ -67,7 +67,7 @@ fn a_leader_behind_a_closed_port_hands_over_beside_older_voters() {
 }
 
 #[test]
-#[ignore = "builds the release before, which takes minutes"]
+#[ignore = "release: builds the release before, which takes minutes"]
 fn credit_teams_and_places_outlast_an_upgrade_that_loses_a_member() {
     const CREDIT: u64 = 1_000_000;
     let (older, today) = (Release::last().quorate(), tests::programs::quorate());
@@ -164,7 +164,7 @@ fn change(cluster: &mut Cluster, place: usize, program: &Path, loads: &[Load]) {
 }
 
 #[test]
-#[ignore = "builds the release before, which takes minutes"]
+#[ignore = "release: builds the release before, which takes minutes"]
 fn a_rolling_upgrade_and_its_rollback_fail_no_request() {
     let (older, today) = (Release::last().quorate(), tests::programs::quorate());
     let mut cluster = Cluster::start_changed(3, |node| {

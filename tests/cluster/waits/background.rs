@@ -110,6 +110,7 @@ pub(super) fn gone_collector() -> Option<Outlived> {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_silent_headers_file_stops_only_the_export() {
     let (collector, (_folder, file)) = (grpc_collector(), file_with("authorization: old"));
     let more =

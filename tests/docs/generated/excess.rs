@@ -42,6 +42,7 @@ fn every_maximum_has_a_call_or_a_reason() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn no_maximum_and_no_file_ends_a_node() {
     let cluster = Cluster::start_changed(1, |node| {
         node.under = vec!["prlimit".to_owned(), format!("--data={CAP_BYTES}"), "--core=0".to_owned()];

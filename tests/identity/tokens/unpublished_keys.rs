@@ -25,6 +25,7 @@ fn signed() -> Option<Value> {
 }
 
 #[test]
+#[ignore = "tools"]
 fn tokens_are_verified_with_a_sealed_secret_or_with_keys_in_the_file() {
     let Some(mut signed) = signed() else { return };
     let (upstream, cluster) = (Upstream::echo(), Cluster::start(1));

@@ -36,6 +36,7 @@ const RULES: [&str; 16] = [
 ];
 
 #[test]
+#[ignore = "tools"]
 fn address_rules_admit_the_same_clients_as_nginx() {
     let Some(program) = programs::installed("nginx") else { return };
     let folder = tempfile::tempdir().unwrap();

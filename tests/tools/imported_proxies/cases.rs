@@ -34,6 +34,7 @@ fn assert_whole(pair: &ProxyPair, exchanges: &[ExpectedExchange]) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_typical_nginx_configuration_is_imported_whole() {
     let Some(program) = programs::installed("nginx") else { return };
     let text = r#"http {
@@ -127,6 +128,7 @@ fn a_typical_nginx_configuration_is_imported_whole() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_typical_traefik_configuration_is_imported_whole() {
     let Some(program) = programs::installed("traefik") else { return };
     let text = r"http:
@@ -178,7 +180,7 @@ fn a_typical_traefik_configuration_is_imported_whole() {
 }
 
 #[test]
-#[ignore = "waits 32 s for each gateway"]
+#[ignore = "long: waits 32 s for each gateway"]
 fn a_slow_response_outlasts_the_default_timeout() {
     let site = "http { server { listen 80; location / { proxy_pass ONE; } } }".to_owned();
     let routers = format!("http:\n  routers:\n    a: {{ rule: 'Path(`/`)', service: one }}\n{}", traefik::SERVICES);
@@ -197,6 +199,7 @@ fn a_slow_response_outlasts_the_default_timeout() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn paths_that_only_nginx_routes_like_another_are_reported() {
     let Some(program) = programs::installed("nginx") else { return };
     let text = "http { server {

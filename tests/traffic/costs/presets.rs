@@ -47,6 +47,7 @@ routes:
 }
 
 #[test]
+#[ignore = "tools"]
 fn calls_of_the_providers_sdks_are_charged_what_they_used() {
     let Some(python) = programs::python_with("openai, anthropic, google.genai") else { return };
     let script = |arguments: &[&str]| {

@@ -44,6 +44,7 @@ fn wait_for_log(cluster: &Cluster, place: usize, parts: [&str; 2]) {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_misbehaving_ca_causes_no_loop_of_orders_and_a_revoked_certificate_is_replaced() {
     let plain = Balancer::default();
     let Some(pebble) = AcmeAuthority::start(plain.start(), free_port(), LIFE) else { return };
@@ -84,6 +85,7 @@ fn a_misbehaving_ca_causes_no_loop_of_orders_and_a_revoked_certificate_is_replac
 }
 
 #[test]
+#[ignore = "tools"]
 fn an_account_is_bound_to_an_external_one_and_orders_a_profile() {
     let plain = Balancer::default();
     let key = URL_SAFE_NO_PAD.encode([0xfb; 32]);
@@ -127,6 +129,7 @@ fn an_account_is_bound_to_an_external_one_and_orders_a_profile() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_running_order_is_not_stored_for_a_namesake() {
     let plain = Balancer::default();
     let Some(pebble) = AcmeAuthority::start(plain.start(), free_port(), LIFE) else { return };

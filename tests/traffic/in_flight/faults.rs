@@ -55,6 +55,7 @@ fn wait_until_closed(streams: &[OpenRequest]) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_upstream_never_sees_more_than_the_limit_through_a_kill_and_a_partition() {
     const PLACES: usize = 4;
     let (mut rig, links) = with_links();
@@ -89,6 +90,7 @@ fn the_upstream_never_sees_more_than_the_limit_through_a_kill_and_a_partition() 
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_partitioned_node_aborts_every_request_that_holds_a_place_before_another_gets_it() {
     let (mut rig, links) = with_links();
     let holders = [
@@ -143,6 +145,7 @@ routes: {{ {routes}, {}, {}, {} }}",
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_restarted_node_is_ready_only_once_it_can_get_places() {
     let mut rig = Rig::new(Cluster::start_with(1, &[PATIENT]));
     // The wait is much shorter than the lease of the previous process.
@@ -161,6 +164,7 @@ fn a_restarted_node_is_ready_only_once_it_can_get_places() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn streams_survive_an_election_and_keep_their_places() {
     let mut rig = Rig::new(Cluster::start_with(3, &[PATIENT]));
     rig.limit("kept", "in_flight: 2, per: consumer");

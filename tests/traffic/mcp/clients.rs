@@ -31,6 +31,7 @@ const ROUTES: &str = r#"
 "#;
 
 #[test]
+#[ignore = "tools"]
 fn official_clients_log_in_and_spend_the_quota_of_a_tool() {
     let (Some(node), Some(python)) = (programs::installed("node"), programs::python_with("mcp")) else { return };
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("mcp");

@@ -43,6 +43,7 @@ fn connect() -> Connection {
 }
 
 #[test]
+#[ignore = "tools"]
 fn posts_to_an_nginx_with_few_streams_neither_fail_nor_wait() {
     let Some(nginx) = programs::installed("nginx") else { return };
     // nginx passes `/held` to this listener, which responds only when all requests have arrived.

@@ -145,6 +145,7 @@ fn a_request_that_was_answered_twice_is_one() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn what_takes_too_long_is_not_held() {
     // Every subset of the concurrent reads is tried before the last read is known to be impossible.
     let mut rows = vec![(0, 1, read("a"), found("1", 5)); 22];

@@ -150,6 +150,7 @@ routes:
 }
 
 #[test]
+#[ignore = "in-process"]
 fn many_statements_for_many_consumers_are_not_compared() {
     let consumers = (0..900).map(|number| format!("c{number}: {{}}")).collect::<Vec<_>>().join(", ");
     let before = changed(&changed(&Registry::default(), BEFORE), &format!("consumers: {{ {consumers} }}"));

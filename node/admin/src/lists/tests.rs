@@ -127,6 +127,7 @@ fn reversed(rows: Vec<String>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn a_page_reads_no_more_of_100_000_rows_than_of_1_000() {
     let plain = [
         "consumers",

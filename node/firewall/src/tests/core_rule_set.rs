@@ -54,6 +54,7 @@ fn is_denied_by(result: &SearchResult, family: u32) -> bool {
 }
 
 #[test]
+#[ignore = "tools"]
 fn each_family_of_attacks_is_denied_in_every_encoding() {
     let Some(rules) = core_rules() else { return };
     for (family, attack) in [
@@ -74,6 +75,7 @@ fn each_family_of_attacks_is_denied_in_every_encoding() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn ordinary_values_pass_in_every_encoding() {
     let Some(rules) = core_rules() else { return };
     for value in ["Leave it at the door, please", "it's a gift", "Grüße aus Köln", "ann@example.com", "2031-04-05", ""]
@@ -85,6 +87,7 @@ fn ordinary_values_pass_in_every_encoding() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_higher_paranoia_level_denies_more() {
     let Some(rules) = core_rules() else { return };
     let outcomes = [1, 4].map(|paranoia| inspect_everywhere(rules, paranoia, "it's a gift!")[0].outcome);
@@ -92,6 +95,7 @@ fn a_higher_paranoia_level_denies_more() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn leaks_in_responses_are_denied() {
     let Some(rules) = core_rules() else { return };
     let profile = FirewallProfile::new(rules, 1, FirewallMode::Block, &[]);

@@ -31,6 +31,7 @@ fn inspect(rules: &FirewallRules, media: &str, body: &str, cost_max: u64) -> Sea
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_hostile_body_costs_less_than_ten_ordinary_ones() {
     const BYTES: usize = 20_000;
     let Some(rules) = core_rules() else { return };
@@ -73,6 +74,7 @@ fn a_hostile_body_costs_less_than_ten_ordinary_ones() {
 }
 
 #[test]
+#[ignore = "tools"]
 fn a_request_over_the_cost_budget_does_not_pass() {
     let Some(rules) = core_rules() else { return };
     let body = "a=".to_owned() + &"b ".repeat(5_000);

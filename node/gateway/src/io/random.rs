@@ -56,7 +56,7 @@ mod tests {
 
     /// Run it by itself: `cargo test --release -p gateway --lib -- --ignored --nocapture cost_of_a_number`.
     #[test]
-    #[ignore = "it measures"]
+    #[ignore = "by-hand: it measures"]
     fn cost_of_a_number() {
         const DRAWS: u32 = 10_000_000;
         let (random, start) = (Random::default(), Instant::now());

@@ -69,6 +69,7 @@ async fn each_probe_holds_only_with_its_option() {
 }
 
 #[tokio::test]
+#[ignore = "generated"]
 async fn options_hold_in_every_pair() {
     let (mut rig, mut checked) = (CombinationRig::start().await, 0);
     for (index, first) in OPTIONS.iter().enumerate() {
@@ -85,6 +86,7 @@ async fn options_hold_in_every_pair() {
 }
 
 #[tokio::test]
+#[ignore = "generated"]
 async fn options_hold_in_random_sets() {
     let mut rig = CombinationRig::start().await;
     for _ in 0..LARGER_SETS {

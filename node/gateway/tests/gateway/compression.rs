@@ -244,6 +244,7 @@ async fn one_cached_response_is_compressed_for_each_client() {
 }
 
 #[tokio::test]
+#[ignore = "tools"]
 async fn curl_decodes_a_long_masked_body() {
     let Some(program) = prerequisites::installed("curl") else { return };
     let cluster = gateway(&Upstream::start(respond).await).await;

@@ -1,7 +1,7 @@
 //! The request oracle: generated routes and requests, judged by an independent model and by markers.
 //! `docs/internals/request-oracle.md` describes it.
 //!
-//!     QUORATE_SEEDS=0..8000 cargo test -p gateway --test gateway oracle::seeds -- --nocapture
+//!     QUORATE_SEEDS=0..8000 cargo test -p gateway --test gateway oracle::seeds -- --include-ignored --nocapture
 
 #![allow(clippy::print_stdout, reason = "a long run reports as it goes")]
 
@@ -31,6 +31,7 @@ const RAREST_SHOWN: usize = 60;
 const THREADS: usize = 3;
 
 #[test]
+#[ignore = "generated"]
 fn seeds_keep_every_law() {
     let range = std::env::var("QUORATE_SEEDS").unwrap_or_else(|_| FIXED_SEEDS.to_owned());
     let [first, end] = <[&str; 2]>::from(range.split_once("..").unwrap()).map(|bound| bound.parse::<u64>().unwrap());

@@ -257,6 +257,7 @@ const NEIGHBOURS: &str = "
 ";
 
 #[test]
+#[ignore = "generated"]
 fn a_fault_in_one_namespace_changes_no_response_of_another() {
     let neighbours = yaml(NEIGHBOURS).as_array().unwrap().clone();
     let mut compared = 0;
@@ -296,6 +297,7 @@ fn a_fault_in_one_namespace_changes_no_response_of_another() {
 }
 
 #[test]
+#[ignore = "generated"]
 fn generated_routes_decide_as_the_standard_does_even_beside_a_bad_object() {
     let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "0..40".to_owned());
     let (first, last) = seeds.split_once("..").unwrap();

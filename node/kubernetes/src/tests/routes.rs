@@ -92,6 +92,7 @@ fn an_expression_precedes_the_prefix_of_its_folder_and_the_open_ones_that_it_gua
 }
 
 #[test]
+#[ignore = "in-process"]
 fn a_guarded_expression_gets_its_requests_however_it_and_a_wider_rule_are_written() {
     let path = |kind: &str, value: &str| format!("path: {{ type: {kind}, value: '{value}' }}");
     let expression = |value: &str| path("RegularExpression", value);

@@ -229,6 +229,7 @@ fn every_list_and_map_of_the_field_tables_is_grown() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn work_grows_no_faster_than_the_file_or_the_budget() {
     let mut faults = Vec::new();
     let mut judge = |what: String, [used, allowed]: [i64; 2]| {

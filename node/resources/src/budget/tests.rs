@@ -133,6 +133,7 @@ fn reading_stops_at_the_expression_that_exceeds_the_budget() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn copies_are_charged_across_all_files_of_a_call() {
     let aliased = |section: &str, text: &str, uses: usize| {
         format!(

@@ -253,6 +253,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, max_shrink_iters: 100, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "in-process"]
     fn any_sequence_of_changes_compiles_like_a_fresh_start(
         rounds in prop::collection::vec(prop::collection::vec(step_with_teams(), 1..6), 1..16),
     ) {
@@ -271,6 +272,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "in-process"]
     fn any_file_is_planned_alike_with_and_without_an_index(steps in prop::collection::vec(step(), 10..40)) {
         let (mut registry, mut index) = (base(), ResourceIndex::default());
         for step in &steps {

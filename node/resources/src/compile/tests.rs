@@ -82,7 +82,7 @@ fn an_edit_compiles_to_the_same_as_a_fresh_start() {
 
 /// Run it by itself: `cargo test --release -p resources --lib -- --ignored --nocapture routes_cost`.
 #[test]
-#[ignore = "it measures"]
+#[ignore = "by-hand: it measures"]
 fn routes_cost_the_same_however_many_there_are() {
     const FINDS: usize = 200_000;
     /// The CPU time of this thread in nanoseconds, which other load on the machine does not inflate.

@@ -571,6 +571,7 @@ fn registry() -> impl Strategy<Value = Registry> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
     #[test]
+    #[ignore = "in-process"]
     fn applying_an_export_changes_nothing(registry in registry()) {
         let text = export(&registry);
         let file = parse("export", &text).map_err(|places| TestCaseError::fail(format!("{places:?}\n{text}")))?;
@@ -581,6 +582,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "in-process"]
     fn a_stored_document_is_read_as_it_was_written(registry in registry()) {
         for ((kind, name), document) in &registry.documents {
             let resource = resource_set::stored(*kind, name, document);

@@ -317,7 +317,7 @@ proptest! {
 
 /// `cargo test -p quorate --release -- --ignored --nocapture cost_of_a_head`
 #[test]
-#[ignore = "a measurement"]
+#[ignore = "by-hand: a measurement"]
 fn cost_of_a_head() {
     let plain = b"GET /orders/17 HTTP/1.1\r\nHost: api.example.com\r\nX-Api-Key: qk_0123456789abcdef_0123456789abcdef0123456789abcdef0123456789abcdef\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\n\r\n";
     let bounds = Bounds { head_bytes_max: 64 * 1024, fields_max: 100 };

@@ -476,6 +476,7 @@ fn errors_in_a_document_report_their_location() {
 /// Each schema is compiled with everything that it refers to, so the work can grow with the square of a document's
 /// size.
 #[test]
+#[ignore = "in-process"]
 fn a_document_whose_references_expand_too_far_is_rejected() {
     let count = 1_000;
     let schemas: serde_json::Map<String, Value> = (0..count)

@@ -1,6 +1,6 @@
 //! The one door to an account. It chooses how the account counts, and converts it after an upgrade.
 //!
-//! INVARIANT: only this file and `restore` know `legacy` (`tests/tidy.rs`). All others can assume a book.
+//! INVARIANT: only this file and `restore` know `legacy` (`tests/tidy`). All others can assume a book.
 
 pub use super::legacy::AccountLayout;
 

@@ -286,6 +286,7 @@ fn a_flood_under_one_limit_delays_neither_the_wants_nor_the_reports_of_another()
 }
 
 #[test]
+#[ignore = "in-process"]
 fn reports_that_do_not_fit_an_acquire_are_sent_later() {
     const COUNT: usize = 40_000;
     let mut tokens = LocalTokens::new(1, 77, PACE);
@@ -317,6 +318,7 @@ fn reports_that_do_not_fit_an_acquire_are_sent_later() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn closing_takes_as_many_requests_as_it_needs() {
     const COUNT: usize = 40_000;
     let mut tokens = LocalTokens::new(1, 77, PACE).without_budget();
@@ -441,6 +443,7 @@ fn a_single_request_triggers_no_prefetch() {
 
 /// Runs against the real replicated buckets: a limit that refills slowly must not lose unspent tokens.
 #[test]
+#[ignore = "in-process"]
 fn unspent_tokens_return_to_the_bucket_after_any_burst() {
     use machine::{
         At, Tick, Wall,

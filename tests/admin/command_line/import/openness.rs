@@ -30,6 +30,7 @@ struct SourceRule {
 type SourceWriter = fn(&[SourceRule], &str) -> String;
 
 #[test]
+#[ignore = "nodes"]
 fn an_import_is_never_more_open_than_its_source() {
     let (dev, upstream) = (one_node(), Upstream::echo());
     let products: [(&str, SourceWriter); 5] =

@@ -24,6 +24,7 @@ struct OldRouteModel {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn kong_routes_keep_their_order() {
     let paths = ["/", "/a", "/a/", "/a/b", "/ab", "/a/7", r"~/a/\d+$", r"~/a/[^/]+/b"];
     let config = |routes: &[OldRouteModel], url: &str| {
@@ -54,11 +55,13 @@ fn kong_routes_keep_their_order() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn apisix_routes_keep_their_order() {
     compare_apisix(&[], &["/*", "/a*", "/a/*", "/a", "/a/b", "/a/b*", "/a/*", "/a/7"], true);
 }
 
 #[test]
+#[ignore = "nodes"]
 fn apisix_routes_keep_the_order_of_the_router_with_parameters() {
     let paths = ["/*", "/a*", "/a/*", "/a", "/a/b", "/a/:id", "/a/:id/b", "/a/7"];
     compare_apisix(&["--router", "radixtree_uri_with_parameter"], &paths, false);

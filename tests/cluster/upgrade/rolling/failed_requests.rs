@@ -9,7 +9,7 @@ use tests::{
 };
 
 #[test]
-#[ignore = "builds the release before, which takes minutes"]
+#[ignore = "release: builds the release before, which takes minutes"]
 fn requests_are_selected_by_time_beside_an_older_node() {
     let older = Release::last().quorate();
     let cluster = Cluster::start_changed(2, |node| {

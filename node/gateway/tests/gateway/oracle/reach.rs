@@ -142,7 +142,7 @@ impl Reach {
 
 /// A combination that is expected only a few times would fail a long run by chance.
 #[test]
-#[ignore = "draws 8,000 cases: run it after a change of the tables"]
+#[ignore = "long: draws 8,000 cases; run it after a change of the tables"]
 fn a_long_run_expects_every_combination_several_times() {
     let mut reach = Reach::default();
     (0..8_000).for_each(|seed| reach.predict(&draw::case(seed)));

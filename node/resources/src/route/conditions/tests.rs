@@ -411,6 +411,7 @@ fn a_pair_may_be_split_elsewhere_or_ignored() {
 }
 
 #[test]
+#[ignore = "in-process"]
 fn a_search_is_charged_by_what_a_value_can_make_it_cost() {
     for (count, expression, bytes, expected) in [
         (20, ".*a.{60}#", 2_000, "exhausted"),
