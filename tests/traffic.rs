@@ -25,6 +25,7 @@ mod mcp;
 mod node_limits;
 mod notices;
 mod ops;
+mod ordinary_use;
 mod plans;
 mod quota_accounts;
 mod quota_errors;

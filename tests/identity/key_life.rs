@@ -16,7 +16,6 @@ fn told(message: &Seen) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "nodes"]
 fn an_expiring_key_is_announced_and_rotated_and_its_old_secret_retired() {
     let upstream = Upstream::echo();
     // The webhook fails the first delivery of each message with 500, and accepts the retry.

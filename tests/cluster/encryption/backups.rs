@@ -92,7 +92,6 @@ fn each_change_of_keys_causes_one_backup(settings: &[(&'static str, &str)], all:
 }
 
 #[test]
-#[ignore = "nodes"]
 fn a_backup_in_a_folder_is_due_when_the_keys_change() {
     let folder = tempfile::tempdir().unwrap();
     each_change_of_keys_causes_one_backup(&[("QUORATE_BACKUP_FOLDER", utf8(folder.path()))], || {
