@@ -18,11 +18,25 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 TABLE = Path("tests/groups/groups.txt")
+RELEASE_STEPS = Path(".ci/release-steps")
 REPORT = Path("target/nextest/default/junit.xml")
 NEXTEST = ["--workspace", "--tests", "--run-ignored", "all"]
 # The packages whose slow tests read no file and run no program of another package. Their test programs contain every
 # crate that they run. Any file can be an input of the other packages, whose tests run nodes or follow the manual.
-SELF_CONTAINED = {"firewall", "machine", "raft", "session", "sim", "storage", "whole"}
+SELF_CONTAINED = {
+    "access",
+    "admin",
+    "firewall",
+    "fuzz",
+    "machine",
+    "pki",
+    "raft",
+    "session",
+    "sim",
+    "storage",
+    "validation",
+    "whole",
+}
 OF_ALL_TESTS = [Path(".cargo"), Path(".ci"), Path(".config"), Path("tests/prerequisites")]
 
 
@@ -59,10 +73,11 @@ def runners() -> dict[str, str]:
 
 
 def parts() -> dict[Part, list[str]]:
-    """All tests that `cargo test` leaves out. Exits if one is in no group."""
+    """All tests that `cargo test` leaves out. Exits if one is in no group, or if nothing runs it."""
     listed = json.loads(output("cargo", "nextest", "list", *NEXTEST, "--cargo-quiet", "--message-format", "json"))
     build = listed["rust-build-meta"]
     groups = runners()
+    release_filters = re.findall(r"\.ci/built .* (\S+) --(?:include-)?ignored", RELEASE_STEPS.read_text())
     found: dict[Part, list[str]] = defaultdict(list)
     for name, suite in listed["rust-suites"].items():
         others = build["non-test-binaries"].get(suite["package-id"], [])
@@ -71,10 +86,12 @@ def parts() -> dict[Part, list[str]]:
         ignored = [test for test, facts in suite["testcases"].items() if facts["ignored"]]
         # No list has the reasons, but a test program prints them when it is asked to run ignored tests.
         printed = output(executables[0], "--exact", *ignored) if ignored else ""
-        reasons = dict(re.findall(r"^test (\S+) .*ignored, ([^:\n]*)", printed, re.MULTILINE))
+        reasons = dict(re.findall(r"^test (\S+) .*?ignored, ([^:\n]*)", printed, re.MULTILINE))
         for test in ignored:
             if reasons.get(test) not in groups:
                 sys.exit(f'{name} {test} is in no group: write #[ignore = "GROUP"] with a group of {TABLE}')
+            if reasons[test] == "release" and not any(words in test for words in release_filters):
+                sys.exit(f"no step of {RELEASE_STEPS} runs {name} {test}: add one, or move the test to the group long")
             found[Part(reasons[test], program)].append(test)
     return found
 
@@ -93,7 +110,8 @@ def inputs(program: Program) -> str:
     files = [path for path in sorted(set(map(Path, names))) if path.is_file()] + sorted(program.executables)
     facts = [f"{path} {os.access(path, os.X_OK)} {file_digest(path)}" for path in files]
     # These variables choose seeds and cases, so a pass with them is not one without them.
-    facts += sorted(f"{name}={value}" for name, value in os.environ.items() if re.match("QUORATE_|PROPTEST_", name))
+    variables = (name for name in os.environ if re.match("QUORATE_(?!ADVISORY_ARCHIVE)|PROPTEST_", name))
+    facts += sorted(f"{name}={os.environ[name]}" for name in variables)
     facts.append(output("rustc", "--version", "--verbose"))
     return hashlib.sha256("\n".join(facts).encode()).hexdigest()
 

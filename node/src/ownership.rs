@@ -126,10 +126,9 @@ mod tests {
     use std::os::unix::fs::{chown, symlink};
 
     #[test]
+    #[ignore = "tools"]
     fn files_created_by_root_are_given_to_the_directory_owner() {
-        if !geteuid().is_root() {
-            return;
-        }
+        assert!(geteuid().is_root(), "giving files away needs root");
         let place = tempfile::tempdir().unwrap();
         let [data, outside] = ["data", "outside"].map(|name| place.path().join(name));
         fs::create_dir(&data).unwrap();

@@ -52,6 +52,7 @@ fn the_readme_puts_a_key_and_a_limit_before_an_api() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn dev_starts_again_after_an_interrupted_first_start_and_names_a_revoked_key() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");

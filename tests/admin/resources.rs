@@ -9,6 +9,7 @@ use tests::{
 
 /// Uses its own cluster, because pruning and re-applying would disturb other tests.
 #[test]
+#[ignore = "nodes"]
 fn a_file_is_applied_compared_and_exported() {
     let dev = Dev::start();
     let ctl = dev.ctl();

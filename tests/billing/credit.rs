@@ -4,6 +4,7 @@ use super::Shop;
 use tests::json::{json, text};
 
 #[test]
+#[ignore = "nodes"]
 fn credit_outlives_windows_and_is_spent_between_quota_and_overage() {
     let mut shop = Shop::start(1);
     shop.customer("acme", "free");

@@ -57,6 +57,7 @@ routes: { api: { paths: [/api], respond: {}, authenticate: [none], limits: [plan
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_change_of_terms_divides_no_earlier_use_again() {
     let mut shop = Shop::start(1);
     shop.customer("acme", "big");
@@ -98,6 +99,7 @@ fn a_change_of_terms_divides_no_earlier_use_again() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_deleted_consumer_leaves_nothing_to_those_who_take_its_name() {
     let mut shop = Shop::start(1);
     shop.limit("calls", "quota: 3/day, per: consumer");
@@ -178,6 +180,7 @@ fn a_billing_job_reads_the_cost_of_a_call_that_has_outlasted_its_record() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_headers_name_the_part_of_a_shortened_month() {
     let mut shop = Shop::start(1);
     let first_end_ms = shop.dated.midnight_ms();

@@ -5,6 +5,7 @@ use std::thread;
 use tests::{eventually, free_port::free_port, json::json, wait::eventually_within};
 
 #[test]
+#[ignore = "nodes"]
 fn failures_are_free_estimates_are_apart_and_nothing_served_is_capped() {
     let mut shop = Shop::start(1);
     shop.customer("acme", "big");

@@ -55,6 +55,7 @@ fn killing_the_leader_of_dev_fails_no_request_on_other_nodes() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn dev_restarts_a_killed_node_if_configured_to() {
     let dev = Dev::start_with(tests::DevOptions { arguments: vec!["--restart".into()], ..Default::default() });
     let leader = dev.leader();
@@ -118,6 +119,7 @@ fn without_a_majority_admin_commands_fail_fast_and_name_the_missing_nodes() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn leadership_moves_on_request_and_on_stop() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();

@@ -103,6 +103,7 @@ fn a_context_that_is_no_longer_valid_says_nothing_about_the_cluster() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn without_a_leader_the_status_names_the_voters_and_gives_one_remedy() {
     let mut cluster = Cluster::start(4);
     (1..=2).for_each(|place| cluster.node_mut(place).kill());

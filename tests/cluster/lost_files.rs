@@ -31,6 +31,7 @@ fn stops(node: &mut Node, file: &str) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_leader_and_a_follower_without_their_files_confirm_no_write_and_stop() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();

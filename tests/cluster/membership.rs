@@ -19,6 +19,7 @@ fn wait_for_role(cluster: &Cluster, id: u64, role: &str) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_fourth_node_serves_as_a_learner_and_replaces_a_demoted_voter() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
@@ -65,6 +66,7 @@ fn a_fourth_node_serves_as_a_learner_and_replaces_a_demoted_voter() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_node_that_joins_as_a_learner_is_not_promoted_automatically() {
     let mut cluster = Cluster::first("");
     let second = cluster.add(&["--learner"]);
@@ -78,6 +80,7 @@ fn a_node_that_joins_as_a_learner_is_not_promoted_automatically() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn another_node_takes_over_when_the_leader_is_removed() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
@@ -117,6 +120,7 @@ fn changes_to_unknown_members_or_the_last_voter_are_refused() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_running_voter_keeps_its_vote_while_another_is_down_and_a_forced_removal_can_be_survived() {
     let mut cluster = Cluster::start(3);
     let ctl = cluster.ctl();
@@ -145,6 +149,7 @@ fn a_running_voter_keeps_its_vote_while_another_is_down_and_a_forced_removal_can
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_node_cannot_join_another_cluster_with_its_old_data() {
     let (mut old, new) = (Cluster::first(""), Cluster::first_beside(""));
     old.add(&[]);
@@ -159,6 +164,7 @@ fn a_node_cannot_join_another_cluster_with_its_old_data() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_only_holder_of_the_ca_key_is_removed_only_after_it_has_handed_the_key_over() {
     let mut cluster = Cluster::first("");
     cluster.ctl().json(["cluster", "settings", "set", "--voters", "1"]);
@@ -183,6 +189,7 @@ fn the_only_holder_of_the_ca_key_is_removed_only_after_it_has_handed_the_key_ove
 }
 
 #[test]
+#[ignore = "nodes"]
 fn moving_the_only_vote_warns_that_contexts_must_trust_the_next_voter() {
     let mut cluster = Cluster::first("");
     cluster.ctl().json(["cluster", "settings", "set", "--voters", "1"]);
@@ -193,6 +200,7 @@ fn moving_the_only_vote_warns_that_contexts_must_trust_the_next_voter() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn removing_all_voters_at_once_keeps_the_ca_key() {
     let mut cluster = Cluster::start(3);
     cluster.add(&[]);
@@ -233,6 +241,7 @@ fn a_node_that_may_vote_again_keeps_the_ca_key_but_a_demoted_node_deletes_it() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_endpoints_of_a_context_follow_the_voters() {
     let mut cluster = Cluster::first("");
     cluster.add(&[]);

@@ -64,6 +64,7 @@ fn request() -> (KeyPair, String) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_voter_replaces_its_damaged_ca_key() {
     let mut cluster = Cluster::first("");
     cluster.add(&[]);
@@ -99,6 +100,7 @@ fn a_voter_gets_the_ca_key_from_a_former_voter() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_removed_node_is_refused_even_with_certificates_forged_with_the_ca_key() {
     let mut cluster = Cluster::first("");
     cluster.add(&[]);

@@ -90,6 +90,7 @@ fn all_are_served(nodes: &[Node], callers: impl Iterator<Item = String>) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn first_requests_wait_through_an_election() {
     let (mut cluster, upstream) = prepared(Cluster::start_with(3, &[PATIENT]));
     let leader = cluster.leader();

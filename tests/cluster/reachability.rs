@@ -15,6 +15,7 @@ fn registered_address(cluster: &Cluster, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_leader_behind_a_closed_port_hands_over() {
     let links = Links::default();
     let cluster = Cluster::start_changed(3, |node| links.attach(node));
@@ -58,6 +59,7 @@ fn a_mistyped_address_is_named_and_not_registered() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_node_that_missed_an_election_returns_at_a_new_address() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
@@ -72,6 +74,7 @@ fn a_node_that_missed_an_election_returns_at_a_new_address() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn two_voters_exchange_their_addresses_while_the_third_is_down() {
     let mut cluster = Cluster::start(3);
     (1..=3).for_each(|place| cluster.node_mut(place).kill());
@@ -135,6 +138,7 @@ fn a_name_that_leads_elsewhere_is_first_blamed_on_dns_caches() {
 
 /// Otherwise a rolling restart would stop the next voter while this one does not count towards the majority.
 #[test]
+#[ignore = "nodes"]
 fn a_restarted_voter_passes_no_probe_until_the_leader_reaches_it() {
     let links = Links::default();
     let mut cluster = Cluster::start_changed(3, |node| links.attach(node));

@@ -61,6 +61,7 @@ fn dev_keeps_acknowledged_writes_across_a_restart() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn dev_ends_with_its_children_on_sigterm() {
     let mut dev = Dev::start();
     assert_eq!(dev.process().stop(), Some(0));
@@ -134,6 +135,7 @@ fn all_nodes_restart_in_any_order() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_lost_or_damaged_checkpoint_is_rebuilt() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);

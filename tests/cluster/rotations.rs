@@ -20,6 +20,7 @@ fn curl_connects(folder: &Path, node: &str) -> bool {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_node_joins_after_two_rotations() {
     let mut cluster = Cluster::first("");
     let ctl = cluster.ctl();

@@ -84,6 +84,7 @@ fn slow_disks_are_reported_and_elect_a_leader_after_a_stop_and_after_a_crash() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn voters_replace_a_leader_whose_link_is_slow_and_show_the_round_trip() {
     let links = Links::default();
     let cluster = Cluster::start_changed(3, |node| links.attach(node));

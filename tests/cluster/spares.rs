@@ -77,6 +77,7 @@ fn two_of_four_nodes_die_one_timeout_apart() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn more_voters_do_not_include_a_spare_that_has_just_died() {
     let mut cluster = Cluster::start(4);
     let leader = cluster.leader();

@@ -206,6 +206,7 @@ fn ahead_ms(cluster: &Cluster) -> (i64, i64) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_short_excursion_of_all_clocks_leaves_no_trace() {
     let upstream = Upstream::echo();
     let (cluster, _) = with_spent_quota(&upstream, "month");
@@ -236,6 +237,7 @@ fn a_short_excursion_of_all_clocks_leaves_no_trace() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_revocation_covers_a_step_of_up_to_an_hour() {
     let upstream = Upstream::echo();
     let (cluster, _) = with_spent_quota(&upstream, "month");
@@ -361,6 +363,7 @@ fn a_voter_that_was_paused_beyond_its_certificate_reconnects() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_window_that_a_pending_step_ends_takes_no_grant_and_names_a_short_wait() {
     let upstream = Upstream::echo();
     let (cluster, key) = with_spent_quota(&upstream, "month");

@@ -7,6 +7,7 @@ use std::{
     io::Write,
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    sync::RwLock,
 };
 
 /// Runs the admin CLI with one context.
@@ -16,7 +17,13 @@ pub struct Ctl {
     endpoints: Vec<String>,
     /// A wrapper command that runs the program, with its arguments.
     under: Vec<String>,
+    /// Whether other tests change the same cluster.
+    is_shared: bool,
 }
+
+/// A deletion is planned again after each other change of resources, so the applies of other tests could keep it from
+/// ending. On the shared cluster, it therefore runs alone.
+static DELETION: RwLock<()> = RwLock::new(());
 
 /// A finished run.
 #[derive(Clone, Debug)]
@@ -34,7 +41,13 @@ pub struct Ran {
 impl Ctl {
     /// Uses the given context file.
     pub fn new(context: impl Into<PathBuf>) -> Self {
-        Self { context: context.into(), endpoints: Vec::new(), under: Vec::new() }
+        Self { context: context.into(), endpoints: Vec::new(), under: Vec::new(), is_shared: false }
+    }
+
+    /// The same operator on the cluster that many tests share.
+    #[must_use]
+    pub fn shared(self) -> Self {
+        Self { is_shared: true, ..self }
     }
 
     /// The same operator, running the program through a wrapper command such as `faketime`.
@@ -54,6 +67,7 @@ impl Ctl {
         Self {
             context: self.context.clone(),
             under: self.under.clone(),
+            is_shared: self.is_shared,
             endpoints: endpoints.iter().map(|&endpoint| endpoint.to_owned()).collect(),
         }
     }
@@ -76,6 +90,10 @@ impl Ctl {
         for variable in ["QUORATE_CONTEXT", "QUORATE_HOME"] {
             command.env_remove(variable);
         }
+        let has = |word: &str| self.is_shared && command.get_args().any(|argument| argument == word);
+        let deletes = has("delete") || has("--prune");
+        let _alone = deletes.then(|| DELETION.write());
+        let _beside = (!deletes && has("apply")).then(|| DELETION.read());
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

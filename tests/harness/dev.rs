@@ -33,7 +33,7 @@ pub struct Dev {
     process: Process,
     /// Whether it is stopped instead of killed when it is dropped.
     stops_gracefully: bool,
-    _permit: Option<Permit>,
+    permit: Option<Permit>,
     _directory: TempDir,
 }
 
@@ -117,7 +117,7 @@ impl Dev {
     pub fn start_with(options: DevOptions) -> Self {
         let permit = Permit::for_nodes(options.node_count());
         let mut dev = Self::start_beside(options);
-        dev._permit = Some(permit);
+        dev.permit = Some(permit);
         dev
     }
 
@@ -145,7 +145,7 @@ impl Dev {
             // The file is written atomically, so it is complete if it exists.
             Ok::<_, std::io::Error>(serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}")))
         });
-        Self { ready, process, stops_gracefully, _permit: None, _directory: directory }
+        Self { ready, process, stops_gracefully, permit: None, _directory: directory }
     }
 
     /// The command line for these options.
@@ -186,7 +186,8 @@ impl Dev {
 
     /// The operator's command line, with the context as dev wrote it.
     pub fn ctl(&self) -> Ctl {
-        Ctl::new(&self.ready.context)
+        let ctl = Ctl::new(&self.ready.context);
+        if self.permit.is_none() { ctl.shared() } else { ctl }
     }
 
     /// The operator's command line, talking to one node only.

@@ -62,6 +62,7 @@ fn state(written: &Value, node: u64) -> &str {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn no_node_admits_a_request_that_starts_after_a_revocation_is_acknowledged() {
     let upstream = Upstream::echo();
     let cluster = Cluster::start(3);
@@ -107,11 +108,13 @@ fn a_paused_follower_wakes_up_and_refuses_what_was_revoked() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_paused_leader_wakes_up_and_refuses_what_was_revoked() {
     revoke_while_paused(Cluster::leader);
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_dead_node_delays_a_write_by_at_most_one_lease() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);

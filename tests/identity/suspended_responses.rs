@@ -71,6 +71,7 @@ fn kill_the_leader(cluster: &mut Cluster) -> [usize; 2] {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn guesses_on_three_nodes_are_suspended_across_a_change_of_leader() {
     // A batch is a tenth of `after`.
     const ALLOWED: usize = 30 + 3 * 3;
@@ -183,6 +184,7 @@ fn a_shadow_rule_rejects_nothing_until_it_is_enforced() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_notice_outlasts_its_leader_and_names_the_command_that_lifts() {
     let status = Arc::new(AtomicU16::new(500));
     let sent = Arc::clone(&status);

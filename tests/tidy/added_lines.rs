@@ -41,7 +41,9 @@ fn only_unrelated_values_and_joined_conditions_are_faults() {
         ("let (a, b) = (x, y);", Some(SEPARATE_LETS)),
         ("let (mut a, _b, c): (u8, u8, u8) =\n    (f(x, y), [1, 2], \")\");", Some(SEPARATE_LETS)),
         ("let (a, b) = (a.to_owned(), b.to_owned());", Some(SEPARATE_LETS)),
+        ("let (name, id) = (user.name, other.name);", Some(SEPARATE_LETS)),
         ("let (a, b) = (b, a + b);", None),
+        ("let (a, b) = (b, 0..a);", None),
         ("let (a, b) = pair(x, y);", None),
         ("let (a, b) = (x, y).ordered();", None),
         ("let (a, b) = if c { (x, y) } else { (y, x) };", None),
@@ -49,6 +51,7 @@ fn only_unrelated_values_and_joined_conditions_are_faults() {
         ("assert!(a && b);", Some(SEPARATE_ASSERTIONS)),
         ("prop_assert!(\n    f(x, ')')\n        && b,\n    \"{x}\"\n);", Some(SEPARATE_ASSERTIONS)),
         ("debug_assert!(list.iter().any(|x| x > 0) && b, \"a || b\");", Some(SEPARATE_ASSERTIONS)),
+        ("assert!(c.parse::<Map<A, B>>().is_ok() && d > 1);", Some(SEPARATE_ASSERTIONS)),
         ("assert!(a && b || c);", None),
         ("assert!(!(a && b));", None),
         ("assert!(list.iter().all(|x| a && b));", None),
@@ -98,6 +101,7 @@ fn added(difference: &str, path: &Path) -> Vec<usize> {
 /// The lines, from 0, of each statement that breaks a rule, with its remedy.
 fn faults(text: &str) -> Vec<(Range<usize>, &'static str)> {
     static BINDING: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\blet \(([\w\s,]+)\)(?::[^=;]+)? =\s+\(").unwrap());
+    static FIELD: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(\.\.)|\.\w+").unwrap());
     static ASSERTION: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"assert!\(").unwrap());
     let code = without_texts(text);
     let lines = |start: usize, end: usize| code[..start].matches('\n').count()..code[..end].matches('\n').count() + 1;
@@ -108,7 +112,8 @@ fn faults(text: &str) -> Vec<(Range<usize>, &'static str)> {
         let (values, end) = arguments(&code, head.end());
         // A value that reads an earlier name, as in a swap, would change if each had a `let` of its own.
         let reads_earlier = |(place, value): (usize, &Argument<'_>)| {
-            names.iter().take(place).any(|name| crate::holds_word(value.whole, name))
+            let variables = FIELD.replace_all(value.whole, "$1");
+            names.iter().take(place).any(|name| crate::holds_word(&variables, name))
         };
         if code[end..].starts_with(';') && values.len() > 1 && !values.iter().enumerate().any(reads_earlier) {
             found.push((lines(head.start(), end), SEPARATE_LETS));
@@ -136,8 +141,11 @@ fn arguments(code: &str, first: usize) -> (Vec<Argument<'_>>, usize) {
     let mut found = Vec::new();
     let mut outside_brackets = String::new();
     let mut depth = 0;
+    // The depth in the types of a call such as `parse::<Map<A, B>>()`.
+    let mut angles = 0;
     for (offset, letter) in code[first..].char_indices().map(|(offset, letter)| (first + offset, letter)) {
         match letter {
+            ',' if angles > 0 => {}
             ',' | ')' if depth == 0 => {
                 found.push(Argument {
                     whole: &code[start..offset],
@@ -150,6 +158,8 @@ fn arguments(code: &str, first: usize) -> (Vec<Argument<'_>>, usize) {
             }
             '(' | '[' | '{' => depth += 1,
             ')' | ']' | '}' => depth -= 1,
+            '<' if code[..offset].ends_with("::") || angles > 0 => angles += 1,
+            '>' if angles > 0 => angles -= 1,
             _ if depth == 0 => outside_brackets.push(letter),
             _ => {}
         }

@@ -119,6 +119,7 @@ fn renewed_files_take_effect_without_a_signal() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_replaced_client_ca_takes_effect_without_a_signal() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);

@@ -163,6 +163,7 @@ fn the_place_of_a_client_that_leaves_is_free_only_once_the_upstream_has_lost_its
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_caller_that_sends_one_request_after_another_is_never_rejected() {
     let rig = Rig::shared();
     rig.limit("single", "in_flight: 1, per: consumer");

@@ -34,6 +34,7 @@ fn an_edit_of_the_defaults_cannot_leave_a_route_against_an_enforced_rule() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_delayed_request_gets_a_response_before_its_node_stops() {
     let cluster = Cluster::start_with(1, &[("QUORATE_DRAIN_DELAY", "2s"), ("QUORATE_DRAIN_TIMEOUT", "5s")]);
     cluster.ctl().apply(&FILE.replace("max_subjects", "scope: node, max_subjects"));

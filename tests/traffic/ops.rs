@@ -88,6 +88,7 @@ fn metrics_have_a_known_prefix_and_no_unbounded_labels() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_leader_revokes_a_canary_key_that_operators_never_see() {
     let cluster = Cluster::start(3);
     let visible = || {

@@ -163,7 +163,7 @@ finds! {
     finds_a_vote_without_a_survey: "survey-unanswered" from "27" as "has failed" | "different states at index",
     finds_a_leader_that_cannot_be_dialed: "unreachable-leader-stays" from "4" as "G5",
     finds_a_moved_node_that_waits: "moved-node-waits" from "1" as "G5" | "waiting for every node to",
-    finds_a_vote_for_a_crash_loop: "promoted-at-once" from "58" as "G5",
+    finds_a_vote_for_a_crash_loop: "promoted-at-once" from "84" as "G5",
     finds_a_rejection_beside_idle_tokens: "recalled-allowance-kept" from "2" as "G6",
     finds_a_lease_that_is_ignored: "lease-ignored" from "14" as "G2",
     finds_a_view_taken_before_the_lease: "view-before-lease" from "17" as "G2",

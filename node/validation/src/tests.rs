@@ -220,7 +220,7 @@ fn the_deepest_body_and_longest_reference_chain_fit_the_stack() {
     assert_eq!((good.len(), bad.len()), (0, 1), "{good:?} {bad:?}");
 }
 
-/// Run it by itself: `cargo test --release -p validation -- --ignored --nocapture`.
+/// Run it by itself: `cargo test --release -p validation -- --ignored --nocapture measure_`.
 #[test]
 #[ignore = "by-hand: it measures"]
 fn measure_validation_cost() {

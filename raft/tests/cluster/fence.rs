@@ -170,6 +170,7 @@ async fn assert_first_is_fenced(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in-process"]
 async fn a_lan_leader_waits_out_the_leases_of_a_wan_leader() {
     let cluster = led_with_wan().await;
     cluster.links.isolate(1, true);
@@ -177,6 +178,7 @@ async fn a_lan_leader_waits_out_the_leases_of_a_wan_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "in-process"]
 async fn longer_leases_are_waited_out_after_the_majority_restarts() {
     let mut cluster = led_with_wan().await;
     cluster.links.isolate(1, true);

@@ -104,6 +104,7 @@ fn a_watch_rolls_back_a_route_that_closes_requests_of_another() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_watch_does_not_pass_beside_a_closed_listener() {
     let cluster = Cluster::start(1);
     let file = |port: u16, body: &str| {

@@ -176,6 +176,7 @@ policies: {{ {} }}",
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_watch_without_a_verdict_says_why_and_leaves_the_change() {
     let (cluster, echo) = (Cluster::start(1), Upstream::echo());
     let (ctl, file) = (cluster.ctl(), |path: &str| routes(&echo.url(), &["orders"]).replace("/orders", path));
@@ -293,6 +294,7 @@ routes: { api: { paths: [/], respond: { status: 200 }, authenticate: [token] } }
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_mistyped_tool_is_rolled_back() {
     let (cluster, echo) = (Cluster::start(1), Upstream::echo());
     let file = routes(&echo.url(), &["base", "group"])
@@ -353,6 +355,7 @@ routes: { a: { paths: [/v1], respond: { status: 200 } } }";
 }
 
 #[test]
+#[ignore = "nodes"]
 fn another_teams_issuer_does_not_end_a_watch() {
     let cluster = Cluster::start(1);
     cluster.ctl().apply("teams: { shop: { hosts: [shop.test] }, bank: { hosts: [bank.test] } }");
@@ -438,6 +441,7 @@ fn what_the_watch_cannot_blame_on_a_change_neither_passes_nor_rolls_it_back() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn requests_that_fail_before_routing_are_missed_on_their_route() {
     let cluster = Cluster::start(1);
     let file = "routes: { a: { paths: ['/{*rest}'], respond: { status: 200 }, authenticate: [none], policies: off } }";

@@ -64,6 +64,7 @@ fn a_learner_reports_uses_and_no_key_is_unused_while_it_is_silent() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn exported_keys_work_in_a_second_cluster() {
     let (first, second) = (Cluster::first(""), Cluster::first_beside(""));
     let (one, two) = (first.ctl(), second.ctl());

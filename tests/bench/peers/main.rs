@@ -93,6 +93,8 @@ fn check(arguments: &[String]) {
     if !filters.is_empty() && !filters.iter().any(|filter| "configurations".contains(filter.as_str())) {
         return;
     }
+    // The other peers are not among the tools of the tests.
+    let Some(_) = tests::programs::installed("haproxy").and(tests::programs::installed("nginx")) else { return };
     let site = site::Site::start(load::Shape::Small);
     let mut failures = Vec::new();
     for peer in peer::all() {

@@ -74,6 +74,7 @@ fn lagging_learner(upstream: &Upstream) -> (Cluster, [Value; 2]) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_lagging_node_without_the_ca_key_continues_and_tells_the_billing_job() {
     let upstream = Upstream::echo();
     let (mut cluster, [_, kept]) = lagging_learner(&upstream);
@@ -104,6 +105,7 @@ fn a_lagging_node_without_the_ca_key_continues_and_tells_the_billing_job() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_recovery_takes_the_longest_log_and_the_ca_key_from_any_directory() {
     let upstream = Upstream::echo();
     let (mut cluster, keys) = lagging_learner(&upstream);
@@ -134,6 +136,7 @@ fn a_recovery_takes_the_longest_log_and_the_ca_key_from_any_directory() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_restore_takes_a_directory_as_its_backup_and_a_backup_as_a_survivor() {
     let (mut cluster, upstream, folder) = (Cluster::first(""), Upstream::echo(), tempfile::tempdir().unwrap());
     let (ctl, [earlier, later]) = (cluster.ctl(), ["earlier", "later"].map(|name| folder.path().join(name)));
@@ -201,6 +204,7 @@ fn the_backup_of_a_drill_is_never_chosen_in_silence() {
 
 /// Both histories have the cluster's id, and the abandoned one has the newer backup.
 #[test]
+#[ignore = "nodes"]
 fn the_backup_of_an_old_majority_is_not_chosen_over_the_recovered_clusters() {
     let (mut cluster, folder) = (Cluster::first(""), tempfile::tempdir().unwrap());
     let (ctl, empty, [backups, copy]) =

@@ -116,6 +116,7 @@ fn quotas_and_revocations_survive_a_recovery_and_two_restores() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn the_newest_intact_backup_of_the_right_cluster_is_chosen() {
     let (mut cluster, folder) = (Cluster::first(""), tempfile::tempdir().unwrap());
     let (new, backups) = (cluster.prepare("new"), folder.path());

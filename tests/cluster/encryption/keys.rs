@@ -24,6 +24,7 @@ fn key_ids(cluster: &Cluster, count: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn keys_are_rotated_under_traffic() {
     let (upstream, old, new) = (Upstream::echo(), new_key(), new_key());
     let mut cluster = Cluster::start_changed(3, |node| node.encrypt_with(&[&old]));

@@ -135,6 +135,7 @@ pub(super) fn access_gone() -> Option<Outlived> {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_fatal_error_overtakes_the_lines_that_a_slow_reader_has_left() {
     let (mut cluster, reader) = verbose_node();
     reader.read(SLOW);
@@ -166,6 +167,7 @@ fn repeated_warnings_are_summarized_and_none_is_lost() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_node_outlives_a_systemd_that_reads_no_notification() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("notify");

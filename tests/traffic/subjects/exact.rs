@@ -22,6 +22,7 @@ fn becomes(shop: &Shop, call: &Call, status: u16) {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn one_call_at_a_time_gets_the_whole_quota_through_any_node() {
     let cost = ", cost: { reserve: 900, settle: 'header:x-cost' }";
     let shop = Shop::start_with(3, "quota: 1000/month, per: consumer", cost, "");

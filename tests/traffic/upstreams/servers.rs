@@ -113,6 +113,7 @@ fn posts_succeed_once_each_if_the_upstream_closes_after_every_response() {
 }
 
 #[test]
+#[ignore = "nodes"]
 fn a_target_that_fails_fast_gets_less_than_its_share() {
     let failures = [(503, None), (404, None), (200, Some(("grpc-status", "14".to_owned())))];
     for (status, header) in failures {

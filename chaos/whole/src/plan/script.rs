@@ -9,6 +9,7 @@ const CHANGE_MS: u64 = 8_000;
 
 /// A fixed sequence of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[expect(clippy::enum_variant_names, reason = "they are the values of `--script`")]
 pub(crate) enum Script {
     /// A leader loses its majority before its first commit. The voter that still hears it must take over.
     LeaderWithoutCommit,

@@ -577,6 +577,7 @@ async fn an_edited_limit_keeps_its_count() {
 }
 
 #[tokio::test]
+#[ignore = "in-process"]
 async fn an_unused_slot_is_released() {
     let limits = "  plan: { rate: 1000/s, burst: 1000, per: key }";
     let scene = Scene::new(limits, "  a: { paths: [/a], upstream: u, policies: off, limits: [plan] }").await;
