@@ -12,6 +12,7 @@ mod backend;
 mod certificate;
 mod check;
 mod endpoints;
+mod foreign;
 mod gateway;
 mod guard;
 mod names;
@@ -27,6 +28,7 @@ mod tests;
 
 pub use certificate::PrivateKeyPem;
 pub use endpoints::{BackendPods, EndpointTable};
+pub use foreign::{FOREIGN_DOMAINS, foreign_annotations, is_foreign_domain};
 pub use gateway::ServicePermissions;
 pub use machine::cap::ADDRESSES_PER_REPORT_MAX;
 pub use object::{KubeKind, KubeObjects, ObjectKey};
