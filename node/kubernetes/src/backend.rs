@@ -14,7 +14,7 @@ use crate::{
     spec::{KubeRouteSpec, ObjectReference, ServicePortSpec, ServiceSpec},
     status::{StatusFault, fault},
 };
-use machine::{Feature, Name};
+use machine::Name;
 use resources::document::AddressReporter;
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
@@ -60,7 +60,6 @@ impl<'a> BackendSet<'a> {
         let policies = TlsPolicies::new(input, checks);
         let settings = input.settings;
         let operator = Name::new(&settings.pod_operator).ok();
-        let operator = operator.filter(|_| settings.feature_level >= Feature::AddressSets.level());
         let source =
             operator.map(|operator| Arc::new(AddressReporter { operator, networks: settings.pod_networks.clone() }));
         Self { input: *input, upstreams: BTreeMap::new(), policies, source, failing: BTreeMap::new() }

@@ -16,7 +16,6 @@ use crate::{
     status::{ACCEPTED, ConditionList, PROGRAMMED, RESOLVED_REFS, StatusDraft, StatusFault, fault},
 };
 use listener::{GatewayListener, is_http};
-use machine::Feature;
 use serde_json::{Value, json};
 use service::{NOT_USABLE, TakenAddresses};
 use std::{
@@ -89,7 +88,7 @@ pub(crate) fn read<'a>(
     let mut set = GatewaySet { gateways: BTreeMap::new(), ports: Vec::new() };
     let mut certificates: BTreeMap<ObjectKey, BTreeSet<String>> = BTreeMap::new();
     for (key, mut state, mut service) in states {
-        state.open((key, &mut service), input, &assigned, &mut set.ports, out);
+        state.open((key, &mut service), &assigned, &mut set.ports, out);
         if let Some(present) = service.present(input) {
             state.addresses = present.gateway_addresses.clone().unwrap_or_default();
             state.is_reachable = !state.addresses.is_empty() && service.is_met_by(present);
@@ -175,7 +174,6 @@ impl<'a> GatewayState<'a> {
     fn open(
         &mut self,
         (key, service): (&'a ObjectKey, &mut GatewayService),
-        input: &TranslationInput<'_>,
         assigned: &BTreeMap<ServicePortId, u16>,
         ports: &mut Vec<ServedPort<'a>>,
         out: &mut GatewayTranslation,
@@ -195,7 +193,7 @@ impl<'a> GatewayState<'a> {
                     one.serving = (one.certificates.is_ok() && !one.kinds.is_empty()).then_some(ports.len());
                 }
                 let served = ServedPort { gateway: key, listener, port, is_tls, hostnames };
-                out.put("listeners", served.listener.clone(), &self.resource(input, &served, pod_port), key);
+                out.put("listeners", served.listener.clone(), &self.resource(&served, pod_port), key);
                 ports.push(served);
             }
         }
@@ -208,16 +206,14 @@ impl<'a> GatewayState<'a> {
     }
 
     /// The listener of Quorate for a port.
-    fn resource(&self, input: &TranslationInput<'_>, served: &ServedPort<'_>, pod_port: u16) -> Value {
+    fn resource(&self, served: &ServedPort<'_>, pod_port: u16) -> Value {
         let own = || self.listeners.iter().filter(|listener| listener.spec.port == served.port);
         let certificates = |host: &&str| {
             let of_host = own().filter(|it| it.spec.hostname == *host && it.serving.is_some());
             let secrets = of_host.flat_map(|it| it.certificates.iter().flatten()).map(names::resource);
             (if host.is_empty() { "*" } else { host }.to_owned(), json!(BTreeSet::from_iter(secrets)))
         };
-        let has_hosts = served.is_tls
-            && served.hostnames.len() > 1
-            && input.settings.feature_level >= Feature::GatewayFields.level();
+        let has_hosts = served.is_tls && served.hostnames.len() > 1;
         let fields = [
             Some(("port", json!(pod_port))),
             Some(("tls", json!(served.is_tls))),

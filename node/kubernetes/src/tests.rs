@@ -135,7 +135,7 @@ impl World {
         }
         let translation = self.translate();
         assert_eq!(translation.statuses(&enforced()), [], "a written status must be final");
-        Served::at_level(translation, self.settings.feature_level)
+        Served::new(translation)
     }
 
     /// The conditions of an object that report a problem, as `Type/Reason`.
@@ -162,10 +162,7 @@ struct Served {
 
 impl Served {
     fn new(translation: GatewayTranslation) -> Self {
-        Self::at_level(translation, machine::FEATURE_LEVEL_MAX)
-    }
-
-    fn at_level(translation: GatewayTranslation, feature_level: u32) -> Self {
+        let feature_level = machine::FEATURE_LEVEL_MAX;
         let mut registry = Registry { resources_revision: 1, feature_level, ..Registry::default() };
         let secret =
             Arc::new(StoredSecret { key: [0; 16], sealed: Arc::default(), set_at: machine::Wall(0), revision: 0 });

@@ -48,7 +48,7 @@ use crate::{
     table::{RouteMatch, RouteTable},
 };
 use http::{HeaderValue, Method};
-use machine::{Feature, Name, Registry, resource::Kind};
+use machine::{Name, Registry, resource::Kind};
 use masking::MaskRules;
 use routes::RouteDependencies;
 use std::{
@@ -100,10 +100,6 @@ pub struct Compiled {
     defaults: Option<Defaults>,
     /// The key headers of the routes that name none, which share this list.
     default_key_headers: Arc<[KeyHeader]>,
-    /// Whether callers are restricted to routes of their own environment.
-    separates_environments: bool,
-    /// Whether the cluster has [`Feature::LenientPaths`].
-    pub has_lenient_paths: bool,
     /// Documents that this release cannot read, and why.
     pub unreadable: Vec<String>,
     /// Whether the defaults let a node without a lease serve requests. This also applies to requests that match no
@@ -121,8 +117,6 @@ impl Compiled {
         let changes = next.index.follow(registry);
         next.follow_index(registry);
         next.defaults = defaults(registry, next.problems_of(Kind::Defaults));
-        next.separates_environments = registry.has(Feature::Environments);
-        next.has_lenient_paths = registry.has(Feature::LenientPaths);
         next.compile_dependencies(registry, before, &changes.kinds);
         let index = next.index.clone();
         let (issuers, revisions, introspections) =
@@ -130,9 +124,7 @@ impl Compiled {
         (next.issuers, next.issuer_revisions, next.introspections) = (issuers.into(), revisions, introspections);
         let affects_all = changes.affects_all_policies
             || next.defaults != before.defaults
-            || index.table.has_mistaken_guards() != before.index.table.has_mistaken_guards()
-            || next.has_lenient_paths != before.has_lenient_paths
-            || next.separates_environments != before.separates_environments;
+            || index.table.has_mistaken_guards() != before.index.table.has_mistaken_guards();
         next.compile_routes(registry, changes, affects_all);
         let places = (next.features.credential_headers(), next.features.credential_places());
         let unreadable = next.problems_of(Kind::Suspension);

@@ -32,7 +32,7 @@ pub(crate) struct FieldSpec {
     pub default: &'static str,
     /// Whether a route without an upstream rejects the field.
     pub needs_upstream: bool,
-    /// The feature level that adds the field, or 0 if it is as old as its kind.
+    /// The feature level that adds the field, or 0 if every level that a node serves at has it.
     pub level: u32,
 }
 

@@ -32,8 +32,7 @@ pub(crate) const FILE: FieldTable = FieldTable::new(
             "listeners",
             Is::Map(&Is::Table(&listener::LISTENER)),
             "Further ports on which every node accepts requests, by name.",
-        )
-        .since(machine::Feature::Listeners),
+        ),
         FieldSpec::new(
             "upstreams",
             Is::Map(&Is::Table(&upstream::read::UPSTREAM)),
@@ -76,8 +75,7 @@ pub(crate) const FILE: FieldTable = FieldTable::new(
             "teams",
             Is::Map(&Is::Table(&team::TEAM)),
             "Teams and their territories, by name. Only admins write them.",
-        )
-        .since(machine::Feature::Teams),
+        ),
         FieldSpec::new(
             crate::owner::SECTION,
             Is::Map(&Is::List(&Is::Text)),

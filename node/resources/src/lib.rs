@@ -181,27 +181,7 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
     if !matches!(shape, FieldShape::Table(_)) {
         return 0;
     }
-    let Ok(json) = serde_json::from_slice(bytes) else { return 0 };
-    // The field tables cannot see a new form of value in an old field.
-    let forms = [
-        route::allow_in_path::level(&json),
-        route::headers::names_level(&json),
-        route::headers::variables_level(&json),
-        read::header::removed_level(&json),
-        route::cors::patterns_level(&json),
-        route::default_limits::level(&json),
-        route::errors::keys_level(&json),
-        route::mcp::scopes_level(&json),
-        route::mirror::level(&json),
-        route::conditions::patterns_level(&json),
-        document::Authenticate::level(&json),
-        document::Balance::level(&json),
-        document::Issuer::level(&json),
-        if kind == Kind::Upstream { document::UpstreamTarget::level(&json) } else { 0 },
-        if kind == Kind::Limit { document::LimitDocument::level(&json) } else { 0 },
-        if kind == Kind::Suspension { document::SuspensionDocument::level(&json) } else { 0 },
-    ];
-    forms.into_iter().fold(shape.level(&json), u32::max)
+    serde_json::from_slice(bytes).map_or(0, |json| shape.level(&json))
 }
 
 /// A kind of resource that does not exist.

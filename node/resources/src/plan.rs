@@ -527,7 +527,7 @@ impl PlannedCallers<'_> {
         after.check_shared_claims(self.file, &mut findings);
         findings.errors.extend(self.shared_certificates(index));
         self.check_attributes(&mut findings);
-        resource_set::check_wildcards(self.file, self.registry.feature_level, &mut findings);
+        resource_set::check_wildcards(self.file, &mut findings);
         findings
     }
 

@@ -71,7 +71,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use ::cache::CacheRules;
-use machine::{Feature, Name};
+use machine::Name;
 use masking::MaskRules;
 use policy::{RoutePolicies, StatementGroup};
 use serde::Serialize;
@@ -104,8 +104,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
         )
         .or("any"),
         method_override::FIELD,
-        FieldSpec::new("match", Is::Table(&conditions::MATCH), "Further conditions that a request must meet.")
-            .since(Feature::Conditions),
+        FieldSpec::new("match", Is::Table(&conditions::MATCH), "Further conditions that a request must meet."),
         mcp::FIELD,
         allow_in_path::FIELD,
         FieldSpec::new(
@@ -137,8 +136,7 @@ pub(crate) const ROUTE: FieldTable = FieldTable::new(
             "Exchanges credentials for tokens that the cluster signs.",
         ),
         FieldSpec::new("key_set", Is::Name, "Publishes the cluster's public keys for this issuer."),
-        FieldSpec::new("usage", Is::List(&Is::Name), "Responds with the caller's own use of these limits, as JSON.")
-            .since(Feature::Plans),
+        FieldSpec::new("usage", Is::List(&Is::Name), "Responds with the caller's own use of these limits, as JSON."),
         destination::decide_only::FIELD,
         destination::decide_only::EXACT_PATHS,
         mirror::FIELD,

@@ -1,8 +1,5 @@
 //! The rules for issuers that publish no keys, and for routes that require two credentials.
 
-use machine::resource::Kind;
-use serde_json::json;
-
 fn errors(text: &str) -> String {
     let errors = resources::parse("f", text).err().unwrap_or_default();
     errors.iter().map(|error| format!("{}: {}\n", error.field, error.message)).collect()
@@ -50,19 +47,6 @@ fn two_methods_need_two_credentials() {
 }
 
 #[test]
-fn the_new_forms_need_feature_level_13() {
-    for (kind, document, level) in [
-        (Kind::Route, json!({ "authenticate": ["token:a", { "all": ["token", "client_certificate"] }] }), 0),
-        (Kind::Route, json!({ "authenticate": [{ "all": ["api_key", "token"] }] }), 13),
-        (Kind::Route, json!({ "authenticate": [{ "all": ["client_certificate", "token in x-a"] }] }), 13),
-        (Kind::Route, json!({ "authenticate": ["token in x-a"] }), 13),
-        (Kind::Issuer, json!({ "shared_secret": { "current": "secret:a" } }), 13),
-    ] {
-        assert_eq!(resources::fields_level(kind, document.to_string().as_bytes()), level, "{document}");
-    }
-}
-
-#[test]
 fn no_place_carries_the_opaque_tokens_of_two_providers() {
     let issuer = |name: &str, host: &str| {
         let introspection = format!("{{ url: 'https://{host}/i', client_id: a, client_secret: 'env:A' }}");
@@ -94,21 +78,16 @@ fn no_place_carries_the_opaque_tokens_of_two_providers() {
 }
 
 #[test]
-fn introspection_without_audiences_accepts_any_only_until_it_can_say_so() {
+fn stored_introspection_without_audiences_loads_and_does_not_accept_any() {
     use machine::{
-        Feature, Name, Registry, Tick,
+        Name, Registry, Tick,
         resource::{Change, Kind},
     };
     use resources::compile::Compiled;
     let stored = r#"{"issuer":"a","introspection":{"url":"https://a.test/i","client_id":"a","client_secret":"env:A"}}"#;
     let put =
         Change::PutDocument { kind: Kind::Issuer, name: Name::new("a").unwrap(), bytes: stored.as_bytes().into() };
-    let level = Feature::StrictTokens.level();
-    let mut registry = Registry { feature_level: level - 1, ..Registry::default() }.preview(&[put], Tick(0)).unwrap();
-    let before = Compiled::new(&registry, &Compiled::default());
-    registry.feature_level = level;
-    let after = Compiled::new(&registry, &before);
-    assert_eq!([before, after].map(|compiled| compiled.issuers.first().unwrap().settings.any_audience), [true, false]);
-    let opted_out = stored.replacen('{', r#"{"any_audience":true,"#, 1);
-    assert_eq!(resources::fields_level(Kind::Issuer, opted_out.as_bytes()), level);
+    let registry = Registry::default().preview(&[put], Tick(0)).unwrap();
+    let compiled = Compiled::new(&registry, &Compiled::default());
+    assert!(!compiled.issuers.first().unwrap().settings.any_audience);
 }

@@ -258,7 +258,7 @@ fn moving_a_limit_warns_that_its_records_move_too() {
 }
 
 #[test]
-fn a_disabled_consumer_enters_a_team_only_if_the_cluster_can_bar_it() {
+fn a_disabled_consumer_that_enters_a_team_is_barred() {
     let consumer = "consumers: { gone: {} }";
     let issuer = "issuers: { corp: { issuer: 'https://id.example', audiences: [a], consumer: sub } }";
     let mut registry = applied(&platform(), &format!("{consumer}\n{issuer}"), None);
@@ -267,8 +267,6 @@ fn a_disabled_consumer_enters_a_team_only_if_the_cluster_can_bar_it() {
     assert!(moved.is_barred(&name("gone")));
     moved.team_items.insert(TeamItem::Disabled(name("gone")), name("shop"));
     assert_eq!(warnings_with(as_admin(&moved, consumer, Some("bank")), "rejected on every route").len(), 1);
-    registry.feature_level = machine::Feature::BarredConsumers.level() - 1;
-    assert!(outside(as_admin(&registry, consumer, Some("shop"))).1.contains("finalize-upgrade"));
 }
 
 #[test]

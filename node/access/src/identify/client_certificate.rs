@@ -6,7 +6,7 @@
 
 use super::{Caller, CredentialRef, Identity, ProvenCredential, Unidentified};
 use crate::decide::Rules;
-use machine::{Feature, Name, Registry, View, Wall};
+use machine::{Name, View, Wall};
 use reasons::Reason;
 use resources::{
     certificate_identity::{lacks_authority, under_authority, with_lowercase_domain},
@@ -94,8 +94,8 @@ impl ClientCertificate {
     }
 
     /// The names that count, and that a consumer lists.
-    pub fn listed_names(&self, registry: &Registry, compiled: &Compiled) -> impl Iterator<Item = &str> {
-        self.valid_names(registry).filter(|name| compiled.consumers_by_certificate.get(name).is_some())
+    pub fn listed_names(&self, compiled: &Compiled) -> impl Iterator<Item = &str> {
+        self.valid_names().filter(|name| compiled.consumers_by_certificate.get(name).is_some())
     }
 
     /// What a consumer that lists one of its names without a CA must list instead.
@@ -103,9 +103,8 @@ impl ClientCertificate {
         self.names.iter().skip_while(|name| compiled.consumers_by_certificate.get(name).is_none()).nth(1)
     }
 
-    fn valid_names(&self, registry: &Registry) -> impl Iterator<Item = &str> {
-        let needs_authority = self.has_several_roots && registry.has(Feature::ConsumerAuthorities);
-        self.names.iter().map(String::as_str).filter(move |name| !(needs_authority && lacks_authority(name)))
+    fn valid_names(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().map(String::as_str).filter(|name| !(self.has_several_roots && lacks_authority(name)))
     }
 }
 
@@ -122,7 +121,7 @@ pub(super) fn identify(
 ) -> Result<Identity, Unidentified> {
     let shown = shown.ok_or(Reason::NoCredential)?;
     let owners = &rules.compiled.consumers_by_certificate;
-    let Some(consumer) = shown.valid_names(&rules.view.registry).find_map(|name| owners.get(name)) else {
+    let Some(consumer) = shown.valid_names().find_map(|name| owners.get(name)) else {
         let is_listed = shown.name_to_list(rules.compiled).is_some();
         return Err(if is_listed { Reason::CertificateWithoutCa } else { Reason::UnknownCertificate }.into());
     };
@@ -135,12 +134,11 @@ pub(super) fn identify(
 /// The first consumer that lists a certificate and that the route accepts. One without a team comes first, then that of the
 /// route's team. Another could otherwise take its place by listing a more specific name.
 fn accepted_consumer<'c>(
-    &Rules { view, compiled, .. }: &Rules<'c>,
+    &Rules { compiled, .. }: &Rules<'c>,
     route: &CompiledRoute,
     shown: &ClientCertificate,
 ) -> Result<&'c Name, Reason> {
-    let listing =
-        shown.valid_names(&view.registry).flat_map(|name| compiled.consumers_by_certificate.all(name).iter().rev());
+    let listing = shown.valid_names().flat_map(|name| compiled.consumers_by_certificate.all(name).iter().rev());
     let accepted = listing.filter(|consumer| compiled.accepts_consumer(route, consumer));
     let rank = |consumer: &&Name| compiled.team_of_consumer(consumer).map(|team| route.is_guest(Some(team)));
     accepted.min_by_key(rank).ok_or(Reason::OtherTeamCertificate)
@@ -180,7 +178,7 @@ fn check(view: &View, certificate: &ClientCertificate, consumer: &Name, now: Wal
         return Err(Reason::ExpiredCertificate);
     }
     match view.registry.consumers.get(consumer) {
-        Some(consumer) if !certificate.valid_names(&view.registry).any(|name| consumer.certificates.contains(name)) => {
+        Some(consumer) if !certificate.valid_names().any(|name| consumer.certificates.contains(name)) => {
             Err(Reason::UnknownCertificate)
         }
         Some(consumer) if consumer.enabled => Ok(Caller::Consumer(Arc::clone(consumer))),
@@ -193,12 +191,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_needs_its_ca_only_with_several_roots_and_the_feature() {
-        let level = Feature::ConsumerAuthorities.level();
+    fn a_name_needs_its_ca_only_with_several_roots() {
         let under_ca = format!("ca:{}/dns:a", "00".repeat(32));
-        for (feature_level, has_several_roots, counts) in
-            [(level - 1, true, true), (level, false, true), (level, true, false)]
-        {
+        for (has_several_roots, counts) in [(false, true), (true, false)] {
             let names = vec!["sha256:1".to_owned(), "dns:a".to_owned()];
             let read = ClientCertificate {
                 subject: String::new(),
@@ -208,9 +203,8 @@ mod tests {
                 not_after: Wall(0),
             };
             let shown = read.under(&[[0; 32]], has_several_roots);
-            let registry = Registry { feature_level, ..Registry::default() };
             let expected = ["sha256:1"].into_iter().chain(counts.then_some("dns:a")).chain([under_ca.as_str()]);
-            assert!(shown.valid_names(&registry).eq(expected), "{feature_level}, {has_several_roots}");
+            assert!(shown.valid_names().eq(expected), "{has_several_roots}");
         }
     }
 }

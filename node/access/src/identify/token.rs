@@ -15,7 +15,7 @@ use crate::{
     traded::{ExchangeOrigin, ExchangeSource},
 };
 use http::{HeaderMap, HeaderName, header};
-use machine::{Feature, Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
+use machine::{Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
 use parking_lot::Mutex;
 use policy::ContextUse;
 use reasons::Reason;
@@ -120,8 +120,7 @@ pub(super) fn identify<'r>(
     if now >= *refused_from {
         return Err(TokenError::Expired.into());
     }
-    // Below this level, a revocation could be dropped while an opaque token is still active.
-    if !rules.view.registry.has(Feature::LastingRevocations) || matches!(scheme, Scheme::Saml) {
+    if matches!(scheme, Scheme::Saml) {
         known.token.check_life(now)?;
     }
     match (scheme, confirmation) {

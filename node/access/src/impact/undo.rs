@@ -299,7 +299,7 @@ routes:
 
     #[test]
     fn neither_half_is_restored_if_that_gives_back_what_was_closed_by_name() {
-        let empty = Registry { feature_level: machine::Feature::Teams.level(), ..Registry::default() };
+        let empty = Registry { feature_level: machine::FEATURE_LEVEL_MAX, ..Registry::default() };
         let (typo, demoted) = (("/v1/", "/vl/"), ("[user] }", "[] }"));
         let broader = (r#"principal in Role::"user""#, "principal");
         let carved_out = "  new: { paths: [/v1/x], respond: { status: 200 }, attributes: { strict: a } }\n  rest:";

@@ -137,8 +137,8 @@ impl<'a, 's> ReadingSearch<'a, 's> {
         let folded = (self.own.respelling != Respelling::None).then(|| spelling::folded(stem.text));
         let matched = |route: &CompiledRoute| route.matches_stem(target.route_host(), stem, folded.as_deref());
         // A route that matches every reading has lost to the own one.
-        let is_settled = matched(self.own) == StemMatch::Always
-            || (compiled.has_lenient_paths && self.spelled().is_none() && self.own.conditions().is_none());
+        let is_settled =
+            matched(self.own) == StemMatch::Always || (self.spelled().is_none() && self.own.conditions().is_none());
         let least = if is_settled { StemMatch::Depends } else { StemMatch::Always };
         let mut readings = Vec::new();
         let is_reached = |route: &CompiledRoute| matched(route) >= least && self.counts(route);
@@ -253,8 +253,7 @@ impl<'a, 's> ReadingSearch<'a, 's> {
         let written = &*self.lookup.request.target.path;
         // No route has consented to an escape in a decision, so `/{user}` guards `/%40me` although `/@me` is more specific.
         let is_escaped = || self.spelled().is_some() && path::canonical(reading).is_ok_and(|it| it.path == written);
-        let guards = !self.lookup.rules.compiled.has_lenient_paths
-            || matches!(found, RouteMatch::Route(index) if index == self.own.index)
+        let guards = matches!(found, RouteMatch::Route(index) if index == self.own.index)
             || self.own_place().is_none_or(|own| place.guards_reading(&own, written, reading))
             || is_escaped();
         Ok(if guards { found } else { RouteMatch::Nothing })
@@ -285,9 +284,7 @@ impl<'a, 's> ReadingSearch<'a, 's> {
 
     /// A route for other servers says nothing about what the own route's servers make of a path.
     fn counts(&self, route: &CompiledRoute) -> bool {
-        route.index == self.found
-            || !self.lookup.rules.compiled.has_lenient_paths
-            || !self.servers.are_apart(self.lookup, route, self.own)
+        route.index == self.found || !self.servers.are_apart(self.lookup, route, self.own)
     }
 
     /// Where the request was routed.

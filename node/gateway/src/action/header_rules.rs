@@ -52,7 +52,7 @@ pub(crate) fn change_request(
         apply(&upstream.request_headers, context, routed, headers, ("", ""), copied_by_name)?;
     }
     // After the rules, which may copy the name into a header of their own.
-    if route.withholds_caller(routed.access.registry) && !upstream.asks_for_caller {
+    if route.withholds_caller() && !upstream.asks_for_caller {
         headers::remove_where(headers, |name| CALLER_HEADERS.contains(name));
     }
     Ok(())

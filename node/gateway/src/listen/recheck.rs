@@ -15,8 +15,7 @@ pub(super) fn while_trusted(
     let distrusted = async move {
         while let Ok(current) = client.verified_again().await {
             let published = worker.shared.published.load();
-            let listed =
-                |it| access::ClientCertificate::listed_names(it, &published.view.registry, &published.compiled);
+            let listed = |it| access::ClientCertificate::listed_names(it, &published.compiled);
             if !listed(&current).eq(listed(&client.identity)) {
                 return;
             }

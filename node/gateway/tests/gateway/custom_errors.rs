@@ -7,7 +7,7 @@ use access::{
 };
 use gateway::{AccessLogTarget, GatewayOptions};
 use http::{Request, Response};
-use machine::{Wall, resource::Change};
+use machine::Wall;
 use serde_json::json;
 
 const RESOURCES: &str = r#"
@@ -123,7 +123,7 @@ async fn explain_says_what_is_replaced() {
 }
 
 #[tokio::test]
-async fn errors_and_compress_need_feature_level_13_and_survive_an_export() {
+async fn errors_and_compress_survive_an_export() {
     let mut cluster = gateway(settings()).await;
     for text in [
         r#"defaults: { errors: { 404: { body: " a: b\n\n  {{c}} #\t\n" }, default: { body: "" } } }"#,
@@ -131,9 +131,6 @@ async fn errors_and_compress_need_feature_level_13_and_survive_an_export() {
         "routes: { b: { paths: [/b], upstream: u, compress: true } }",
         "routes: { c: { paths: [/c], upstream: u, compress: { types: ['*/*', '*+xml'], bytes_min: 0 } } }",
     ] {
-        let plan = resources::plan(&cluster.state.registry, &resources::parse("test", text).unwrap(), false).unwrap();
-        let [Change::PutDocument { kind, bytes, .. }] = plan.changes.as_slice() else { panic!("{text}") };
-        assert_eq!(resources::fields_level(*kind, bytes), 13, "{text}");
         cluster.apply(text).await;
     }
     let exported = resources::parse("test", &resources::export(&cluster.state.registry)).unwrap();
@@ -141,7 +138,7 @@ async fn errors_and_compress_need_feature_level_13_and_survive_an_export() {
 }
 
 #[tokio::test]
-async fn quota_spent_and_headers_need_feature_level_17_and_survive_an_export() {
+async fn quota_spent_and_headers_survive_an_export() {
     let mut cluster = gateway(settings()).await;
     for text in [
         "defaults: { errors: { quota-spent: { status: 402 } } }",
@@ -149,9 +146,6 @@ async fn quota_spent_and_headers_need_feature_level_17_and_survive_an_export() {
         "routes: { a: { paths: [/a], upstream: u, errors: { quota-spent: { status: 402 } } } }",
         "routes: { b: { paths: [/b], upstream: u, errors: { default: { headers: { x-a: '1' } } } } }",
     ] {
-        let plan = resources::plan(&cluster.state.registry, &resources::parse("test", text).unwrap(), false).unwrap();
-        let [Change::PutDocument { kind, bytes, .. }] = plan.changes.as_slice() else { panic!("{text}") };
-        assert_eq!(resources::fields_level(*kind, bytes), 17, "{text}");
         cluster.apply(text).await;
     }
     let exported = resources::parse("test", &resources::export(&cluster.state.registry)).unwrap();

@@ -230,28 +230,6 @@ async fn a_forwarded_key_reaches_only_the_upstream() {
 }
 
 #[test]
-fn new_forms_need_feature_level_13() {
-    for (options, level) in [
-        ("headers: { request: { set: { X-A: '{ip}' }, remove: [X-B] } }", 0),
-        ("headers: { request: { set: { X-A: { from: ip } } } }", 13),
-        ("headers: { response: { set: { X-A: { template: 'a{ip}' } } } }", 13),
-        ("headers: { request: { set_if_absent: { X-A: a } } }", 13),
-        ("headers: { request: { set: { X-Forwarded-Proto: https } } }", 13),
-        ("headers: { request: { remove: [X-Forwarded-For] } }", 13),
-        ("forward_key: true", 13),
-        ("forward_auth: { upstream: u }", 13),
-    ] {
-        let parsed = resources::parse("f", &file("http://a", options)).unwrap();
-        let registry = machine::Registry::default();
-        let changes = resources::plan(&registry, &parsed, false).unwrap().changes;
-        let registry = registry.preview(&changes, machine::Tick(0)).unwrap();
-        let kind = machine::resource::Kind::Route;
-        let (_, document) = registry.documents_of(kind).next().unwrap();
-        assert_eq!(resources::fields_level(kind, &document.bytes), level, "{options}");
-    }
-}
-
-#[test]
 fn mistakes_are_reported_with_their_remedy() {
     let set = |value: &str| format!("headers: {{ request: {{ set: {{ X-A: {value} }} }} }}");
     for (options, message) in [

@@ -8,7 +8,7 @@ use crate::{
 };
 use http::Request;
 use hyper::body::Incoming;
-use machine::{Command, Feature, resource::Kind};
+use machine::{Command, resource::Kind};
 use serde_json::json;
 use std::sync::atomic::Ordering;
 
@@ -324,26 +324,19 @@ async fn the_callers_name_can_be_withheld_and_a_preset_withholds_it() {
         let of_token = ask(cluster.address(), with_headers("/v1/models", "", &[("authorization", &bearer)])).await;
         [of_key.received("x-quorate-consumer"), of_token.received("x-quorate-subject")].map(|name| name.is_some())
     };
-    for (settings, options, expected, is_new) in [
-        ("", "", [true, true], false),
-        ("remove_headers: ['X-*']", "", [true, true], false),
-        ("remove_headers: [X-Quorate-Consumer]", "", [false, true], true),
-        ("remove_headers: [x_quorate_subject]", "", [true, false], true),
-        ("forward_caller: false", "", [false, false], true),
-        ("forward_caller: true", PRESET, [true, true], true),
-        ("", PRESET, [false, false], false),
+    for (settings, options, expected) in [
+        ("", "", [true, true]),
+        ("remove_headers: ['X-*']", "", [true, true]),
+        ("remove_headers: [X-Quorate-Consumer]", "", [false, true]),
+        ("remove_headers: [x_quorate_subject]", "", [true, false]),
+        ("forward_caller: false", "", [false, false]),
+        ("forward_caller: true", PRESET, [true, true]),
+        ("", PRESET, [false, false]),
     ] {
         let routes = route(&format!("authenticate: [api_key, token], {options}"));
         cluster
             .apply(&format!("upstreams: {{ u: {{ targets: ['{}'], {settings} }} }}\n{routes}", upstream.url()))
             .await;
         assert_eq!(names(&cluster).await, expected, "{settings} {options}");
-        let (_, stored) = cluster.state.registry.documents_of(Kind::Upstream).next().unwrap();
-        let level = resources::fields_level(Kind::Upstream, &stored.bytes);
-        assert_eq!(level == Feature::UnnamedCallers.level(), is_new, "{settings}");
     }
-    // Below that level, an upstream cannot ask for the name.
-    cluster.state.registry.feature_level = Feature::UnnamedCallers.level() - 1;
-    cluster.publish().await;
-    assert_eq!(names(&cluster).await, [true, true]);
 }

@@ -7,7 +7,7 @@ use crate::harness::*;
 use access::explain::{AssumedCaller, AssumedRequest, Explainer};
 use http::Request;
 use machine::{
-    Command, Feature, Wall,
+    Command, Wall,
     resource::{Change, Kind},
 };
 
@@ -111,14 +111,9 @@ async fn no_spelling_bypasses_a_more_specific_route() {
     let reply = ask(scene.cluster.address(), get("/Admin/users", "")).await;
     assert!(reply.json()["detail"].as_str().unwrap().contains("letter case"), "{reply:?}");
 
-    let mut before_upgrade = scene.cluster.state.registry.clone();
-    before_upgrade.feature_level = Feature::LenientPaths.level() - 1;
-    for (registry, is_allowed) in [(&before_upgrade, true), (&scene.cluster.state.registry, false)] {
-        let (caller, method, url) = (AssumedCaller::default(), "GET".into(), "/Admin/users".into());
-        let request =
-            AssumedRequest { caller, method, url, client: None, headers: Vec::new(), tool: None, listener: None };
-        assert_eq!(Explainer::new(registry, Wall(NOW_MS)).explain(&request).allowed, is_allowed);
-    }
+    let (caller, method, url) = (AssumedCaller::default(), "GET".into(), "/Admin/users".into());
+    let request = AssumedRequest { caller, method, url, client: None, headers: Vec::new(), tool: None, listener: None };
+    assert!(!Explainer::new(&scene.cluster.state.registry, Wall(NOW_MS)).explain(&request).allowed);
     scene.declare_exact().await;
     scene.expect(false, 200, &format!("{guarded} {long}")).await;
 }

@@ -131,31 +131,6 @@ fn a_mirror_gets_no_header_of_a_backend() {
 }
 
 #[test]
-fn what_needs_a_later_level_closes_only_its_own_rule() {
-    let mut world = World::new();
-    world.settings.pod_operator = "controller".to_owned();
-    world.settings.pod_networks = vec!["10.0.0.0/8".parse().unwrap()];
-    let backend = "backendRefs: [{ name: a, port: 80 }]";
-    let mirror = "{ type: RequestMirror, requestMirror: { backendRef: { name: b, port: 80 } } }";
-    let later = [
-        "filters: [{ type: RequestRedirect, requestRedirect: { scheme: https } }]".to_owned(),
-        format!("filters: [{{ type: CORS, cors: {{ allowOrigins: ['*'] }} }}], {backend}"),
-        format!("filters: [{mirror}, {}], {backend}", mirror.replace("name: b", "name: a")),
-    ];
-    for later in later {
-        world.route("x", &format!("rules: [{{ {backend} }}, {{ matches: [{{ path: {{ value: /x }} }}], {later} }}]"));
-        world.settings.feature_level = 26;
-        let served = world.settle();
-        served.expect(&[("GET h/", "shop.a"), ("GET h/x", "500")]);
-        assert!(served.translation.pods.is_empty());
-        world.settings.feature_level = 27;
-        let served = world.settle();
-        assert_ne!(served.decide_on("edge+80", "GET h/x"), "500", "{later}");
-        assert!(served.translation.pods.contains_key("k8s_shop.a+80"));
-    }
-}
-
-#[test]
 fn text_stays_text() {
     let mut world = World::new();
     for text in ["{host}", "${HOME}", "\" }, x: { \\", "// a # b", "é\u{2028}\u{85}\u{feff}😀", "true"] {

@@ -5,7 +5,7 @@ use crate::{
     document::{self, Resource, SecretReference, SharedSecret},
     resource_set::{self, ResourceIndex},
 };
-use machine::{Feature, Name, Registry, resource::Kind};
+use machine::{Name, Registry, resource::Kind};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
@@ -15,9 +15,8 @@ use tokens::{ClaimPath, IssuerSettings, KeySet, SharedKey, TrustedIssuer};
 use units::Span;
 use zeroize::Zeroizing;
 
-/// The revisions of an issuer's document and of its keys, if they were fetched, and whether the cluster has
-/// [`Feature::StrictTokens`]. Then the secret that the document names.
-pub(super) type Revisions = ((u64, Option<u64>, bool), Option<SharedSecret>);
+/// The revisions of an issuer's document and of its keys, if they were fetched. Then the secret that the document names.
+pub(super) type Revisions = ((u64, Option<u64>), Option<SharedSecret>);
 
 /// Returns the value of a secret, or why it is unavailable.
 type ReadSecret<'a> = &'a dyn Fn(&SecretReference) -> Result<Zeroizing<Vec<u8>>, String>;
@@ -80,9 +79,8 @@ pub(super) fn compile_all(
     let (mut compiled, mut introspections) = (Vec::new(), Vec::new());
     let mut documents = Vec::from_iter(registry.documents_of(Kind::Issuer));
     documents.sort_by_key(|(name, _)| index.teams.of_document(Kind::Issuer, name).is_some());
-    let is_strict = registry.has(Feature::StrictTokens);
     for (name, document) in documents {
-        let revisions = (document.revision, registry.key_sets.get(name).map(|key_set| key_set.revision), is_strict);
+        let revisions = (document.revision, registry.key_sets.get(name).map(|key_set| key_set.revision));
         let team = index.teams.targets_of(Kind::Issuer, name);
         let is_same = team == before.index.teams.targets_of(Kind::Issuer, name);
         if let Some((there, of)) = known.get(name).copied().filter(|(_, (of, _))| is_same && *of == revisions) {
@@ -94,9 +92,6 @@ pub(super) fn compile_all(
             Ok(Resource::Issuer(mut issuer)) => {
                 let keys = keys(registry, name, &issuer, unreadable);
                 let revisions = (revisions, issuer.shared_secret.take());
-                if !is_strict {
-                    issuer.assume_opt_outs();
-                }
                 let (introspection, ca, saml) = (issuer.introspection.take(), issuer.ca.take(), issuer.saml.take());
                 let trusted = Arc::new(TrustedIssuer { settings: settings(name, issuer), keys });
                 let asked = introspection.map(|one| CompiledIntrospection::new(&trusted, one, ca.as_deref(), team));
@@ -138,13 +133,6 @@ impl document::Issuer {
     #[must_use]
     pub fn skew(&self) -> Duration {
         self.clock_skew.map_or(tokens::CLOCK_SKEW_DEFAULT, Span::duration)
-    }
-
-    /// Below [`Feature::StrictTokens`] an issuer may not have these fields yet, so it behaves as if it did.
-    const fn assume_opt_outs(&mut self) {
-        self.any_audience |= self.lacks_audiences();
-        self.allow_id_tokens = true;
-        self.trust_addresses = true;
     }
 }
 

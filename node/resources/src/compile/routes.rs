@@ -88,9 +88,7 @@ impl Compiled {
             if !inherited.is_empty() {
                 route.inherit(inherited);
             }
-            if self.has_lenient_paths {
-                route.respelling = route.needed_respelling();
-            }
+            route.respelling = route.needed_respelling();
             route.rereads_paths = route.rewrite().is_some() || self.index.table.has_mistaken_guards();
             Arc::new(route)
         });
@@ -165,7 +163,7 @@ impl Compiled {
         // An unreadable policy could be a `forbid`, so the others must not lift a mask either.
         let groups = if has_policies { self.index.policies.groups(name, team) } else { Vec::new() };
         let statements = Vec::from_iter(groups.iter().map(Arc::as_ref));
-        let environment = self.separates_environments.then(|| route.attributes.get(policy::ENVIRONMENT)).flatten();
+        let environment = route.attributes.get(policy::ENVIRONMENT);
         let mut compiled = compile_route(number, name, source, inherited, upstream, (&statements, environment));
         if !is_judged(route) {
             match forbids(name, route, team, &statements, environment) {

@@ -13,7 +13,7 @@ use crate::{
     plan::counts,
     resource_set::ResourceSet,
 };
-use machine::{Feature, Name, owner::API, resource::Kind};
+use machine::{Name, owner::API, resource::Kind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum later revisions that one warning names.
@@ -162,11 +162,9 @@ impl Timeline<'_> {
     /// The block that is deleted with a resource, although no revision of that resource imposed it.
     fn lifted(&self, id: &ResourceId) -> Option<String> {
         if self.current(id).is_disabled() {
-            let is_barred = self.registry.has(Feature::BarredNames);
-            let tokens = if is_barred { "" } else { "tokens that name it can pass as subjects, and " };
-            return Some(format!(
-                "is disabled, and that is deleted with it: {tokens}a file that defines it creates it enabled"
-            ));
+            return Some(
+                "is disabled, and that is deleted with it: a file that defines it creates it enabled".to_owned(),
+            );
         }
         let is_rule = id.0 == ResourceKind::Document(Kind::Suspension);
         (is_rule && self.registry.suspensions.values().any(|one| one.rule == id.1))

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{OwnerClaim, Removal, parse, plan_removing};
 use machine::{
-    Actor, At, Command, Feature, Outcome, Proposal, RequestId, State,
+    Actor, At, Command, Outcome, Proposal, RequestId, State,
     command::Precondition,
     operator::{Operator, Role},
     resource::{Change, Kind},
@@ -20,7 +20,7 @@ impl TestCluster {
     /// A cluster with one operator, whose history has begun.
     fn new() -> Self {
         let mut state = State::default();
-        (state.registry.next_member, state.registry.feature_level) = (1, Feature::Owners.level());
+        (state.registry.next_member, state.registry.feature_level) = (1, machine::FEATURE_LEVEL_MAX);
         state.registry.settings.audit_entries_max = 100;
         let operator = Operator {
             name: name("ada"),

@@ -7,7 +7,6 @@ use crate::{
     read::{DocumentReader, Path},
     tree::YamlNode,
 };
-use machine::Feature;
 use rustls::server::ParsedCertificate;
 use rustls_pki_types::{CertificateDer, DnsName};
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap};
@@ -45,14 +44,12 @@ pub(crate) const ACME: FieldTable = FieldTable::new(
             .or("`http-01`"),
         FieldSpec::new("ca", Is::Pem, "PEM certificates that a private CA's server must chain to."),
         FieldSpec::new("profile", Is::Text, "The kind of certificate, among those that the CA offers.")
-            .or("the CA's choice")
-            .since(Feature::AcmeAccounts),
+            .or("the CA's choice"),
         FieldSpec::new(
             "external_account",
             Is::Table(&EXTERNAL_ACCOUNT),
             "For a CA that requires external account binding.",
-        )
-        .since(Feature::AcmeAccounts),
+        ),
     ],
 );
 

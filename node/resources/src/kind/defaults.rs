@@ -7,7 +7,7 @@ use crate::{
     read::{DocumentReader, Fields, Path},
     tree::YamlNode,
 };
-use machine::{Feature, Name};
+use machine::Name;
 use serde::Serialize;
 use units::Span;
 
@@ -27,8 +27,7 @@ pub(crate) const ISOLATED_FOR: FieldSpec = FieldSpec::new(
     Is::Duration,
     "How long after its last lease a node follows `when_isolated: serve`, from `1s` to a year.",
 )
-.or("no bound")
-.since(Feature::Isolation);
+.or("no bound");
 pub(crate) const ON_REVOKE: FieldSpec = FieldSpec::new(
     "on_revoke",
     Is::Choice(&["cut", "finish"]),

@@ -41,9 +41,7 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
     "issuer",
     &[
         FieldSpec::new("issuer", Is::Text, "The exact `iss` of the tokens.").required(),
-        FieldSpec::new("issuer_claim", Is::Text, "The claim that holds `issuer`.")
-            .or("`iss`")
-            .since(Feature::IssuerOptions),
+        FieldSpec::new("issuer_claim", Is::Text, "The claim that holds `issuer`.").or("`iss`"),
         FieldSpec::new(
             "jwks_url",
             Is::Text,
@@ -59,24 +57,21 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
             "shared_secret",
             Is::Either(&[Is::Secret, Is::Table(&keys::SHARED_SECRET)]),
             "The secret with which the issuer signs tokens (HS256, HS384, HS512).",
-        )
-        .since(Feature::IssuerOptions),
+        ),
         FieldSpec::new(
             "public_keys",
             Is::List(&Is::Either(&[Is::Pem, Is::Embedded])),
             "The issuer's public keys, each as PEM, a JSON Web Key or a JSON Web Key Set.",
-        )
-        .since(Feature::IssuerOptions),
+        ),
         FieldSpec::new("saml", Is::Pem, "The PEM signing certificates of a SAML issuer."),
         FieldSpec::new(
             "audiences",
             Is::List(&Is::Text),
             "One must be in a token's `aud`. Required without `any_audience`.",
         ),
-        FieldSpec::new("any_audience", Is::Switch, "Does not check `aud`.").or("`false`").since(Feature::IssuerOptions),
+        FieldSpec::new("any_audience", Is::Switch, "Does not check `aud`.").or("`false`"),
         FieldSpec::new("any_lifetime", Is::Switch, "Accepts tokens without `exp`, or that live longer than 400 days.")
-            .or("`false`")
-            .since(Feature::IssuerOptions),
+            .or("`false`"),
         FieldSpec::new(
             "algorithms",
             Is::List(&Is::Suggested(&[
@@ -92,9 +87,7 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
             "`rfc9068` accepts only tokens that are marked as access tokens.",
         )
         .or("`any`"),
-        FieldSpec::new("allow_id_tokens", Is::Switch, "Accepts tokens that are marked as ID tokens.")
-            .or("`false`")
-            .since(Feature::StrictTokens),
+        FieldSpec::new("allow_id_tokens", Is::Switch, "Accepts tokens that are marked as ID tokens.").or("`false`"),
         FieldSpec::new(
             "bound_tokens",
             Is::Switch,
@@ -103,10 +96,8 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
         .or("`false`"),
         FieldSpec::new("consumer", Is::Text, "The claim that names a consumer."),
         FieldSpec::new("trust_addresses", Is::Switch, "Lets an address without `email_verified` name a consumer.")
-            .or("`false`")
-            .since(Feature::StrictTokens),
-        FieldSpec::new("as_consumer", Is::Name, "The consumer that every token of this issuer stands for.")
-            .since(Feature::IssuerOptions),
+            .or("`false`"),
+        FieldSpec::new("as_consumer", Is::Name, "The consumer that every token of this issuer stands for."),
         FieldSpec::new("roles", Is::Text, "The claim that lists roles.").or("`roles`; none with `as_consumer`"),
         FieldSpec::new("allowed_roles", Is::List(&Is::Text), "The only roles that its tokens can give.")
             .or("all")
@@ -116,8 +107,7 @@ pub(crate) const ISSUER: FieldTable = FieldTable::new(
             .or("30s"),
         FieldSpec::new("ca", Is::Pem, "PEM certificates that the issuer's server must chain to.").or("the system's"),
         FieldSpec::new("allow_http", Is::Switch, "Fetches keys or introspects without TLS, also beyond loopback.")
-            .or("`false`")
-            .since(Feature::StrictTokens),
+            .or("`false`"),
     ],
 );
 
@@ -217,12 +207,6 @@ impl Issuer {
     /// Whether the issuer neither lists audiences nor accepts any. Only one with introspection can be read so.
     pub(crate) const fn lacks_audiences(&self) -> bool {
         self.audiences.is_empty() && !self.any_audience
-    }
-
-    /// The feature level that a stored issuer needs for `any_audience` beside `introspection`.
-    pub(crate) fn level(document: &serde_json::Value) -> u32 {
-        let has_both = ["introspection", "any_audience"].into_iter().all(|field| document.get(field).is_some());
-        if has_both { Feature::StrictTokens.level() } else { 0 }
     }
 
     /// The secrets that the issuer needs, each with the field that names it.

@@ -16,7 +16,7 @@ use crate::{
 use http::HeaderName;
 use ipnet::IpNet;
 use machine::{
-    Feature, Name,
+    Name,
     cap::LIMIT_TOKENS_MAX,
     limit::{Rate, Rule},
     plan::WINDOWS_KEPT_MAX,
@@ -69,15 +69,13 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
             "in_flight",
             in_flight::SHAPE,
             "The maximum number of requests at once. Each takes one place until it ends, whatever its `cost`.",
-        )
-        .since(Feature::InFlight),
+        ),
         FieldSpec::new(
             "overage",
             overage::SHAPE,
             "For a quota: how much more is admitted in each window, or `unlimited`. Records show it apart.",
         )
-        .or("0")
-        .since(Feature::UsageLedger),
+        .or("0"),
         FieldSpec::new(
             "per",
             Is::Either(&[
@@ -113,37 +111,31 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
             "`local`: a node that cannot reach the cluster admits its part of the limit, which can then be \
          exceeded.",
         )
-        .or("`deny`")
-        .since(Feature::Isolation),
+        .or("`deny`"),
         FieldSpec::new(
             "plans",
             Is::Map(&Is::Either(&[Is::Choice(&[plans::UNLIMITED]), Is::Table(&plans::PLAN)])),
             "The amount of each plan, or `unlimited`. Callers without a listed plan get the limit's own amount.",
-        )
-        .since(Feature::Plans),
+        ),
         FieldSpec::new("plan_by", Is::Text, "What names a caller's plan: a consumer's attribute, or `claim:NAME`.")
-            .or("`plan`")
-            .since(Feature::Plans),
+            .or("`plan`"),
         FieldSpec::new(
             "window_start",
             Is::Name,
             "For a monthly quota: the consumer's attribute that holds the day on which its months start.",
         )
-        .or("the 1st")
-        .since(Feature::Plans),
+        .or("the 1st"),
         FieldSpec::new(
             "notify_at",
             Is::List(&Is::Text),
             "For a quota: the percentages, such as `80%`, at which the webhook is notified.",
-        )
-        .since(Feature::Plans),
+        ),
         FieldSpec::new(
             "keep_windows",
             Is::Integer(0, WINDOWS_KEPT_MAX as u64),
             "For a quota: how many closed windows of each subject are kept for reports and as billing records. From 13 on, those of customers last at least 62 days. 0 writes none.",
         )
-        .or("13")
-        .since(Feature::Plans),
+        .or("13"),
     ],
 );
 
@@ -291,30 +283,6 @@ impl LimitDocument {
     pub fn per_text(&self) -> String {
         let parts: Vec<String> = self.per.iter().map(ToString::to_string).collect();
         parts.join(",")
-    }
-
-    /// The feature level that the values in a stored limit's older fields need.
-    pub(crate) fn level(document: &serde_json::Value) -> u32 {
-        let has_part = |is_wanted: fn(&str) -> bool| {
-            let is_part = |part: &serde_json::Value| part.as_str().is_some_and(is_wanted);
-            document
-                .get("per")
-                .is_some_and(|per| per.as_array().map_or_else(|| is_part(per), |all| all.iter().any(is_part)))
-        };
-        if has_part(|text| text.starts_with(PARAM_PREFIX) || text.starts_with(QUERY_PREFIX)) {
-            return Feature::LimitOptions.level();
-        }
-        if has_part(|text| text == ALL) {
-            return Feature::InFlight.level();
-        }
-        if has_part(|text| text.starts_with(SERVICE_PREFIX)) {
-            return Feature::ServiceLimits.level();
-        }
-        let has_new_part = has_part(|text| text == ISSUER || text.starts_with(ATTRIBUTE_PREFIX));
-        let plans = document.get("plans").and_then(serde_json::Value::as_object).into_iter().flatten();
-        let amounts = plans.map(|(_, plan)| plan).chain([document]);
-        let has_zero = amounts.filter_map(|amount| amount.get("quota")?.as_str()).any(|text| text.starts_with("0/"));
-        if has_new_part || has_zero { Feature::UsageLedger.level() } else { 0 }
     }
 }
 

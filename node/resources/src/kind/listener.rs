@@ -8,7 +8,7 @@ use crate::{
     read::{DocumentReader, Path},
     tree::YamlNode,
 };
-use machine::{Feature, Name};
+use machine::Name;
 use serde::{Serialize, Serializer};
 use std::{collections::BTreeMap, fmt};
 
@@ -29,14 +29,12 @@ pub(crate) const LISTENER: FieldTable = FieldTable::new(
             Is::Pem,
             "PEM certificates of CAs. Each client needs a certificate from one of them.",
         )
-        .or("the node's setting")
-        .since(Feature::GatewayFields),
+        .or("the node's setting"),
         FieldSpec::new(
             "hosts",
             Is::Map(&Is::List(&Is::Name)),
             "At most 64 hosts that [share no connection](listeners.md#separate-hosts), each with its own certificates.",
-        )
-        .since(Feature::GatewayFields),
+        ),
     ],
 );
 
@@ -45,8 +43,7 @@ pub(crate) const LISTENERS_FIELD: FieldSpec = FieldSpec::new(
     Is::List(&Is::Name),
     "The only listeners that serve it. `default` stands for the ports of the node's settings.",
 )
-.or("`[default]`")
-.since(Feature::Listeners);
+.or("`[default]`");
 
 /// `{ port: 10443, tls: true }`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

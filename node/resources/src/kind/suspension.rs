@@ -9,7 +9,7 @@ use crate::{
 };
 use ipnet::IpNet;
 use machine::{
-    Feature, Name,
+    Name,
     cap::{SUSPENSION_MS_MAX, SUSPENSIONS_MAX},
     limit::{Rate, Rule},
     resource::Change,
@@ -41,11 +41,9 @@ pub(crate) const SUSPENSION: FieldTable = FieldTable::new(
             "statuses",
             Is::List(&Is::Integer(400, 499)),
             "Which statuses count, in responses from the upstream or the cache.",
-        )
-        .since(Feature::ResponseSuspensions),
+        ),
         FieldSpec::new("routes", Is::List(&Is::Name), "Only requests to these routes count.")
-            .or("all")
-            .since(Feature::ResponseSuspensions),
+            .or("all"),
         FieldSpec::new("per", Is::Choice(&["ip", "key", "consumer"]), "What to suspend.").required(),
         FieldSpec::new("for", Is::Duration, "How long a suspension lasts, from `1s` to `31d`.").required(),
         FieldSpec::new(
@@ -53,14 +51,11 @@ pub(crate) const SUSPENSION: FieldTable = FieldTable::new(
             Is::Integer(1, SUSPENSIONS_MAX as u64),
             "Maximum callers that the rule suspends at a time.",
         )
-        .or("with `statuses` or `rate-limited`, a tenth of the keys or consumers up to `20`, `20` more for subjects, or `100` for `per: ip`")
-        .since(Feature::ResponseSuspensions),
+        .or("with `statuses` or `rate-limited`, a tenth of the keys or consumers up to `20`, `20` more for subjects, or `100` for `per: ip`"),
         FieldSpec::new("mode", Is::Choice(&["enforce", "shadow"]), "`shadow` lists callers but never rejects them.")
-            .or("`enforce`")
-            .since(Feature::ResponseSuspensions),
+            .or("`enforce`"),
         FieldSpec::new("notify", Is::Switch, "Whether the webhook gets a notice of each suspension.")
-            .or("`false`")
-            .since(Feature::ResponseSuspensions),
+            .or("`false`"),
         FieldSpec::new("except", Is::Table(&EXCEPT), "Exemptions."),
     ],
 );
@@ -176,13 +171,6 @@ impl SuspensionDocument {
             true => Change::PutSuspension { name, bytes, rule, lasts_ms },
             false => Change::PutSuspensionWithOptions { name, bytes, rule, lasts_ms, options },
         }
-    }
-
-    /// The feature level that the kinds of rejection in a stored document need.
-    pub(crate) fn level(json: &serde_json::Value) -> u32 {
-        let kinds = json.get("of").and_then(serde_json::Value::as_array);
-        let is_new = kinds.is_some_and(|kinds| kinds.iter().any(|kind| kind == "rate-limited"));
-        if is_new { Feature::ResponseSuspensions.level() } else { 0 }
     }
 }
 

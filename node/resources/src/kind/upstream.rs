@@ -9,7 +9,7 @@ use crate::{
     pattern::HostPattern,
 };
 use http::HeaderName;
-use machine::{Feature, Name};
+use machine::Name;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::{fmt, net::IpAddr};
@@ -307,14 +307,6 @@ impl UpstreamTarget {
         }
         Ok(Self { target, lookup: Some(lookup), weight: 1 })
     }
-
-    /// The feature level that the targets of a stored document need.
-    pub(crate) fn level(document: &serde_json::Value) -> u32 {
-        let lists = ["targets", "backup_targets"].into_iter().filter_map(|field| document.get(field)?.as_array());
-        let mut urls = lists.flatten().filter_map(|target| target.get("url").unwrap_or(target).as_str());
-        let has_dot = urls.any(|url| Self::read(url).is_ok_and(|read| read.target.host.ends_with('.')));
-        if has_dot { Feature::AbsoluteTargets.level() } else { 0 }
-    }
 }
 
 fn wrong_name(text: &str) -> String {
@@ -360,12 +352,6 @@ impl Serialize for HealthCheck {
 }
 
 impl Balance {
-    /// The feature level that the `balance` of a stored document needs.
-    pub(crate) fn level(document: &serde_json::Value) -> u32 {
-        let text = document.get("balance").and_then(serde_json::Value::as_str).unwrap_or_default();
-        if text.starts_with("hash:cookie:") { Feature::ProxyOptions.level() } else { 0 }
-    }
-
     fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -496,13 +482,10 @@ mod tests {
     }
 
     #[test]
-    fn a_name_may_end_in_a_dot_from_level_27() {
-        let level = |target| UpstreamTarget::level(&serde_json::json!({ "targets": ["http://a.b", target] }));
+    fn a_name_may_end_in_a_dot() {
         for text in ["http://a.b.", "https://a.:8443", "dns://a.b.:8080", "srv+https://_http._tcp.a."] {
             assert_eq!(UpstreamTarget::read(text).unwrap().to_string(), text);
-            assert_eq!([level(serde_json::json!(text)), level(serde_json::json!({ "url": text }))], [27; 2]);
         }
-        assert_eq!(level(serde_json::json!("dns://a.b:80")), 0);
         for text in ["http://.", "http://a..", "http://10.0.0.5.", "dns://10.0.0.5.:80", "http://*.a."] {
             assert!(UpstreamTarget::read(text).is_err(), "{text}");
         }

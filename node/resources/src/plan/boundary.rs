@@ -15,12 +15,9 @@ use crate::{
     resource_set::{ResourceSet, secrets_of},
     team::TeamTargets,
 };
-use machine::{Feature, Name, plan::ConsumerPart, resource::Kind};
+use machine::{Name, plan::ConsumerPart, resource::Kind};
 use policy::{Policy, PolicyReference};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::{collections::BTreeMap, fmt};
 
 /// Entries of a territory that a message lists.
 const LISTED_MAX: usize = 8;
@@ -91,7 +88,6 @@ impl PlannedTeams<'_> {
             faults.extend(found.into_iter().map(|(field, text)| file.place(id.0, name, &field, None, text + remedy)));
         }
         faults.extend(self.deleted_teams());
-        faults.extend(self.readmitted_consumers());
         faults
     }
 
@@ -136,14 +132,14 @@ impl PlannedTeams<'_> {
                     )
                 })
             }
-            ResourceKind::Consumer if registry.has(Feature::BarredConsumers) => {
+            ResourceKind::Consumer => {
                 let is_disabled = !registry.consumers.get(name)?.enabled && !registry.is_barred(name);
                 let team = registry.team_of_consumer(name).filter(|team| is_disabled && to() != Some(*team))?;
                 Some(format!(
                     "was disabled by the team {team}: outside it, tokens that name it are rejected on every route"
                 ))
             }
-            ResourceKind::Consumer | ResourceKind::Document(_) => None,
+            ResourceKind::Document(_) => None,
         }
     }
 
@@ -197,38 +193,6 @@ impl PlannedTeams<'_> {
     fn counts_by_attribute(&self, limit: &Name) -> bool {
         matches!(self.document(Kind::Limit, limit),
             Some(Resource::Limit(limit)) if matches!(limit.consumer_part(), Some(ConsumerPart::Attribute(..))))
-    }
-
-    /// Outside its team's routes a consumer counts as absent, and a token that names it stands for its subject. So a
-    /// disabled consumer that enters a team would have its tokens admitted again, below [`Feature::BarredConsumers`].
-    fn readmitted_consumers(&self) -> Vec<Diagnostic> {
-        let PlannedOwners { registry, file, .. } = self.owners;
-        let is_shared = |name: &Name| self.team_of(ResourceKind::Document(Kind::Issuer), name).is_none();
-        // An exchanged token is checked against the credential behind it.
-        let names_consumers = |issuer: &Issuer| issuer.consumer.is_some() && !issuer.has_own_keys();
-        if registry.has(Feature::BarredConsumers)
-            || !self.after.issuers().any(|(name, issuer)| names_consumers(issuer) && is_shared(name))
-        {
-            return Vec::new();
-        }
-        let new_teams = self.after.teams().filter(|(team, _)| !registry.is_team(team));
-        let of_new_teams = new_teams.flat_map(|(team, _)| super::ownership::resources_of(registry, Some(team)));
-        let is_disabled = |name: &Name| registry.consumers.get(name).is_some_and(|consumer| !consumer.enabled);
-        let disabled: BTreeSet<&Name> = of_new_teams
-            .chain(file.resources.keys().map(|(kind, name)| (*kind, name)))
-            .filter(|(kind, name)| *kind == ResourceKind::Consumer && is_disabled(name))
-            .filter_map(|(kind, name)| (!self.removal.removes(file, kind, name)).then_some(name))
-            .collect();
-        let fault = |name: &Name| {
-            let (team, _) = self.team_of(ResourceKind::Consumer, name)?;
-            let message = format!(
-                "is disabled, but in the team {team} the routes of others would admit its tokens again as subjects: \
-                 run `quoratectl cluster finalize-upgrade` first, or keep it under an owner that is not a team"
-            );
-            (registry.team_of_consumer(name) != Some(team))
-                .then(|| file.place(ResourceKind::Consumer, name, "", None, message))
-        };
-        disabled.into_iter().filter_map(fault).collect()
     }
 
     /// Without its team, an owner's policies and callers would count on every route.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::parse;
-use machine::{Feature, Tick};
+use machine::Tick;
 
 fn planned(registry: &Registry, text: &str, owner: Option<&str>, removal: &Removal) -> Result<ChangePlan, PlanError> {
     let claim = OwnerClaim::As { owner: owner.map(|owner| Name::new(owner).unwrap()), take_over: false };
@@ -10,7 +10,7 @@ fn planned(registry: &Registry, text: &str, owner: Option<&str>, removal: &Remov
 }
 
 fn with(text: &str, owner: &str) -> Registry {
-    let empty = Registry { feature_level: Feature::Owners.level(), ..Registry::default() };
+    let empty = Registry { feature_level: machine::FEATURE_LEVEL_MAX, ..Registry::default() };
     empty.preview(&planned(&empty, text, Some(owner), &Removal::Nothing).unwrap().changes, Tick(0)).unwrap()
 }
 

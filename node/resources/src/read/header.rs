@@ -89,11 +89,3 @@ pub(crate) fn header_name(text: &str) -> Result<HeaderName, String> {
 pub(crate) fn is_reserved(name: &str) -> bool {
     RESERVED_HEADERS.contains(&name) || name.starts_with("x-quorate-") || name.starts_with(FORWARDED)
 }
-
-/// The feature level that the `remove_headers` of a stored upstream need.
-pub(crate) fn removed_level(upstream: &serde_json::Value) -> u32 {
-    let listed = upstream.get("remove_headers").and_then(serde_json::Value::as_array).into_iter().flatten();
-    let names_caller =
-        listed.filter_map(serde_json::Value::as_str).any(|it| CALLER_HEADERS.iter().any(|one| one == it));
-    if names_caller { machine::Feature::UnnamedCallers.level() } else { 0 }
-}

@@ -2,7 +2,7 @@
 
 use super::{Findings, ResourceSet, check_wildcards, idle_guards, overlaps, upstream_needs};
 use crate::{Diagnostic, ResourceFile, ResourceKind, document::Route};
-use machine::{FEATURE_LEVEL_MAX, Name, resource::Kind};
+use machine::{Name, resource::Kind};
 
 impl ResourceFile {
     /// Warns about guards that do less than they say, as a plan would. The file must be within its compile budget.
@@ -25,7 +25,7 @@ impl ResourceFile {
         }
         set.check_supplied_headers(&mut findings);
         set.check_undone_headers(&mut findings);
-        check_wildcards(self, FEATURE_LEVEL_MAX, &mut findings);
+        check_wildcards(self, &mut findings);
         let warnings = findings.warnings.into_iter();
         warnings.map(|one| self.place(one.resource_kind, &one.name, &one.field, None, one.message)).collect()
     }

@@ -10,7 +10,7 @@ use crate::{
     kind::FILE,
     route::RouteIntent,
 };
-use machine::{Feature, resource::Kind};
+use machine::resource::Kind;
 use serde_json::Value;
 
 /// What the texts of a field are.
@@ -72,8 +72,8 @@ const ROLES: [(&str, &str, TextRole); 34] = [
     ("upstream", "remove_headers", TextRole::Patterns),
 ];
 
-/// Adds the findings about the resources of a file, in a cluster at this feature level.
-pub(crate) fn check_wildcards(file: &ResourceFile, level: u32, findings: &mut Findings) {
+/// Adds the findings about the resources of a file.
+pub(crate) fn check_wildcards(file: &ResourceFile, findings: &mut Findings) {
     for ((resource_kind, name), resource) in &file.resources {
         let ResourceKind::Document(kind @ (Kind::Defaults | Kind::Upstream | Kind::Route | Kind::Limit)) =
             resource_kind
@@ -99,7 +99,7 @@ pub(crate) fn check_wildcards(file: &ResourceFile, level: u32, findings: &mut Fi
                     }
                 }
                 let patterns = texts(value).filter(|_| role == TextRole::Patterns);
-                let warnings = patterns.filter_map(|text| pattern_warning(text, header_pattern::prefix(text)?, level));
+                let warnings = patterns.filter_map(|text| pattern_warning(text, header_pattern::prefix(text)?));
                 warnings.for_each(|message| findings.warning(*kind, name, field, message));
             });
         }
@@ -166,19 +166,12 @@ impl TextRole {
     }
 }
 
-fn pattern_warning(text: &str, prefix: &str, level: u32) -> Option<String> {
-    if let Some(skipped) = header_pattern::skipped_by(prefix) {
-        return Some(format!(
-            "{text:?} does not match {skipped}, which the gateway sets, checks or removes itself: write a longer prefix, \
-             or list the names that you mean"
-        ));
-    }
-    (!Feature::HeaderPatterns.is_at(level)).then(|| {
-        format!(
-            "on nodes of release 0.2 and earlier, {text:?} matches only a header of exactly this name: list the names \
-             too, until `quoratectl cluster finalize-upgrade` has run"
-        )
-    })
+fn pattern_warning(text: &str, prefix: &str) -> Option<String> {
+    let skipped = header_pattern::skipped_by(prefix)?;
+    Some(format!(
+        "{text:?} does not match {skipped}, which the gateway sets, checks or removes itself: write a longer prefix, \
+         or list the names that you mean"
+    ))
 }
 
 /// A string, or the strings of a list.
@@ -250,26 +243,26 @@ mod tests {
     #[test]
     fn a_star_matches_by_prefix_or_is_reported() {
         for (table, field, role) in ROLES {
-            let warnings = |name: &str, level| {
+            let warnings = |name: &str| {
                 let text = example(table, field).replace("NAME", name);
                 let mut findings = Findings::default();
-                check_wildcards(&crate::parse("f", &text).expect(&text), level, &mut findings);
+                check_wildcards(&crate::parse("f", &text).expect(&text), &mut findings);
                 assert!(findings.warnings.is_empty() || role == TextRole::Patterns, "{text}");
                 assert!(name != "X-*-A" || findings.unprotected.len() == 1, "{text}");
                 findings.warnings.extend(findings.unprotected);
                 assert!(findings.warnings.iter().all(|warning| warning.field.ends_with(field)), "{text}");
                 findings.warnings.len()
             };
-            let found = [warnings("X-A", 0), warnings("X-*-A", 15), warnings("X-A-*", 10), warnings("X-A-*", 15)];
-            assert_eq!(found, [0, 1, 1, usize::from(role != TextRole::Patterns)], "{table}.{field}");
+            let found = ["X-A", "X-*-A", "X-A-*"].map(warnings);
+            assert_eq!(found, [0, 1, usize::from(role != TextRole::Patterns)], "{table}.{field}");
             for reserved in ["X-Quorate*", "X.Quorate.C*", "X-Forward*", "X-Request-*", "Trace*", "Te*"] {
-                assert_eq!(warnings(reserved, 15), 1, "{table}.{field}: {reserved}");
+                assert_eq!(warnings(reserved), 1, "{table}.{field}: {reserved}");
             }
             // The reader rejects a pattern that would take `X-Api-Key` out of the cache key.
             for other in
                 ["X-*", "X-Forwarded*", "X-Request-Id-*"].into_iter().skip(usize::from(field == "ignore_headers"))
             {
-                assert_eq!(warnings(other, 15), found[3], "{table}.{field}: {other}");
+                assert_eq!(warnings(other), found[2], "{table}.{field}: {other}");
             }
         }
     }

@@ -7,15 +7,14 @@ use crate::{
     read::{DocumentReader, Fields, Path},
     tree::YamlNode,
 };
-use machine::{Feature, Name};
+use machine::Name;
 
 pub(crate) const LIMITS: FieldSpec = FieldSpec::new(
     "anonymous_limits",
     Is::List(&Is::Name),
     "The limits of anonymous callers. Required if `limits` counts by the caller.",
 )
-.or("`limits`")
-.since(Feature::AnonymousCallers);
+.or("`limits`");
 
 pub(super) fn serialize<S: serde::Serializer>(limits: &Option<Vec<Name>>, serializer: S) -> Result<S::Ok, S::Error> {
     crate::document::as_texts(limits.as_deref().unwrap_or_default(), serializer)

@@ -7,7 +7,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::{HeaderName, header};
-use machine::{Feature, Name};
+use machine::Name;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::fmt;
@@ -104,28 +104,6 @@ impl Authenticate {
             [Method::All(methods)] => !methods.contains(&Method::ClientCertificate),
             [] | [_] => false,
             _ => true,
-        }
-    }
-
-    /// The feature level that the methods of a stored document need.
-    pub(crate) fn level(document: &serde_json::Value) -> u32 {
-        let has_header = |method: &serde_json::Value| method.as_str().is_some_and(|text| text.contains(IN_HEADER));
-        let is_new = |method: &serde_json::Value| match method.get("all").and_then(serde_json::Value::as_array) {
-            Some(all) => all.iter().any(has_header) || all.iter().all(|one| one != "client_certificate"),
-            None => has_header(method),
-        };
-        let Some(methods) = document.get("authenticate").and_then(serde_json::Value::as_array) else { return 0 };
-        let members = methods.iter().filter_map(|method| method.get("all")?.as_array()).flatten();
-        let has_place = |text: &str| text.split_once(IN_HEADER).is_some_and(|(_, place)| place.contains(':'));
-        let mut texts = methods.iter().chain(members).filter_map(serde_json::Value::as_str);
-        if texts.clone().any(|text| text.split(IN_HEADER).next().is_some_and(|method| method.ends_with('*'))) {
-            Feature::StrictTokens.level()
-        } else if texts.any(|text| text == ANONYMOUS || has_place(text)) {
-            Feature::AnonymousCallers.level()
-        } else if methods.iter().any(is_new) {
-            Feature::CredentialForms.level()
-        } else {
-            0
         }
     }
 

@@ -9,7 +9,6 @@ use crate::{
 };
 use cache::CacheRules;
 use http::{HeaderName, header};
-use machine::Feature;
 use serde::Serialize;
 use units::Span;
 
@@ -40,8 +39,7 @@ pub(crate) const CACHE: FieldTable = FieldTable::new(
             "ignore_headers",
             Is::List(&Is::Text),
             "Request headers that no response depends on. `X-Trace-*` matches by prefix.",
-        )
-        .since(Feature::IgnoredHeaders),
+        ),
     ],
 );
 

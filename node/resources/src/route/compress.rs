@@ -7,7 +7,6 @@ use crate::{
     route::CompiledRoute,
     tree::{Value, YamlNode},
 };
-use machine::Feature;
 use serde::{Serialize, Serializer};
 use std::fmt;
 
@@ -32,8 +31,7 @@ pub(crate) const FIELD: FieldSpec = FieldSpec::new(
     Is::Either(&[Is::Switch, Is::Table(&COMPRESS)]),
     "Compresses responses for clients that accept it.",
 )
-.or("`false`")
-.since(Feature::Responses);
+.or("`false`");
 
 const COMPRESS: FieldTable = FieldTable::new(
     "compress",

@@ -26,7 +26,7 @@ use crate::{
     tree::{TreeEntry, Value, YamlNode},
 };
 use http::{HeaderName, HeaderValue};
-use machine::{Feature, Name};
+use machine::Name;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 use tokens::ClaimPath;
@@ -48,20 +48,17 @@ pub(crate) const MATCH: FieldTable = FieldTable::new(
         FieldSpec::new("headers", Is::Map(&TEST), "For each header, its value, a list of values or a condition."),
         FieldSpec::new("query", Is::Map(&TEST), "The same for query parameters, after percent-decoding."),
         FieldSpec::new("params", Is::Map(&TEST), "The same for path parameters, after percent-decoding."),
-        FieldSpec::new("path", TEST, "The same for the whole path.").since(Feature::GatewayFields),
+        FieldSpec::new("path", TEST, "The same for the whole path."),
         FieldSpec::new(
             "scheme",
             Is::Choice(&["http", "https"]),
             "The scheme that the client used, to this gateway or to a trusted proxy.",
         )
         .or("any"),
-        FieldSpec::new("role", TEST, "A role that the caller must have. Of a list, one is enough.")
-            .since(Feature::CallerConditions),
-        FieldSpec::new(PLAN, TEST, "The consumer's attribute `plan`.").since(Feature::CallerConditions),
-        FieldSpec::new("attributes", Is::Map(&TEST), "The same as `headers`, for the consumer's attributes.")
-            .since(Feature::CallerConditions),
-        FieldSpec::new("claims", Is::Map(&TEST), "The same for the token's claims. Of an array, one item is enough.")
-            .since(Feature::CallerConditions),
+        FieldSpec::new("role", TEST, "A role that the caller must have. Of a list, one is enough."),
+        FieldSpec::new(PLAN, TEST, "The consumer's attribute `plan`."),
+        FieldSpec::new("attributes", Is::Map(&TEST), "The same as `headers`, for the consumer's attributes."),
+        FieldSpec::new("claims", Is::Map(&TEST), "The same for the token's claims. Of an array, one item is enough."),
     ],
 );
 
@@ -246,18 +243,6 @@ impl CompiledRoute {
     /// The route's `match`, if it has one.
     pub fn conditions(&self) -> Option<&RouteConditions> {
         self.source.1.conditions.as_ref()
-    }
-}
-
-/// The feature level that the patterns and templates of a stored route need.
-pub(crate) fn patterns_level(route: &serde_json::Value) -> u32 {
-    let paths = route.get("paths").and_then(serde_json::Value::as_array).into_iter().flatten();
-    let templates = ["/rewrite/path", "/redirect/to"].into_iter().filter_map(|pointer| route.pointer(pointer));
-    let is_new = |text: &str| text.split_once("{*").is_some_and(|(before, _)| !before.ends_with('/'));
-    if paths.chain(templates).filter_map(serde_json::Value::as_str).any(is_new) {
-        Feature::Conditions.level()
-    } else {
-        0
     }
 }
 

@@ -9,7 +9,6 @@ use crate::{
     tree::YamlNode,
 };
 use http::{HeaderName, HeaderValue, Method};
-use machine::Feature;
 use serde::Serialize;
 use std::fmt;
 use units::Span;
@@ -45,8 +44,7 @@ pub(crate) const CORS: FieldTable = FieldTable::new(
          `X-Request-Id` and those that browsers always expose. `[\"*\"]` exposes all, unless `credentials` is set.",
         ),
         FieldSpec::new("expose_own", Is::Switch, "Whether pages may read those four without an entry in `expose`.")
-            .or("`true`")
-            .since(Feature::GatewayFields),
+            .or("`true`"),
         FieldSpec::new(
             "credentials",
             Is::Switch,
@@ -59,8 +57,7 @@ pub(crate) const CORS: FieldTable = FieldTable::new(
             Is::Switch,
             "Like `credentials`, for `\"*\"`. Every page can then act for its visitor, and read the responses.",
         )
-        .or("`false`")
-        .since(Feature::GatewayFields),
+        .or("`false`"),
         FieldSpec::new(
             "max_age",
             Is::Duration,
@@ -210,20 +207,6 @@ impl OriginPattern {
 fn without_port(origin: &str) -> &str {
     let is_port = |port: &str| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
     origin.rsplit_once(':').filter(|(_, port)| is_port(port)).map_or(origin, |(rest, _)| rest)
-}
-
-/// The feature level that the patterns in the `cors` of a stored route need.
-pub(crate) fn patterns_level(route: &serde_json::Value) -> u32 {
-    let texts = |path| {
-        let items = route.pointer(path).and_then(serde_json::Value::as_array).into_iter().flatten();
-        items.filter_map(serde_json::Value::as_str)
-    };
-    let is_new = |origin: &str| origin != "*" && origin.replacen("://*.", "", 1).contains('*');
-    if texts("/cors/origins").any(is_new) || texts("/cors/expose").any(|name| name == "*") {
-        Feature::HeaderOptions.level()
-    } else {
-        0
-    }
 }
 
 impl super::CompiledRoute {

@@ -8,7 +8,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use costs::{Amount, Decimal, Preset, PriceTable, Quantity, Term, ValuePath};
-use machine::{Feature, Name};
+use machine::Name;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::str::FromStr;
@@ -30,15 +30,13 @@ pub(crate) const COST: FieldTable = FieldTable::new(
             "preset",
             Is::Choice(&["openai", "anthropic", "gemini"]),
             "Replaces `reserve`, `settle` and `model`.",
-        )
-        .since(Feature::CostPresets),
+        ),
         FieldSpec::new(
             "default_max_tokens",
             Is::Integer(1, COST_MAX.unsigned_abs()),
             "The output tokens that a preset reserves if a request states no maximum.",
         )
-        .or("4096")
-        .since(Feature::CostPresets),
+        .or("4096"),
         FieldSpec::new(
             "reserve",
             Is::Either(&[Is::Numeric, Is::List(&Is::Numeric)]),
@@ -68,8 +66,7 @@ pub(crate) const COST: FieldTable = FieldTable::new(
             Is::Choice(&["finish", "cut"]),
             "Whether a preset reads the rest of a response whose client has left, or closes it.",
         )
-        .or("`finish`")
-        .since(Feature::ProxyOptions),
+        .or("`finish`"),
     ],
 );
 
@@ -449,8 +446,8 @@ impl CompiledRoute {
     }
 
     /// Whether its upstreams get the caller's name only if they ask for it. A model's provider is usually another company.
-    pub fn withholds_caller(&self, registry: &machine::Registry) -> bool {
-        self.metered_costs().has_preset() && registry.has(machine::Feature::UnnamedCallers)
+    pub fn withholds_caller(&self) -> bool {
+        self.metered_costs().has_preset()
     }
 
     /// The route's cost settings, including metered costs.

@@ -9,7 +9,7 @@ use crate::{
     read::{DocumentReader, Fields, Path},
     tree::{Value, YamlNode},
 };
-use machine::{Feature, Name};
+use machine::Name;
 
 /// The owner of what the Kubernetes controller writes. Its routes have only the limits that their policies name.
 const CONTROLLER_OWNER: &str = "kubernetes";
@@ -24,8 +24,7 @@ pub(super) const OF_ROUTE: FieldSpec = FieldSpec::new(
 )
 .or("those of `defaults`");
 pub(crate) const OF_DEFAULTS: FieldSpec =
-    FieldSpec::new("limits", Is::List(&Is::Name), "The limits of routes that list none, except those from Kubernetes.")
-        .since(Feature::LimitOptions);
+    FieldSpec::new("limits", Is::List(&Is::Name), "The limits of routes that list none, except those from Kubernetes.");
 
 /// Where a route's `limits` come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,11 +47,6 @@ impl serde::Serialize for LimitOrigin {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(OFF)
     }
-}
-
-/// The feature level that the form of a stored route's `limits` needs.
-pub(crate) fn level(document: &serde_json::Value) -> u32 {
-    if document.get("limits").is_some_and(serde_json::Value::is_string) { Feature::LimitOptions.level() } else { 0 }
 }
 
 impl Route {

@@ -14,7 +14,6 @@ use crate::{
     tree::YamlNode,
 };
 use http::{HeaderName, HeaderValue, StatusCode};
-use machine::Feature;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, sync::Arc};
 use template::{ErrorEscaping, ErrorTemplate};
@@ -23,8 +22,6 @@ use template::{ErrorEscaping, ErrorTemplate};
 const CATCH_ALL: &str = "default";
 /// The key that matches the `rate-limited` of a spent quota, and not that of a rate.
 const QUOTA_SPENT: &str = "quota-spent";
-/// A problem type that older releases do not know.
-const LOG_UNAVAILABLE: &str = "log-unavailable";
 /// The names of `access::problem::ProblemType`.
 /// INVARIANT: this list and the next are complete: `every_documented_problem_type_and_status_is_a_key`.
 const PROBLEM_TYPES: [&str; 24] = [
@@ -37,7 +34,7 @@ const PROBLEM_TYPES: [&str; 24] = [
     "invalid-parameter",
     "isolated",
     "limit-unavailable",
-    LOG_UNAVAILABLE,
+    "log-unavailable",
     "loop-detected",
     "method-not-allowed",
     "misdirected",
@@ -70,8 +67,7 @@ pub(crate) const FIELD: FieldSpec = FieldSpec::new(
     Is::Map(&Is::Table(&ERROR)),
     "Custom responses for the gateway's own rejections, by problem type (such as `rate-limited`), by status, \
      `quota-spent` for a spent quota, or `default` for all.",
-)
-.since(Feature::Responses);
+);
 
 const ERROR: FieldTable = FieldTable::new(
     "errors",
@@ -86,8 +82,7 @@ const ERROR: FieldTable = FieldTable::new(
              `{retry_after}`.",
         )
         .or("the standard JSON"),
-        FieldSpec::new("headers", Is::Map(&Is::Text), "At most 16 headers to set, with literal values of up to 1 KiB.")
-            .since(Feature::QuotaErrors),
+        FieldSpec::new("headers", Is::Map(&Is::Text), "At most 16 headers to set, with literal values of up to 1 KiB."),
     ],
 );
 
@@ -219,12 +214,6 @@ impl DocumentReader<'_> {
             })
         })
     }
-}
-
-/// The feature level that the keys of `errors` in a stored document need. The field tables do not see the keys of a map.
-pub(crate) fn keys_level(document: &serde_json::Value) -> u32 {
-    let level = |key: &str, feature: Feature| document.get(FIELD.name)?.get(key).map(|_| feature.level());
-    level(QUOTA_SPENT, Feature::QuotaErrors).max(level(LOG_UNAVAILABLE, Feature::RequiredLog)).unwrap_or(0)
 }
 
 fn error_header_name(text: &str) -> Result<HeaderName, String> {

@@ -11,15 +11,14 @@ use crate::{
     tree::YamlNode,
 };
 use http::{HeaderName, uri::PathAndQuery};
-use machine::{Feature, Name};
+use machine::Name;
 use serde::Serialize;
 
 /// Maximum headers in `copy_headers` or `client_headers`. Each is compared with every header of a request.
 const COPIED_MAX: usize = 32;
 
 pub(crate) const FIELD: FieldSpec =
-    FieldSpec::new("forward_auth", Is::Table(&FORWARD_AUTH), "A service that must also admit each request.")
-        .since(Feature::ForwardAuth);
+    FieldSpec::new("forward_auth", Is::Table(&FORWARD_AUTH), "A service that must also admit each request.");
 
 const FORWARD_AUTH: FieldTable = FieldTable::new(
     "forward_auth",
@@ -37,12 +36,9 @@ const FORWARD_AUTH: FieldTable = FieldTable::new(
             Is::List(&Is::Text),
             "Further headers of its response that the client gets, whether it admits or refuses. `X-Auth-*` matches by \
              prefix.",
-        )
-        .since(Feature::ServiceLimits),
+        ),
         FieldSpec::new("headers", Is::Table(&HEADER_CHANGES), "Changes to the request that the service gets."),
-        FieldSpec::new("use_errors", Is::Switch, "Whether `errors` also applies to its 4xx responses.")
-            .or("`false`")
-            .since(Feature::ProxyOptions),
+        FieldSpec::new("use_errors", Is::Switch, "Whether `errors` also applies to its 4xx responses.").or("`false`"),
     ],
 );
 

@@ -11,7 +11,6 @@ use crate::{
     tree::YamlNode,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
-use machine::Feature;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::collections::BTreeMap;
 
@@ -28,14 +27,12 @@ pub(crate) const FORWARD_KEY: FieldSpec = FieldSpec::new(
     "Whether the upstream gets the API key or password that identified the caller.",
 )
 .or("`false`")
-.upstream_only()
-.since(Feature::HeaderVariables);
+.upstream_only();
 
 pub(crate) const KEEP_REQUEST_ID: FieldSpec =
     FieldSpec::new("keep_request_id", Is::Switch, "Whether the upstream gets the client's own `X-Request-Id`.")
         .or("`false`")
-        .upstream_only()
-        .since(Feature::HeaderOptions);
+        .upstream_only();
 
 pub(crate) const HEADERS: FieldTable = FieldTable::new(
     "headers",
@@ -50,8 +47,7 @@ pub(crate) const HEADERS: FieldTable = FieldTable::new(
             "always",
             Is::Table(&HEADER_CHANGES),
             "Changes to every response, including rejections and the gateway's own headers. Values are literal.",
-        )
-        .since(Feature::HeaderOptions),
+        ),
     ],
 );
 
@@ -59,10 +55,8 @@ pub(crate) const HEADER_CHANGES: FieldTable = FieldTable::new(
     "header_changes",
     &[
         FieldSpec::new("set", VALUES, "Headers to set, with their values."),
-        FieldSpec::new("set_if_absent", VALUES, "Headers to set unless the message already has them.")
-            .since(Feature::HeaderVariables),
-        FieldSpec::new("append", VALUES, "Headers to add after those of the same name that the message has.")
-            .since(Feature::AppendedHeaders),
+        FieldSpec::new("set_if_absent", VALUES, "Headers to set unless the message already has them."),
+        FieldSpec::new("append", VALUES, "Headers to add after those of the same name that the message has."),
         FieldSpec::new("remove", Is::List(&Is::Text), "Headers to remove. `X-Debug-*` matches by prefix."),
     ],
 );
@@ -347,31 +341,6 @@ fn is_pattern(listed: &HeaderName) -> bool {
 
 fn is_forwarded(name: &str) -> bool {
     name.starts_with("x-forwarded-")
-}
-
-/// The feature level that the header names in a stored route need. The field tables do not see the keys of a map.
-pub(crate) fn names_level(route: &serde_json::Value) -> u32 {
-    let set = route.pointer("/headers/request/set").and_then(serde_json::Value::as_object);
-    let removed = route.pointer("/headers/request/remove").and_then(serde_json::Value::as_array);
-    let set = set.into_iter().flatten().map(|(name, _)| name.as_str());
-    let removed = removed.into_iter().flatten().filter_map(serde_json::Value::as_str);
-    if set.chain(removed).any(is_forwarded) { Feature::HeaderVariables.level() } else { 0 }
-}
-
-/// The feature level that the variables in a stored route need.
-pub(crate) fn variables_level(route: &serde_json::Value) -> u32 {
-    let rules = ["/headers/request", "/headers/response", "/forward_auth/headers"].map(|path| route.pointer(path));
-    let maps = rules.into_iter().flatten().flat_map(|rules| ["set", "set_if_absent"].map(|key| rules.get(key)));
-    let mut values = maps.flatten().filter_map(serde_json::Value::as_object).flat_map(serde_json::Map::values);
-    let reads = |value: &serde_json::Value, name: &str| {
-        let text = |key| value.get(key).and_then(serde_json::Value::as_str).unwrap_or_default();
-        text("from") == name || text("template").replace("{{", "").contains(&format!("{{{name}}}"))
-    };
-    if values.any(|value| reads(value, "authority") || reads(value, "url")) {
-        Feature::HeaderOptions.level()
-    } else {
-        0
-    }
 }
 
 impl Route {

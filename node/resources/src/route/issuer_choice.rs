@@ -56,18 +56,16 @@ impl fmt::Display for IssuerChoice {
 
 #[cfg(test)]
 mod tests {
-    use machine::{Registry, resource::Kind};
+    use machine::Registry;
 
     #[test]
-    fn a_prefix_needs_level_27_and_a_route_that_no_team_reaches() {
+    fn a_prefix_needs_a_route_that_no_team_reaches() {
         let file = |fields: &str| {
             let route = format!("routes: {{r: {{paths: [/], respond: {{}}, policies: off, {fields}}}}}");
             crate::parse("f", &format!("teams: {{shop: {{hosts: [shop.test]}}}}\n{route}"))
         };
         let plain = file("authenticate: ['token:c-*']").unwrap();
-        let level = plain.resources.values().map(|it| crate::fields_level(Kind::Route, it.json().as_bytes())).max();
-        assert_eq!(level, Some(27));
-        let registry = Registry { feature_level: 27, ..Registry::default() };
+        let registry = Registry { feature_level: machine::FEATURE_LEVEL_MAX, ..Registry::default() };
         assert!(crate::plan(&registry, &plain, false).is_ok());
         let shared = crate::plan(&registry, &file("authenticate: ['token:c-*'], accept_teams: [shop]").unwrap(), false);
         assert!(format!("{:?}", shared.err()).contains("name each issuer"));

@@ -6,15 +6,13 @@ use crate::{
     route::CompiledRoute,
     tree::YamlNode,
 };
-use machine::Feature;
 use std::fmt;
 
 pub(crate) const FIELD: FieldSpec = FieldSpec::new(
     "limit_headers",
     Is::List(&Is::Choice(&["x-ratelimit", "x-ratelimit-by-window", "draft-12"])),
     "[Other forms](rate-limit-headers.md#other-forms) in which responses report the route's limits.",
-)
-.since(Feature::OlderLimitHeaders);
+);
 
 /// A form in which responses report limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

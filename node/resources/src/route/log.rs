@@ -6,7 +6,7 @@ use crate::{
     field::{FieldShape as Is, FieldSpec},
 };
 use machine::{
-    Feature, Name,
+    Name,
     resource::{Change, Kind},
 };
 use serde::Serialize;
@@ -17,8 +17,7 @@ pub(super) const FIELD: FieldSpec = FieldSpec::new(
     Is::Choice(&["best-effort", "required"]),
     "`required` serves a request only once [its line](logs.md#required-lines) of the access log is on disk.",
 )
-.or("`best-effort`")
-.since(Feature::RequiredLog);
+.or("`best-effort`");
 
 /// Whether a request may be served without a line in the access log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

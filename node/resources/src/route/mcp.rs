@@ -9,7 +9,6 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::{Method, Uri};
-use machine::Feature;
 use serde::{Serialize, Serializer};
 use strict_http::path::{self, ambiguity::Ambiguities};
 
@@ -26,8 +25,7 @@ const ITEM_BYTES_MAX: usize = 256;
 const RESOURCE_BYTES_MAX: usize = 1024;
 
 pub(crate) const FIELD: FieldSpec =
-    FieldSpec::new("mcp", Is::Table(&MCP), "Makes this the base route of an MCP server, or a group of its tools.")
-        .since(Feature::McpRoutes);
+    FieldSpec::new("mcp", Is::Table(&MCP), "Makes this the base route of an MCP server, or a group of its tools.");
 
 const MCP: FieldTable = FieldTable::new(
     "mcp",
@@ -218,12 +216,6 @@ impl DocumentReader<'_> {
     }
 }
 
-/// The feature level that `scopes` on a stored group needs. The field itself is older.
-pub(crate) fn scopes_level(document: &serde_json::Value) -> u32 {
-    let scopes = document.get(FIELD.name).and_then(|mcp| mcp.get("tools").and(mcp.get("scopes")));
-    scopes.map_or(0, |_| Feature::McpOptions.level())
-}
-
 fn tool_name(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > ITEM_BYTES_MAX || text.contains(char::is_control) {
         return Err(format!("a tool's name has 1 to {ITEM_BYTES_MAX} bytes, without control characters"));
@@ -243,17 +235,4 @@ fn scope(text: &str) -> Result<String, String> {
         ));
     }
     Ok(text.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn only_the_scopes_of_a_group_need_the_later_level() {
-        let level = |mcp| scopes_level(&json!({ "mcp": mcp }));
-        assert_eq!(level(json!({ "tools": ["a"], "scopes": ["b"] })), Feature::McpOptions.level());
-        assert_eq!([json!({ "tools": ["a"] }), json!({ "scopes": ["b"] })].map(level), [0, 0]);
-    }
 }

@@ -4,15 +4,13 @@ use crate::{
     field::{FieldShape as Is, FieldSpec},
     route::CompiledRoute,
 };
-use machine::Feature;
 
 pub(super) const FIELD: FieldSpec = FieldSpec::new(
     "method_override",
     Is::Switch,
     "Whether a `POST` may name its real method in `X-HTTP-Method-Override`. Otherwise it gets 400.",
 )
-.or("`false`")
-.since(Feature::ProxyOptions);
+.or("`false`");
 
 impl CompiledRoute {
     /// Whether the route has `method_override`.

@@ -7,7 +7,7 @@ use crate::{
     read::{DocumentReader, Path},
     tree::{Value, YamlNode},
 };
-use machine::{Feature, Name};
+use machine::Name;
 use serde::{Serialize, Serializer};
 use std::{collections::HashMap, fmt, sync::Arc};
 
@@ -21,8 +21,7 @@ const MIRROR: FieldTable = FieldTable::new(
     &[
         FieldSpec::new("upstream", Is::Name, "The upstream that gets the copies.").required(),
         FieldSpec::new("percent", Is::Integer(1, 100), "The percentage of requests to copy.").or("100"),
-        FieldSpec::new("fraction", Is::Text, "Instead of `percent`, a share such as `1/1000`.")
-            .since(Feature::GatewayFields),
+        FieldSpec::new("fraction", Is::Text, "Instead of `percent`, a share such as `1/1000`."),
     ],
 );
 
@@ -85,11 +84,6 @@ pub(super) fn serialize<S: Serializer>(mirrors: &[MirrorTo], serializer: S) -> R
         [only] => only.serialize(serializer),
         several => several.serialize(serializer),
     }
-}
-
-/// The feature level that the `mirror` of a stored route needs.
-pub(crate) fn level(route: &serde_json::Value) -> u32 {
-    if route.get("mirror").is_some_and(serde_json::Value::is_array) { Feature::GatewayFields.level() } else { 0 }
 }
 
 impl DocumentReader<'_> {

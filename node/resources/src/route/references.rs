@@ -7,14 +7,13 @@ use crate::{
     resource_set::limits_named_by,
     tree::YamlNode,
 };
-use machine::{Feature, Name, resource::Kind};
+use machine::{Name, resource::Kind};
 
 pub(crate) const ACCEPT_TEAMS: FieldSpec = FieldSpec::new(
     "accept_teams",
     Is::List(&Is::Name),
     "Other teams whose consumers and tokens this route accepts, with the roles and attributes that those teams give them.",
-)
-.since(Feature::Teams);
+);
 
 impl Route {
     /// The upstreams, limits, issuers, schemas, APIs and listeners that the route names, each with its field.

@@ -8,7 +8,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::{HeaderName, HeaderValue, StatusCode, uri::Authority};
-use machine::{Feature, Name};
+use machine::Name;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, fmt};
 use units::Span;
@@ -36,8 +36,7 @@ pub(crate) const REDIRECT: FieldTable = FieldTable::new(
             Is::Switch,
             "Allows `{host}` on a route without `hosts`. The response is then private.",
         )
-        .or("`false`")
-        .since(Feature::GatewayFields),
+        .or("`false`"),
     ],
 );
 

@@ -7,7 +7,6 @@ use crate::{
     route::CompiledRoute,
     tree::YamlNode,
 };
-use machine::Feature;
 use serde::{Serialize, Serializer};
 use std::fmt;
 use strict_http::path;
@@ -22,11 +21,8 @@ pub(crate) const REWRITE: FieldTable = FieldTable::new(
             Is::Switch,
             "Whether to send `X-Forwarded-Prefix` and map URLs in response headers back.",
         )
-        .or("`true`")
-        .since(Feature::ReverseRewrite),
-        FieldSpec::new("cookies", Is::Switch, "Whether to map the `Path` of cookies back too.")
-            .or("`false`")
-            .since(Feature::ProxyOptions),
+        .or("`true`"),
+        FieldSpec::new("cookies", Is::Switch, "Whether to map the `Path` of cookies back too.").or("`false`"),
     ],
 );
 

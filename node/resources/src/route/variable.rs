@@ -8,7 +8,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::{HeaderName, HeaderValue};
-use machine::{Feature, Name};
+use machine::Name;
 use serde::{Serialize, Serializer};
 use std::fmt;
 use tokens::ClaimPath;
@@ -24,10 +24,8 @@ pub(crate) const HEADER_VALUE: FieldTable = FieldTable::new(
             "from",
             Is::Suggested(&["ip", "scheme", "host", "uri", "url", "request_id", "consumer", "key_id", "roles"]),
             "A [variable](headers.md#variables) of the request or its caller, such as `ip` or `claim:sub`.",
-        )
-        .since(Feature::HeaderVariables),
-        FieldSpec::new("template", Is::Text, "Text with variables in braces: `{scheme}://{host}{uri}`.")
-            .since(Feature::HeaderVariables),
+        ),
+        FieldSpec::new("template", Is::Text, "Text with variables in braces: `{scheme}://{host}{uri}`."),
     ],
 );
 

@@ -1,10 +1,10 @@
-//! The marks of ID tokens and of verified addresses, before and after the cluster has the fields that opt out.
+//! The marks of ID tokens and of verified addresses, and the fields that opt out.
 
 use super::*;
 use access::explain::{HypotheticalRequest, explain};
-use machine::{Feature, Registry, Tick, Wall};
+use machine::{Registry, Tick, Wall};
 
-fn explained(level: u32, fields: Value, claims: Value) -> String {
+fn explained(fields: Value, claims: Value) -> String {
     let mut issuer =
         json!({ "issuer": ISSUER, "audiences": ["orders"], "public_keys": [SIGNER.key_set()], "consumer": "email" });
     issuer.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
@@ -13,7 +13,7 @@ fn explained(level: u32, fields: Value, claims: Value) -> String {
         "consumers": { "boss@example.com": {} },
         "routes": { "r": { "paths": ["/"], "authenticate": ["token"], "respond": {}, "policies": "off" } },
     });
-    let empty = Registry { feature_level: level, ..Registry::default() };
+    let empty = Registry { feature_level: machine::FEATURE_LEVEL_MAX, ..Registry::default() };
     let plan = resources::plan(&empty, &resources::parse("f", &file.to_string()).unwrap(), false).unwrap();
     let token = token(claims);
     let credential = access::Presented::Text(&token);
@@ -23,23 +23,21 @@ fn explained(level: u32, fields: Value, claims: Value) -> String {
 }
 
 #[test]
-fn marks_are_required_from_the_level_that_can_opt_out() {
-    let (strict, boss) = (Feature::StrictTokens.level(), "boss@example.com");
+fn marks_are_required_unless_the_issuer_opts_out() {
+    let boss = "boss@example.com";
     let (id_token, unverified) = ("is an ID token", "not marked as verified");
-    for (level, fields, claims, expected) in [
-        (strict - 1, json!({}), json!({ "typ": "ID" }), "allowed"),
-        (strict - 1, json!({}), json!({ "email": boss }), "allowed"),
-        (strict - 1, json!({}), json!({ "email": boss, "email_verified": false }), unverified),
-        (strict, json!({}), json!({ "typ": "Bearer" }), "allowed"),
-        (strict, json!({}), json!({ "typ": "ID" }), id_token),
-        (strict, json!({}), json!({ "token_use": "id" }), id_token),
-        (strict, json!({ "allow_id_tokens": true }), json!({ "typ": "ID" }), "allowed"),
-        (strict, json!({}), json!({ "email": boss }), unverified),
-        (strict, json!({}), json!({ "email": "other@example.com" }), "allowed"),
-        (strict, json!({ "trust_addresses": true }), json!({ "email": boss }), "allowed"),
-        (strict, json!({ "trust_addresses": true }), json!({ "email": boss, "email_verified": false }), unverified),
+    for (fields, claims, expected) in [
+        (json!({}), json!({ "email": boss, "email_verified": false }), unverified),
+        (json!({}), json!({ "typ": "Bearer" }), "allowed"),
+        (json!({}), json!({ "typ": "ID" }), id_token),
+        (json!({}), json!({ "token_use": "id" }), id_token),
+        (json!({ "allow_id_tokens": true }), json!({ "typ": "ID" }), "allowed"),
+        (json!({}), json!({ "email": boss }), unverified),
+        (json!({}), json!({ "email": "other@example.com" }), "allowed"),
+        (json!({ "trust_addresses": true }), json!({ "email": boss }), "allowed"),
+        (json!({ "trust_addresses": true }), json!({ "email": boss, "email_verified": false }), unverified),
     ] {
-        let said = explained(level, fields.clone(), claims.clone());
-        assert!(said.contains(expected), "{level} {fields} {claims}: {said}");
+        let said = explained(fields.clone(), claims.clone());
+        assert!(said.contains(expected), "{fields} {claims}: {said}");
     }
 }

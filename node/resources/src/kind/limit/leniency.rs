@@ -7,7 +7,7 @@ use crate::{
     read::{DocumentReader, Fields, Path},
 };
 use ipnet::IpNet;
-use machine::{Feature, limit::Rule};
+use machine::limit::Rule;
 use units::Span;
 
 /// The longest delay. Most clients and load balancers give up after a minute.
@@ -17,12 +17,10 @@ pub(super) const EXEMPT_NETWORKS: FieldSpec = FieldSpec::new(
     "exempt_networks",
     Is::List(&Is::Text),
     "For a rate or `in_flight`: networks whose requests are neither counted nor rejected.",
-)
-.since(Feature::LimitOptions);
+);
 pub(super) const DELAY_MAX: FieldSpec =
     FieldSpec::new("delay_max", Is::Duration, "For a rate: how long a request may wait for its tokens, up to `1min`.")
-        .or("no delay")
-        .since(Feature::LimitOptions);
+        .or("no delay");
 
 impl DocumentReader<'_> {
     pub(super) fn exempt_networks(&mut self, fields: &Fields<'_>, path: &Path<'_>, rule: Option<Rule>) -> Vec<IpNet> {

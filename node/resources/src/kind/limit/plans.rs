@@ -12,7 +12,7 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use machine::{
-    Feature, Name,
+    Name,
     cap::LIMIT_TOKENS_MAX,
     limit::{Rate, Rule, Window},
     plan::{AmountSource, ConsumerPart, LimitPlans, PLANS_MAX, WINDOWS_KEPT, WINDOWS_KEPT_MAX},
@@ -35,11 +35,8 @@ pub(crate) const PLAN: FieldTable = FieldTable::new(
         FieldSpec::new("burst", Is::Integer(1, LIMIT_TOKENS_MAX), "The bucket size of that rate.")
             .or("one second's worth, at least 1"),
         FieldSpec::new("quota", Is::Text, "The plan's quota, if the limit is a quota. Both have the same window."),
-        FieldSpec::new("in_flight", in_flight::SHAPE, "The plan's maximum at once, if the limit has `in_flight`.")
-            .since(Feature::InFlight),
-        FieldSpec::new("overage", overage::SHAPE, "The plan's overage. 0 turns it off.")
-            .or("the limit's")
-            .since(Feature::UsageLedger),
+        FieldSpec::new("in_flight", in_flight::SHAPE, "The plan's maximum at once, if the limit has `in_flight`."),
+        FieldSpec::new("overage", overage::SHAPE, "The plan's overage. 0 turns it off.").or("the limit's"),
     ],
 );
 

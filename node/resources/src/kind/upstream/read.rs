@@ -11,7 +11,6 @@ use crate::{
     tree::{Value, YamlNode},
 };
 use http::header;
-use machine::Feature;
 use units::Span;
 
 /// More retries would only keep a client waiting for a failing upstream.
@@ -45,14 +44,12 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             "backup_targets",
             Is::List(&Is::Either(&[Is::Text, Is::Table(&TARGET)])),
             "Servers that get requests [only while no target is usable](upstreams.md#backup-targets).",
-        )
-        .since(Feature::BackupTargets),
+        ),
         FieldSpec::new(
             "addresses",
             Is::Table(&super::addresses::ADDRESSES),
             "Lets an operator [report servers](upstreams.md#reported-addresses) that replace `targets`.",
-        )
-        .since(Feature::AddressSets),
+        ),
         FieldSpec::new(
             "balance",
             Is::Suggested(&["least-busy", "round-robin", "hash:consumer", "hash:key", "hash:ip"]),
@@ -64,8 +61,7 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             Is::Text,
             "The domain whose hosts share the [affinity cookie](upstreams.md#affinity-by-cookie).",
         )
-        .or("each host has its own")
-        .since(Feature::CookieDomains),
+        .or("each host has its own"),
         FieldSpec::new("protocol", Is::Choice(&["http1", "http2", "auto"]), "The HTTP version that the targets speak.")
             .or("`http1`"),
         FieldSpec::new(
@@ -83,8 +79,7 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             "retry_on",
             Is::List(&Is::Integer(400, 599)),
             "At most 16 statuses after which another target is tried.",
-        )
-        .since(Feature::ProxyOptions),
+        ),
         FieldSpec::new("health", Is::Table(&HEALTH), "Active health checks."),
         FieldSpec::new("ca", Is::Pem, "PEM certificates of the targets' CAs, or of the targets themselves.")
             .or("the system's"),
@@ -94,8 +89,7 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             "subject_alt_names",
             Is::List(&Is::Text),
             "At most 16 DNS names or URIs. A target's certificate must carry one of them, instead of `server_name`.",
-        )
-        .since(Feature::GatewayFields),
+        ),
         FieldSpec::new(
             "host",
             Is::Either(&[Is::Choice(&["preserve", "target"]), Is::Table(&FIXED_HOST)]),
@@ -107,12 +101,10 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             Is::Switch,
             "Whether the targets tell paths apart by [letter case and a final slash](http.md#letter-case-and-final-slashes).",
         )
-        .or("`false`")
-        .since(Feature::LenientPaths),
+        .or("`false`"),
         FieldSpec::new("forward_token", Is::Switch, "Whether to forward the caller's token.").or("`false`"),
         FieldSpec::new("forward_caller", Is::Switch, "Whether to send the [caller's name](headers.md#the-callers-name).")
-            .or("without a `preset`")
-            .since(Feature::UnnamedCallers),
+            .or("without a `preset`"),
         FieldSpec::new("identity_token", Is::Name, "The issuer that signs a token with the caller's identity."),
         FieldSpec::new(
             "credentials",
@@ -139,8 +131,7 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
             "request_headers",
             Is::Table(&crate::route::headers::HEADER_CHANGES),
             "Changes to requests, after those of their route. Values are literal.",
-        )
-        .since(Feature::GatewayFields),
+        ),
         FieldSpec::new("connect_timeout", Is::Duration, "How long connecting may take, TLS included.").or("2s"),
         FieldSpec::new("response_timeout", Is::Duration, "How long the upstream may take to start its response.")
             .or("30s; 10min with a `preset`"),
@@ -175,10 +166,9 @@ pub(crate) const HEALTH: FieldTable = FieldTable::new(
         FieldSpec::new("path", Is::Text, "Requests this path. Set exactly one of `path`, `tcp` and `grpc`."),
         FieldSpec::new("tcp", Is::Switch, "Only opens a connection."),
         FieldSpec::new("grpc", Is::Switch, "Calls the standard gRPC health service."),
-        FieldSpec::new("host", Is::Text, "The `Host` of the check's request.").since(Feature::HealthCheckHost),
+        FieldSpec::new("host", Is::Text, "The `Host` of the check's request."),
         FieldSpec::new("port", Is::Integer(1, u16::MAX as u64), "The port that the check connects to.")
-            .or("the target's")
-            .since(Feature::BackupTargets),
+            .or("the target's"),
         FieldSpec::new("interval", Is::Duration, "The time between checks, from `100ms` to `1h`.").or("`2s`"),
         FieldSpec::new("timeout", Is::Duration, "How long a check may take.").or("`2s`"),
     ],
@@ -187,8 +177,7 @@ pub(crate) const HEALTH: FieldTable = FieldTable::new(
 const FIXED_HOST: FieldTable = FieldTable::new(
     "fixed_host",
     &[FieldSpec::new("fixed", Is::Text, "The `Host` for every target, with an optional port. TLS uses `server_name`.")
-        .required()
-        .since(Feature::HeaderOptions)],
+        .required()],
 );
 
 impl DocumentReader<'_> {

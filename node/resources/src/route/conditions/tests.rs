@@ -284,19 +284,6 @@ fn conditions_are_stored_in_one_form_and_exported() {
 }
 
 #[test]
-fn conditions_and_prefixes_need_their_feature_level() {
-    for (document, level) in [
-        (r#"{"match":{"scheme":"http"}}"#, 13),
-        (r#"{"paths":["/a/{*r}","/a{*r}"]}"#, 13),
-        (r#"{"rewrite":{"path":"/a{*r}"}}"#, 13),
-        (r#"{"redirect":{"to":"https://{host}/a{*r}"}}"#, 13),
-        (r#"{"paths":["/a/{*r}"],"rewrite":{"path":"/a/{r}"}}"#, 0),
-    ] {
-        assert_eq!(crate::fields_level(Kind::Route, document.as_bytes()), level, "{document}");
-    }
-}
-
-#[test]
 fn an_unreadable_route_keeps_every_request_that_could_be_its_own() {
     let mut registry =
         registry(&file("open: paths: ['/{*rest}']\nother: paths: [/a, /b], match: { query: { o: '1' } }"));

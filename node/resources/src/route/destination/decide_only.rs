@@ -10,23 +10,20 @@ use crate::{
     tree::YamlNode,
 };
 use http::HeaderName;
-use machine::Feature;
 
 pub(crate) const FIELD: FieldSpec = FieldSpec::new(
     "decide_only",
     Is::Switch,
     "Whether the route only [decides](decisions.md) requests for another proxy or an application.",
 )
-.or("`false`")
-.since(Feature::Decisions);
+.or("`false`");
 
 pub(crate) const EXACT_PATHS: FieldSpec = FieldSpec::new(
     "exact_paths",
     Is::Switch,
     "With `decide_only`, which has no upstream: the [upstream's field](#upstream), for the server behind the proxy.",
 )
-.or("`false`")
-.since(Feature::LenientPaths);
+.or("`false`");
 
 const NO_BODY: &str = "a decision does not see the request's body";
 const NO_RESPONSE: &str = "a decision does not see the response";
