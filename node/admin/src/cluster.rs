@@ -2,7 +2,6 @@
 
 use super::{
     Admin, ReadFrom, caller,
-    join_tokens::check_level,
     operators::admins_end,
     write::{Write, client_timeout},
 };
@@ -31,11 +30,6 @@ use proto::admin::{
 use raft::{Observation, Observed};
 use std::{collections::BTreeSet, sync::Arc};
 use tonic::{Request, Response, Status};
-
-const _: () = assert!(
-    proto::EXTENDED_SECRETS_LEVEL == Feature::ExtendedSecrets.level(),
-    "quoratectl cannot read the table of features"
-);
 
 /// A member that is further behind is not listed as a spare. Reports are a fraction of a second old.
 const SPARE_LAG_MAX: u64 = 1_000;
@@ -125,9 +119,6 @@ impl Cluster for Admin {
             _ => return Err(Problem::invalid("a join token for one node is valid for at most 30 days").into()),
         };
         let view = self.read().await?;
-        if request.nodes > 0 {
-            check_level(&view.registry)?;
-        }
         let authority = active_sha256(&view).ok_or_else(|| Problem::internal("the cluster has no CA"))?;
         let not_after = self.expiry_after(ttl_ms);
         for attempt in 0..ATTEMPTS_MAX {
@@ -248,19 +239,15 @@ impl Cluster for Admin {
             let new_zones = zones.clone().filter(|zones| *zones != view.registry.leader_zones);
             let command = match (request.voter_timeout_ms.filter(|ms| *ms != timeout_ms), new_zones) {
                 (changed, Some(leader_zones)) => {
-                    view.registry.require(Feature::LeaderZones).map_err(Problem::from)?;
                     let voter_timeout_ms = changed.unwrap_or(timeout_ms);
                     Command::PutSettingsWithZones { settings, voter_timeout_ms, profile, leader_zones, precondition }
                 }
                 (changed, None) if profile != view.registry.profile => {
-                    view.registry.require(Feature::ClusterProfile).map_err(Problem::from)?;
                     let voter_timeout_ms = changed.unwrap_or(timeout_ms);
                     Command::PutSettingsWithProfile { settings, voter_timeout_ms, profile, precondition }
                 }
                 (None, None) => Command::PutSettings { settings, precondition },
                 (Some(voter_timeout_ms), None) => {
-                    // Members of an older release could not read the entry.
-                    view.registry.require(Feature::Spares).map_err(Problem::from)?;
                     Command::PutSettingsWithTimeout { settings, voter_timeout_ms, precondition }
                 }
             };

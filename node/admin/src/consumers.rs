@@ -8,7 +8,7 @@ use super::{
     Admin, CallingOperator, caller, name, owners, resource_files::gains_of_deleted_consumer, usage, write::Write,
 };
 use machine::{
-    Command, Feature, Name, Registry, cap,
+    Command, Name, Registry, cap,
     consumer::{Consumer, ConsumerEdit, ConsumerPatch, ConsumerSpec},
     outcome::ObjectKind,
     owner::{API, Ownable},
@@ -122,7 +122,6 @@ impl Consumers for Admin {
         let request = request.into_inner();
         let name = name(&request.name)?;
         let write = Write::new(request.write)?.without_digest().step(&format!("release consumer {name}"));
-        self.read().await?.registry.require(Feature::BarredNames).map_err(Problem::from)?;
         Ok(Response::new(self.write(&caller, &write, Command::ReleaseConsumer { name }).await?.result()))
     }
 }
@@ -163,8 +162,6 @@ impl Admin {
         // An idempotency key that is reused for another edit must not make that edit a retry.
         let write = &write.without_digest().step(&format!("{} consumer {name}", verb(&edit)));
         let view = self.read().await?;
-        // Members of an older release could not read the entry.
-        view.registry.require(Feature::Owners)?;
         if !self.is_retry(write) {
             check(caller, &view.registry, &name, &edit)?;
             check_attributes(caller, &view.registry, &name, &edit)?;

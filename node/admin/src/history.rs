@@ -10,7 +10,7 @@ use super::{
     resource_files::{check_revision, description, object, place, reply, resource_change},
     write::Write,
 };
-use machine::{Feature, Name, View, audit::AuditEntry, resource::Change};
+use machine::{Name, View, audit::AuditEntry, resource::Change};
 use pki::problem::Problem;
 use proto::admin::{
     ApplyReply, ExportReply, ExportRevisionRequest, GetRevisionRequest, ListHistoryReply, ListHistoryRequest,
@@ -94,10 +94,10 @@ impl History for Admin {
             let view = self.read().await?;
             check_revision(&view.registry, request.write.as_ref().and_then(|write| write.if_revision))?;
             let mut plan = self.plan_rollback(&caller, &view, &request).await?;
-            description(&view.registry, &request.message, &plan.changes)?;
+            description(&request.message, &plan.changes)?;
             let losses =
                 self.missing_consent(&caller, &view, RiskyWrite::Rollback { request: &request, plan: &plan }).await?;
-            plan.changes.splice(..0, rollback_mark(&view.registry, &plan.changes, request.revision));
+            plan.changes.splice(..0, rollback_mark(&plan.changes, request.revision));
             return Ok(Response::new(self.preview(&caller, view, (plan, losses), true).await?));
         }
         let write = Write::new(request.write.take())?;
@@ -105,8 +105,8 @@ impl History for Admin {
         let plan = |view: Arc<View>| async move {
             let plan = self.plan_rollback(caller, &view, request).await?;
             self.check_consent(caller, &view, RiskyWrite::Rollback { request, plan: &plan }).await?;
-            let mark = rollback_mark(&view.registry, &plan.changes, request.revision);
-            let message = description(&view.registry, &request.message, &plan.changes)?;
+            let mark = rollback_mark(&plan.changes, request.revision);
+            let message = description(&request.message, &plan.changes)?;
             Ok((mark.into_iter().chain(plan.changes.iter().cloned()).chain(message).collect(), plan))
         };
         let (done, plan) = self.apply_planned(caller, write, plan).await?;
@@ -114,9 +114,9 @@ impl History for Admin {
     }
 }
 
-/// The change that marks the others as a rollback, unless members of an older release could not read it.
-fn rollback_mark(registry: &machine::Registry, changes: &[Change], revision: u64) -> Option<Change> {
-    (!changes.is_empty() && registry.has(Feature::Owners)).then_some(Change::MarkRollback { revision })
+/// The change that marks the others as a rollback.
+fn rollback_mark(changes: &[Change], revision: u64) -> Option<Change> {
+    (!changes.is_empty()).then_some(Change::MarkRollback { revision })
 }
 
 /// The audit log, as a caller may see it.

@@ -2,7 +2,7 @@
 
 use super::{Admin, caller, cluster::now, write::Write};
 use machine::{
-    Actor, Command, Feature, Registry, State, Wall,
+    Actor, Command, Registry, State, Wall,
     authority::Phase,
     outcome::ObjectKind,
     token::{StoredJoinToken, token_id},
@@ -54,17 +54,10 @@ impl Admin {
         if self.is_retry(&write) {
             return Ok(self.first_outcome(&caller, &write).await?.result());
         }
-        check_level(&view.registry)?;
         let mut named = view.registry.join_tokens.keys().filter(|key| token_id(key) == request.id);
         let token = *named.next().ok_or_else(|| Problem::not_found(ObjectKind::JoinToken, &request.id))?;
         Ok(self.write(&caller, &write, Command::RevokeJoinToken { token }).await?.result())
     }
-}
-
-/// Rejects commands that nodes of the previous release could not read from the log.
-pub(super) fn check_level(registry: &Registry) -> Result<(), Problem> {
-    registry.require(Feature::Pools)?;
-    Ok(())
 }
 
 fn is_unspent(token: &StoredJoinToken, now: Wall) -> bool {

@@ -97,7 +97,6 @@ impl Admin {
 
     /// Waits until every node has recorded its uses so far.
     pub(super) async fn record_uses(&self) -> Result<(), Problem> {
-        self.read().await?.registry.require(Feature::LastUse)?;
         let silent = self.uses.record().await;
         if silent.is_empty() {
             return Ok(());

@@ -176,7 +176,6 @@ impl Keys for Admin {
         let precondition = precondition.map_or(Precondition::Any, Precondition::Revision);
         let not_after = (request.ttl_ms != 0).then(|| self.expiry_after(request.ttl_ms));
         if let Some(key) = key.filter(|_| request.extend) {
-            view.registry.require(machine::Feature::ExtendedSecrets).map_err(Problem::from)?;
             let not_after = not_after.map(|asked| key.current().not_after.map_or(asked, |end| asked.max(end)));
             let command = Command::RotateKey { id, hash: key.current().hash, overlap_ms: 1, not_after, precondition };
             let done = self.write(&caller, &write, command).await?;

@@ -17,7 +17,7 @@ use super::{
 };
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 use machine::{
-    At, Command, Feature, Name, Registry, State, Wall,
+    At, Command, Name, Registry, State, Wall,
     adjustment::{AdjustmentAction, GRANT_ID_BYTES_MAX, LimitAdjustment},
     allowance::BucketId,
     cap::{LIMIT_TOKENS_MAX, SUBJECT_BYTES_MAX},
@@ -149,18 +149,11 @@ impl Admin {
     ) -> Result<Command, Problem> {
         let name = name(&asked.name)?;
         let registry = &self.read().await?.registry;
-        check_level(registry)?;
         let limit = find(registry, &name)?;
         let action = action(&limit)?;
-        if matches!(action, AdjustmentAction::Credit { .. } | AdjustmentAction::TakeBack { .. }) {
-            registry.require(Feature::UsageLedger)?;
-        }
         let is_override = matches!(action, AdjustmentAction::Override { .. } | AdjustmentAction::RemoveOverride);
-        if limit.rule.is_in_flight() {
-            registry.require(Feature::InFlight)?;
-            if !is_override {
-                return Err(places::no_adjustment(&name, &action));
-            }
+        if limit.rule.is_in_flight() && !is_override {
+            return Err(places::no_adjustment(&name, &action));
         }
         if !is_override || asked.overflow {
             check_counted(&name, &limit)?;
@@ -219,12 +212,6 @@ pub(super) fn source_text(source: AmountSource) -> String {
     if source == AmountSource::Default { String::new() } else { source.as_str().to_owned() }
 }
 
-/// Members of an older release could not read the entry, and keep no history.
-fn check_level(registry: &Registry) -> Result<(), Problem> {
-    registry.require(Feature::Plans)?;
-    Ok(())
-}
-
 fn override_action(request: &OverrideLimitRequest, limit: &LimitDocument) -> Result<AdjustmentAction, Problem> {
     let OverrideLimitRequest { quota, rate, burst, remove, lasts_ms, in_flight, unlimited, .. } = request;
     let choices = [!quota.is_empty(), !rate.is_empty(), in_flight.is_some(), *unlimited, *remove];
@@ -279,7 +266,6 @@ pub(super) fn check_id(id: &str) -> Result<(), Problem> {
 
 fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitReportReply, Problem> {
     let name = name(&request.name)?;
-    check_level(&state.registry)?;
     let window = reported_quota(state, &name)?;
     if request.page_size > PAGE_SUBJECTS_MAX {
         return Err(Problem::invalid(format!("page_size: must be at most {PAGE_SUBJECTS_MAX}")));

@@ -6,7 +6,7 @@ mod release;
 
 use super::{Admin, CallingOperator, caller, cluster::now, consumers::names, name, write::Write};
 use machine::{
-    Command, Feature, Name, ProposalRejection, Registry, Wall,
+    Command, Name, ProposalRejection, Registry, Wall,
     cap::CERTIFICATES_PER_OPERATOR_MAX,
     command::Precondition,
     operator::{Operator, OperatorCertificate, Role},
@@ -48,10 +48,7 @@ impl Operators for Admin {
         let name = name(&request.name)?;
         let role = role(&request.role)?;
         let roles = names("allowed_roles", &request.allowed_roles)?;
-        if role == Role::Provisioner {
-            // Members of an older release could not read the entry.
-            self.read().await?.registry.require(Feature::Owners).map_err(Problem::from)?;
-        } else if !roles.is_empty() {
+        if role != Role::Provisioner && !roles.is_empty() {
             return Err(only_provisioners(&name, role).into());
         }
         let team = match request.team.as_str() {
@@ -194,7 +191,6 @@ impl Operators for Admin {
         }
         let operator = view.registry.operators.get(&name);
         let operator = operator.ok_or_else(|| Problem::not_found(ObjectKind::Operator, name.as_str()))?;
-        // A provisioner exists only at a feature level at which every member can read the command.
         if operator.role != Role::Provisioner {
             return Err(only_provisioners(&name, operator.role).into());
         }
@@ -209,7 +205,6 @@ impl Operators for Admin {
         let request = request.into_inner();
         let write = Write::new(request.write)?;
         let before = self.raft().view();
-        before.registry.require(Feature::Renewal).map_err(Problem::from)?;
         let operator = before.registry.operators.get(&caller.name);
         let Some(OperatorLife::Renewable(life)) = life else {
             let message = format!("the access of operator {} expires with its certificate", caller.name);
@@ -270,8 +265,6 @@ fn role(text: &str) -> Result<Role, Problem> {
 
 /// Parses the field `team`, and checks that an operator with this role can join it.
 fn team_for(registry: &Registry, text: &str, role: Role) -> Result<Name, Problem> {
-    // Members of an older release could not read the entry.
-    registry.require(Feature::Teams)?;
     let team = name(text).map_err(|problem| problem.prefix("team"))?;
     if !role.fits_team() {
         let message = format!("role: an operator of the team {team} is a viewer or an operator, not {}", role.as_str());
@@ -311,8 +304,6 @@ fn check_renewal(operator: &Operator, used: &[u8; 32], life: Duration, now: Wall
 
 /// Checks that an admin may give this operator another certificate or role.
 fn check_amendable(registry: &Registry, name: &Name) -> Result<(), Problem> {
-    // Members of an older release could not read the entry.
-    registry.require(Feature::Reissue)?;
     match registry.operators.get(name) {
         None => Err(Problem::not_found(ObjectKind::Operator, name.as_str())),
         Some(operator) if operator.revoked_at.is_some() => {
@@ -363,7 +354,6 @@ impl Admin {
         if !request.allowed_roles.is_empty() {
             return Err(Problem::invalid("allowed_roles: cannot be combined with team or no_team"));
         }
-        registry.require(Feature::Teams)?;
         check_amendable(registry, &name)?;
         let operator = registry.operators.get(&name);
         let operator = operator.ok_or_else(|| Problem::not_found(ObjectKind::Operator, name.as_str()))?;

@@ -2,7 +2,7 @@
 //! file may change.
 
 use super::{CallingOperator, name, teams};
-use machine::{Feature, Name, Registry, owner::API};
+use machine::{Name, Registry, owner::API};
 use pki::problem::Problem;
 use proto::admin::ApplyRequest;
 use resources::{OwnerClaim, ResourceKind};
@@ -13,12 +13,8 @@ pub(super) fn owner(text: &str) -> Result<Option<Name>, Problem> {
     (!text.is_empty()).then(|| name(text).map_err(|problem| problem.prefix("owner"))).transpose()
 }
 
-/// On whose behalf a request applies its files to this registry.
-pub(super) fn claim(
-    caller: &CallingOperator,
-    request: &ApplyRequest,
-    registry: &Registry,
-) -> Result<OwnerClaim, Problem> {
+/// On whose behalf a request applies its files.
+pub(super) fn claim(caller: &CallingOperator, request: &ApplyRequest) -> Result<OwnerClaim, Problem> {
     let (owner, take_over) = (owner(&request.owner)?, request.take_over);
     if let Some(team) = &caller.team {
         // A tool that names its default owner acts for the team.
@@ -35,11 +31,7 @@ pub(super) fn claim(
         return Err(Problem::invalid(format!("the resources of the owner {API} are never pruned"))
             .hint("delete a consumer with `quoratectl consumers delete NAME`"));
     }
-    match registry.require(Feature::Owners) {
-        Err(_) if request.owner_is_optional => Ok(OwnerClaim::NONE),
-        Err(too_low) if owner.is_some() => Err(too_low.into()),
-        _ => Ok(OwnerClaim::As { owner, take_over }),
-    }
+    Ok(OwnerClaim::As { owner, take_over })
 }
 
 /// Checks that an operator of a team names no other owner.

@@ -3,10 +3,7 @@
 
 use super::{Admin, CallingOperator, provisioners::user_is_taken};
 use access::{credential::Credential, password};
-use machine::{
-    Feature,
-    key::{KeyId, SecretHash},
-};
+use machine::key::{KeyId, SecretHash};
 use pki::problem::Problem;
 use tonic::Code;
 use zeroize::Zeroizing;
@@ -57,7 +54,6 @@ impl Admin {
     pub(super) fn check_user(&self, caller: &CallingOperator, id: KeyId, user: &str) -> Result<(), Problem> {
         password::check_user(user).map_err(Problem::invalid)?;
         let view = self.raft().view();
-        view.registry.require(Feature::Passwords)?;
         match view.registry.key_of_user(user) {
             Some(other) if other.id != id && caller.check_key(&view.registry, other.id).is_err() => {
                 Err(user_is_taken())

@@ -18,7 +18,7 @@ use super::{
     write::{CompletedWrite, Write},
 };
 use machine::{
-    Command, Feature, Name, ProposalRejection, Registry, View, cap,
+    Command, Name, ProposalRejection, Registry, View, cap,
     operator::Role,
     outcome::ObjectKind,
     resource::{Change, Kind},
@@ -75,11 +75,11 @@ impl Resources for Admin {
             .apply_planned(&caller, write, |view| {
                 let (file, caller, removal, request) = (Arc::clone(&file), &caller, &removal, &request);
                 async move {
-                    let claim = owners::claim(caller, request, &view.registry)?;
+                    let claim = owners::claim(caller, request)?;
                     let plan = self.plan(caller, &view, &file, removal, &claim).await?;
                     let risky = RiskyWrite::Apply { request, plan: &plan, file: &file, owner: claim.owner() };
                     self.check_consent(caller, &view, risky).await?;
-                    let message = description(&view.registry, &request.message, &plan.changes)?;
+                    let message = description(&request.message, &plan.changes)?;
                     Ok((plan.changes.iter().cloned().chain(message).collect(), plan))
                 }
             })
@@ -446,13 +446,11 @@ impl Admin {
 }
 
 /// The change that gives `changes` a message. `None` without a message, or if nothing changes.
-pub(super) fn description(registry: &Registry, message: &str, changes: &[Change]) -> Result<Option<Change>, Problem> {
+pub(super) fn description(message: &str, changes: &[Change]) -> Result<Option<Change>, Problem> {
     let message = redacted(&message.trim().replace("\r\n", "\n"));
     if message.is_empty() {
         return Ok(None);
     }
-    // Members of an older release could not read the entry.
-    registry.require(Feature::Messages)?;
     if message.len() > cap::LABEL_BYTES_MAX {
         let (bytes, most) = (message.len(), cap::LABEL_BYTES_MAX);
         return Err(Problem::invalid(format!("message: {bytes} bytes: the maximum is {most}"))

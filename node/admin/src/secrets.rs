@@ -2,7 +2,7 @@
 
 use super::{Admin, CallingOperator, caller, cluster::crossed, name, resource_files::ATTEMPTS_MAX, write::Write};
 use machine::{
-    Command, Feature, Name, Registry, View, cap::SECRET_BYTES_MAX, command::Precondition, outcome::ObjectKind,
+    Command, Name, Registry, View, cap::SECRET_BYTES_MAX, command::Precondition, outcome::ObjectKind,
     secret::SEALING_KEY_MARKER,
 };
 use pki::{enrol::sealing::SealingKeyError, problem::Problem, sealing::secrets_with_values};
@@ -26,7 +26,6 @@ impl Secrets for Admin {
             return Err(Problem::invalid(format!("a secret must have 1 to {SECRET_BYTES_MAX} bytes")).into());
         }
         let view = self.read().await?;
-        view.registry.require(Feature::Secrets).map_err(Problem::from)?;
         // Before the present value is read, because it may be copied below.
         check_team(&caller, &view.registry, &name)?;
         let seen = self.seen_by(&caller, Arc::clone(&view)).await?;

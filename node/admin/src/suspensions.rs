@@ -2,7 +2,7 @@
 
 use super::{Admin, CallingOperator, caller, cluster::now, name, teams::outside, write::Write};
 use machine::{
-    Command, Feature, Registry, cap,
+    Command, Registry, cap,
     manual_suspension::{ManualSuspension, NewSuspension, SuspensionTarget},
 };
 use pki::problem::Problem;
@@ -66,7 +66,6 @@ impl Suspensions for Admin {
         };
         check_terms(lasts_ms, &reason)?;
         let view = self.read().await?;
-        view.registry.require(Feature::ManualSuspensions).map_err(Problem::from)?;
         match (who.consumer(), &caller.team) {
             (Some(consumer), _) => caller.check_consumer(&view.registry, consumer)?,
             (None, Some(team)) => {
@@ -94,7 +93,6 @@ impl Suspensions for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let write = Write::new(request.write)?;
-        self.raft().view().registry.require(Feature::Suspensions).map_err(Problem::from)?;
         // The replicated state lets a team lift only what its own operators added.
         let command = Command::LiftSuspension { id: request.id };
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))

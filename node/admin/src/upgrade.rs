@@ -3,7 +3,7 @@
 
 use crate::resource_files::place;
 use machine::{
-    FEATURE_LEVEL_MAX, Feature, ProposalRejection, Registry, View,
+    FEATURE_LEVEL_MAX, ProposalRejection, Registry, View,
     resource::{Change, Kind},
 };
 use pki::problem::{PLACES_MAX, Problem};
@@ -101,11 +101,10 @@ pub(super) fn check_level(
 fn needed_level(changes: &[Change], level_of: fn(Kind, &[u8]) -> u32) -> u32 {
     let levels = changes.iter().map(|change| match change {
         Change::PutDocument { kind, bytes, .. } => kind.feature_level().max(level_of(*kind, bytes)),
-        Change::PutLimit { bytes, .. } => level_of(Kind::Limit, bytes),
-        Change::PutPlannedLimit { bytes, .. } => Feature::Plans.level().max(level_of(Kind::Limit, bytes)),
-        Change::PutSuspension { bytes, .. } => Feature::Suspensions.level().max(level_of(Kind::Suspension, bytes)),
-        Change::PutSuspensionWithOptions { .. } => Feature::ResponseSuspensions.level(),
-        Change::SetOwner { .. } => Feature::Owners.level(),
+        Change::PutLimit { bytes, .. } | Change::PutPlannedLimit { bytes, .. } => level_of(Kind::Limit, bytes),
+        Change::PutSuspension { bytes, .. } | Change::PutSuspensionWithOptions { bytes, .. } => {
+            level_of(Kind::Suspension, bytes)
+        }
         _ => 0,
     });
     levels.max().unwrap_or(0)

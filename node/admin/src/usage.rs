@@ -11,7 +11,7 @@ use super::{
 };
 use allowances::CallTokens;
 use machine::{
-    At, Command, Feature, Name, Registry, View, Wall,
+    At, Command, Name, Registry, View, Wall,
     adjustment::AdjustmentAction,
     allowance::BucketId,
     cap::LIMIT_TOKENS_MAX,
@@ -175,7 +175,6 @@ impl Admin {
         }
         let name = name(&request.name)?;
         let registry = &self.read().await?.registry;
-        registry.require(Feature::Tallies)?;
         let asked = LimitUsageRequest {
             name: request.name,
             subject: request.subject,

@@ -7,7 +7,7 @@ use super::{
     name,
 };
 use machine::{
-    Command, Feature, Name, State,
+    Command, Name, State,
     allowance::BucketId,
     usage_ledger::{CursorError, REASON_BYTES_MAX, UsageCorrection, UsageCursor, UsageRecord},
 };
@@ -44,7 +44,6 @@ impl Usage for Admin {
 }
 
 fn page(caller: &CallingOperator, state: &State, request: &UsageRecordsRequest) -> Result<UsageRecordsReply, Problem> {
-    state.registry.require(Feature::UsageLedger)?;
     if request.page_size > PAGE_RECORDS_MAX {
         return Err(Problem::invalid(format!("page_size: must be at most {PAGE_RECORDS_MAX}")));
     }
@@ -135,7 +134,6 @@ pub(super) fn info(state: &State, bucket: &BucketId, record: &UsageRecord) -> Us
 }
 
 fn correct_command(caller: &CallingOperator, state: &State, request: CorrectUsageRequest) -> Result<Command, Problem> {
-    state.registry.require(Feature::UsageLedger)?;
     let CorrectUsageRequest { record, by, id, reason, .. } = request;
     if by == 0 {
         return Err(Problem::invalid("by: must not be 0"));

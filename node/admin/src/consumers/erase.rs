@@ -4,7 +4,7 @@
 use super::may_read;
 use crate::{Admin, CallingOperator, name, resource_files::gains_of_deleted_consumer, write::Write};
 use machine::{
-    Command, Feature, Name, Registry,
+    Command, Name, Registry,
     plan::{BILLED_DAYS, ConsumerPart, WINDOWS_KEPT},
     resource::Kind,
 };
@@ -23,7 +23,6 @@ impl Admin {
         let write = &Write::new(request.write)?.without_digest().step(&format!("erase consumer {name}"));
         let view = self.read().await?;
         let registry = &view.registry;
-        registry.require(Feature::Erasure)?;
         let mut gains = Vec::new();
         if !self.is_retry(write) && registry.consumers.contains_key(&name) {
             caller.check_consumer(registry, &name)?;
@@ -54,7 +53,6 @@ fn remains(caller: &CallingOperator, registry: &Registry) -> Vec<ErasureRemainde
     let counted = format!("name, key ids, attribute values that name buckets{named}");
     let billed =
         format!("`keep_windows` windows have passed (by default {WINDOWS_KEPT}, and at least {BILLED_DAYS} days)");
-    let barred = ("barred-names", "a digest of the name, to reject its tokens", "you run `consumers release`");
     [
         ("audit", "name, key ids, reasons of suspensions", audited.as_str()),
         ("history", "name, roles, policies that name it", "newer changes push them out"),
@@ -62,9 +60,9 @@ fn remains(caller: &CallingOperator, registry: &Registry) -> Vec<ErasureRemainde
         ("raft-log", "everything, on the disks of the nodes", "new snapshots replace the log and the older snapshots"),
         ("logs", "name, key ids, addresses, paths, limit subjects", "you delete access logs, traces and exports"),
         ("backups", "everything", "the backups taken before now are deleted"),
+        ("barred-names", "a digest of the name, to reject its tokens", "you run `consumers release`"),
     ]
     .into_iter()
-    .chain(registry.has(Feature::BarredNames).then_some(barred))
     .map(|(place, what, until)| ErasureRemainder { place: place.into(), what: what.into(), until: until.into() })
     .collect()
 }

@@ -4,7 +4,7 @@
 use super::{PAGE_MAX, check_exists, key_id, keys_after, label, scopes};
 use crate::{Admin, CallingOperator, cluster::now, name, teams::outside, write::Write};
 use machine::{
-    Command, Feature, Name, View, Wall, cap,
+    Command, Name, View, Wall, cap,
     key::{ImportedKey, Key, KeyId, KeyOrigin, KeyState, SecretHash},
     outcome::ObjectKind,
 };
@@ -122,16 +122,14 @@ fn exported(view: &View, now: Wall, consumer: Option<&Name>, after: Option<KeyId
     page
 }
 
-/// Checks that the caller and the cluster can import these keys at all.
+/// Checks that the caller can import these keys at all.
 fn check_import(caller: &CallingOperator, view: &View, keys: &[ImportKey]) -> Result<(), Problem> {
-    if keys.iter().any(|key| !key.id.is_empty()) {
-        // Members of an older release do not look up an imported key by its id. They also lack this feature.
-        view.registry.require(Feature::LastUse)?;
-        // Limits count by key id, so a team could take over what is left of another's deleted key.
-        if let Some(team) = &caller.team {
-            let message = format!("id: choosing the id of a key is outside the team {team}");
-            return Err(outside(message).hint("ask an admin to import the exported keys"));
-        }
+    // Limits count by key id, so a team could take over what is left of another's deleted key.
+    if let Some(team) = &caller.team
+        && keys.iter().any(|key| !key.id.is_empty())
+    {
+        let message = format!("id: choosing the id of a key is outside the team {team}");
+        return Err(outside(message).hint("ask an admin to import the exported keys"));
     }
     let mut consumers = keys.iter().filter(|_| caller.team.is_some()).filter_map(|key| Name::new(&key.consumer).ok());
     consumers.try_for_each(|consumer| caller.check_consumer(&view.registry, &consumer))

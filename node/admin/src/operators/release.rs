@@ -1,7 +1,7 @@
 //! Frees an operator's name for another user.
 
 use crate::{Admin, CallingOperator, name, write::Write};
-use machine::{Command, Feature};
+use machine::Command;
 use pki::problem::Problem;
 use proto::admin::{ReleaseOperatorRequest, WriteResult};
 
@@ -14,7 +14,6 @@ impl Admin {
         let name = name(&request.name)?;
         let write = Write::new(request.write)?.without_digest().step(&format!("release operator {name}"));
         let registry = &self.read().await?.registry;
-        registry.require(Feature::OperatorSubjects)?;
         let operator = registry.operators.get(&name).filter(|_| !self.is_retry(&write));
         if operator.is_some_and(|operator| !operator.is_releasable()) {
             let message = format!("operator {name} is not revoked, and does not use single sign-on");

@@ -22,7 +22,7 @@ impl Admin {
     ) -> Result<ApplyReply, Problem> {
         let view = self.read().await?;
         check_revision(&view.registry, request.write.as_ref().and_then(|write| write.if_revision))?;
-        let claim = owners::claim(caller, &request, &view.registry)?;
+        let claim = owners::claim(caller, &request)?;
         let checks_credit = request.check_credit && !request.delete_credit;
         // Before the plan: Terraform asks about each deletion alone, while other resources still refer to it.
         if let Removal::These(named) = removal
@@ -40,7 +40,7 @@ impl Admin {
         if checks_credit {
             self.check_credit(caller, &view, &plan.changes)?;
         }
-        description(&view.registry, &request.message, &plan.changes)?;
+        description(&request.message, &plan.changes)?;
         let risky = RiskyWrite::Apply { request: &request, plan: &plan, file, owner: claim.owner() };
         let losses = self.missing_consent(caller, &view, risky).await?;
         self.preview(caller, view, (plan, losses), request.compare_access).await
@@ -56,7 +56,7 @@ impl Admin {
         let removal = super::removal(request.prune, &request.delete)?;
         let variables = super::variables(std::mem::take(&mut request.variables), request.fill_variables)?;
         let file = self.parse(caller, std::mem::take(&mut request.files), variables).await?;
-        let claim = owners::claim(caller, &request, &view.registry)?;
+        let claim = owners::claim(caller, &request)?;
         let plan = self.plan(caller, view, &file, &removal, &claim).await?;
         Ok((plan.changes, warnings(plan.warnings)))
     }

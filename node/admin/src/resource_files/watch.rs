@@ -4,7 +4,7 @@
 use crate::{Admin, CallingOperator, health::DETAIL_TIMEOUT};
 use access::RollbackStates;
 use machine::{
-    Feature, Name, Registry, View,
+    Name, Registry, View,
     history::{ReplacedResources, ResourceHistory},
     owner::Ownable,
     resource::Kind,
@@ -51,8 +51,6 @@ impl Admin {
         WatchRequest { revision, checked_revision, routes }: WatchRequest,
     ) -> Result<WatchReply, Problem> {
         let view = self.read().await?;
-        // The nodes of an older release would report nothing.
-        view.registry.require(Feature::Messages)?;
         let history = self.raft().history();
         let change = history.changes.get(&revision).filter(|_| revision <= view.registry.revision).cloned();
         if revision > 0 && change.is_none() {

@@ -7,7 +7,7 @@ use crate::{
     name,
     write::{CompletedWrite, Write},
 };
-use machine::{Command, Feature, cap::FORGIVEN_SUBJECTS_MAX, limit::Rule};
+use machine::{Command, cap::FORGIVEN_SUBJECTS_MAX, limit::Rule};
 use pki::problem::Problem;
 use proto::admin::ResetLimitRequest;
 
@@ -27,7 +27,6 @@ impl Admin {
         }
         let (limit, view) = (name(&request.name)?, self.read().await?);
         caller.check_limit(&view.registry, &limit)?;
-        view.registry.require(Feature::ResetOfAll)?;
         if self.is_retry(write) {
             return self.first_outcome(caller, write).await;
         }
