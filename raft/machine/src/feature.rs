@@ -50,6 +50,13 @@ pub const RELEASES: [Release; 22] = [
 /// The highest feature level that this release supports.
 pub const FEATURE_LEVEL_MAX: u32 = CURRENT.level;
 
+/// The lowest feature level at which this release serves requests: that of the previous release. Logs of all earlier
+/// levels still replay.
+pub const FEATURE_LEVEL_MIN: u32 = {
+    let [.., previous, _] = RELEASES;
+    previous.level
+};
+
 /// The levels of at least `least` that releases have had before the newest level.
 #[must_use]
 pub fn older_levels(least: u32) -> Vec<u32> {
@@ -297,6 +304,13 @@ impl Registry {
     #[must_use]
     pub const fn has(&self, feature: Feature) -> bool {
         feature.is_at(self.feature_level)
+    }
+
+    /// Whether a node may serve requests and run jobs with this state. It may not before the first entry, or below
+    /// [`FEATURE_LEVEL_MIN`].
+    #[must_use]
+    pub const fn is_servable(&self) -> bool {
+        self.feature_level >= FEATURE_LEVEL_MIN
     }
 
     /// Checks that the cluster has a feature. A node must check this before it proposes a command of that feature,

@@ -65,7 +65,7 @@ pub mod usage_ledger;
 pub mod view;
 
 pub use command::{Actor, Command, Entry, Proposal};
-pub use feature::{FEATURE_LEVEL_MAX, Feature};
+pub use feature::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, Feature};
 pub use name::Name;
 pub use outcome::{Applied, Outcome, ProposalRejection};
 pub use record::{Record, RecordKey};
