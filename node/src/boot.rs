@@ -11,6 +11,7 @@ mod gateway_settings;
 mod late_keys;
 mod locked_out;
 mod lost_files;
+mod migration;
 mod publishing;
 mod signals;
 mod systemd;
@@ -211,6 +212,7 @@ struct BootInputs {
     directory: Directory,
     identity: NodeIdentity,
     first_entry: Option<Initialize>,
+    level_min: u32,
     trust: Trust,
     key_watch: Option<KeyWatch>,
     certificates: Option<CertificateStore>,
@@ -259,10 +261,11 @@ async fn prepare(settings: &NodeConfig, join: Option<&Join>) -> Result<BootInput
         }
     };
     let first_entry = directory.first_entry()?;
+    let level_min = migration::level_min(&directory, &identity, first_entry.as_ref())?;
     let trust = load_trust(&directory, &identity, SystemClock)?;
     let certificates = settings.gateway.tls.as_ref().map(certificate_watch::open).transpose()?;
     let key_watch = KeyWatch::start(settings.encryption.as_ref(), &directory);
-    Ok(BootInputs { directory, identity, first_entry, trust, key_watch, certificates, firewall })
+    Ok(BootInputs { directory, identity, first_entry, level_min, trust, key_watch, certificates, firewall })
 }
 
 /// Loads the firewall rules, and logs those that this release cannot evaluate.
@@ -337,6 +340,7 @@ async fn begin_consensus(
         spec: settings.member_spec(),
         folders: directory.folders(),
         expect_data: identity.took_part,
+        level_min: prepared.level_min,
         peers: identity.peers.iter().map(|peer| (peer.node, peer.address.clone())).collect(),
         timing,
         maintenance: maintenance(settings),
@@ -346,7 +350,8 @@ async fn begin_consensus(
         certificate: trust.certificate(),
         environment: raft::Environment::System,
     })
-    .await?;
+    .await
+    .map_err(|error| migration::explain(error, directory))?;
     refuse_mixed_data(&raft, directory, identity)?;
     let registrar = Registrar::new(identity, raft.clone(), trust.clone(), dial, SystemClock)?;
     let gate = Gate::new(raft.clone(), identity, keys, AdminLog::start(settings)?);
@@ -448,6 +453,7 @@ async fn begin_serving(
     let (registrar, raft) = (&local.registrar, local.registrar.raft());
     let progress = AbortOnDropHandle::new(tokio::spawn(catching_up::log_progress(raft.clone())));
     begin_cluster(raft, directory, identity, first_entry.as_ref()).await?;
+    migration::wait(raft).await;
     let has_caught_up = catching_up::wait(raft).await;
     drop(progress);
     // Fetch sealing keys now, so that a new node can unseal all secrets from its first request. Later fetches run in

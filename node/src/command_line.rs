@@ -52,7 +52,7 @@ pub enum NodeCommand {
     },
     /// Recover from the permanent loss of a majority by making this node the only member. It need not be a voter.
     Recover(Box<Recover>),
-    /// Convert a stopped node's data directory from the format of commit 8528e00.
+    /// Prepare a stopped node whose data is older than the previous release.
     Migrate(Box<crate::command::migrate::MigrateArgs>),
     /// Inspect and restore snapshots (backups).
     #[command(subcommand)]

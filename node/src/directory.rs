@@ -5,7 +5,7 @@ use crate::{
     config::NodeConfig,
     key_file::{self, UnusableKeyFile},
 };
-use machine::command::Initialize;
+use machine::{FEATURE_LEVEL_MIN, command::Initialize};
 use pki::{
     PkiError,
     identity::{NodeIdentity, Origin},
@@ -119,8 +119,12 @@ pub fn recovered(data: &DataDir, cipher: &DirectoryCipher) -> Result<raft::Recov
 /// The file that holds a new cluster's first entry until it has been applied.
 pub(crate) const FIRST_ENTRY: &str = "first-entry.json";
 
+/// The file by which `quorate migrate` lets a node start below [`FEATURE_LEVEL_MIN`]. It holds that level, so that it does
+/// not count for a later release.
+pub(crate) const MIGRATED: &str = "migrated";
+
 /// What a node that has left can leave behind. It is of no use to the next one, which may have another key, or none.
-const LEFTOVERS: [&str; 3] = ["isolation", "closes", "backup.check"];
+const LEFTOVERS: [&str; 4] = ["isolation", "closes", "backup.check", MIGRATED];
 
 impl Directory {
     /// Opens and locks the configured data directory, creating it if needed.
@@ -228,6 +232,25 @@ impl Directory {
         let file = self.path().join(FIRST_ENTRY);
         let bytes = serde_json::to_vec(entry).map_err(|error| PkiError::Damaged { file, what: error.to_string() })?;
         self.files().write(FIRST_ENTRY, &bytes)
+    }
+
+    /// Whether `quorate migrate` of this release has run on it.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn is_migrated(&self) -> Result<bool, PkiError> {
+        Ok(self
+            .files()
+            .read(MIGRATED)?
+            .is_some_and(|level| level.as_slice() == FEATURE_LEVEL_MIN.to_string().as_bytes()))
+    }
+
+    /// Lets the node start below [`FEATURE_LEVEL_MIN`].
+    ///
+    /// # Errors
+    /// [`PkiError::File`].
+    pub fn mark_migrated(&self) -> Result<(), PkiError> {
+        self.files().write(MIGRATED, FEATURE_LEVEL_MIN.to_string().as_bytes())
     }
 
     /// Removes the data and keys of a node that the cluster has removed, so that the next start joins as a new one.

@@ -8,7 +8,7 @@ pub mod order;
 use allowances::outage::{LocalLedger, OutageState};
 use clock::SystemClock;
 use journal::{IsolationJournal, OrderedPeriod};
-use machine::{Actor, Command, Feature, Outcome, ProposalRejection, RequestId, Wall};
+use machine::{Actor, Command, Outcome, ProposalRejection, RequestId, Wall};
 use metrics::{counter, gauge};
 use order::OrderReply;
 use parking_lot::Mutex;
@@ -158,6 +158,9 @@ impl IsolationKeeper {
         if self.outage.is_removed() || !self.raft.view().registry.is_initialized() {
             return OrderReply::NoMember;
         }
+        if !self.raft.view().registry.is_servable() {
+            return OrderReply::OldLevel;
+        }
         if SystemClock.boot_us() < expiry_us {
             return OrderReply::HasLease;
         }
@@ -181,7 +184,7 @@ impl IsolationKeeper {
     }
 
     fn may_report(&self) -> bool {
-        self.raft.lease().is_valid(SystemClock.boot_us()) && self.raft.view().registry.has(Feature::Isolation)
+        self.raft.lease().is_valid(SystemClock.boot_us()) && self.raft.view().registry.is_servable()
     }
 
     /// Reports all local use and one ended period. Returns early if there is nothing to do now.

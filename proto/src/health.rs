@@ -78,6 +78,9 @@ problems! {
     NoLeader: "no_leader", Critical, "No leader: read only",
         "The node that was asked reaches no leader.",
         "start the missing voters, or repair the network between them; if their addresses have changed, list the new ones in `cluster.peers`";
+    MigrationUnfinished: "migration_unfinished", Critical, "A migration is not finished",
+        "The cluster's data is older than the previous release, so its nodes serve no request until the [migration](upgrade.md#migration) ends.",
+        "start all nodes, remove lost ones with `quoratectl members remove`, and run `quoratectl cluster finalize-upgrade`";
     WritesBlocked: "writes_blocked", Critical, "Admin writes are rejected",
         "The disk of the leader, or of half of the voters, is low. Only [small writes](operate.md#data-directory-and-disk-space) are accepted, until their reserve is spent.",
         "free up space on these disks, or enlarge them";
@@ -128,7 +131,7 @@ problems! {
         "check the node's load, its advertised address, and the network between the two nodes";
     UnsupportedMix: "unsupported_mix", Warning, "Releases cannot run together",
         "A member runs a release before 0.15.0, which is not supported beside this one.",
-        "return the upgraded nodes to their earlier release and upgrade to 0.15.0 first, or stop all nodes and upgrade them together";
+        "return the upgraded nodes to their earlier release and upgrade to 0.15.0 first, or stop all nodes and migrate them";
     DiskLow: "disk_low", Warning, "A disk is nearly full",
         "A node has less free space than `disk_free_min`.",
         "free up space or enlarge the disk; never delete files under `data_dir`";

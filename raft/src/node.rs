@@ -151,6 +151,7 @@ impl Node {
             spec,
             folders,
             expect_data,
+            level_min,
             peers,
             timing,
             maintenance,
@@ -162,7 +163,7 @@ impl Node {
         } = start;
         timing.check()?;
         let (opened, on) = (folders.clone(), environment.clone());
-        let opened = environment.blocking().run(move || open(&opened, &on, expect_data)).await;
+        let opened = environment.blocking().run(move || open(&opened, &on, expect_data, (node, level_min))).await;
         let opened = opened.map_err(|error| StartError::Disk(error.to_string()))??;
         let Opened { log, stepping, state_store, applied } = opened;
         let was_used = log.has_vote();

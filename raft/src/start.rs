@@ -86,6 +86,8 @@ pub struct Start {
     /// Whether this node has been in a cluster before. If so, an empty log means that data was lost, and the node must
     /// not start, because it may have voted.
     pub expect_data: bool,
+    /// The node does not start if its data, with all of its log, is below this feature level. 0 accepts any data.
+    pub level_min: u32,
     /// The peers from the join response, used until the node's own state lists the members.
     pub peers: Vec<(NodeId, String)>,
     /// Intervals and timeouts.
@@ -123,6 +125,9 @@ pub enum StartError {
     /// A setting is invalid.
     #[error("{0}")]
     Settings(String),
+    /// The data is at this feature level, which is below [`Start::level_min`].
+    #[error("the data is at feature level {0}, which is too old")]
+    OldLevel(u32),
 }
 
 /// Opens the data and starts participating in the cluster.

@@ -336,7 +336,8 @@ impl StateStore {
         }
     }
 
-    fn read(&self, stored: &Stored) -> Result<(AppliedState, LogPositionForm), StateStoreError> {
+    /// Reads the state in a snapshot file, and its position.
+    pub(crate) fn read(&self, stored: &Stored) -> Result<(AppliedState, LogPositionForm), StateStoreError> {
         let reader = self.snapshots.read(stored)?;
         let place: LogPositionForm = codec::decode(reader.head())?;
         Ok((AppliedState::new(state_of(reader, &codec::decode)?, place.last, place.membership.clone()), place))

@@ -90,6 +90,7 @@ remedies! {
         RecordsCrowded => "it needs thousands of closed windows, so its test is that of the ledger's maxima",
         ResourcesUnreadable => "it needs a later release than the one under test",
         ProtectionIneffective => "it needs the data of an earlier release, so its test is in `upgrade::lenient`",
+        MigrationUnfinished => "it needs the data of an earlier release, so its test is in `upgrade::clusters`",
         UnsupportedMix => "it needs the programs of a release before the last, so its test is that of the health rules",
     }
 }

@@ -62,6 +62,7 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
             cipher: raft::DirectoryCipher::PLAIN,
         },
         expect_data: false,
+        level_min: 0,
         peers: told_peers(&seat),
         dial: network::dial(&seat, timing.dial),
         timing,

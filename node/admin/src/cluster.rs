@@ -292,13 +292,24 @@ impl Cluster for Admin {
     ) -> Result<Response<FinalizeUpgradeReply>, Status> {
         let caller = caller(&request)?;
         let write = Write::new(request.into_inner().write)?;
-        let level = machine::FEATURE_LEVEL_MAX;
         let view = self.read().await?;
         let before = view.registry.feature_level;
-        self.health.upgrade_reviews().of(&view).await?.check()?;
+        let review = self.health.upgrade_reviews().of(&view).await?;
+        // A cluster that is being migrated takes no corrections. So it goes to the lowest level that is served, where
+        // health names the resources, and they block only the next step.
+        if view.registry.is_servable() && !self.is_retry(&write) {
+            review.check()?;
+        }
+        let level = if review.unprotected.is_empty() { machine::FEATURE_LEVEL_MAX } else { machine::FEATURE_LEVEL_MIN };
         let done = self.write(&caller, &write, Command::RaiseFeatureLevel { level }).await?;
         let enabled_features = features(before, level);
-        Ok(Response::new(FinalizeUpgradeReply { result: Some(done.result()), feature_level: level, enabled_features }))
+        let mut result = done.result();
+        if level < machine::FEATURE_LEVEL_MAX {
+            let notice = "the cluster serves again, but some protections do not apply as written: correct the resources \
+                          that `quoratectl cluster health` names, then finalize again";
+            result.notices.push(notice.to_owned());
+        }
+        Ok(Response::new(FinalizeUpgradeReply { result: Some(result), feature_level: level, enabled_features }))
     }
 }
 

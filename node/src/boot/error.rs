@@ -1,6 +1,7 @@
 //! Why a node does not start or does not keep running, and whether another start can help.
 
 use crate::{admin_log::AdminLogError, directory::DirectoryError};
+use machine::{FEATURE_LEVEL_MIN, feature::RELEASES};
 use pki::{PkiError, enrol::newcomer::JoinError};
 use std::{net::SocketAddr, path::PathBuf};
 
@@ -43,6 +44,21 @@ pub enum BootError {
         folder: PathBuf,
         /// A description of the mismatch.
         message: String,
+    },
+    /// The data is below the levels at which this release serves, and is not migrated.
+    #[error(
+        "{}: the data is at feature level {level}, and this release serves only from level {FEATURE_LEVEL_MIN}. Nothing was \
+         changed. To upgrade without downtime, reinstall the release that this node ran, and go through each release up to \
+         {}, with `quoratectl cluster finalize-upgrade` after each. Otherwise stop all nodes, run `quorate migrate` on each, \
+         and start them (see docs/upgrade.md)",
+        .folder.display(),
+        previous_version()
+    )]
+    OldLevel {
+        /// The data directory.
+        folder: PathBuf,
+        /// The feature level of its data.
+        level: u32,
     },
     /// An address cannot be bound.
     #[error("cannot listen on {address} (the setting {setting}): {source}")]
@@ -87,6 +103,17 @@ impl BootError {
     /// Whether the node has no usable data. It then needs an operator, and each further start would fail in the same way.
     #[must_use]
     pub const fn lacks_data(&self) -> bool {
-        matches!(self, Self::NotPrepared { .. } | Self::Mixed { .. } | Self::Raft(raft::StartError::Damaged(_)))
+        matches!(
+            self,
+            Self::NotPrepared { .. }
+                | Self::Mixed { .. }
+                | Self::OldLevel { .. }
+                | Self::Raft(raft::StartError::Damaged(_))
+        )
     }
+}
+
+const fn previous_version() -> &'static str {
+    let [.., previous, _] = RELEASES;
+    previous.version
 }

@@ -53,10 +53,10 @@ pub(super) async fn report(condition: Arc<Condition>) {
     }
 }
 
-/// Whether a node in this condition is serving, or has waited long enough for the rest of the cluster.
+/// Whether a node in this condition is serving, waits for an operator, or has waited long enough for the others.
 fn counts_as_started(condition: Result<(), NotReady>, waits_since: &mut Option<Instant>, now: Instant) -> bool {
     match condition {
-        Ok(()) => true,
+        Ok(()) | Err(NotReady::Migrating) => true,
         Err(NotReady::CatchingUp | NotReady::Isolated) => {
             now.duration_since(*waits_since.get_or_insert(now)) >= MAJORITY_TIMEOUT
         }

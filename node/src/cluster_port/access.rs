@@ -180,6 +180,27 @@ pub const fn access(method: Method) -> MethodAccess {
     }
 }
 
+/// Whether a method works while the cluster is below the feature levels at which this release serves. No other write is
+/// proposed there, because it would be applied by the rules of an old level.
+#[must_use]
+pub const fn works_in_migration(method: Method) -> bool {
+    match access(method) {
+        MethodAccess::Leader
+        | MethodAccess::Session
+        | MethodAccess::Member
+        | MethodAccess::Voter
+        | MethodAccess::Read(_) => true,
+        MethodAccess::Anyone => false,
+        MethodAccess::Write(_) => matches!(
+            method,
+            Method::ClusterProveMembership
+                | Method::DatesAcceptDate
+                | Method::MembersRemove
+                | Method::ClusterFinalizeUpgrade
+        ),
+    }
+}
+
 /// Whether a provisioner may call this method too. Its role ranks below all others, so it is denied every other method.
 ///
 /// INVARIANT: each service method listed here confines a provisioner to the consumers of `api`, with a check from

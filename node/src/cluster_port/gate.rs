@@ -8,7 +8,7 @@ mod revocable;
 use super::{
     ConnectedPeer, PeerCertificate,
     accept::AnonymousRequest,
-    access::{MethodAccess, TeamScope, access, admits_provisioners, team_scope},
+    access::{MethodAccess, TeamScope, access, admits_provisioners, team_scope, works_in_migration},
 };
 use crate::admin_log::{AdminLog, CallChannel, CallRecord};
 use admin;
@@ -134,12 +134,37 @@ impl Gate {
         }
     }
 
+    /// Fails while the cluster waits for the end of a migration. A node without a lease may only lag behind that end.
+    fn refuse_in_migration(&self) -> Result<(), Problem> {
+        let is_old = |view: Arc<View>| view.registry.is_initialized() && !view.registry.is_servable();
+        if !is_old(self.raft.view()) {
+            return Ok(());
+        }
+        if self.raft.local().authority_ms == 0 {
+            return Err(Problem::new(Code::Unavailable, "behind", "this node has not caught up with the cluster")
+                .hint("ask another node, or try again shortly"));
+        }
+        // As in `view_for`, only a view from after the check of the lease is current.
+        if is_old(self.raft.view()) {
+            return Err(Problem::refused(
+                "feature_level",
+                "the cluster takes no changes until its migration has ended",
+            )
+            .hint("an admin ends it with `quoratectl cluster finalize-upgrade`"));
+        }
+        Ok(())
+    }
+
     /// Admits or rejects a request. For a response to an operator that is streamed or waits for the admin log, also
     /// returns a check to repeat before each part.
     fn admit(&self, method: Option<Method>, request: &mut http::Request<Body>) -> Result<Option<AccessCheck>, Status> {
         let peer = request.extensions().get::<ConnectedPeer>();
         let view = self.view_for(peer)?;
-        match decide(method, peer, &self.this, &view, self.raft.date().presumed())? {
+        let admitted = decide(method, peer, &self.this, &view, self.raft.date().presumed())?;
+        if !method.is_some_and(works_in_migration) {
+            self.refuse_in_migration()?;
+        }
+        match admitted {
             Admitted::Anonymous => Ok(None),
             Admitted::Node(id) => {
                 let caller = raft::PeerIdentity(id);

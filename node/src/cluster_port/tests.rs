@@ -186,6 +186,7 @@ impl Port {
                 cipher: raft::DirectoryCipher::PLAIN,
             },
             expect_data: false,
+            level_min: 0,
             peers: Vec::new(),
             timing: raft::Timing::default(),
             maintenance: raft::Maintenance { disk_low_bytes: 0, ..raft::Maintenance::default() },

@@ -4,6 +4,7 @@
 //! - `ports`: picks free ports.
 //! - `home`: the layout of dev's data directory.
 //! - `children`: the node processes.
+//! - `migration`: migrates a cluster of an old release.
 //! - `operator`: calls the cluster as its first operator.
 //! - `example`: the resource file that is written if none is given.
 //! - `source`: reads a resource file, and notices when it is saved.
@@ -19,6 +20,7 @@ mod echo;
 mod example;
 mod failures;
 mod home;
+mod migration;
 mod operator;
 mod ports;
 mod ready;
@@ -275,13 +277,18 @@ async fn begin(home: &DevDirectory, layout: &Layout, children: &mut Children) ->
 /// Starts the nodes of an existing cluster.
 async fn resume(home: &DevDirectory, layout: &Layout, children: &mut Children) -> Result<DevOperator, DevError> {
     home.issue_gateway_certificate(SystemClock)?;
+    let may_be_old = migration::prepare(home, layout, children).await?;
     for node in &layout.nodes {
         children.start(node.id)?;
+    }
+    let operator = DevOperator::of(home, layout)?;
+    if may_be_old {
+        migration::finish(&operator).await?;
     }
     for node in &layout.nodes {
         children.wait_ready(layout, node.id, START_TIMEOUT).await?;
     }
-    DevOperator::of(home, layout)
+    Ok(operator)
 }
 
 /// Reports when a node's process exits, and restarts it if `--restart` was given. Returns when no node is left.

@@ -1,4 +1,7 @@
-//! `quorate migrate`: converts a data directory of the first layout (commit 8528e00). That release did not register the
+//! `quorate migrate`: lets a stopped node start with data below [`FEATURE_LEVEL_MIN`]. It replays the data, and marks the
+//! directory. The level stays until an operator raises it: `boot/migration.rs` says why.
+//!
+//! Only a directory of the first layout (commit 8528e00) is also rewritten. That release did not register the
 //! members' public keys, and a certificate from the cluster's CA proves too little, because removed voters have the CA
 //! key. So the operator carries the nodes' certificates from machine to machine, and no key is learned over the network.
 //!
@@ -7,16 +10,16 @@
 
 use crate::{
     config::{NodeConfig, WrittenSettings},
-    directory::{self, DirectoryError, FIRST_ENTRY},
+    directory::{self, Directory, DirectoryError, FIRST_ENTRY},
 };
-use machine::{Registry, member::NodeId};
+use machine::{FEATURE_LEVEL_MIN, Registry, member::NodeId};
 use pki::{
     PkiError,
     certificate::{CertificateSubject, is_signed_by, public_key, read_all, speaker, to_pem},
     identity::{NodeIdentity, Origin},
     store::{Permissions, Store, private_folder, write},
 };
-use raft::{FirstLayoutInitialize, Folders, Migration, StartError};
+use raft::{FirstLayoutInitialize, Folders, Migration, Recovered, StartError};
 use resources::compile::Compiled;
 use std::{
     collections::BTreeMap,
@@ -39,14 +42,14 @@ pub struct MigrateArgs {
     /// Node settings file (TOML).
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Print this node's certificate, without its key, and change nothing (first step).
+    /// Print this node's certificate, without its key, and change nothing. Only for data of commit 8528e00.
     #[arg(long, conflicts_with_all = ["certificates", "without"])]
     pub print_certificate: bool,
-    /// File with the certificates of all members (second step). Use the same file on every node. A cluster of one node
-    /// needs none.
+    /// File with the certificates of all members, for data of commit 8528e00. Use the same file on every node. A cluster
+    /// of one node needs none.
     #[arg(long, value_name = "FILE")]
     pub certificates: Option<PathBuf>,
-    /// ID of a member that is permanently gone, and has no certificate in the file. Can be repeated.
+    /// ID of a member that is permanently gone, and so has no certificate in the file. Can be repeated.
     #[arg(long, value_name = "ID")]
     pub without: Vec<NodeId>,
     /// Settings of the node.
@@ -87,17 +90,38 @@ pub fn migrate(settings: &NodeConfig, options: &MigrateArgs) -> Result<String, M
     if options.print_certificate {
         return Ok(to_pem(&certificate));
     }
-    let Some(identity) = NodeIdentity::of_first_layout(&data.identity()) else {
-        NodeIdentity::load(&data.identity())?;
-        finish(&data)?;
-        return Ok(format!("{} needs no migration.\n", data.path().display()));
-    };
-    let own_key = public_key(&certificate)?;
+    let directory = Directory { data, cipher, store, identity: None };
+    if let Some(identity) = NodeIdentity::of_first_layout(&directory.data.identity()) {
+        convert_first_layout(&directory, &identity, public_key(&certificate)?, options)?;
+    }
+    let identity = NodeIdentity::load(&directory.data.identity())?;
+    let identity = identity.ok_or_else(|| unfit("is not the data directory of a node"))?;
+    finish(&directory.data)?;
+
+    let registry = Recovered::read(&directory.folders())?.state.registry;
+    let first_level = directory.first_entry()?.map(|first| first.feature_level);
+    let level = if registry.is_initialized() { Some(registry.feature_level) } else { first_level };
+    if level.is_none_or(|level| level >= FEATURE_LEVEL_MIN) {
+        return Ok(format!("{} needs no migration.\n", directory.path().display()));
+    }
+    directory.mark_migrated()?;
+    Ok(report(&identity, &registry, &directory.data, &options.without))
+}
+
+/// Rewrites a directory of the first layout, and gives the members their public keys.
+fn convert_first_layout(
+    directory: &Directory,
+    identity: &NodeIdentity,
+    own_key: Vec<u8>,
+    options: &MigrateArgs,
+) -> Result<(), MigrateError> {
+    let data = &directory.data;
+    let unfit = |why: &str| MigrateError::Unfit(data.path().to_owned(), why.to_owned());
     let keys = match &options.certificates {
-        Some(file) => read_keys(file, &identity, &own_key, &store)?,
+        Some(file) => read_keys(file, identity, &own_key, &directory.store)?,
         None => BTreeMap::from([(identity.node, own_key.clone())]),
     };
-    let migration = Migration::read(&old_folders(&data), &keys)?;
+    let migration = Migration::read(&old_folders(data), &keys)?;
     let registry = migration.recovered().state.registry;
     if !registry.is_initialized() && (identity.took_part || identity.origin == Origin::Join) {
         return Err(unfit("holds no state of its cluster: remove the node, empty the directory and join again"));
@@ -106,12 +130,10 @@ pub fn migrate(settings: &NodeConfig, options: &MigrateArgs) -> Result<String, M
         check_members(registry, &keys, &options.without).map_err(|why| unfit(&why))?;
     }
 
-    set_aside(&data)?;
-    migration.write(&directory::folders(&data, &cipher))?;
-    convert_first_entry(&data, own_key)?;
-    identity.save(&data.identity())?;
-    finish(&data)?;
-    Ok(report(&identity, &registry, &data, &options.without))
+    set_aside(data)?;
+    migration.write(&directory.folders())?;
+    convert_first_entry(data, own_key)?;
+    Ok(identity.save(&data.identity())?)
 }
 
 /// Where the old log and state are, also after an interrupted migration.
@@ -221,11 +243,13 @@ fn finish(data: &DataDir) -> Result<(), PkiError> {
 }
 
 fn report(identity: &NodeIdentity, registry: &Registry, data: &DataDir, gone: &[NodeId]) -> String {
-    let mut lines = vec![
-        format!("Node {} ({}) is migrated, at revision {}.", identity.node, identity.name, registry.revision),
-        format!("Its old data is in {}. Delete that when the cluster works.", data.path().join(FINISHED).display()),
-        "When all nodes are migrated, start them and run:\n".to_owned(),
-    ];
+    let mut lines =
+        vec![format!("Node {} ({}) is migrated, at revision {}.", identity.node, identity.name, registry.revision)];
+    let old_data = data.path().join(FINISHED);
+    if old_data.exists() {
+        lines.push(format!("Its old data is in {}. Delete that when the cluster works.", old_data.display()));
+    }
+    lines.push("When all nodes are migrated, start them. They serve no request until you run:\n".to_owned());
     let gone = gone.iter().filter(|id| registry.members.contains_key(*id));
     lines.extend(gone.map(|id| format!("  quoratectl members remove {id}")));
     lines.push("  quoratectl cluster finalize-upgrade".to_owned());

@@ -36,9 +36,10 @@ use crate::{
 use clock::SystemClock;
 use ledger::RestoredLedger;
 use machine::{
-    Actor, Command, Name, Outcome, ProposalRejection, Registry, RequestId, Wall,
+    Actor, Command, FEATURE_LEVEL_MIN, Name, Outcome, ProposalRejection, Registry, RequestId, Wall,
     command::{Initialize, Restore},
     lineage::{Fork, ForkOrigin},
+    member::MemberSpec,
     secret::SealingKeyId,
 };
 use pki::{
@@ -117,7 +118,8 @@ pub fn restore(
     let (plan, mut restored, keys) = plan(target, copies, warnings, clock)?;
     let carry_over = |restored: &mut Recovered| {
         keys.sealing.iter().try_for_each(|key| directory.store.save_sealing_key(key))?;
-        carry_over(&plan, restored, clock)
+        let fork = carry_over(&plan, restored, clock)?;
+        raise_level(restored, settings.member_spec(), &plan.admin, clock).map(|()| fork)
     };
     let (member, fork) = match target {
         RestoreTarget::SameCluster { is_confirmed } => {
@@ -181,6 +183,13 @@ fn plan(
             (new.operator.clone(), quotas, ledger)
         }
     };
+    if !backup.registry.is_servable() {
+        warnings.push(format!(
+            "The data is at feature level {}, and continues at level {FEATURE_LEVEL_MIN}, which can reject more requests. \
+             Read the upgrade notes of the releases in between, and check `quoratectl cluster health` after the start.",
+            backup.registry.feature_level
+        ));
+    }
     let keys = FoundKeys::of([keys].into_iter().chain(other_keys), &backup.registry)?;
     let plan = RestorePlan {
         index: restored.index(),
@@ -269,6 +278,19 @@ fn carry_over(plan: &RestorePlan, restored: &mut Recovered, clock: SystemClock) 
     let origin = ForkOrigin { parent: &backup.registry, index: plan.index, others: &others };
     let now = state.at.wall.max(Wall(clock.utc_ms()));
     Ok(state.begin_history(origin, random()?, now))
+}
+
+/// Raises a state that this release would not serve. It has one member, so no other release has to read the entry. This
+/// comes last, because what is taken over from the other copies is in the terms of the old level.
+fn raise_level(restored: &mut Recovered, spec: MemberSpec, admin: &Name, clock: SystemClock) -> Result<(), InitError> {
+    if restored.state.registry.is_servable() {
+        return Ok(());
+    }
+    // A surviving member has last reported the level of its old release.
+    if let Some(id) = restored.state.registry.members.keys().next().copied() {
+        apply(restored, clock, Actor::Node(id), Command::UpdateMember { id, spec })?;
+    }
+    apply(restored, clock, Actor::Operator(admin.clone()), Command::RaiseFeatureLevel { level: FEATURE_LEVEL_MIN })
 }
 
 impl FoundKeys {

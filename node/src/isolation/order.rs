@@ -37,6 +37,7 @@ pub(super) enum OrderReply {
     Done,
     HasLease,
     NoMember,
+    OldLevel,
     Unsaved,
 }
 
@@ -75,6 +76,9 @@ pub fn give(folder: &Path, duration: Span) -> anyhow::Result<String> {
         )),
         OrderReply::HasLease => bail!("this node has a lease and serves all routes: the command is for an outage"),
         OrderReply::NoMember => bail!("this node was removed or has no state yet, so it serves nothing: let it join"),
+        OrderReply::OldLevel => {
+            bail!("this node serves nothing until its migration has ended with `quoratectl cluster finalize-upgrade`")
+        }
         OrderReply::Unsaved => bail!("{shown}: the node cannot record the command for the audit log: see its log"),
     }
 }

@@ -87,7 +87,7 @@ async fn watch_leadership(raft: raft::Handle, publish: watch::Sender<Option<Caug
     let mut caught_up_in = None;
     loop {
         let (local, view) = (raft.local(), raft.view());
-        let leads = local.role == RaftRole::Leader && view.registry.is_initialized();
+        let leads = local.role == RaftRole::Leader && view.registry.is_servable();
         let term = CaughtUpTerm { term: local.term, feature_level: view.registry.feature_level };
         let leading = (leads && caught_up_in == Some(local.term)).then_some(term);
         publish.send_if_modified(|before| std::mem::replace(before, leading) != leading);

@@ -47,6 +47,9 @@ pub enum NotReady {
     /// voter that the leader has not replicated to yet.
     #[error("the node has not caught up with the cluster yet")]
     CatchingUp,
+    /// The node has caught up, and the cluster is below the feature levels at which it serves.
+    #[error("the cluster is being migrated: run `quoratectl cluster finalize-upgrade`")]
+    Migrating,
     /// The node holds no lease: it has not heard from a leader with a majority for longer than a lease lasts.
     #[error("the node is isolated: no leader is reachable")]
     Isolated,
@@ -68,6 +71,7 @@ impl NotReady {
         match self {
             Self::Starting => "starting",
             Self::CatchingUp => "catching_up",
+            Self::Migrating => "migrating",
             Self::Isolated => "isolated",
             Self::Removed => "removed",
             Self::Failed => "failed",
@@ -133,6 +137,10 @@ impl Condition {
             || (local.authority_ms == 0 && raft.allowances().outage().is_removed())
         {
             return Err(NotReady::Removed);
+        }
+        let view = raft.view();
+        if local.authority_ms > 0 && view.registry.is_initialized() && !view.registry.is_servable() {
+            return Err(NotReady::Migrating);
         }
         if !self.gateway.get().is_some_and(gateway::GatewayHandle::knows_targets) || raft.lease().expiry_us() == 0 {
             return Err(NotReady::CatchingUp);

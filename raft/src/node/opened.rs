@@ -3,11 +3,14 @@
 use crate::{
     adapt::{log::RaftLog, lost_entries::LostEntries},
     applied::AppliedState,
+    codec,
     environment::Environment,
+    offline,
     start::{Folders, StartError},
     state_store::{StateStore, StateStoreError},
 };
 use futures::{FutureExt, future::BoxFuture};
+use machine::member::NodeId;
 use std::sync::Arc;
 
 /// The log and state loaded from disk.
@@ -20,7 +23,12 @@ pub(super) struct Opened {
 }
 
 /// Loads the log and the state from disk, and checks that they are consistent.
-pub(super) fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Result<Opened, StartError> {
+pub(super) fn open(
+    folders: &Folders,
+    environment: &Environment,
+    expect_data: bool,
+    (node, level_min): (NodeId, u32),
+) -> Result<Opened, StartError> {
     let settings = storage::LogSettings { key: folders.cipher.data_key().cloned(), ..storage::LogSettings::default() };
     let (store, stepper) = match environment {
         Environment::System => (storage::Log::open(&folders.log, settings).map_err(StateStoreError::from)?, None),
@@ -38,6 +46,7 @@ pub(super) fn open(folders: &Folders, environment: &Environment, expect_data: bo
         tracing::info!(bytes = store.torn_bytes(), "an incomplete write from the last run was truncated from the log");
     }
     let purged = store.purged().map_or(0, |(index, _)| index);
+    let entries = store.clone();
     let (log, stepping) = match stepper {
         None => (RaftLog::new(store), None),
         Some((stepper, pause)) => {
@@ -60,7 +69,41 @@ pub(super) fn open(folders: &Folders, environment: &Environment, expect_data: bo
             folders.snapshots.display()
         )));
     }
+    // Damage is left to the start itself, which names it or gets around it.
+    if let Ok(Some(level)) = old_level(&entries, folders, (&state_store, &applied), node, level_min) {
+        return Err(StartError::OldLevel(level));
+    }
     Ok(Opened { log, stepping, state_store: Arc::new(state_store), applied })
+}
+
+/// The feature level of the node's data, if it is below `level_min`. Writes nothing.
+///
+/// The entry that raised the level can be after the checkpoint, and even after the committed marker, which is not synced.
+/// So an older state is advanced through the whole log.
+fn old_level(
+    log: &storage::Log,
+    folders: &Folders,
+    (state_store, checkpoint): (&StateStore, &AppliedState),
+    node: NodeId,
+    level_min: u32,
+) -> Result<Option<u32>, StartError> {
+    let is_old = |applied: &AppliedState| applied.state.registry.feature_level < level_min;
+    if !is_old(checkpoint) {
+        return Ok(None);
+    }
+    let mut newest = match state_store.newest().filter(|held| held.stored.index > checkpoint.index()) {
+        Some(held) => state_store.read(&held.stored)?.0,
+        None => checkpoint.clone(),
+    };
+    offline::for_each_entry(log, folders, newest.last, codec::decode, |entry| {
+        if is_old(&newest) {
+            newest = offline::advance(std::mem::take(&mut newest), &entry);
+        }
+    })?;
+    let registry = &newest.state.registry;
+    // A new member replays the cluster's past. Until it reaches its own admission, it cannot know the present level.
+    let is_admitted = node < registry.next_member;
+    Ok((is_admitted && is_old(&newest)).then_some(registry.feature_level))
 }
 
 impl From<StateStoreError> for StartError {

@@ -275,6 +275,7 @@ impl Cluster {
             spec: self.spec(id),
             folders: folders(&self.seats[&id].dir),
             expect_data: false,
+            level_min: 0,
             peers,
             timing: self.timing.clone(),
             maintenance: self.maintenance.clone(),

@@ -28,6 +28,8 @@ pub(super) struct HealthFacts {
     /// The members, and leaving ones that still vote.
     pub nodes: Vec<NodeFacts>,
     pub has_leader: bool,
+    /// The cluster's feature level, if this release does not serve at it.
+    pub old_level: Option<u32>,
     /// The timing of the node that was asked.
     pub timing: raft::Timing,
     pub voters_wanted: usize,
@@ -162,6 +164,11 @@ impl HealthFacts {
                 .map_or_else(|| "this node".to_owned(), |it| it.name.to_string()),
             nodes: nodes.filter(|node| !node.is_leaving || node.role >= NodeRole::Voter).collect(),
             has_leader: settled.is_some(),
+            // A node without a lease may only lag behind the raise.
+            old_level: (raft.local().authority_ms > 0)
+                .then(|| raft.view())
+                .filter(|current| !current.registry.is_servable())
+                .map(|current| current.registry.feature_level),
             timing: raft.timing().clone(),
             voters_wanted: usize::from(registry.settings.voters),
             eligible: registry.members.values().filter(|member| member.standing == MemberStanding::Eligible).count(),

@@ -8,7 +8,7 @@ mod tests;
 
 use super::facts::{HealthFacts, NodeFacts, NodeRole};
 use machine::usage_ledger::RecordCrowding;
-use machine::{cap::MEMBERS_MAX, settings::Settings};
+use machine::{FEATURE_LEVEL_MIN, cap::MEMBERS_MAX, settings::Settings};
 use pki::{certificate::Validity, outside::time};
 use proto::{
     admin::HealthProblem,
@@ -30,8 +30,6 @@ const JOIN_MS: u64 = MINUTE_MS;
 const ROTATION_MS: u64 = 2 * MINUTE_MS;
 /// Fewer requests a minute without a route are stray ones.
 const UNROUTED_MIN: u64 = 3;
-/// The feature level of 0.15.0, the oldest release that runs beside this one.
-const PEER_LEVEL_MIN: u32 = 27;
 /// Maximum problems with one code: one for each member.
 const PER_CODE_MAX: usize = MEMBERS_MAX;
 
@@ -80,6 +78,10 @@ fn consensus(facts: &HealthFacts, found: &mut FoundProblems) {
         };
         found.add(Code::NoLeader, "", format!("{} reaches no leader, so nothing can be changed: {why}", facts.here));
         return;
+    }
+    if let Some(level) = facts.old_level {
+        let message = format!("the cluster is at feature level {level}, so its upgraded nodes serve no request");
+        found.add(Code::MigrationUnfinished, "", message);
     }
     let missing: Vec<&str> =
         facts.voters().filter(|node| !node.is_reachable || node.entries_behind > 0).map(|node| &*node.name).collect();
@@ -141,7 +143,7 @@ fn nodes(facts: &HealthFacts, found: &mut FoundProblems) {
     for node in facts.nodes.iter().filter(|node| !node.is_leaving) {
         let name = &node.name;
         // Without a leader, an upgraded node cannot report its new release.
-        if let (version, ..PEER_LEVEL_MIN) = &node.release
+        if let (version, ..FEATURE_LEVEL_MIN) = &node.release
             && facts.has_leader
             && node.is_reachable
         {

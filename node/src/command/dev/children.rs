@@ -72,8 +72,8 @@ impl Children {
         self.running.is_empty()
     }
 
-    /// Runs a command for a node and waits for it to finish.
-    pub(super) async fn perform(&self, node: u64, arguments: &[&str]) -> Result<(), DevError> {
+    /// Runs a command for a node and waits for it to finish. Returns its output.
+    pub(super) async fn perform(&self, node: u64, arguments: &[&str]) -> Result<String, DevError> {
         let folder = self.folder(node)?;
         let output = self
             .command(folder, arguments)
@@ -83,7 +83,7 @@ impl Children {
             .await
             .map_err(|source| DevError::System { what: "starting a node's process", source })?;
         if output.status.success() {
-            return Ok(());
+            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
         let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         Err(DevError::Node { node, message })

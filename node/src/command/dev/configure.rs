@@ -125,8 +125,7 @@ impl<'d> DevConfiguration<'d> {
         if !is_new && (!is_given || self.has_example(&options).await?) {
             return Ok(None);
         }
-        options.allows_all_paths = options.upstream.is_some()
-            && machine::Feature::PathForms.is_at(self.operator.status().await?.feature_level);
+        options.allows_all_paths = options.upstream.is_some();
         let text = options.resources(layout)?;
         if let Ok(there) = std::fs::read_to_string(&file)
             && there != text

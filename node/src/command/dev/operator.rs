@@ -9,8 +9,8 @@ use pki::{PkiError, certificate::read_all, dial::dial_with, random, trust::clien
 use prost::Message;
 use proto::admin::{
     ApplyReply, ApplyRequest, CreateJoinTokenRequest, CreateKeyRequest, ExplainReply, ExplainRequest, FailedRequest,
-    ListFailuresRequest, ListResourcesRequest, Place, Problem, ResourceFile, ResourceName, ShowKeyRequest, StatusReply,
-    StatusRequest, WriteOptions, cluster_client::ClusterClient, keys_client::KeysClient,
+    FinalizeUpgradeRequest, ListFailuresRequest, ListResourcesRequest, Place, Problem, ResourceFile, ResourceName,
+    ShowKeyRequest, StatusReply, StatusRequest, WriteOptions, cluster_client::ClusterClient, keys_client::KeysClient,
     requests_client::RequestsClient, resources_client::ResourcesClient,
 };
 use rustls::ClientConfig;
@@ -122,6 +122,16 @@ impl DevOperator {
                 ..CreateKeyRequest::default()
             };
             Ok(KeysClient::new(channel).create(request).await?.into_inner().key)
+        })
+        .await
+    }
+
+    /// Raises the feature level, and returns the new one.
+    pub(super) async fn finalize_upgrade(&self) -> Result<u32, DevError> {
+        let write = Some(write()?);
+        self.ask(async |channel| {
+            let request = FinalizeUpgradeRequest { write: write.clone() };
+            Ok(ClusterClient::new(channel).finalize_upgrade(request).await?.into_inner().feature_level)
         })
         .await
     }

@@ -81,6 +81,7 @@ fn every_code_has_facts_that_cause_it() {
             // `quoratectl` finds this one.
             Code::NoResponse => continue,
             Code::NoLeader => ("", |it| it.has_leader = false),
+            Code::MigrationUnfinished => ("", |it| it.old_level = Some(26)),
             Code::WritesBlocked => ("n1", |it| report(it, 1).disk_low = true),
             Code::StatesDiffer => ("n3", |it| job(it, 1).differing.push("n3".into())),
             Code::CaKeyUnavailable => ("", |it| {
