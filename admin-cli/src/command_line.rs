@@ -17,7 +17,7 @@ mod verbs;
 pub use consumers::{ConsumerPage, ConsumerUpdate, ConsumersVerb, NewConsumer};
 pub use files::{Apply, Diff, OwnerArgs, ResourceFiles, Validate, VariableArgs};
 pub use history::{HistoryQuery, Rollback};
-pub use keys::{KeysVerb, RenewKeys, RotateKey};
+pub use keys::{KeysVerb, RenewKeys, RotateKey, UpdateKey};
 pub use limits::{InFlightAmount, LimitGrant, LimitOverride, LimitReport, LimitTakeBack, LimitUsage, LimitsVerb};
 pub use nodes::{
     ClusterVerb, JoinTokenVerb, LosingVote, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb,

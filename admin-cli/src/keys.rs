@@ -1,6 +1,7 @@
 //! `quoratectl keys`: API keys. A secret is printed once, by the command that created it.
 
 mod csv;
+pub mod edit;
 mod export;
 mod import;
 mod listing;
@@ -8,7 +9,7 @@ mod renew;
 mod users;
 mod uses;
 
-use crate::command_line::{KeysVerb, RotateKey};
+use crate::command_line::{KeysVerb, RotateKey, UpdateKey};
 use crate::exit::Failure;
 use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
@@ -18,7 +19,7 @@ use clap::ValueEnum;
 use proto::admin::keys_client::KeysClient;
 use proto::admin::{
     CreateKeyReply, CreateKeyRequest, KeyInfo, ListKeysReply, ListKeysRequest, RevokeKeyRequest, RotateKeyRequest,
-    ShowKeyRequest,
+    ShowKeyRequest, WriteResult,
 };
 use serde::Serialize;
 use std::path::Path;
@@ -80,6 +81,19 @@ pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Fai
             secret(rotate(session, &request).await?, "New secret of key", quiet)
         }
         KeysVerb::Renew(which) => renew::run(session, which).await,
+        KeysVerb::Update(UpdateKey { id, name, scopes, no_scopes }) => {
+            let id = resolve(session, &id).await?;
+            let result = edit::update(session, &id, name, scopes.or_else(|| no_scopes.then(Vec::new))).await?;
+            Ok(changed(id, "updated", result))
+        }
+        KeysVerb::Pause { id } => {
+            let id = resolve(session, &id).await?;
+            edit::set_paused(session, &id, true).await.map(|result| changed(id, "paused", result))
+        }
+        KeysVerb::Resume { id } => {
+            let id = resolve(session, &id).await?;
+            edit::set_paused(session, &id, false).await.map(|result| changed(id, "resumed", result))
+        }
         KeysVerb::Revoke { id } => {
             let id = resolve(session, &id).await?;
             if session.asks() {
@@ -225,6 +239,8 @@ struct KeyData {
     created_at: Option<String>,
     expires_at: Option<String>,
     revoked_at: Option<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    paused_by: String,
     previous_expires_at: Option<String>,
     imported: bool,
     basic: bool,
@@ -251,6 +267,7 @@ impl From<KeyInfo> for KeyData {
             created_at: moment::text(key.created_at_ms),
             expires_at: moment::text(key.expires_at_ms),
             revoked_at: moment::text(key.revoked_at_ms),
+            paused_by: key.paused_by,
             previous_expires_at: moment::text(key.previous_expires_at_ms),
             imported: key.imported,
             basic: key.basic,
@@ -299,6 +316,7 @@ async fn show(session: &Session, id: String) -> Result<CommandOutput, Failure> {
         ("created", key.created_at.clone().unwrap_or_else(|| "-".into())),
         ("expires", key.expires_at.clone().unwrap_or_else(|| "never".into())),
     ];
+    pairs.extend((!key.paused_by.is_empty()).then(|| ("paused by", key.paused_by.clone())));
     pairs.extend(key.revoked_at.clone().map(|at| ("revoked", at)));
     pairs.extend(key.previous_expires_at.clone().map(|at| ("previous secret valid until", at)));
     pairs.push(("revision", key.revision.to_string()));
@@ -307,12 +325,6 @@ async fn show(session: &Session, id: String) -> Result<CommandOutput, Failure> {
 }
 
 async fn revoke(session: &Session, id: String) -> Result<CommandOutput, Failure> {
-    #[derive(Serialize)]
-    struct Data {
-        id: String,
-        #[serde(flatten)]
-        written: Written,
-    }
     let check = format!("quoratectl keys show {id}; revoking it again is safe");
     let result = session
         .client
@@ -320,8 +332,19 @@ async fn revoke(session: &Session, id: String) -> Result<CommandOutput, Failure>
             keys(channel).revoke(RevokeKeyRequest { write: Some(write), id: id.clone() }).await
         })
         .await?;
+    Ok(changed(id, "revoked", result))
+}
+
+/// The output of a write to one key. `what` completes the sentence "The key is …".
+fn changed(id: String, what: &str, result: WriteResult) -> CommandOutput {
+    #[derive(Serialize)]
+    struct Data {
+        id: String,
+        #[serde(flatten)]
+        written: Written,
+    }
     let written = Written::from(result);
-    let people = vec![Block::Text(format!("Key {id} is revoked.\n{}", written.sentence())), written.table()];
+    let people = vec![Block::Text(format!("Key {id} is {what}.\n{}", written.sentence())), written.table()];
     let notices = written.notices();
-    Ok(CommandOutput::new(Data { id, written }, people).with_notices(notices))
+    CommandOutput::new(Data { id, written }, people).with_notices(notices)
 }

@@ -32,6 +32,9 @@ pub const WRITE_TIMEOUT: &str = "quorate-write-timeout-ms";
 /// The feature level from which a key in its overlap can be extended.
 pub const EXTENDED_SECRETS_LEVEL: u32 = 27;
 
+/// The feature level from which a key can be paused or updated.
+pub const KEY_EDITS_LEVEL: u32 = 28;
+
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
 impl Method {

@@ -31,6 +31,7 @@ const OMITTED: &[(&str, &str)] = &[
     ("addresses/report", "it makes no revision, and `tests/traffic/addresses.rs` has its cases"),
     ("consumers/release", "it changes no resource, and `tests/admin/leaving` has its cases"),
     ("revocations/accept-undated-tokens", "every token has an iat, and the law of consent has its cases"),
+    ("keys/pause keys/resume keys/update", "the gateway's oracle and `tests/admin/key_edits.rs` have their cases"),
     ("cache/purge", "no route has a cache"),
     ("usage/correct cluster/finalize-upgrade", "the stories of `accounts` make it"),
 ];

@@ -12,6 +12,8 @@ pub enum KeyStateArg {
     Active,
     /// The key has expired.
     Expired,
+    /// The key is rejected until it is resumed.
+    Paused,
     /// The key was revoked.
     Revoked,
     /// The key is valid, and so is its previous secret.
@@ -69,6 +71,18 @@ pub enum KeysVerb {
     Rotate(RotateKey),
     /// Rotate and extend all keys that expire soon, and print the new secrets. Intended for scheduled jobs.
     Renew(RenewKeys),
+    /// Change a key's name or scopes. Its secret stays the same.
+    Update(UpdateKey),
+    /// Reject a key on every node until it is resumed.
+    Pause {
+        /// Key ID, or the full key.
+        id: String,
+    },
+    /// Accept a paused key again.
+    Resume {
+        /// Key ID, or the full key.
+        id: String,
+    },
     /// Revoke a key on every node.
     Revoke {
         /// Key ID, or the full key.
@@ -81,7 +95,8 @@ pub enum KeysVerb {
         /// shown only once. The output of `keys export` is accepted too.
         file: PathBuf,
     },
-    /// Print the hashes of the valid keys as JSON lines, for `keys import` in another cluster. Passwords are left out.
+    /// Print the hashes of the valid and paused keys as JSON lines, for `keys import` in another cluster. Passwords are
+    /// left out.
     Export {
         /// Export only this consumer's keys.
         #[arg(long, default_value = "", hide_default_value = true)]
@@ -112,6 +127,23 @@ pub struct RotateKey {
     /// Print only the key to standard output, and the rest to standard error.
     #[arg(short, long, conflicts_with_all = ["finish", "password_stdin"])]
     pub quiet: bool,
+}
+
+/// `keys update`.
+#[derive(Args, Debug)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+pub struct UpdateKey {
+    /// Key ID, or the full key.
+    pub id: String,
+    /// New display name. An empty one removes the name.
+    #[arg(long, group = "change")]
+    pub name: Option<String>,
+    /// Scopes that replace all of the key's. Losing one ends the key's requests in flight.
+    #[arg(long, group = "change", value_delimiter = ',', value_name = "SCOPE,…")]
+    pub scopes: Option<Vec<String>>,
+    /// Remove all scopes.
+    #[arg(long, group = "change", conflicts_with = "scopes")]
+    pub no_scopes: bool,
 }
 
 /// `keys renew`.

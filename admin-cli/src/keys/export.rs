@@ -1,4 +1,4 @@
-//! `quoratectl keys export`: prints the hashes of the valid keys, in the JSON lines that `keys import` reads.
+//! `quoratectl keys export`: prints the hashes of the valid and paused keys, in the JSON lines that `keys import` reads.
 
 use super::keys;
 use crate::exit::Failure;
@@ -13,7 +13,7 @@ pub async fn run(session: &Session, consumer: String) -> Result<CommandOutput, F
     if session.printer.format() != Format::Table {
         return Err(Failure::usage("the export has one format, so it cannot be used with --output", "omit --output"));
     }
-    let mut request = ExportKeysRequest { consumer, after: String::new() };
+    let mut request = ExportKeysRequest { consumer, after: String::new(), with_paused: true };
     let (mut lines, mut passwords, mut rotating) = (Vec::new(), 0_u32, 0_u32);
     loop {
         let page = session.client.read(async |channel| keys(channel).export(request.clone()).await).await?;
@@ -34,8 +34,13 @@ pub async fn run(session: &Session, consumer: String) -> Result<CommandOutput, F
     Ok(CommandOutput::new(Value::Null, Vec::from_iter(text)).with_notices(notices.into_iter().flatten()))
 }
 
-fn line(ExportedKey { consumer, name, scopes, sha256, expires_at_ms, id }: ExportedKey) -> String {
+fn line(ExportedKey { consumer, name, scopes, sha256, expires_at_ms, id, paused_by }: ExportedKey) -> String {
     let expires = moment::text(expires_at_ms);
-    json!({ "id": id, "consumer": consumer, "name": name, "scopes": scopes, "expires": expires, "sha256": sha256 })
-        .to_string()
+    let mut line =
+        json!({ "id": id, "consumer": consumer, "name": name, "scopes": scopes, "expires": expires, "sha256": sha256 });
+    // An older release rejects a line with this field, so only a paused key has it.
+    if let Some(fields) = line.as_object_mut().filter(|_| !paused_by.is_empty()) {
+        fields.insert("paused_by".to_owned(), paused_by.into());
+    }
+    line.to_string()
 }

@@ -49,6 +49,10 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
         return users::run(session, &text, &name).await;
     }
     let rows = parse(&text, &name)?;
+    if rows.iter().any(|row| !row.key.paused_by.is_empty()) {
+        // A node of an older release would ignore the pause.
+        crate::cluster::check_level(session, proto::KEY_EDITS_LEVEL).await?;
+    }
     if rows.len() > BATCH_KEYS {
         // The import may take several writes, so validate all batches before writing the first.
         for batch in rows.chunks(BATCH_KEYS) {
@@ -62,6 +66,7 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
     let (mut existing, mut revoked) = (0, 0);
     let mut last = None;
     let mut kept = Vec::new();
+    let mut wider = Vec::new();
     for batch in rows.chunks(BATCH_KEYS) {
         session.client.restart();
         let request = request(batch);
@@ -72,15 +77,19 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
             })
             .await
             .map_err(|failure| partly(placed(failure, &name, batch), ids.len(), rows.len()))?;
-        let other_secret = HashSet::<&String>::from_iter(&reply.with_other_secret);
-        let differing = batch.iter().zip(&reply.ids).filter(|(_, id)| other_secret.contains(id));
-        kept.extend(differing.map(|(row, id)| Place {
-            file: name.clone(),
-            line: row.line,
-            field: "sha256".to_owned(),
-            message: format!("the key {id} exists with a different secret, which it keeps"),
-            ..Place::default()
-        }));
+        let places = |differing: &[String], field: &str, what: &str| {
+            let differing = HashSet::<&String>::from_iter(differing);
+            let rows = batch.iter().zip(&reply.ids).filter(|(_, id)| differing.contains(id));
+            Vec::from_iter(rows.map(|(row, id)| Place {
+                file: name.clone(),
+                line: row.line,
+                field: field.to_owned(),
+                message: format!("the key {id} exists {what}"),
+                ..Place::default()
+            }))
+        };
+        kept.extend(places(&reply.with_other_secret, "sha256", "with a different secret, which it keeps"));
+        wider.extend(places(&reply.with_more_access, "id", "without this pause or with a further scope, and stays so"));
         ids.extend(reply.ids);
         existing += reply.existing as usize;
         revoked += reply.revoked as usize;
@@ -90,6 +99,9 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
     let imported = ids.len().saturating_sub(existing);
     if !kept.is_empty() {
         return Err(kept_secrets(kept, imported));
+    }
+    if !wider.is_empty() {
+        return Err(kept_access(wider, imported));
     }
     let there = if existing == 0 { String::new() } else { format!(" Already present and unchanged: {existing}.") };
     let people = vec![Block::Text(format!("Keys imported: {imported}.{there}")), Block::Text(written.sentence())];
@@ -107,6 +119,15 @@ fn kept_secrets(mut places: Vec<Place>, imported: usize) -> Failure {
         "if the secret in this cluster must end, run `quoratectl keys revoke ID`, and import a new key in its place";
     places.truncate(PLACES_MAX);
     Failure { places, ..Failure::new(Exit::Refused, "other_secret", message, hint) }
+}
+
+/// The failure for keys that permit more here than in the cluster that exported them.
+fn kept_access(mut places: Vec<Place>, imported: usize) -> Failure {
+    let message =
+        format!("keys that keep more access than the file has: {}; other keys imported: {imported}", places.len());
+    let hint = "if the file is current, run `quoratectl keys pause ID` or `keys update ID --scopes` in this cluster";
+    places.truncate(PLACES_MAX);
+    Failure { places, ..Failure::new(Exit::Refused, "more_access", message, hint) }
 }
 
 fn request(rows: &[Row]) -> ImportKeysRequest {
@@ -196,6 +217,9 @@ struct KeyRecord {
     /// Only in the lines of `keys export`.
     #[serde(default)]
     id: String,
+    /// Only in the lines of `keys export`.
+    #[serde(default)]
+    paused_by: String,
 }
 
 fn parse_json_lines(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
@@ -237,6 +261,7 @@ fn parse_csv(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
             scopes: scopes.filter(|scope| !scope.is_empty()).map(str::to_owned).collect(),
             expires: Some(field("expires")),
             id: String::new(),
+            paused_by: String::new(),
         };
         let columns = row.cells.iter().map(|(name, cell)| (*name, cell.column)).collect();
         found.extend(checked(record, row.line, columns, places));
@@ -276,8 +301,8 @@ fn checked(line: KeyRecord, number: u32, columns: Vec<(&'static str, u32)>, plac
             0
         }
     };
-    let KeyRecord { consumer, name, scopes, id, .. } = line;
-    let key = ImportKey { consumer, name, scopes, sha256, expires_at_ms, id };
+    let KeyRecord { consumer, name, scopes, id, paused_by, .. } = line;
+    let key = ImportKey { consumer, name, scopes, sha256, expires_at_ms, id, paused_by };
     good.then_some(Row { key, line: number, columns })
 }
 
@@ -328,7 +353,7 @@ mod tests {
                 scopes: vec!["read".into(), "write".into()],
                 sha256: SHA.into(),
                 expires_at_ms: 1_893_456_000_000,
-                id: String::new(),
+                ..ImportKey::default()
             }
         );
         assert_eq!((found[1].key.sha256.as_str(), found[1].key.expires_at_ms), (OTHER, 0));

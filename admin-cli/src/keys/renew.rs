@@ -27,7 +27,7 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
     let RenewKeys { ending_within, expires, consumer } = which;
     let until = moment::now_ms().saturating_add(duration::millis(ending_within));
     let found = all(session, ListKeysRequest { consumer, ..ListKeysRequest::default() }, usize::MAX).await?.keys;
-    let is_good = |state: &str| matches!(state, "active" | "rotating");
+    let is_good = |state: &str| matches!(state, "active" | "rotating" | "paused");
     let ending = found.into_iter().filter(|key| is_good(&key.state) && (1..=until).contains(&key.expires_at_ms));
     let (mut renewed, mut extended) = (0, 0);
     let (mut imported, mut skipped) = (Vec::new(), None);
@@ -37,7 +37,7 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
             continue;
         }
         session.client.restart();
-        let extend = key.state == "rotating";
+        let extend = key.state == "rotating" || key.previous_expires_at_ms != 0;
         // A node of an older release would rotate the key instead.
         if extend && let Err(failure) = crate::cluster::check_level(session, proto::EXTENDED_SECRETS_LEVEL).await {
             session.printer.notice(&format!("warning: key {} has two secrets, and was not extended", key.id));

@@ -285,6 +285,18 @@ impl Keys for Node {
         Ok(Response::new(self.write("keys.revoke", &request.write, &request).await?))
     }
 
+    async fn pause(&self, _: Request<proto::admin::PauseKeyRequest>) -> Answer<WriteResult> {
+        Err(Status::unimplemented("tested on real nodes"))
+    }
+
+    async fn resume(&self, _: Request<proto::admin::ResumeKeyRequest>) -> Answer<WriteResult> {
+        Err(Status::unimplemented("tested on real nodes"))
+    }
+
+    async fn update(&self, _: Request<proto::admin::UpdateKeyRequest>) -> Answer<WriteResult> {
+        Err(Status::unimplemented("tested on real nodes"))
+    }
+
     async fn uses(&self, request: Request<KeyUsesRequest>) -> Answer<KeyUsesReply> {
         self.gate("keys.uses", None, &request.into_inner()).await?;
         let node = |node, previous_ms| NodeKeyUses {

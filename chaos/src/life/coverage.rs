@@ -27,6 +27,9 @@ pub const fn method(method: Method) -> Option<Row> {
         Method::KeysImport => Row::Step("import-key"),
         Method::KeysRotate | Method::KeysFinishRotation => Row::Step("rotate-key"),
         Method::KeysRevoke => Row::Step("revoke-key"),
+        Method::KeysPause | Method::KeysResume | Method::KeysUpdate => {
+            Row::Omitted("they take the path of a revocation, and `tests/admin/key_edits.rs` has their cases")
+        }
         Method::RevocationsRevokeTokens => Row::Step("revoke-token"),
         Method::RevocationsAcceptUndatedTokens => Row::Omitted("every token of the run has an iat"),
         Method::RevocationsRevokeCertificate => Row::Step("revoke-certificate"),

@@ -51,6 +51,10 @@ fn treatment(method: Method) -> Option<Treatment> {
             ("keys rotate {rotating} --overlap 30d", ""),
             ("keys renew --ending-within 14d --expires 90d", ""),
         ]),
+        Method::KeysPause | Method::KeysResume => Lines(&[("keys pause {rotating}", "keys resume {rotating}")]),
+        Method::KeysUpdate => {
+            Lines(&[("keys update {keyed} --name new --scopes read", "keys update {keyed} --no-scopes")])
+        }
         Method::KeysFinishRotation => Lines(&[("keys rotate {rotating} --finish", "")]),
         Method::LimitsOverride => Lines(&[
             (

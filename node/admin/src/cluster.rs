@@ -34,6 +34,8 @@ use tonic::{Request, Response, Status};
 /// A member that is further behind is not listed as a spare. Reports are a fraction of a second old.
 const SPARE_LAG_MAX: u64 = 1_000;
 
+const _: () = assert!(proto::KEY_EDITS_LEVEL == Feature::KeyEdits.level(), "clients check this level");
+
 /// Attempts for a write that must be redone, such as a settings change that conflicted with another one.
 const ATTEMPTS_MAX: usize = 8;
 

@@ -2,6 +2,7 @@
 //! derived from the request id, so a retry after a lost response finds the key that the first attempt created.
 
 mod credit;
+mod edit;
 mod transfer;
 
 pub(super) use credit::check_grant;
@@ -27,7 +28,8 @@ use pki::problem::Problem;
 use proto::admin::{
     CreateKeyReply, CreateKeyRequest, ExportKeysReply, ExportKeysRequest, FinishRotationReply, FinishRotationRequest,
     ImportKeysReply, ImportKeysRequest, KeyInfo, KeyUsesReply, KeyUsesRequest, ListKeysReply, ListKeysRequest,
-    RevokeKeyRequest, RotateKeyRequest, ShowKeyRequest, WriteResult, keys_server::Keys,
+    PauseKeyRequest, ResumeKeyRequest, RevokeKeyRequest, RotateKeyRequest, ShowKeyRequest, UpdateKeyRequest,
+    WriteResult, keys_server::Keys,
 };
 use std::collections::BTreeSet;
 use tonic::{Request, Response, Status};
@@ -181,7 +183,7 @@ impl Keys for Admin {
             let done = self.write(&caller, &write, command).await?;
             return Ok(Response::new(written(&done, id, &*self.applied(done.index).await?)));
         }
-        let is_rotating = key.is_some_and(|key| key.state(now(&view, self.raft())) == KeyState::Rotating);
+        let is_rotating = key.is_some_and(|key| has_two_secrets(key, now(&view, self.raft())));
         if is_rotating && request.overlap_ms > 0 && !self.is_retry(&write) {
             let message = "nothing was changed: the key's previous secret is still valid, and this would end it";
             let hint =
@@ -220,6 +222,21 @@ impl Keys for Admin {
         Ok(Response::new(result))
     }
 
+    async fn pause(&self, request: Request<PauseKeyRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        Ok(Response::new(self.pause_key(&caller, request.into_inner()).await?))
+    }
+
+    async fn resume(&self, request: Request<ResumeKeyRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        Ok(Response::new(self.resume_key(&caller, request.into_inner()).await?))
+    }
+
+    async fn update(&self, request: Request<UpdateKeyRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        Ok(Response::new(self.update_key(&caller, request.into_inner()).await?))
+    }
+
     async fn import(&self, request: Request<ImportKeysRequest>) -> Result<Response<ImportKeysReply>, Status> {
         let caller = caller(&request)?;
         Ok(Response::new(self.import_keys(&caller, request.into_inner()).await?))
@@ -251,6 +268,11 @@ fn generate(id: KeyId) -> Result<Credential, Problem> {
 fn reused_request() -> Problem {
     Problem::refused("request_reused", "this idempotency key belongs to another request, or its key was deleted")
         .hint("use a new write.request_random for each write")
+}
+
+/// Whether a key is in the overlap of a rotation. A pause hides that from its state.
+fn has_two_secrets(key: &Key, now: Wall) -> bool {
+    key.state(now).is_live() && key.previous().is_some_and(|previous| !previous.has_ended(now))
 }
 
 /// Whether `credential` is the key's current secret.
@@ -302,12 +324,12 @@ pub(super) fn key_id(text: &str) -> Result<KeyId, Problem> {
 }
 
 pub(super) fn parse_state(text: &str) -> Result<KeyState, Problem> {
-    [KeyState::Active, KeyState::Rotating, KeyState::Expired, KeyState::Revoked]
+    [KeyState::Active, KeyState::Rotating, KeyState::Paused, KeyState::Expired, KeyState::Revoked]
         .into_iter()
         .find(|known| state(*known) == text)
         .ok_or_else(|| {
             Problem::invalid(format!(
-                "{text:?} is not a key state: the states are active, rotating, expired and revoked"
+                "{text:?} is not a key state: the states are active, rotating, paused, expired and revoked"
             ))
         })
 }
@@ -316,6 +338,7 @@ const fn state(state: KeyState) -> &'static str {
     match state {
         KeyState::Active => "active",
         KeyState::Rotating => "rotating",
+        KeyState::Paused => "paused",
         KeyState::Expired => "expired",
         KeyState::Revoked => "revoked",
     }
@@ -360,6 +383,7 @@ pub(super) fn info(key: &Key, now: Wall) -> KeyInfo {
         revision: key.revision,
         imported: key.origin == KeyOrigin::Imported,
         basic: key.origin == KeyOrigin::Password,
+        paused_by: edit::pause_text(key.pause()).to_owned(),
         ..KeyInfo::default()
     }
 }

@@ -212,7 +212,7 @@ impl RequestCounts {
         use reasons::Reason as R;
         let is_denied = |error: &CountedError<'_>| match R::find(error.reason, error.status.parse().ok()) {
             Some(R::UnknownKey | R::WrongSecret | R::UnknownUser | R::RevokedKey | R::ExpiredKey) => false,
-            Some(R::DisabledConsumer | R::RevokedToken | R::ExpiredToken) | None => false,
+            Some(R::PausedKey | R::DisabledConsumer | R::RevokedToken | R::ExpiredToken) | None => false,
             Some(reason) => reason == R::NotPermitted || error.status == "401",
         };
         self.each_error().filter(is_denied).map(|error| error.count).sum()

@@ -169,6 +169,9 @@ impl From<ProposalRejection> for Problem {
             ProposalRejection::CapReached { .. } => (Code::ResourceExhausted, "cap_reached", ""),
             ProposalRejection::OutOfBounds { .. } => (Code::InvalidArgument, "out_of_bounds", ""),
             ProposalRejection::KeyRevoked => (Code::FailedPrecondition, "key_revoked", ""),
+            ProposalRejection::PasswordRenamed => {
+                (Code::InvalidArgument, "invalid", "create a password for the new user name, then revoke this one")
+            }
             ProposalRejection::TokenUnknown => (Code::FailedPrecondition, "token_unknown", ""),
             ProposalRejection::TokenUsed { .. } => (Code::FailedPrecondition, "token_used", ""),
             ProposalRejection::TokenExpired => (Code::FailedPrecondition, "token_expired", ""),

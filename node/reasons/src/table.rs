@@ -139,6 +139,8 @@ reasons! {
             "The secret or password does not match.", "Use the current one: the key may have been rotated.";
         RevokedKey: "revoked-key", "401", NoSetting,
             "The key was revoked.", "Create a new key.";
+        PausedKey: "paused-key", "401", NoSetting,
+            "The key is paused.", "If it should have access, run `keys resume`.";
         ExpiredKey: "expired-key", "401", NoSetting,
             "The key has expired.", "Create a new key.";
         DisabledConsumer: "disabled-consumer", "401", NoSetting,

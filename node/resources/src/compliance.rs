@@ -7,11 +7,7 @@ use crate::{
     document::{CredentialPlace, Destination, PolicyMode, Resource, Route, RouteLog, Target, Upstream},
     resource_set::ResourceSet,
 };
-use machine::{
-    Name, Registry, Wall,
-    consumer::ConsumerSpec,
-    key::{Key, KeyState},
-};
+use machine::{Name, Registry, Wall, consumer::ConsumerSpec, key::Key};
 pub use policy::{AuditedResource, ComplianceRules, PolicyTextError};
 use serde_json::{Map, Value, json};
 use std::net::IpAddr;
@@ -116,7 +112,8 @@ fn keys_in_use(registry: &Registry, consumer: &Name, now: Wall) -> usize {
 }
 
 fn is_in_use(key: &Key, now: Wall) -> bool {
-    matches!(key.state(now), KeyState::Active | KeyState::Rotating)
+    // A paused key counts, so resuming it adds no violation.
+    key.state(now).is_live()
 }
 
 fn route(route: &Route) -> Value {

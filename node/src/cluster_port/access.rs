@@ -141,6 +141,9 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::KeysRotate
         | Method::KeysFinishRotation
         | Method::KeysRevoke
+        | Method::KeysPause
+        | Method::KeysResume
+        | Method::KeysUpdate
         | Method::KeysImport
         | Method::RevocationsRevokeTokens
         | Method::RevocationsAcceptUndatedTokens
@@ -221,6 +224,9 @@ pub const fn admits_provisioners(method: Method) -> bool {
             | Method::KeysRotate
             | Method::KeysFinishRotation
             | Method::KeysRevoke
+            | Method::KeysPause
+            | Method::KeysResume
+            | Method::KeysUpdate
             | Method::KeysUses
             | Method::LimitsOverride
             | Method::LimitsGrant

@@ -16,7 +16,7 @@ use crate::{
     command::{Actor, Command, Proposal, Restore},
     consumer, isolation,
     key::{
-        KeyOrigin, last_use,
+        KeyOrigin, edit as key_edit, last_use,
         lifecycle::{self as key, NewKey},
     },
     key_set, manual_suspension, member, note,
@@ -31,6 +31,7 @@ use crate::{
     token,
     usage_ledger::{self, Bookkeeper},
 };
+use std::collections::BTreeMap;
 use transaction::Transaction;
 
 /// Notices that one command forgets.
@@ -101,7 +102,12 @@ fn dispatch(transaction: &mut Transaction<'_>) -> Result<Effect, ProposalRejecti
             key::rotate(registry, now, *id, *hash, *overlap_ms, *not_after, *precondition)
         }
         Command::RevokeKey { id, precondition } => key::revoke(registry, now, *id, *precondition),
-        Command::ImportKeys(keys) => key::import(registry, now, keys),
+        Command::ImportKeys(keys) => key::import(registry, now, keys, &BTreeMap::new()),
+        Command::ImportKeysWithPauses { keys, pauses } => key::import(registry, now, keys, pauses),
+        Command::SetKeyPause { id, pause, precondition } => key_edit::set_pause(registry, *id, *pause, *precondition),
+        Command::UpdateKey { id, label, scopes, precondition } => {
+            key_edit::update(registry, *id, label.as_deref(), scopes.as_ref(), *precondition)
+        }
         Command::CreateOperator { name, role, certificate_sha256, not_after } => {
             operator::create(registry, now, name, *role, *certificate_sha256, *not_after)
         }

@@ -7,7 +7,7 @@ use crate::{
     allowance::Acquire,
     authority::Phase,
     bucket::Terms,
-    key::{ImportedKey, KeyId, KeyScope, SecretHash},
+    key::{ImportedKey, KeyId, KeyPause, KeyScope, SecretHash},
     member::{MemberSpec, MemberStanding, NodeId},
     name::Name,
     operator::Role,
@@ -22,7 +22,11 @@ use crate::{
     token::TokenSpec,
 };
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 /// One log entry: a batch that the leader collected, with the leader's timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -559,6 +563,33 @@ pub enum Command {
     /// Lets tokens without an issue time pass the revocation of an issuer or a subject. Only with
     /// [`crate::Feature::UndatedTokens`].
     AcceptUndatedTokens(Revoked),
+    /// Pauses or resumes a key. Only with [`crate::Feature::KeyEdits`].
+    SetKeyPause {
+        /// The key, which must not be revoked.
+        id: KeyId,
+        /// `None` resumes the key.
+        pause: Option<KeyPause>,
+        /// The key's expected revision.
+        precondition: Precondition,
+    },
+    /// Replaces a key's label or scopes. Only with [`crate::Feature::KeyEdits`].
+    UpdateKey {
+        /// The key, which must not be revoked.
+        id: KeyId,
+        /// The new label, empty for none. `None` keeps the label.
+        label: Option<String>,
+        /// The new scopes. `None` keeps the scopes.
+        scopes: Option<BTreeSet<KeyScope>>,
+        /// The key's expected revision.
+        precondition: Precondition,
+    },
+    /// Like [`Command::ImportKeys`], for keys of which some are paused. Only with [`crate::Feature::KeyEdits`].
+    ImportKeysWithPauses {
+        /// The keys.
+        keys: Vec<ImportedKey>,
+        /// The pauses of those that have one.
+        pauses: BTreeMap<KeyId, KeyPause>,
+    },
 }
 
 /// The initial state of a cluster.

@@ -272,6 +272,7 @@ features! {
     BarredAddresses: 28, "The address of a [deleted consumer](leaving.md) is barred in every letter case",
         "If it had capitals, a token with other capitals passes as a subject.";
     AllowedRoles: 28, "An issuer's [`allowed_roles`](tokens.md#roles-of-several-issuers)";
+    KeyEdits: 28, "[Pausing a key](keys.md#pausing-a-key), and changing its [name or scopes](keys.md#name-and-scopes)";
 }
 
 impl Feature {

@@ -1,5 +1,6 @@
 //! API keys: a secret's hash, its owner and its expiry. The secret itself is never stored.
 
+pub(crate) mod edit;
 pub mod last_use;
 pub(crate) mod lifecycle;
 mod scope;
@@ -88,6 +89,15 @@ pub struct KeyFields {
     pub revision: u64,
 }
 
+/// The kind of operator that paused a key. The later variant outranks the earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum KeyPause {
+    /// A provisioner, which may resume the key too.
+    Provisioner,
+    /// Any other operator. No provisioner may resume the key.
+    Operator,
+}
+
 /// A key's state, as `keys list` shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyState {
@@ -95,10 +105,23 @@ pub enum KeyState {
     Active,
     /// Two secrets are accepted until the overlap ends.
     Rotating,
+    /// Rejected until it is resumed.
+    Paused,
     /// Past its expiry.
     Expired,
     /// Permanently rejected.
     Revoked,
+}
+
+impl KeyState {
+    /// Whether the key is accepted, or would be once it is resumed.
+    #[must_use]
+    pub const fn is_live(self) -> bool {
+        match self {
+            Self::Active | Self::Rotating | Self::Paused => true,
+            Self::Expired | Self::Revoked => false,
+        }
+    }
 }
 
 impl Secret {

@@ -199,6 +199,9 @@ pub enum ProposalRejection {
         /// The team's consumer.
         consumer: Name,
     },
+    /// The name of a password is the user name that its clients send, so a new name would lock them out.
+    #[error("a password cannot be renamed, because its name is its user name")]
+    PasswordRenamed,
 }
 
 impl ProposalRejection {

@@ -7,6 +7,7 @@ use crate::{
     cap::LABELS_MAX,
     command::{Command, Precondition},
     consumer::ConsumerEdit,
+    key::KeyPause,
     name::Name,
     operator::{self, Operator, OperatorCertificate, Role},
     outcome::{Field, ObjectKind, ProposalRejection},
@@ -38,9 +39,14 @@ pub(crate) fn may_propose(registry: &Registry, provisioner: &Name, command: &Com
         Command::SetConsumerEnabled { name: consumer, .. }
         | Command::CreateKey { consumer, .. }
         | Command::CreatePassword { consumer, .. } => manages(consumer),
-        Command::RotateKey { id, .. } | Command::RevokeKey { id, .. } => {
+        Command::RotateKey { id, .. } | Command::RevokeKey { id, .. } | Command::UpdateKey { id, .. } => {
             registry.keys.get(id).is_none_or(|key| manages(key.consumer()))
         }
+        // It can neither impose an operator's pause nor end one.
+        Command::SetKeyPause { id, pause, .. } => registry
+            .keys
+            .get(id)
+            .is_none_or(|key| manages(key.consumer()) && pause.or_else(|| key.pause()) != Some(KeyPause::Operator)),
         // Changes nothing. A node proposes it to learn the outcome of an earlier attempt.
         Command::ImportKeys(keys) => keys.is_empty(),
         // `operator::permit` checks that the certificate is its own.

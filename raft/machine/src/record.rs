@@ -14,7 +14,7 @@ use crate::{
     bucket::{AllowanceId, Bucket, Limit, QuotaTally, Shares},
     consumer::{Consumer, barred},
     history::ReplacedResources,
-    key::{Key, KeyId},
+    key::{Key, KeyId, KeyPause},
     key_set::StoredKeySet,
     member::{Member, NodeId},
     name::Name,
@@ -258,6 +258,8 @@ pub enum Record {
     AddressSet(Arc<crate::address_set::AddressSet>),
     /// An operator's last report of addresses.
     AddressTerm(crate::address_set::AddressTerm),
+    /// An API key with its pause, under [`RecordKey::Key`].
+    PausedKey(Key, KeyPause),
 }
 
 /// The scalars of the state.
@@ -309,7 +311,7 @@ impl State {
         let registry = &self.registry;
         std::iter::once((RecordKey::Cluster, Record::Cluster(self.cluster_record())))
             .chain(registry.consumers.iter().map(consumer))
-            .chain(registry.keys.iter().map(|key| (RecordKey::Key(key.id), Record::Key(key.clone()))))
+            .chain(registry.keys.iter().map(Key::record))
             .chain(registry.documents.iter().map(document))
             .chain(registry.operators.iter().map(operator))
             .chain(registry.members.iter().map(member))
@@ -373,7 +375,7 @@ impl State {
         let (now, then) = (&self.registry, &earlier.registry);
         add_differences(each, &then.consumers, &now.consumers, consumer);
         tree::differences(&then.keys, &now.keys, |difference| match difference {
-            Difference::Put(key) => each(RecordKey::Key(key.id), Some(Record::Key(key.clone()))),
+            Difference::Put(key) => each(RecordKey::Key(key.id), Some(key.record().1)),
             Difference::Gone(key) => each(RecordKey::Key(key.id), None),
         });
         add_differences(each, &then.documents, &now.documents, document);

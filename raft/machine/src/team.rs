@@ -222,10 +222,13 @@ fn check_command(state: &State, team: &Name, command: &Command) -> Result<(), Pr
         | Command::CreatePassword { consumer: name, .. } => consumer(name),
         // Erasing a deleted consumer changes only the history, and only the versions that were the team's.
         Command::EraseConsumer { name, .. } => consumer(name),
-        Command::RotateKey { id, .. } | Command::RevokeKey { id, .. } => {
-            registry.keys.get(id).is_none_or(|key| consumer(key.consumer()))
+        Command::RotateKey { id, .. }
+        | Command::RevokeKey { id, .. }
+        | Command::SetKeyPause { id, .. }
+        | Command::UpdateKey { id, .. } => registry.keys.get(id).is_none_or(|key| consumer(key.consumer())),
+        Command::ImportKeys(keys) | Command::ImportKeysWithPauses { keys, .. } => {
+            keys.iter().all(|key| consumer(&key.consumer))
         }
-        Command::ImportKeys(keys) => keys.iter().all(|key| consumer(&key.consumer)),
         Command::SetSecret { name, .. } | Command::DeleteSecret { name, .. } => {
             !registry.secrets.contains_key(name) || registry.team_of_secret(name) == Some(team)
         }

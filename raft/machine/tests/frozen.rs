@@ -10,6 +10,7 @@ mod addresses;
 mod barred;
 mod billing;
 mod crowds;
+mod keys;
 mod owners;
 mod packed;
 mod places;
@@ -96,6 +97,7 @@ fn encodings_match_the_frozen_files() {
             barred::commands(),
             addresses::commands(),
             vec![revocations::command()],
+            keys::commands(),
         ]
         .concat(),
     );
@@ -115,7 +117,8 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("outcome", &values::outcomes());
     frozen.check_variants(
         "refusal",
-        &[values::refusals(), vec![billing::rejections().remove(0).into()], teams::rejections()].concat(),
+        &[values::refusals(), vec![billing::rejections().remove(0).into()], teams::rejections(), vec![keys::REJECTION]]
+            .concat(),
     );
     frozen
         .check_variants("object", &[values::nouns(), vec![ObjectKind::BarredName, ObjectKind::AddressReport]].concat());
@@ -132,6 +135,7 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("role", &[values::roles(), owners::roles()].concat());
     frozen.check_variants("standing", &values::standings());
     frozen.check_variants("phase", &values::phases());
+    frozen.check_variants("key_pause", &keys::PAUSES);
     frozen.check_variants("key_origin", &values::key_origins());
     frozen.check_variants(
         "record_key",
@@ -166,6 +170,7 @@ fn encodings_match_the_frozen_files() {
             barred::records(),
             vec![crowds::shrunk_record()],
             addresses::records(),
+            vec![keys::record()],
         ]
         .concat(),
     );

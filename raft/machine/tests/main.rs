@@ -8,6 +8,7 @@ mod cap;
 mod crowds;
 mod frozen;
 mod hostile;
+mod key_edits;
 mod owners;
 mod plans;
 mod property;

@@ -63,7 +63,7 @@ pub(crate) fn key(consumer: &str, number: u8) -> Command {
     Command::CreateKey { id, consumer: name(consumer), label: None, scopes: [].into(), hash, not_after: None }
 }
 
-fn provisioner() -> Command {
+pub(crate) fn provisioner() -> Command {
     let certificate = OperatorCertificate { sha256: [77; 32], not_after: Wall(START + 1_000_000) };
     Command::CreateProvisioner { name: name("signup"), certificate, roles: [name("customer")].into() }
 }

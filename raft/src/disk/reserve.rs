@@ -67,6 +67,7 @@ fn withdraws_access(command: &Command) -> bool {
             [PENDING_NOTE, machine::usage_ledger::DATE_ACCEPTED_NOTE].contains(&name.as_str())
         }
         Command::SetConsumerEnabled { enabled, .. } => !enabled,
+        Command::SetKeyPause { pause, .. } => pause.is_some(),
         Command::RotateKey { overlap_ms, .. } => *overlap_ms == 0,
         Command::ReissueOperator { revoke_earlier, .. } => *revoke_earlier,
         Command::SetStanding { standing, .. } => *standing != MemberStanding::Eligible,

@@ -93,6 +93,8 @@ fn may_violate(command: &Command) -> bool {
     match command {
         Command::ImportKeys(keys) => !keys.is_empty(),
         Command::CreateKey { .. }
+        | Command::ImportKeysWithPauses { .. }
+        | Command::UpdateKey { .. }
         | Command::CreatePassword { .. }
         | Command::RotateKey { not_after: Some(_), .. }
         | Command::EditConsumer { edit: ConsumerEdit::Create { .. } | ConsumerEdit::Update { .. }, .. }

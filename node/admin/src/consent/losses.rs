@@ -4,7 +4,6 @@
 use machine::{
     Name, Registry, State, Wall,
     allowance::BucketId,
-    key::KeyState,
     resource::{Change, Kind},
     usage::{ReportPage, ReportedWindow},
 };
@@ -62,7 +61,7 @@ impl ChangeAtStake<'_> {
 
     /// Keys that are neither revoked nor expired.
     pub(super) fn keys(&self, now: Wall) -> Option<Problem> {
-        let is_valid = |key: &machine::key::Key| matches!(key.state(now), KeyState::Active | KeyState::Rotating);
+        let is_valid = |key: &machine::key::Key| key.state(now).is_live();
         let names = Vec::from_iter(self.deleted_consumers().filter(|name| self.registry.keys_of(name).any(is_valid)));
         let whose = match names.as_slice() {
             [] => return None,

@@ -24,7 +24,7 @@ pub(crate) fn check_grant(registry: &Registry, now: Wall, wanted: &LimitAdjustme
     let key = registry.terms_of(limit).consumer_part.as_ref().and_then(|part| registry.keys.get(&part.key(subject)?));
     let Some(key) = key.filter(|_| earlier.is_none()) else { return Ok(()) };
     let ended = match key.state(now) {
-        KeyState::Active | KeyState::Rotating => return Ok(()),
+        KeyState::Active | KeyState::Rotating | KeyState::Paused => return Ok(()),
         KeyState::Expired => "has expired",
         KeyState::Revoked => "is revoked",
     };

@@ -1,11 +1,15 @@
 //! Imports and exports keys as hashes. An exported key keeps its id in the other cluster, because an issued key is
 //! looked up by the id in its text.
 
-use super::{PAGE_MAX, check_exists, key_id, keys_after, label, scopes};
+use super::{
+    PAGE_MAX, check_exists,
+    edit::{parse_pause, pause_text},
+    has_two_secrets, key_id, keys_after, label, scopes,
+};
 use crate::{Admin, CallingOperator, cluster::now, name, teams::outside, write::Write};
 use machine::{
-    Command, Name, View, Wall, cap,
-    key::{ImportedKey, Key, KeyId, KeyOrigin, KeyState, SecretHash},
+    Command, Feature, Name, View, Wall, cap,
+    key::{ImportedKey, Key, KeyId, KeyOrigin, KeyPause, KeyState, SecretHash},
     outcome::ObjectKind,
 };
 use pki::problem::Problem;
@@ -13,6 +17,7 @@ use proto::admin::{
     ExportKeysReply, ExportKeysRequest, ExportedKey, ImportKey, ImportKeysReply, ImportKeysRequest, WriteOptions,
     WriteResult,
 };
+use std::collections::BTreeMap;
 
 /// Maximum keys named in a notice. The rest are only counted.
 const NAMED_MAX: usize = 10;
@@ -31,7 +36,7 @@ impl Admin {
         let view = self.read().await?;
         consumer.iter().try_for_each(|consumer| check_exists(caller, &view, consumer))?;
         let now = now(&view, self.raft());
-        self.jobs.run(caller, move |_| exported(&view, now, consumer.as_ref(), after)).await
+        self.jobs.run(caller, move |_| exported(&view, now, consumer.as_ref(), after, request.with_paused)).await
     }
 
     pub(super) async fn import_keys(
@@ -51,23 +56,25 @@ impl Admin {
         let view = self.read().await?;
         check_import(caller, &view, &request.keys)?;
         let (mut keys, mut ids, mut places, mut revoked) = (Vec::new(), Vec::new(), Vec::new(), 0);
-        let (mut other_expiry, mut other_secret) = (Vec::new(), Vec::new());
+        let mut differing = DifferingKeys::default();
+        let mut pauses = BTreeMap::new();
         for (place, key) in request.keys.into_iter().enumerate() {
+            let pause = parse_pause(&key.paused_by).map_err(|problem| ("paused_by", problem));
+            let is_exported = !key.id.is_empty();
             let checked = imported(&write, place, key).and_then(|key| {
                 view.registry.check_scopes(&key.scopes).map_err(|rejection| ("scopes", rejection.into()))?;
-                Ok((existing_import(caller, &view, &key)?, key))
+                Ok((existing_import(caller, &view, &key, is_exported)?, key, pause?))
             });
             match checked {
-                Ok((Some(there), key)) => {
+                Ok((Some(there), key, pause)) => {
                     match there.revoked_at() {
                         Some(_) => revoked += 1,
-                        None if there.current().hash != key.hash => other_secret.push(there.id),
-                        None if there.current().not_after != key.not_after => other_expiry.push(there.id),
-                        None => {}
+                        None => differing.compare(there, &key, pause),
                     }
                     ids.push(there.id.to_string());
                 }
-                Ok((None, key)) => {
+                Ok((None, key, pause)) => {
+                    pauses.extend(pause.map(|pause| (key.id, pause)));
                     ids.push(key.id.to_string());
                     keys.push(key);
                 }
@@ -81,32 +88,79 @@ impl Admin {
             return Err(Problem::invalid_places(message, places));
         }
         let existing = u32::try_from(ids.len() - keys.len()).unwrap_or(u32::MAX);
+        let command =
+            if pauses.is_empty() { Command::ImportKeys(keys) } else { Command::ImportKeysWithPauses { keys, pauses } };
         let result = if request.dry_run {
-            let command = Command::ImportKeys(keys);
             self.check_command_rules(caller, &write, &view.registry, &command).await?;
             self.rehearse(caller, &view, vec![command]).await?;
             WriteResult { revision: view.registry.revision, ..WriteResult::default() }
         } else {
             // Write even if no key is new: the fence confirms that every node accepts the keys.
-            self.write(caller, &write, Command::ImportKeys(keys)).await?.result()
+            self.write(caller, &write, command).await?.result()
         };
-        let notices = [kept_notice("expiry", &other_expiry), kept_notice("secret", &other_secret)];
-        let result = WriteResult { notices: notices.into_iter().flatten().collect(), ..result };
-        let with_other_secret = other_secret.iter().map(ToString::to_string).collect();
-        Ok(ImportKeysReply { result: Some(result), ids, existing, revoked, reads_ids: true, with_other_secret })
+        Ok(ImportKeysReply {
+            result: Some(WriteResult { notices: differing.notices(), ..result }),
+            ids,
+            existing,
+            revoked,
+            reads_ids: true,
+            with_other_secret: differing.secret.iter().map(ToString::to_string).collect(),
+            with_more_access: differing.more_access.iter().map(ToString::to_string).collect(),
+        })
+    }
+}
+
+/// The existing keys that an import describes differently. They are left unchanged.
+#[derive(Default)]
+struct DifferingKeys {
+    expiry: Vec<KeyId>,
+    secret: Vec<KeyId>,
+    /// Those with another pause or other scopes.
+    access: Vec<KeyId>,
+    /// Those of them that permit more than the import does.
+    more_access: Vec<KeyId>,
+}
+
+impl DifferingKeys {
+    fn compare(&mut self, there: &Key, key: &ImportedKey, pause: Option<KeyPause>) {
+        if there.current().hash != key.hash {
+            self.secret.push(there.id);
+        } else if there.current().not_after != key.not_after {
+            self.expiry.push(there.id);
+        }
+        let scopes = || there.scopes().into_iter().flat_map(|scopes| scopes.iter());
+        if there.pause().is_some() != pause.is_some() || !scopes().eq(&key.scopes) {
+            self.access.push(there.id);
+        }
+        if (pause.is_some() && there.pause().is_none()) || scopes().any(|scope| !key.scopes.contains(scope)) {
+            self.more_access.push(there.id);
+        }
+    }
+
+    fn notices(&self) -> Vec<String> {
+        let kinds = [("expiry", &self.expiry), ("secret", &self.secret), ("pause or set of scopes", &self.access)];
+        kinds.into_iter().filter_map(|(what, ids)| kept_notice(what, ids)).collect()
     }
 }
 
 /// A page of the export. It covers a fixed number of keys, so it may be empty without being the last.
-fn exported(view: &View, now: Wall, consumer: Option<&Name>, after: Option<KeyId>) -> ExportKeysReply {
+fn exported(
+    view: &View,
+    now: Wall,
+    consumer: Option<&Name>,
+    after: Option<KeyId>,
+    with_paused: bool,
+) -> ExportKeysReply {
     let (mut page, mut rest, mut last) = (ExportKeysReply::default(), keys_after(view, consumer, after), None);
     for key in rest.by_ref().take(PAGE_MAX) {
         last = Some(key.id);
         match key.state(now) {
             KeyState::Revoked | KeyState::Expired => {}
+            // A client that ignores the pause would import the key as a valid one.
+            KeyState::Paused if !with_paused => {}
             _ if key.origin == KeyOrigin::Password => page.passwords += 1,
-            state => {
-                page.rotating += u32::from(state == KeyState::Rotating);
+            KeyState::Active | KeyState::Rotating | KeyState::Paused => {
+                page.rotating += u32::from(has_two_secrets(key, now));
                 page.keys.push(ExportedKey {
                     id: key.id.to_string(),
                     consumer: key.consumer().to_string(),
@@ -114,6 +168,7 @@ fn exported(view: &View, now: Wall, consumer: Option<&Name>, after: Option<KeyId
                     scopes: key.scopes().into_iter().flat_map(|all| all.iter()).map(ToString::to_string).collect(),
                     sha256: hex::encode(key.current().hash.0),
                     expires_at_ms: key.current().not_after.map_or(0, |end| end.0),
+                    paused_by: pause_text(key.pause()).to_owned(),
                 });
             }
         }
@@ -124,6 +179,9 @@ fn exported(view: &View, now: Wall, consumer: Option<&Name>, after: Option<KeyId
 
 /// Checks that the caller can import these keys at all.
 fn check_import(caller: &CallingOperator, view: &View, keys: &[ImportKey]) -> Result<(), Problem> {
+    if keys.iter().any(|key| !key.paused_by.is_empty()) {
+        view.registry.require(Feature::KeyEdits)?;
+    }
     // Limits count by key id, so a team could take over what is left of another's deleted key.
     if let Some(team) = &caller.team
         && keys.iter().any(|key| !key.id.is_empty())
@@ -159,11 +217,13 @@ pub(crate) fn imported(write: &Write, place: usize, key: ImportKey) -> Result<Im
     })
 }
 
-/// The existing key, if this key was already imported. Found by its id, it may have another secret.
+/// The existing key, if this key was already imported. Found by its id, it may have another secret. An exported key
+/// may also have other scopes, because either cluster can change them.
 fn existing_import<'v>(
     caller: &CallingOperator,
     view: &'v View,
     key: &ImportedKey,
+    is_exported: bool,
 ) -> Result<Option<&'v Key>, WrongField> {
     let registry = &view.registry;
     if !registry.consumers.contains_key(&key.consumer) {
@@ -178,14 +238,14 @@ fn existing_import<'v>(
         let message = format!("this key already belongs to the consumer {:?}", there.consumer().as_str());
         return Err(("consumer", Problem::invalid(message)));
     }
-    if !scopes.eq(&key.scopes) {
+    if !is_exported && !scopes.eq(&key.scopes) {
         let message = format!("this key already exists as {}, with different scopes", there.id);
         return Err(("scopes", Problem::invalid(message)));
     }
     Ok(Some(there))
 }
 
-/// The notice about existing keys for which an import gives another expiry or secret. The other keys are imported:
+/// The notice about existing keys for which an import gives other values. The other keys are imported:
 /// an expiry such as `90d` differs on every run, and an interrupted import must be repeatable. The secret is not
 /// replaced, because an old export would then undo a rotation.
 fn kept_notice(what: &str, ids: &[KeyId]) -> Option<String> {

@@ -163,8 +163,8 @@ fn key_terms(key: &Key, facet: &Facet) -> Vec<SortTerm> {
         Facet::Expires => vec![number(key.current().not_after.map_or(u64::MAX, |end| end.0))],
         Facet::State if key.revoked_at().is_some() => vec![term("revoked")],
         Facet::State => {
-            let states =
-                [Some("active"), key.previous().map(|_| "rotating"), key.current().not_after.map(|_| "expired")];
+            let live = if key.pause().is_some() { "paused" } else { "active" };
+            let states = [Some(live), key.previous().map(|_| "rotating"), key.current().not_after.map(|_| "expired")];
             states.into_iter().flatten().map(term).collect()
         }
         Facet::Words => {

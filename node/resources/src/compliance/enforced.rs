@@ -7,7 +7,7 @@ use crate::{document::Resource, lost_requests::admission::stored_defaults, resou
 use machine::{
     Command, Name, Registry, Wall,
     consumer::{ConsumerEdit, ConsumerSpec},
-    key::KeyId,
+    key::{KeyId, KeyScope},
     owner::Ownable,
     resource::{Change, Document, Kind},
 };
@@ -110,7 +110,7 @@ impl WrittenResource {
             Command::CreatePassword { consumer, user, scopes, not_after, .. } => {
                 Self::of_new_keys(registry, &[key(consumer, Some(user.as_str()), texts(scopes), *not_after)], now)
             }
-            Command::ImportKeys(keys) => {
+            Command::ImportKeys(keys) | Command::ImportKeysWithPauses { keys, .. } => {
                 let keys =
                     keys.iter().map(|it| key(&it.consumer, it.label.as_deref(), texts(&it.scopes), it.not_after));
                 Self::of_new_keys(registry, &keys.collect::<Vec<_>>(), now)
@@ -118,6 +118,9 @@ impl WrittenResource {
             // Without a new expiry, a rotation changes nothing that rules read.
             Command::RotateKey { id, not_after: Some(end), .. } => {
                 Self::of_rotation(registry, *id, *end, now).into_iter().collect()
+            }
+            Command::UpdateKey { id, label, scopes, .. } => {
+                Self::of_update(registry, *id, label.as_deref(), scopes.as_ref(), now).into_iter().collect()
             }
             Command::EditConsumer { name, edit } => {
                 edited(registry, name, edit).iter().map(|spec| Self::of_consumer(registry, name, spec, now)).collect()
@@ -161,6 +164,27 @@ impl WrittenResource {
             Some(Self { before: stored_consumer(registry, name, now), after })
         }));
         written
+    }
+
+    fn of_update(
+        registry: &Registry,
+        id: KeyId,
+        label: Option<&str>,
+        scopes: Option<&BTreeSet<KeyScope>>,
+        now: Wall,
+    ) -> Option<Self> {
+        let stored = registry.keys.get(&id).filter(|key| key.revoked_at().is_none())?;
+        let before = AuditedKey::of(stored);
+        let after = AuditedKey {
+            label: label.or(before.label),
+            scopes: scopes.map_or_else(|| before.scopes.clone(), texts),
+            ..before.clone()
+        };
+        // A key that gains a scope is judged as a new one, so that an old violation of a rule excuses no other.
+        Some(match scopes.into_iter().flatten().all(|scope| stored.has_scope(scope)) {
+            true => Self { before: Some(before.at(now)), after: after.at(now) },
+            false => Self { before: None, after: AuditedKey { created_at: now, ..after }.at(now) },
+        })
     }
 
     fn of_rotation(registry: &Registry, id: KeyId, end: Wall, now: Wall) -> Option<Self> {

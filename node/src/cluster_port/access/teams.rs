@@ -46,6 +46,9 @@ pub const fn team_scope(method: Method) -> TeamScope {
         | Method::KeysShow
         | Method::KeysUses
         | Method::KeysRotate
+        | Method::KeysPause
+        | Method::KeysResume
+        | Method::KeysUpdate
         | Method::KeysFinishRotation
         | Method::KeysRevoke
         | Method::KeysImport

@@ -170,7 +170,7 @@ fn cause_of(reason: Reason) -> FailureCause {
     let description = reason.description();
     match (reason, description.section, description.status) {
         (R::RevokedKey | R::ExpiredKey | R::RevokedCertificate | R::ExpiredCertificate | R::RevokedToken, ..)
-        | (R::DisabledConsumer | R::CredentialEnded, ..) => FailureCause::Revoked,
+        | (R::PausedKey | R::DisabledConsumer | R::CredentialEnded, ..) => FailureCause::Revoked,
         _ if reason.code().starts_with("suspended-") => FailureCause::Revoked,
         (R::UnknownKey | R::WrongSecret | R::UnknownUser | R::UnknownCertificate, ..)
         | (R::ExpiredToken | R::InactiveToken | R::InvalidAssertion | R::UnknownSigningKey | R::WrongSignature, ..) => {

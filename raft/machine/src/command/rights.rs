@@ -18,6 +18,9 @@ impl Command {
             | Self::RotateKey { .. }
             | Self::RevokeKey { .. }
             | Self::ImportKeys(_)
+            | Self::ImportKeysWithPauses { .. }
+            | Self::SetKeyPause { .. }
+            | Self::UpdateKey { .. }
             | Self::SetSecret { .. }
             | Self::DeleteSecret { .. }
             | Self::PurgeCache { .. }
@@ -163,8 +166,11 @@ impl Command {
             | Self::SetConsumerEnabled { name, .. }
             | Self::CreateKey { consumer: name, .. }
             | Self::CreatePassword { consumer: name, .. } => Some(name),
-            Self::RotateKey { id, .. } | Self::RevokeKey { id, .. } => Some(registry.keys.get(id)?.consumer()),
-            Self::ImportKeys(keys) => {
+            Self::RotateKey { id, .. }
+            | Self::RevokeKey { id, .. }
+            | Self::SetKeyPause { id, .. }
+            | Self::UpdateKey { id, .. } => Some(registry.keys.get(id)?.consumer()),
+            Self::ImportKeys(keys) | Self::ImportKeysWithPauses { keys, .. } => {
                 keys.first().map(|key| &key.consumer).filter(|first| keys.iter().all(|key| key.consumer == **first))
             }
             Self::AdjustLimit(wanted) => wanted.consumer.as_ref(),
@@ -188,7 +194,10 @@ impl Command {
             Self::CreateKey { .. } | Self::CreatePassword { .. } => "key.create",
             Self::RotateKey { .. } => "key.rotate",
             Self::RevokeKey { .. } => "key.revoke",
-            Self::ImportKeys(_) => "key.import",
+            Self::ImportKeys(_) | Self::ImportKeysWithPauses { .. } => "key.import",
+            Self::SetKeyPause { pause: Some(_), .. } => "key.pause",
+            Self::SetKeyPause { pause: None, .. } => "key.resume",
+            Self::UpdateKey { .. } => "key.update",
             Self::EditConsumer { edit, .. } => edit.action(),
             Self::CreateOperator { .. } | Self::CreateProvisioner { .. } | Self::CreateTeamOperator(_) => {
                 "operator.create"

@@ -1,7 +1,9 @@
 //! The key lifecycle: keys are created or imported, rotated, revoked, and deleted with their consumer. Expiry changes
 //! no state: readers compare the expiry with the current time.
 
-use super::{ImportedKey, Key, KeyFields, KeyId, KeyOrigin, KeyOwner, KeyScope, KeyState, Secret, SecretHash};
+use super::{
+    ImportedKey, Key, KeyFields, KeyId, KeyOrigin, KeyOwner, KeyPause, KeyScope, KeyState, Secret, SecretHash,
+};
 use crate::{
     Feature,
     apply::Effect,
@@ -12,7 +14,10 @@ use crate::{
     registry::{KeyIndexEntry, Registry},
     time::Wall,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// How many keys are compared with a consumer's first key, to share their scopes.
 const SCOPES_COMPARED: usize = 8;
@@ -30,16 +35,25 @@ pub(crate) struct NewKey<'a> {
 
 /// Creates a key.
 pub(crate) fn create(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<Effect, ProposalRejection> {
-    add(registry, now, new)?;
+    add(registry, now, new, None)?;
     Ok(Effect::changed(new.id, None))
 }
 
-/// Imports keys atomically.
-pub(crate) fn import(registry: &mut Registry, now: Wall, keys: &[ImportedKey]) -> Result<Effect, ProposalRejection> {
+/// Imports keys atomically. Those in `pauses` begin paused.
+pub(crate) fn import(
+    registry: &mut Registry,
+    now: Wall,
+    keys: &[ImportedKey],
+    pauses: &BTreeMap<KeyId, KeyPause>,
+) -> Result<Effect, ProposalRejection> {
+    if !pauses.is_empty() {
+        registry.require(Feature::KeyEdits)?;
+    }
     ProposalRejection::check_at_most(Field::ImportedKeys, keys.len(), KEYS_PER_IMPORT_MAX)?;
     for ImportedKey { id, consumer, label, scopes, hash, not_after } in keys {
         let (id, hash, not_after, origin) = (*id, *hash, *not_after, KeyOrigin::Imported);
-        add(registry, now, &NewKey { id, consumer, label: label.as_deref(), scopes, hash, not_after, origin })?;
+        let new = NewKey { id, consumer, label: label.as_deref(), scopes, hash, not_after, origin };
+        add(registry, now, &new, pauses.get(&id).copied())?;
     }
     match keys {
         [] => Ok(Effect::Unchanged),
@@ -48,10 +62,8 @@ pub(crate) fn import(registry: &mut Registry, now: Wall, keys: &[ImportedKey]) -
     }
 }
 
-fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), ProposalRejection> {
-    ProposalRejection::check_at_most(Field::LabelBytes, new.label.map_or(0, str::len), LABEL_BYTES_MAX)?;
-    ProposalRejection::check_at_most(Field::Labels, new.scopes.len(), LABELS_MAX)?;
-    registry.check_scopes(new.scopes)?;
+fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>, pause: Option<KeyPause>) -> Result<(), ProposalRejection> {
+    check_label_and_scopes(registry, new.label, new.scopes)?;
     ProposalRejection::if_full(ObjectKind::Key, registry.keys.len(), KEYS_MAX)?;
     if registry.keys.contains_key(&new.id) {
         return Err(ProposalRejection::already_exists(ObjectKind::Key, &new.id));
@@ -80,14 +92,30 @@ fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), Propo
         revoked_at: None,
         revision: registry.revision,
     };
-    registry.add_key(Key::of(owner, fields));
+    registry.add_key(Key::of(owner, pause, fields));
     Ok(())
+}
+
+/// The checks that a creation and an update share.
+pub(super) fn check_label_and_scopes(
+    registry: &Registry,
+    label: Option<&str>,
+    scopes: &BTreeSet<KeyScope>,
+) -> Result<(), ProposalRejection> {
+    ProposalRejection::check_at_most(Field::LabelBytes, label.map_or(0, str::len), LABEL_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::Labels, scopes.len(), LABELS_MAX)?;
+    registry.check_scopes(scopes)
 }
 
 /// A consumer's keys usually have the same scopes, so they share one copy. Separate copies would be more than half of
 /// the keys' memory. Only the consumer's first key is compared, which covers the common case at a fixed cost.
 /// Failing that, the scopes are shared with one of the keys that follow `id`, which belong to arbitrary consumers.
-fn shared_owner(registry: &Registry, id: KeyId, consumer: &Name, scopes: &BTreeSet<KeyScope>) -> Arc<KeyOwner> {
+pub(super) fn shared_owner(
+    registry: &Registry,
+    id: KeyId,
+    consumer: &Name,
+    scopes: &BTreeSet<KeyScope>,
+) -> Arc<KeyOwner> {
     match registry.keys_of(consumer).next().map(Key::owner) {
         Some(shared) if shared.scopes.as_deref().map_or_else(|| scopes.is_empty(), |these| these == scopes) => {
             Arc::clone(shared)
@@ -133,7 +161,7 @@ pub(crate) fn rotate(
         previous: previous.map(Box::new),
         ..key.fields()
     };
-    let rotated = Key::of(Arc::clone(key.owner()), rotated);
+    let rotated = Key::of(Arc::clone(key.owner()), key.pause(), rotated);
     if key.origin == KeyOrigin::Imported {
         release_hashes(registry, &key);
     }
@@ -163,7 +191,7 @@ pub(crate) fn revoke(
         registry.keys_by_user.remove(&KeyIndexEntry::under(user, id));
     }
     let revoked = KeyFields { revoked_at: Some(now), revision: registry.revision, ..key.fields() };
-    registry.keys.insert(Key::of(Arc::clone(key.owner()), revoked));
+    registry.keys.insert(Key::of(Arc::clone(key.owner()), None, revoked));
     Ok(Effect::changed(id, Some(key.revision)))
 }
 
@@ -190,7 +218,7 @@ pub(crate) fn delete_all(registry: &mut Registry, consumer: &Name) {
     registry.keys_by_user.remove_all(&by_user, |_| true);
 }
 
-fn find(registry: &Registry, id: KeyId, precondition: Precondition) -> Result<Key, ProposalRejection> {
+pub(super) fn find(registry: &Registry, id: KeyId, precondition: Precondition) -> Result<Key, ProposalRejection> {
     let key = registry.keys.get(&id).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Key, &id))?;
     precondition.check(ObjectKind::Key, key.revision)?;
     Ok(key.clone())

@@ -1,8 +1,14 @@
 //! The compact in-memory form of a key: 88 bytes, with one pointer to data shared among keys and another to rarely used
-//! fields. It is serialized as [`KeyFields`], which documents each field.
+//! fields. It is serialized as [`KeyFields`], which documents each field. Its pause is stored beside them, in
+//! [`Record::PausedKey`].
 
-use super::{KeyFields, KeyId, KeyOrigin, KeyScope, KeyState, Secret, SecretHash};
-use crate::{name::Name, time::Wall, tree::Keyed};
+use super::{KeyFields, KeyId, KeyOrigin, KeyPause, KeyScope, KeyState, Secret, SecretHash};
+use crate::{
+    name::Name,
+    record::{Record, RecordKey},
+    time::Wall,
+    tree::Keyed,
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,6 +21,9 @@ pub struct Key {
     pub id: KeyId,
     /// See [`KeyFields::origin`].
     pub origin: KeyOrigin,
+    pause: Option<KeyPause>,
+    /// Whether the key is revoked or paused, so that a request tests both at once.
+    is_blocked: bool,
     hash: SecretHash,
     /// [`NEVER`] if the current secret does not expire.
     not_after: Wall,
@@ -70,6 +79,19 @@ impl Key {
         self.owner.scopes.as_ref()
     }
 
+    /// Whether the key has this scope.
+    #[must_use]
+    pub fn has_scope(&self, scope: &KeyScope) -> bool {
+        self.scopes().is_some_and(|scopes| scopes.contains(scope))
+    }
+
+    /// Whether `other` has a scope that this key does not have.
+    #[must_use]
+    pub fn lacks_scopes_of(&self, other: &Self) -> bool {
+        !Arc::ptr_eq(&self.owner, &other.owner)
+            && other.scopes().is_some_and(|scopes| !scopes.iter().all(|scope| self.has_scope(scope)))
+    }
+
     /// The current secret.
     #[must_use]
     pub fn current(&self) -> Secret {
@@ -100,6 +122,18 @@ impl Key {
         self.rare.as_ref()?.revoked_at
     }
 
+    /// The kind of operator that paused the key. A revoked key has no pause.
+    #[must_use]
+    pub const fn pause(&self) -> Option<KeyPause> {
+        self.pause
+    }
+
+    /// Whether the key is revoked or paused.
+    #[must_use]
+    pub const fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
     /// The state at an instant.
     #[must_use]
     pub fn state(&self, now: Wall) -> KeyState {
@@ -107,6 +141,8 @@ impl Key {
             KeyState::Revoked
         } else if self.current().has_ended(now) {
             KeyState::Expired
+        } else if self.pause.is_some() {
+            KeyState::Paused
         } else if self.previous().is_some_and(|previous| !previous.has_ended(now)) {
             KeyState::Rotating
         } else {
@@ -130,13 +166,29 @@ impl Key {
         self.owner = Arc::clone(owner);
     }
 
+    /// The same key with another pause.
+    pub(crate) fn with_pause(&self, pause: Option<KeyPause>) -> Self {
+        Self::of(Arc::clone(&self.owner), pause, self.fields())
+    }
+
+    /// The key as it is stored.
+    pub(crate) fn record(&self) -> (RecordKey, Record) {
+        let record = match self.pause {
+            None => Record::Key(self.clone()),
+            Some(pause) => Record::PausedKey(self.with_pause(None), pause),
+        };
+        (RecordKey::Key(self.id), record)
+    }
+
     /// Builds a key with this owner. The consumer and scopes in `fields` are ignored.
-    pub(crate) fn of(owner: Arc<KeyOwner>, fields: KeyFields) -> Self {
+    pub(crate) fn of(owner: Arc<KeyOwner>, pause: Option<KeyPause>, fields: KeyFields) -> Self {
         let KeyFields { id, label, origin, current, previous, created_at, revoked_at, revision, .. } = fields;
         let rare = KeyExtras { label, previous, revoked_at, has_explicit_max_expiry: current.not_after == Some(NEVER) };
         Self {
             id,
             origin,
+            pause: pause.filter(|_| revoked_at.is_none()),
+            is_blocked: pause.is_some() || revoked_at.is_some(),
             hash: current.hash,
             not_after: current.not_after.unwrap_or(NEVER),
             created_at,
@@ -174,7 +226,7 @@ impl Keyed for Key {
 impl From<KeyFields> for Key {
     fn from(fields: KeyFields) -> Self {
         let owner = KeyOwner { consumer: fields.consumer.clone(), scopes: fields.scopes.clone() };
-        Self::of(Arc::new(owner), fields)
+        Self::of(Arc::new(owner), None, fields)
     }
 }
 

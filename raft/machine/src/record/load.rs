@@ -44,6 +44,9 @@ impl State {
                     !std::mem::replace(&mut has_cluster, true)
                 }
                 (RecordKey::Key(id), Record::Key(key)) if id == key.id => keys.add(key, &state.registry),
+                (RecordKey::Key(id), Record::PausedKey(key, pause)) if id == key.id && !key.is_blocked() => {
+                    keys.add(key.with_pause(Some(pause)), &state.registry)
+                }
                 (RecordKey::Operator(name), Record::Operator(operator)) => state.add_operator(name, operator),
                 (RecordKey::Operator(name), Record::RenewedOperator(operator, replaced)) => {
                     let operator = Operator { replaced, ..Arc::unwrap_or_clone(operator) };

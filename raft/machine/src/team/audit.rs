@@ -87,7 +87,9 @@ pub(crate) fn concerned(before: &Registry, state: &State, proposal: &Proposal, c
         Command::ApplyResources { .. } | Command::ApplyStaged { .. } => {
             one_team(changes.iter().filter_map(|change| change.resource()).map(of))
         }
-        Command::ImportKeys(keys) => one_team(keys.iter().map(|key| after.team_of_consumer(&key.consumer))),
+        Command::ImportKeys(keys) | Command::ImportKeysWithPauses { keys, .. } => {
+            one_team(keys.iter().map(|key| after.team_of_consumer(&key.consumer)))
+        }
         Command::SetSecret { name, .. } | Command::DeleteSecret { name, .. } => before.team_of_secret(name),
         Command::PurgeCache { route, .. } | Command::ReturnSplit { route, .. } => {
             after.team_of_document(Kind::Route, route)
@@ -102,6 +104,8 @@ pub(crate) fn concerned(before: &Registry, state: &State, proposal: &Proposal, c
         | Command::CreatePassword { .. }
         | Command::RotateKey { .. }
         | Command::RevokeKey { .. }
+        | Command::SetKeyPause { .. }
+        | Command::UpdateKey { .. }
         | Command::Suspend(_)
         | Command::LiftSuspension { .. } => of(Ownable::Consumer(proposal.command.consumer(before)?.clone())),
         _ if !after.has(Feature::WholeTeamAudit) => None,

@@ -8,7 +8,7 @@ use machine::{
     bucket::{AllowanceUse, BucketReport, CrowdReport, PlaceReport, QuotaReport, Terms},
     command::{Initialize, Precondition},
     consumer::ConsumerSpec,
-    key::{ImportedKey, KeyId, SecretHash},
+    key::{ImportedKey, KeyId, KeyPause, SecretHash},
     limit::{Quota, Rate, Rule, Window},
     member::{MemberSpec, MemberStanding},
     operator::Role,
@@ -310,12 +310,27 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
             Command::ReturnSplit { route, revision, evidence }
         }),
         1 => Just(Command::Nothing),
-        12 => team_commands(),
+        12 => prop_oneof![3 => team_commands(), 2 => key_edits()],
         2 => (key_ids(), hashes()).prop_map(|(id, hash)| Command::IssueCanary { id, hash: SecretHash(hash) }),
         2 => key_ids().prop_map(|id| Command::RevokeCanary { id }),
         2 => (0..4_u64, 0..4_u32).prop_map(|(node, number)| Command::EndTenancy { node, number }),
         4 => (prop_oneof![names(), Just(name("root"))], hashes(), hashes(), walls()).prop_map(
             |(name, used, certificate_sha256, not_after)| Command::RenewOperator { name, used, certificate_sha256, not_after }),
+    ]
+}
+
+fn key_edits() -> impl Strategy<Value = Command> {
+    let pauses = || select(vec![KeyPause::Provisioner, KeyPause::Operator]);
+    prop_oneof![
+        (key_ids(), option::of(pauses()), preconditions()).prop_map(|(id, pause, precondition)| Command::SetKeyPause {
+            id,
+            pause,
+            precondition
+        }),
+        (key_ids(), option::of(labels()), option::of(collection::btree_set(scopes(), 0..3)), preconditions())
+            .prop_map(|(id, label, scopes, precondition)| Command::UpdateKey { id, label, scopes, precondition }),
+        (collection::vec(imported_keys(), 0..3), collection::btree_map(key_ids(), pauses(), 0..4))
+            .prop_map(|(keys, pauses)| Command::ImportKeysWithPauses { keys, pauses }),
     ]
 }
 
