@@ -15,7 +15,7 @@ use crate::{
 };
 use farewell::Farewells;
 use machine::{
-    Actor, Command, Feature, Outcome, Registry,
+    Actor, Command, Outcome, Registry,
     member::{Member, MemberSpec, MemberStanding, NodeId},
 };
 use std::{
@@ -251,7 +251,7 @@ fn look(
     });
     let is_dismissed = |id: &NodeId| {
         let is_removed = registry.members.get(id).is_some_and(|member| member.is_leaving());
-        is_removed && !standing.voters.contains(id) && registry.has(Feature::LastCloses)
+        is_removed && !standing.voters.contains(id)
     };
     let dismissed = standing.peers.keys().copied().filter(is_dismissed).collect();
     let patience_us = farewell::patience_us(leader_state.lease_us(), node.applied().state.buckets.buckets.len());

@@ -98,6 +98,7 @@ impl Admin {
         let mut command = Command::SetStanding { id, standing };
         if standing == MemberStanding::Leaving {
             let key_holders = self.other_key_holders(&view, id).await?;
+            // A dead member can be removed before a migration is finalized, at any level.
             if !key_holders.is_empty() && view.registry.has(Feature::KeyHolders) {
                 command = Command::RemoveMember { id, key_holders };
             }

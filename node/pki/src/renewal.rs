@@ -13,7 +13,7 @@ use super::{
     trust::ActiveCertificate,
 };
 use crate::enrol::{Registrar, SignError, active_sha256};
-use machine::{Feature, View, authority::Phase, member::MemberStanding};
+use machine::{View, authority::Phase, member::MemberStanding};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 
@@ -168,7 +168,7 @@ async fn check(
 
 /// Whether a renewal would add the host of the node's address to its certificate.
 fn lacks_address(registrar: &Registrar, view: &View, address: &str) -> bool {
-    let authority = view.registry.active_authority().filter(|_| view.registry.has(Feature::NodeAddresses));
+    let authority = view.registry.active_authority();
     let name = authority.and_then(|authority| address_name::of(address, &authority.certificate_pem));
     name.is_some_and(|name| !registrar.trust().shows_name(&name))
 }

@@ -3,7 +3,7 @@
 //! or summary of suspensions would be written.
 
 use super::{propose, runner::LeaderJob};
-use machine::{Command, Feature};
+use machine::Command;
 use pki::enrol::Registrar;
 use raft::Fence;
 use std::time::Duration;
@@ -20,7 +20,6 @@ pub(super) struct AdjustmentExpiry(pub(super) Registrar);
 
 impl LeaderJob for AdjustmentExpiry {
     const NAME: &'static str = "adjustment_expiry";
-    const LEVEL: u32 = Feature::Plans.level();
 
     async fn lead(self) {
         loop {

@@ -1,14 +1,12 @@
 //! Proof of life. Once a minute the leader issues a canary key, checks that every node accepts it, revokes it, and
 //! measures the time until the revocation is enforced everywhere. Then every node must reject the key, and must have the
 //! same digest of the state after the revocation's log entry.
-//!
-//! Without [`machine::Feature::Canary`] there is no canary key. A log entry that changes nothing takes the place of the revocation.
 
 use super::{propose, runner::LeaderJob};
 use crate::service::{health::SharedFindings, local_gateway::LocalGateway};
 use access::credential::Credential;
 use bytes::Bytes;
-use machine::{Command, Feature};
+use machine::Command;
 use metrics::gauge;
 use pki::{ask::ask_members, question::ask};
 use proto::peer::{CanaryRequest, CanaryState};
@@ -96,18 +94,12 @@ impl Canary {
     async fn round(&self, missed: &mut BTreeMap<String, u32>) -> anyhow::Result<Duration> {
         let key = Credential::generate()?;
         let text = key.text();
-        let mut differing = Vec::new();
-        let revocation = if self.local.registrar.raft().view().registry.has(Feature::Canary) {
-            let issued = self.write(Command::IssueCanary { id: key.id(), hash: key.hash() }).await?;
-            differing = not_enforcing(&self.reports(&issued, &text).await, issued.index, true);
-            Command::RevokeCanary { id: key.id() }
-        } else {
-            Command::Nothing
-        };
+        let issued = self.write(Command::IssueCanary { id: key.id(), hash: key.hash() }).await?;
+        let mut differing = not_enforcing(&self.reports(&issued, &text).await, issued.index, true);
 
         // If another leader has replaced the key meanwhile, this fails, and the round blames no node.
         let began = Instant::now();
-        let revoked = self.write(revocation).await?;
+        let revoked = self.write(Command::RevokeCanary { id: key.id() }).await?;
         gauge!(metric_names::CANARY_SECONDS).set(began.elapsed().as_secs_f64());
 
         let began = Instant::now();

@@ -17,7 +17,7 @@ use crate::{http_client::OutboundClient, secrets::NodeSecrets};
 use instant_acme::Account;
 use issuance::Issued;
 use machine::{
-    Command, Feature, Name, Registry, View,
+    Command, Name, Registry, View,
     command::Precondition,
     resource::Kind,
     secret::{self, StoredSecret},
@@ -147,7 +147,6 @@ impl CertificateJob {
 
 impl LeaderJob for CertificateJob {
     const NAME: &'static str = "certificates";
-    const LEVEL: u32 = Feature::Certificates.level();
 
     /// Orders certificates as they fall due. After a cancelled order, the next leader starts over.
     async fn lead(self) {

@@ -10,7 +10,7 @@ use super::{
 use crate::{config::KeyNoticeSettings, service::health::SharedFindings};
 use jiff::Timestamp;
 use machine::{
-    Command, Feature, Name, Registry, Wall,
+    Command, Name, Registry, Wall,
     command::Precondition,
     key::{Key, KeyId, KeyOrigin},
     tree::Tree,
@@ -78,7 +78,6 @@ struct EndingKey<'a> {
 
 impl LeaderJob for KeyNotices {
     const NAME: &'static str = "key_notices";
-    const LEVEL: u32 = Feature::Notes.level();
 
     async fn on_every_node(self) {
         // Start the counter at 0: Prometheus only detects an increase in a series that already exists.

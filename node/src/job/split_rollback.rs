@@ -8,7 +8,7 @@ use super::{propose, runner::LeaderJob};
 use crate::service::local_gateway::LocalGateway;
 use gateway::SplitStatus;
 use judge::{OutcomeCounts, SplitWindow};
-use machine::{Command, Feature, Name, split_return::SplitEvidence};
+use machine::{Command, Name, split_return::SplitEvidence};
 use pki::enrol::Registrar;
 use raft::Fence;
 use std::{collections::HashMap, time::Duration};
@@ -48,7 +48,6 @@ impl SplitReturns {
 
 impl LeaderJob for SplitReturns {
     const NAME: &'static str = "split_rollback";
-    const LEVEL: u32 = Feature::SplitReturns.level();
 
     /// Rolls back failing splits. A new leader collects its own evidence.
     async fn lead(self) {

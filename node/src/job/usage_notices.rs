@@ -12,7 +12,7 @@ use super::{
 };
 use crate::service::health::SharedFindings;
 use jiff::Timestamp;
-use machine::{Command, Feature, Name, Registry, State, Wall, usage::UsageNotice};
+use machine::{Command, Name, Registry, Wall, usage::UsageNotice};
 use metrics::counter;
 use pki::{enrol::Registrar, sha256};
 use queue::{DeliveryAttempt, DeliveryQueue};
@@ -58,7 +58,6 @@ struct FailedDelivery {
 
 impl LeaderJob for UsageNotices {
     const NAME: &'static str = "usage_notices";
-    const LEVEL: u32 = Feature::Plans.level();
 
     async fn on_every_node(self) {
         // Start the counter at 0: Prometheus only detects an increase in a series that already exists.
@@ -152,7 +151,7 @@ impl UsageNotices {
 
     /// Removes delivered notices from the replicated state. After a failure, the next tick tries again.
     async fn record(&self, delivered: &mut BTreeSet<u64>) {
-        let Some((command, last)) = forgetting(&self.registrar.raft().state(), delivered) else { return };
+        let Some((command, last)) = forgetting(delivered) else { return };
         match propose(&self.registrar, command, Fence::None).await {
             Ok(_) => *delivered = delivered.split_off(&last.saturating_add(1)),
             Err(error) => tracing::debug!(%error, "delivered usage notices could not be recorded: retrying"),
@@ -161,16 +160,10 @@ impl UsageNotices {
 }
 
 /// The command that forgets the delivered notices up to some number, and that number.
-fn forgetting(state: &State, delivered: &BTreeSet<u64>) -> Option<(Command, u64)> {
-    if state.registry.has(Feature::UsageLedger) {
-        let numbers: Vec<u64> = delivered.iter().copied().take(FORGOTTEN_MAX).collect();
-        let last = *numbers.last()?;
-        return Some((Command::ForgetNotices(numbers), last));
-    }
-    // An older release can only forget all notices below a number, so an undelivered one keeps the later ones stored.
-    let undelivered = state.buckets.usage.notices.keys().find(|number| !delivered.contains(number));
-    let last = *delivered.range(..undelivered.copied().unwrap_or(u64::MAX)).next_back()?;
-    Some((Command::ForgetUsageNotices { below: last.saturating_add(1) }, last))
+fn forgetting(delivered: &BTreeSet<u64>) -> Option<(Command, u64)> {
+    let numbers: Vec<u64> = delivered.iter().copied().take(FORGOTTEN_MAX).collect();
+    let last = *numbers.last()?;
+    Some((Command::ForgetNotices(numbers), last))
 }
 
 /// The id and the body of a notice.
@@ -206,14 +199,12 @@ fn time(wall: Wall) -> String {
 }
 
 /// Receivers drop an id that they have seen, so it must differ between clusters, and when a threshold is reached again
-/// after a top-up. A restore can reuse a number, but not its time. While a node of an older release may become the
-/// leader, the id stays the one that such a node would repeat.
+/// after a top-up. A restore can reuse a number, but not its time.
 fn notice_id(registry: &Registry, number: u64, notice: &UsageNotice) -> String {
     let UsageNotice { bucket, percent, window_end, at, .. } = notice;
-    let mut named = format!("{} {} {percent} {}", bucket.limit, window_end.0, hex::encode(&bucket.subject));
-    if registry.has(Feature::UsageLedger) {
-        named = format!("{named} {} {number} {}", hex::encode(registry.cluster), at.0);
-    }
+    let subject = hex::encode(&bucket.subject);
+    let cluster = hex::encode(registry.cluster);
+    let named = format!("{} {} {percent} {subject} {cluster} {number} {}", bucket.limit, window_end.0, at.0);
     format!("quota_threshold_{}", hex::encode(sha256(named.as_bytes()).get(..16).unwrap_or_default()))
 }
 
@@ -221,40 +212,23 @@ fn notice_id(registry: &Registry, number: u64, notice: &UsageNotice) -> String {
 mod tests {
     use super::*;
     use machine::allowance::BucketId;
-    use std::sync::Arc;
 
     fn notice(at: u64) -> UsageNotice {
         let bucket = BucketId { limit: Name::new("monthly").unwrap(), subject: b"acme".as_slice().into() };
         UsageNotice { bucket, percent: 80, used: 8, amount: 10, plan: None, window_end: Wall(60_000), at: Wall(at) }
     }
 
-    fn registry(feature_level: u32, cluster: u8) -> Registry {
-        let mut registry = Registry::default();
-        (registry.feature_level, registry.cluster) = (feature_level, [cluster; 16]);
-        registry
+    #[test]
+    fn the_id_depends_on_the_cluster_the_number_and_the_time() {
+        let id = |(cluster, number, at)| {
+            notice_id(&Registry { cluster: [cluster; 16], ..Registry::default() }, number, &notice(at))
+        };
+        assert_eq!(BTreeSet::from([(1, 1, 1), (2, 1, 1), (1, 2, 1), (1, 1, 2)].map(id)).len(), 4);
     }
 
     #[test]
-    fn from_level_17_the_id_depends_on_the_cluster_the_number_and_the_time() {
-        let ids = |level| {
-            let cases = [(1, 1, 1), (2, 1, 1), (1, 2, 1), (1, 1, 2)];
-            BTreeSet::from(cases.map(|(cluster, number, at)| notice_id(&registry(level, cluster), number, &notice(at))))
-        };
-        assert_eq!(ids(16), ["quota_threshold_67b2420b6a3ea7cb92405cc856933cfe".to_owned()].into());
-        assert_eq!(ids(17).len(), 4);
-    }
-
-    #[test]
-    fn below_level_17_only_deliveries_before_the_first_undelivered_notice_are_recorded() {
-        let forgotten = |level, delivered: &[u64]| {
-            let mut state = State { registry: registry(level, 1), ..State::default() };
-            state.buckets.usage.notices = (3..7_u64).map(|number| (number, Arc::new(notice(1)))).collect();
-            forgetting(&state, &delivered.iter().copied().collect())
-        };
-        assert_eq!(forgotten(16, &[4, 6]), None);
-        assert_eq!(forgotten(16, &[3, 4, 6]), Some((Command::ForgetUsageNotices { below: 5 }, 4)));
-        assert_eq!(forgotten(16, &[3, 4, 5, 6]), Some((Command::ForgetUsageNotices { below: 7 }, 6)));
-        assert_eq!(forgotten(17, &[4, 6]), Some((Command::ForgetNotices(vec![4, 6]), 6)));
-        assert_eq!(forgotten(17, &[]), None);
+    fn delivered_notices_are_forgotten_by_number() {
+        assert_eq!(forgetting(&[4, 6].into()), Some((Command::ForgetNotices(vec![4, 6]), 6)));
+        assert_eq!(forgetting(&BTreeSet::new()), None);
     }
 }

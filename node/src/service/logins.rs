@@ -18,12 +18,11 @@ use bytes::Bytes;
 use http::{Method, Request as HttpRequest, StatusCode, header};
 use http_body_util::Full;
 use machine::{
-    Actor, Command, Feature, Name, Outcome, Registry, RequestId, Wall,
+    Actor, Command, Name, Outcome, Registry, RequestId, Wall,
     operator::{
         OperatorCertificate, Role,
         subjects::{LoginSubject, SubjectLogin},
     },
-    team::TeamOperator,
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pki::{
@@ -251,10 +250,6 @@ impl OperatorLogins {
         note.update(|line| (line.role, line.team) = (Some(role.as_str()), team.as_ref().map(ToString::to_string)));
         let raft = self.registrar.raft();
         let registry = &raft.view().registry;
-        if team.is_some() {
-            // Members of an older release could not read the entry.
-            registry.require(Feature::Teams)?;
-        }
         // An operator keeps its name when the user's address changes.
         let name = registry.operator_subjects.get(&subject).cloned().flatten().unwrap_or(name);
         note.update(|line| line.operator = Some(name.to_string()));
@@ -264,13 +259,8 @@ impl OperatorLogins {
         let request = RequestId { issued: Wall(self.registrar.now_ms()), random: u128::from_be_bytes(random) };
         let (sha256, not_after) = (signed.sha256, Wall(signed.not_after_ms));
         let certificate = OperatorCertificate { sha256, not_after };
-        let command = match team.clone() {
-            team if registry.has(Feature::OperatorSubjects) => {
-                Command::LogInSubject(SubjectLogin { subject, name: name.clone(), role, team, certificate })
-            }
-            None => Command::LogInOperator { name: name.clone(), role, certificate_sha256: sha256, not_after },
-            Some(team) => Command::LogInTeamOperator(TeamOperator { name: name.clone(), role, team, certificate }),
-        };
+        let login = SubjectLogin { subject, name: name.clone(), role, team: team.clone(), certificate };
+        let command = Command::LogInSubject(login);
         let written =
             raft.propose(request, Actor::Node(self.registrar.node), command, Fence::Within(FENCE_TIMEOUT)).await?;
         if matches!(&written.outcome, Outcome::Refused(machine::ProposalRejection::AlreadyExists { .. })) {
@@ -334,11 +324,8 @@ fn unavailable_name(registry: &Registry, subject: &LoginSubject, name: &Name) ->
     if registry.is_subject_revoked(subject) {
         return refused("the access of this user was revoked".to_owned());
     }
-    let problem = refused(format!("the name {name} belongs to another operator, or to one that was revoked"));
-    if !registry.has(Feature::OperatorSubjects) {
-        return problem;
-    }
-    problem.hint(format!("an admin can free it with `quoratectl operators release {name}`"))
+    refused(format!("the name {name} belongs to another operator, or to one that was revoked"))
+        .hint(format!("an admin can free it with `quoratectl operators release {name}`"))
 }
 
 /// The subject of a token, with the name, role and team that the token gives it.

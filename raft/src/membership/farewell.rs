@@ -3,7 +3,7 @@
 //! lets it go after its goodbye, or after one lease and the time to return its shares.
 
 use crate::node::Node;
-use machine::{Feature, member::NodeId};
+use machine::member::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -36,7 +36,7 @@ impl Node {
         let (view, standing) = (self.view(), self.raft_status());
         let is_removed = view.registry.members.get(&self.id).is_some_and(|own| own.is_leaving());
         let has_no_vote = standing.settled && !standing.voters.contains(&self.id);
-        is_removed && has_no_vote && view.registry.has(Feature::LastCloses) && self.has_caught_up()
+        is_removed && has_no_vote && self.has_caught_up()
     }
 }
 

@@ -148,6 +148,7 @@ impl Node {
     }
 
     async fn put_note(&self, leader_state: &LeaderState, name: &str, text: &str) -> Result<(), LeaderError> {
+        // The date is also kept while a migration waits to be finalized, at any level.
         if !self.view().registry.has(machine::Feature::Notes) {
             return Ok(());
         }

@@ -10,7 +10,6 @@ use ::session::pacing::return_time_us;
 use allowances::{Allowances, Clock};
 use bytes::Bytes;
 use machine::{
-    Feature,
     allowance::{Acquire, AcquireReply},
     bucket::BucketReport,
     cap::LIMIT_TOKENS_MAX,
@@ -168,11 +167,6 @@ pub(crate) async fn give_back(node: &Node, departs: bool) {
 
 async fn store_closes(node: &Node) {
     let view = node.view();
-    // After a rollback, an older release would neither send the file nor remove it.
-    if !view.registry.has(Feature::LastCloses) {
-        tracing::warn!("allowances could not be returned: the cluster counts them as held until they expire");
-        return;
-    }
     let closes = node.allowances().take_closes(node.clock.boot_us());
     match node.closes.store(view.registry.cluster, closes).await {
         Ok(()) => tracing::info!("no leader has confirmed this node's last use: it is reported after the next start"),

@@ -26,7 +26,7 @@ use futures::{
     stream::{self, BoxStream, StreamExt},
 };
 use machine::{
-    Actor, Feature, Name, Proposal,
+    Actor, Name, Proposal,
     allowance::Acquire,
     member::{MemberSpec, NodeId},
 };
@@ -91,9 +91,9 @@ fn encode<T: serde::Serialize>(value: &T) -> Result<Bytes, Status> {
 fn permit(node: &Node, caller: AuthenticatedNode, proposal: &Proposal) -> Result<(), Status> {
     if let (Actor::Node(actor), true) = (&proposal.actor, proposal.command.is_own_report()) {
         let state = &node.applied().state;
-        // An older release cannot read the entry. A learner must not fill the tables of requests and audit entries.
+        // A learner must not fill the tables of requests and audit entries.
         let has_room = node.is_eligible(caller.node) || state.requests.len() < machine::cap::REQUESTS_MAX / 8;
-        if !state.registry.has(Feature::Isolation) || !has_room {
+        if !has_room {
             return Err(Status::permission_denied("the cluster cannot accept this report now"));
         }
         return caller.speaks_for(*actor);

@@ -12,7 +12,6 @@ use crate::{
 use access::{Stage, credential, problem::Rejection};
 use bytes::Bytes;
 use http::{Method, Response};
-use machine::Feature;
 use reasons::Reason;
 use resources::compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledRoute};
 use std::{net::IpAddr, sync::Arc};
@@ -74,10 +73,10 @@ impl<'c> FilterContext<'c> {
         facts.is_some_and(|facts| facts.message.method.as_deref().is_none_or(|method| method == "tools/list"))
     }
 
-    /// The tag of the target that has responded. `None` while a node of an older release could be sent it.
+    /// The tag of the target that has responded.
     pub(super) fn target_tag(&self) -> Option<TargetTag> {
         let (target, registry) = (self.request.record.upstream.as_ref()?, &self.request.record.snapshot.view.registry);
-        registry.has(Feature::McpOptions).then(|| TargetTag::of(&registry.cluster, target))
+        Some(TargetTag::of(&registry.cluster, target))
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {

@@ -2,7 +2,7 @@
 //! sealed secret in the replicated state. The public keys are the key set of each issuer with `jwks_url: cluster`.
 
 use super::IssuerKeys;
-use machine::{Command, Feature, Name, ProposalRejection, View, command::Precondition};
+use machine::{Command, Name, View, command::Precondition};
 use raft::Fence;
 use resources::SIGNING_SECRET;
 use std::sync::Arc;
@@ -11,9 +11,6 @@ use tokens::{Import, KeySet, SigningKeys};
 impl IssuerKeys {
     /// The cluster's own keys, as an issuer would publish them now.
     pub(super) async fn own_keys(&self, view: &Arc<View>) -> Result<Import, String> {
-        if !view.registry.has(Feature::Signing) {
-            return Err(ProposalRejection::NeedsFeatureLevel { needed: Feature::Signing.level() }.to_string());
-        }
         let name = Name::new(SIGNING_SECRET).map_err(|error| error.to_string())?;
         let sealing = self.registrar.key_to_seal_with(view).await.map_err(|error| error.to_string())?;
         let before = self.open(view, &name).await?;

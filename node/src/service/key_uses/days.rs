@@ -6,7 +6,7 @@
 use crate::{job, service::local_gateway::LocalGateway};
 use gateway::GatewayHandle;
 use machine::{
-    Command, Feature, Registry, State, Wall,
+    Command, Registry, State, Wall,
     cap::KEYS_PER_USE_REPORT_MAX,
     key::{Key, KeyId, SecretHash, last_use::day_of},
 };
@@ -52,7 +52,7 @@ pub(crate) async fn finish(local: &LocalGateway) {
 /// Makes one pass. `earlier` is the registry of the last pass, which has the secrets that rotations have dropped since.
 pub(super) async fn record(local: &LocalGateway, earlier: Option<&Registry>) -> anyhow::Result<()> {
     let (raft, mut uses, mut after) = (local.registrar.raft(), Vec::new(), None);
-    let Some(gateway) = local.running().filter(|_| raft.view().registry.has(Feature::LastUse)) else { return Ok(()) };
+    let Some(gateway) = local.running() else { return Ok(()) };
     loop {
         // Other nodes report the same keys, so each step takes the newest state.
         after = examine(gateway, &raft.state(), earlier, after, || raft.time().wall, &mut uses);

@@ -6,7 +6,7 @@ use access::problem::{ProblemType, Rejection, RetryHint};
 use allowances::NO_RETRY_US;
 use costs::Preset;
 use jiff::Timestamp;
-use machine::{Feature, bucket::ASK_LATE_US, limit::Rule};
+use machine::{bucket::ASK_LATE_US, limit::Rule};
 use reasons::Reason;
 use resources::{document::Per, subject};
 use std::slice;
@@ -19,11 +19,9 @@ pub(super) fn useful_wait_us(attempt: &Attempt<'_>, place: usize, retry_us: u64)
     let limit = attempt.limits.enforced.get(place)?;
     let amount = attempt.amounts.at(place, &limit.node.compiled);
     // Only a denial that the leader has reviewed says so itself.
-    let is_reviewed =
-        || limit.is_cluster_quota() && attempt.worker.shared.published.load().view.registry.has(Feature::Accounts);
     let is_futile = amount.is_prepaid
         && matches!(amount.rule, Rule::Quota(_))
-        && (amount.rule.burst() == 0 || (retry_us > ASK_LATE_US && !is_reviewed()));
+        && (amount.rule.burst() == 0 || (retry_us > ASK_LATE_US && !limit.is_cluster_quota()));
     (!is_futile && retry_us != NO_RETRY_US).then(|| before_step_us(attempt, retry_us))
 }
 

@@ -6,7 +6,7 @@
 //! The light callers of a crowd or a quota have no cached slot that could hold a permit. They are tracked by a hash, for as long as a slot
 //! would be cached.
 
-use machine::{Feature, Registry, plan::ConsumerPart};
+use machine::{Registry, plan::ConsumerPart};
 use parking_lot::Mutex;
 use resources::{document::Per, subject};
 use std::{collections::HashMap, hash::BuildHasher as _, sync::Arc};
@@ -90,9 +90,7 @@ impl Subjects {
     }
 
     fn owner(&self, subject: &[u8], registry: &Registry) -> SubjectOwner {
-        // Nodes of an older release would send the caller to the overflow bucket, and it must not get both.
-        let by_consumer = self.by_consumer.as_ref().filter(|_| registry.has(Feature::UsageLedger));
-        by_consumer.and_then(|part| subject::owner(part, subject, registry)).map(Arc::from)
+        self.by_consumer.as_ref().and_then(|part| subject::owner(part, subject, registry)).map(Arc::from)
     }
 }
 
@@ -153,16 +151,15 @@ impl Drop for SubjectPermit {
 mod tests {
     use super::*;
 
-    fn permit(subjects: &Arc<Subjects>, subject: &str, level: u32) -> Option<SubjectPermit> {
-        let registry = Registry { feature_level: level, ..Registry::default() };
+    fn permit(subjects: &Arc<Subjects>, subject: &str) -> Option<SubjectPermit> {
         let subject = subject.replace(',', "\x1f").into_bytes().into();
-        subjects.permit(&subject, &registry)
+        subjects.permit(&subject, &Registry::default())
     }
 
     #[test]
     fn a_subject_takes_one_permit_however_many_workers_know_it() {
         let subjects = Arc::new(Subjects::new(2, &[Per::Ip]));
-        let permit = |subject| permit(&subjects, subject, Feature::UsageLedger.level());
+        let permit = |subject| permit(&subjects, subject);
         let (first, second) = (permit("a").unwrap(), permit("a").unwrap());
         let other = permit("b").unwrap();
         assert!(permit("c").is_none());
@@ -179,8 +176,8 @@ mod tests {
         let subjects = Arc::new(Subjects::new(2, &[Per::Ip]));
         let track = |subject: &str| subjects.track(subject.as_bytes(), &Registry::default());
         assert_eq!(["a", "b", "a", "c"].map(track), [true, true, true, false]);
-        assert!(permit(&subjects, "c", 1).is_none());
-        let held = permit(&subjects, "a", 1).unwrap();
+        assert!(permit(&subjects, "c").is_none());
+        let held = permit(&subjects, "a").unwrap();
         subjects.age(TRACKED_US);
         subjects.age(TRACKED_US + 1);
         assert_eq!(["a", "c"].map(track), [true, false]);
@@ -194,20 +191,12 @@ mod tests {
     #[test]
     fn each_consumer_has_its_own_bound_within_that_of_the_node() {
         let subjects = Arc::new(Subjects::new(2, &[Per::Consumer, Per::Ip]));
-        let permit = |subject: &str| permit(&subjects, subject, Feature::UsageLedger.level());
+        let permit = |subject: &str| permit(&subjects, subject);
         let first = ["noisy,1", "noisy,2"].map(|subject| permit(subject).unwrap());
         assert!(permit("noisy,3").is_none());
         let others: Vec<_> = (0..ALL_CONSUMERS_MAX).map(|number| permit(&format!("c{number},1")).unwrap()).collect();
         assert!(permit("c1,2").is_none());
         drop((first, others));
         assert!(subjects.in_use.lock().counts.is_empty());
-    }
-
-    #[test]
-    fn consumers_share_one_bound_until_the_upgrade_is_finalized() {
-        let subjects = Arc::new(Subjects::new(1, &[Per::Consumer, Per::Ip]));
-        let permit = |subject| permit(&subjects, subject, Feature::UsageLedger.level() - 1);
-        let _first = permit("noisy,1").unwrap();
-        assert!(permit("acme,1").is_none());
     }
 }
