@@ -6,9 +6,10 @@ mod clusters;
 mod interface;
 mod lenient;
 mod migration;
+mod old_levels;
 mod rolling;
 
-use archive::{Archive, frozen, name_to_freeze, new_frozen_file, tar};
+use archive::{Archive, finalize, frozen, name_to_freeze, new_frozen_file, tar};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{
     collections::BTreeSet,
@@ -21,7 +22,7 @@ use tests::{
     client::get,
     cluster::Node,
     eventually,
-    json::{Value, json, list, number, text},
+    json::{Value, json, list, text},
 };
 
 /// Resources of most kinds that the first release supported. Port 1 has no listener.
@@ -181,21 +182,6 @@ fn holds_everything(node: &Node, ctl: &Ctl, facts: &Value, upstream: &str) {
     client.send(get("/till").header("authorization", &format!("Basic {basic}"))).ok();
 }
 
-/// Checks that the calls of the usage ledger are rejected, and propose nothing.
-fn lacks_the_ledger(ctl: &Ctl) {
-    let revision = ctl.apply("limits: { ledger: { quota: 5/day, per: ip, max_subjects: 9 } }")["revision"].clone();
-    for line in [
-        "usage records",
-        "usage correct 1 --by 1 --id ticket --reason none",
-        "limits grant ledger --subject 127.0.0.1 --amount 1 --credit",
-        "limits take-back ledger --subject 127.0.0.1 --id order",
-    ] {
-        assert_eq!(ctl.run_json(line.split(' ')).refused(1)["type"], "feature_level", "{line}");
-    }
-    assert_eq!(ctl.json(["cluster", "status"])["revision"], revision);
-    ctl.json(["limits", "delete", "ledger"]);
-}
-
 #[test]
 #[ignore = "tools"]
 fn data_written_by_every_release_can_be_opened() {
@@ -204,21 +190,22 @@ fn data_written_by_every_release_can_be_opened() {
         let Some(archive) = Archive::unpack(&file) else { return };
         let facts = &archive.facts;
         let mut node = archive.node("n1", "data");
-        archive.run(&mut node, &[]);
-        node.wait_ready();
         let ctl = archive.ctl("n1/data/operator/context.toml", &node);
+        let is_old = archive.is_old();
+        if is_old {
+            archive.assert_does_not_start(&mut node);
+            assert_eq!(node.quorate("migrate", &[]).code, 0);
+        }
+        archive.run(&mut node, &[]);
+        if is_old {
+            finalize(&ctl);
+        }
+        node.wait_ready();
         holds_everything(&node, &ctl, facts, &upstream.url());
         node.client().send(get("/guarded/x").key(text(facts, "last"))).ok();
 
-        if number(&ctl.json(["cluster", "status"]), "feature_level")
-            == u64::from(machine::Feature::UsageLedger.level() - 1)
-        {
-            lacks_the_ledger(&ctl);
-        }
-
         // Write data that needs the new feature level on top of the old data. The node must still restart.
-        let raised = ctl.json(["cluster", "finalize-upgrade", "--yes"]);
-        assert!(number(&raised, "feature_level") >= 8, "{raised}");
+        finalize(&ctl);
         ctl.json([
             "operators",
             "create",

@@ -68,17 +68,27 @@ impl Cluster {
     /// Like `start`, with these environment variables on every node.
     pub fn start_with(count: usize, environment: &[(&'static str, &str)]) -> Self {
         let environment: Vec<_> = environment.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        Self::several(count, environment, |_| {})
+        Self::several(count, environment, None, |_| {})
     }
 
     /// Like `start`, applying `change` to each node before it runs.
     pub fn start_changed(count: usize, change: impl Fn(&mut Node)) -> Self {
-        Self::several(count, Vec::new(), change)
+        Self::several(count, Vec::new(), None, change)
     }
 
-    fn several(count: usize, environment: Vec<(&'static str, String)>, change: impl Fn(&mut Node)) -> Self {
+    /// Like `start_changed`, at an older feature level, as after an upgrade that is not finalized.
+    pub fn start_at_level(count: usize, level: u32, change: impl Fn(&mut Node)) -> Self {
+        Self::several(count, Vec::new(), Some(level), change)
+    }
+
+    fn several(
+        count: usize,
+        environment: Vec<(&'static str, String)>,
+        level: Option<u32>,
+        change: impl Fn(&mut Node),
+    ) -> Self {
         let permit = Permit::for_nodes(count);
-        let mut cluster = Self { _permit: Some(permit), ..Self::begin("", environment, &change) };
+        let mut cluster = Self { _permit: Some(permit), ..Self::begin("", environment, level, &change) };
         for _ in 1..count {
             cluster.join_next(&[], &change);
         }
@@ -103,10 +113,15 @@ impl Cluster {
 
     /// Like `first`, without a permit: for a second cluster in a test that already holds one.
     pub fn first_beside(settings: &str) -> Self {
-        Self::begin(settings, Vec::new(), |_| {})
+        Self::begin(settings, Vec::new(), None, |_| {})
     }
 
-    fn begin(settings: &str, environment: Vec<(&'static str, String)>, change: impl Fn(&mut Node)) -> Self {
+    fn begin(
+        settings: &str,
+        environment: Vec<(&'static str, String)>,
+        level: Option<u32>,
+        change: impl Fn(&mut Node),
+    ) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut node = Node::prepare(directory.path(), "n1", settings);
         node.environment.clone_from(&environment);
@@ -117,6 +132,9 @@ impl Cluster {
         let init = node.quorate("init", if node.key_file().exists() { &outside } else { &[] });
         assert_eq!(init.code, 0, "{init}");
         let context = printed_context(&init);
+        if let Some(level) = level {
+            set_first_level(&node.data_dir(), level);
+        }
         node.run();
         node.wait_ready();
         Self { nodes: vec![node], context, environment, directory, _permit: None }
@@ -219,6 +237,14 @@ impl Cluster {
     pub fn apply_example(&self, upstream: &str) {
         self.ctl().apply(&example(upstream));
     }
+}
+
+/// Makes the cluster that `quorate init` has prepared in a data directory begin at this feature level.
+pub fn set_first_level(data_dir: &Path, level: u32) {
+    let file = data_dir.join("first-entry.json");
+    let mut first: Value = fs::read_to_string(&file).expect("a first entry").parse().expect("JSON");
+    first["feature_level"] = level.into();
+    fs::write(file, first.to_string()).expect("a first entry");
 }
 
 /// One open route, one guarded route, and a consumer `acme` that may use it.
@@ -364,7 +390,8 @@ pub fn quorate(arguments: &[&str]) -> Ran {
     run_to_its_end(programs::quorate(), arguments)
 }
 
-fn run_to_its_end(program: &Path, arguments: &[&str]) -> Ran {
+/// Like [`quorate`], with the program of any release.
+pub fn run_to_its_end(program: &Path, arguments: &[&str]) -> Ran {
     let output = Command::new("timeout")
         .args(["--signal=KILL", "60"])
         .arg(program)

@@ -10,7 +10,7 @@ use std::{
 use tempfile::TempDir;
 use tests::{
     Ctl,
-    cluster::{Node, printed_context, quorate},
+    cluster::{Node, printed_context, quorate, run_to_its_end},
     json::{Value, number},
     permit::Permit,
     programs,
@@ -18,6 +18,9 @@ use tests::{
 
 /// An archive is opened this many seconds after it was written. All leases in it have expired by then.
 const DOWNTIME_S: i64 = 120;
+
+/// The archived nodes' ports may be another test's by now.
+const IGNORES_OLD_NODES: &str = "ignores_old_nodes = true\n";
 
 /// An unpacked archive.
 pub struct Archive {
@@ -42,7 +45,7 @@ impl Archive {
         let written = fs::metadata(&facts).unwrap().modified().unwrap();
         #[expect(clippy::disallowed_methods, reason = "the offset is relative to this machine's date")]
         let clock_offset_s = seconds(written) + DOWNTIME_S - seconds(SystemTime::now());
-        let faults = format!("utc_offset_ms = {}\ndigest_entries = 1\n", clock_offset_s * 1000);
+        let faults = format!("utc_offset_ms = {}\ndigest_entries = 1\n{IGNORES_OLD_NODES}", clock_offset_s * 1000);
         fs::write(folder.path().join("faults.toml"), faults).unwrap();
         let facts = serde_json::from_slice(&fs::read(facts).unwrap()).unwrap();
         Some(Self { facts, folder, faketime, clock_offset_s, _permit })
@@ -66,6 +69,22 @@ impl Archive {
         });
     }
 
+    /// Checks that the node exits, and names both ways to upgrade its data.
+    pub fn assert_does_not_start(&self, node: &mut Node) {
+        self.run(node, &[]);
+        assert_exits_for_its_level(node);
+    }
+
+    /// The feature level of the archived cluster.
+    pub fn level(&self) -> u32 {
+        number(&self.backup(), "feature_level").try_into().unwrap()
+    }
+
+    /// Whether the archived cluster needs a migration.
+    pub fn is_old(&self) -> bool {
+        self.level() < machine::FEATURE_LEVEL_MIN
+    }
+
     /// `quoratectl` with an archived context, at the archive's date.
     pub fn ctl(&self, context: &str, node: &Node) -> Ctl {
         let offset = format!("{:+}", self.clock_offset_s);
@@ -80,19 +99,39 @@ impl Archive {
 
     /// Restores the backup, at today's date, and starts the new node.
     pub fn restore(&self, options: &[&str]) -> (Node, Ctl) {
+        self.restore_with(programs::quorate(), options)
+    }
+
+    /// Like `restore`, with the program of another release.
+    pub fn restore_with(&self, program: &Path, options: &[&str]) -> (Node, Ctl) {
         let mut node = Node::prepare(self.folder.path(), "restored", "");
+        node.program = program.to_owned();
         let (backup, config) = (self.path("backup.quorate"), node.config());
         let revision = number(&self.backup(), "revision").to_string();
         let command = ["snapshot", "restore", backup.to_str().unwrap(), "--config", config.to_str().unwrap()];
-        let ran = quorate(&[&command[..], &["--accept-loss-after", &revision], options].concat());
+        let ran = run_to_its_end(program, &[&command[..], &["--accept-loss-after", &revision], options].concat());
         assert_eq!(ran.code, 0, "{ran}");
-        // The archived nodes' ports may be another test's by now.
         let faults = self.path("restored-faults.toml");
-        fs::write(&faults, "ignores_old_nodes = true\n").unwrap();
+        fs::write(&faults, IGNORES_OLD_NODES).unwrap();
         node.run_with(|command| _ = command.arg("--unsafe-test-faults").arg(&faults));
         node.wait_ready();
         (node, Ctl::new(printed_context(&ran)))
     }
+}
+
+/// Waits for the end of a node that was started on data below the levels that are served.
+pub fn assert_exits_for_its_level(node: &mut Node) {
+    let mut process = node.process.take().unwrap();
+    assert_eq!(process.exit_code(), Some(78), "{}", process.tail());
+    for remedy in ["quoratectl cluster finalize-upgrade", "quorate migrate"] {
+        assert!(process.stderr().contains(remedy), "{}", process.tail());
+    }
+}
+
+/// Raises the cluster to the newest level, as soon as all of its members have reported their release.
+pub fn finalize(ctl: &Ctl) {
+    let raised = ctl.json_soon(&["cluster", "finalize-upgrade", "--yes"]);
+    assert_eq!(raised["feature_level"], machine::FEATURE_LEVEL_MAX, "{raised}");
 }
 
 pub fn releases() -> PathBuf {

@@ -1,8 +1,9 @@
 //! The clusters in `releases/clusters` open whole. In each, `n3` lags behind, `n2` was killed, and the leader `n1` was
 //! stopped after it had lost its majority. The backup is from before `n3` fell behind.
 
-use super::archive::{Archive, frozen, new_frozen_file, tar};
-use std::{fs, path::PathBuf};
+use super::archive::{Archive, finalize, frozen, new_frozen_file, tar};
+use machine::Feature;
+use std::{fs, net::TcpStream, path::PathBuf};
 use tests::{
     Cluster, Ctl, Upstream,
     client::get,
@@ -54,17 +55,34 @@ fn the_cluster_of_every_release_opens_whole() {
         // Today's code then replays the whole log on n2. That must give the state that the release left on n1.
         fs::remove_dir_all(nodes[1].data_dir().join("checkpoint")).unwrap();
         let certificates = certificates(&archive, &nodes);
-        for node in &nodes {
+        let is_old = archive.is_old();
+        for node in &mut nodes {
+            if is_old && !file.ends_with("8528e00.tar.xz") {
+                archive.assert_does_not_start(node);
+            }
             let ran = node.quorate("migrate", &["--certificates", certificates.to_str().unwrap()]);
             assert!(ran.code == 0 && !ran.stdout.contains("WARNING"), "{ran}");
-            assert_eq!(ran.stdout.contains("needs no migration"), !file.ends_with("8528e00.tar.xz"), "{ran}");
+            assert_eq!(ran.stdout.contains("needs no migration"), !is_old, "{ran}");
         }
-        start(&archive, &mut nodes);
+        run(&archive, &mut nodes);
+        let (ctl, facts) = (archive.ctl(ADMIN, &nodes[0]), &archive.facts);
+        if is_old {
+            assert_serve_nothing(&nodes, &ctl);
+            wait_for_equal_states(&nodes);
+            assert_listings(&ctl, facts);
+            let history = Feature::History.is_at(archive.level()).then(|| ctl.json(["history"]));
+            finalize(&ctl);
+            if let Some(history) = history {
+                assert_eq!(ctl.json(["history"]), history);
+            }
+        }
+        wait_until_ready(&mut nodes);
         wait_for_equal_states(&nodes);
 
-        let (ctl, facts) = (archive.ctl(ADMIN, &nodes[0]), &archive.facts);
-        for listing in LISTINGS {
-            assert_includes(&ctl.json(listing.split(' ')), &facts[listing], listing);
+        assert_listings(&ctl, facts);
+        let usage = ctl.json(USAGE);
+        for figure in ["available", "used", "window_end"].iter().filter(|it| !facts["usage"][it].is_null()) {
+            assert_eq!(usage[figure], facts["usage"][figure], "{figure}: {usage}");
         }
         let viewer = archive.ctl("viewer.toml", &nodes[2]);
         viewer.json(["keys", "list"]);
@@ -78,9 +96,14 @@ fn the_cluster_of_every_release_opens_whole() {
             node.client().send(get("/guarded/x").key(text(facts, "created_late"))).ok();
         }
         assert_eq!(spend_quota(&nodes[2], facts), QUOTA_LEFT);
-        ctl.json_soon(&["cluster", "finalize-upgrade", "--yes"]);
+        finalize(&ctl);
         ctl.json(["keys", "create", "--consumer", "acme"]);
         ctl.json(["audit", "verify"]);
+        eventually("the bill has the requests from before and after the upgrade", || {
+            let report = ctl.json(["limits", "report", "plan"]);
+            let used: u64 = list(&report, "").iter().map(|row| number(row, "used")).sum();
+            if used == 20 { Ok(()) } else { Err(report.to_string()) }
+        });
     }
 }
 
@@ -118,12 +141,46 @@ pub fn certificates(archive: &Archive, nodes: &[Node]) -> PathBuf {
     file
 }
 
-/// Starts the nodes, tells them each other's new addresses, and waits until they are ready.
-pub fn start(archive: &Archive, nodes: &mut [Node]) {
+/// Starts the nodes, and tells them each other's new addresses.
+pub fn run(archive: &Archive, nodes: &mut [Node]) {
     let peers = nodes.iter().map(|node| node.cluster.as_str()).collect::<Vec<_>>().join(",");
     nodes.iter_mut().for_each(|node| archive.run(node, &["--peer", &peers]));
+}
+
+/// Starts all nodes of a migrated cluster, ends the migration, and waits until they are ready.
+pub fn start(archive: &Archive, nodes: &mut [Node]) {
+    run(archive, nodes);
+    finalize(&archive.ctl(ADMIN, &nodes[0]));
+    wait_until_ready(nodes);
+}
+
+pub fn wait_until_ready(nodes: &mut [Node]) {
     for node in nodes {
         node.wait_ready();
+    }
+}
+
+/// Checks that the nodes have caught up, keep their gateways closed, and name the next step.
+pub fn assert_serve_nothing(nodes: &[Node], ctl: &Ctl) {
+    for node in nodes {
+        eventually("the node waits for the end of the migration", || {
+            let response = node.ops().try_send(get("/readyz"))?;
+            if response.text().contains("migrating") { Ok(()) } else { Err(response.to_string()) }
+        });
+        assert_eq!(node.ops().send(get("/serving")).status, 503);
+        assert!(TcpStream::connect(&node.gateway).is_err(), "{} listens", node.name);
+    }
+    eventually("health names the next step", || {
+        let ran = ctl.run_json(["cluster", "health"]);
+        let health: Value = ran.stdout.parse().map_err(|_| ran.to_string())?;
+        let problem = find(list(&health, "problems"), "code", "migration_unfinished");
+        problem.filter(|it| text(it, "remedy").contains("finalize-upgrade")).map(drop).ok_or_else(|| ran.to_string())
+    });
+}
+
+fn assert_listings(ctl: &Ctl, facts: &Value) {
+    for listing in LISTINGS {
+        assert_includes(&ctl.json(listing.split(' ')), &facts[listing], listing);
     }
 }
 
@@ -166,7 +223,7 @@ fn spend_quota(node: &Node, facts: &Value) -> u64 {
 }
 
 /// Asserts that `now` has everything in `then`. Objects may have more fields, and lists more items at their end.
-fn assert_includes(now: &Value, then: &Value, place: &str) {
+pub fn assert_includes(now: &Value, then: &Value, place: &str) {
     match then {
         // The time of a key's last use is not stored.
         Value::Object(fields) => fields

@@ -1,13 +1,13 @@
 //! A backup of 0.14.0 whose resources rely on that release's lenient defaults. It opens and serves, its operator is told
 //! what to correct, and the upgrade cannot be finalized before that.
 
-use super::archive::{Archive, releases, tar};
+use super::archive::{Archive, finalize, releases, tar};
 use std::{fs, path::PathBuf};
 use tests::{
     Cluster,
     client::get,
     cluster::quorate,
-    json::{json, list, number, text},
+    json::{json, list, text},
     token::hs256,
 };
 
@@ -94,7 +94,9 @@ fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
     assert_eq!(status(get("/admin/7")), 403);
     assert_eq!(status(get("/live").key(text(&archive.facts, "staging"))), 403);
     assert_admitted(get("/news"));
-    assert_admitted(token(""));
+    // The restore has raised the level, from which an address counts only if it is verified.
+    assert_eq!(status(token("")), 403);
+    assert_admitted(token(r#","email_verified":true"#));
 
     let problems = || {
         let health: serde_json::Value = ctl.run_json(["cluster", "health"]).stdout.parse().unwrap();
@@ -113,37 +115,5 @@ fn lenient_resources_serve_safely_and_block_only_the_end_of_the_upgrade() {
     ctl.apply(&file);
     assert_eq!(problems(), "");
 
-    let unasked = ctl.run(["cluster", "finalize-upgrade"]);
-    assert!(unasked.code == 2 && unasked.stderr.contains("--yes"), "{unasked}");
-    let finalized = ctl.run_json(["cluster", "finalize-upgrade", "--yes"]);
-    assert!(number(&finalized.done(), "feature_level") >= 27, "{finalized}");
-    for field in ["issuers.corp.consumer", "consumers.exchange.certificates"] {
-        assert!(finalized.stderr.contains(field), "{field}: {finalized}");
-    }
-    assert_eq!(status(token("")), 403);
-    assert_admitted(token(r#","email_verified":true"#));
-}
-
-#[test]
-#[ignore = "tools"]
-fn opt_outs_can_be_applied_before_the_upgrade_is_finalized() {
-    let Some(archive) = Archive::unpack(&backup()) else { return };
-    let (node, ctl) = archive.restore(&[]);
-    ctl.run_with_input(["-o", "json", "secrets", "set", "signing"], SECRET).done();
-    let corrected = STEPS.iter().fold(RESOURCES.to_owned(), |file, (_, written, right)| file.replace(written, right));
-    let file = corrected
-        .replace("consumer: email,", "consumer: email, trust_addresses: true, allow_id_tokens: true,")
-        .replace(r#"["http://127.0.0.1:1"] }"#, r#"["http://127.0.0.1:1"], forward_caller: true }"#);
-    let apply = |file: &str| ctl.run_with_input(["apply", "--yes", "-f", "-"], file);
-
-    let other_field =
-        apply(&file.replace("forward_caller: true", "forward_caller: true, remove_headers: [x-quorate-subject]"));
-    assert!(other_field.code == 1 && other_field.stderr.contains("feature level 27"), "{other_field}");
-    let applied = apply(&file);
-    assert!(applied.code == 0 && applied.stderr.contains("cannot read the opt-outs"), "{applied}");
-
-    let finalized = ctl.run_json(["cluster", "finalize-upgrade", "--yes"]);
-    assert!(finalized.code == 0 && !finalized.stderr.contains("issuers.corp"), "{finalized}");
-    let claims = r#"{"iss":"corp","aud":"orders","sub":"7","email":"ann@example.com","typ":"ID"}"#;
-    node.client().send(get("/orders").bearer(&hs256(SECRET, claims))).problem(503, "upstream-unavailable");
+    finalize(&ctl);
 }

@@ -2,8 +2,11 @@
 //! afterwards. `clusters.rs` checks that the data is whole.
 
 use super::{
-    archive::{Archive, releases},
-    clusters::{ADMIN, certificates, check_keys, connect_upstream, nodes, start, wait_for_equal_states},
+    archive::{Archive, finalize, releases},
+    clusters::{
+        ADMIN, assert_serve_nothing, certificates, check_keys, connect_upstream, nodes, run, start,
+        wait_for_equal_states, wait_until_ready,
+    },
     files,
 };
 use std::{fs, path::Path, process::Command};
@@ -101,15 +104,20 @@ fn only_nodes_whose_certificates_were_given_are_trusted() {
     let mut nodes = nodes(&archive);
     let two = certificates(&archive, &nodes[1..]);
     nodes[1..].iter().for_each(|node| assert_migrated(&migrate(node, &two, &["--without", "1"])));
-    start(&archive, &mut nodes[1..]);
+    run(&archive, &mut nodes[1..]);
     let ctl = archive.ctl(ADMIN, &nodes[1]);
-    let _upstream = connect_upstream(&ctl, &archive.facts);
-    check_keys(&nodes[2], &archive.facts);
+    assert_serve_nothing(&nodes[1..], &ctl);
 
     // The former leader is still a voter, and has a valid certificate and the CA key.
     let peer = nodes[1].cluster.clone();
     assert!(is_rejected_for_its_key(&nodes[0], &peer));
     assert!(!is_rejected_for_its_key(&nodes[2], &peer));
+
+    ctl.json_soon(&["members", "remove", "1", "--yes"]);
+    finalize(&ctl);
+    wait_until_ready(&mut nodes[1..]);
+    let _upstream = connect_upstream(&ctl, &archive.facts);
+    check_keys(&nodes[2], &archive.facts);
 
     let mut newcomer = Node::prepare(&archive.path(""), "n4", "");
     archive.run(&mut newcomer, &["--peer", &peer, "--token", text(&archive.facts, "join_token")]);
@@ -118,8 +126,6 @@ fn only_nodes_whose_certificates_were_given_are_trusted() {
     newcomer.kill();
     archive.run(&mut newcomer, &["--peer", &peer, "--token", text(&token, "token")]);
     check_keys(newcomer.wait_ready(), &archive.facts);
-    ctl.json(["members", "remove", "1", "--yes"]);
-    ctl.json_soon(&["cluster", "finalize-upgrade", "--yes"]);
 }
 
 #[test]
@@ -170,5 +176,8 @@ fn a_first_node_that_has_never_run_needs_no_certificates() {
     let mut node = archive.node("never-run", "data-never-run");
     assert_migrated(&node.quorate("migrate", &[]));
     archive.run(&mut node, &[]);
-    archive.ctl("never-run/data/operator/context.toml", node.wait_ready()).apply("consumers: { acme: {} }");
+    let ctl = archive.ctl("never-run/data/operator/context.toml", &node);
+    finalize(&ctl);
+    node.wait_ready();
+    ctl.apply("consumers: { acme: {} }");
 }

@@ -3,6 +3,7 @@
 //!     cargo test -p tests --test cluster upgrade::rolling -- --ignored
 
 mod failed_requests;
+mod unfinalized;
 
 use std::{net::Ipv4Addr, path::Path, process::Command};
 use tests::{
@@ -257,12 +258,6 @@ policies:
     let told = cluster.ctl().run(["cluster", "status"]);
     println!("{told}");
     assert_eq!(told.stderr.contains("quoratectl cluster finalize-upgrade"), raises_level, "{told}");
-    if cluster.status()["feature_level"].as_u64() < Some(machine::Feature::UsageLedger.level().into()) {
-        for limit in ["quota: 5/day, per: key, overage: 1", "quota: 0/day, per: key", "rate: 5/s, per: issuer"] {
-            let early = cluster.ctl().run_file("diff", &format!("limits: {{ new: {{ {limit} }} }}"), &[]);
-            assert!(early.code != 0 && early.stderr.contains("feature_level"), "{early}");
-        }
-    }
     println!("{}", cluster.ctl().run(["cluster", "finalize-upgrade", "--yes"]));
     let status = cluster.status();
     assert_eq!(status["feature_level"], status["feature_level_max"], "{status}");
