@@ -177,7 +177,7 @@ pub const COMMANDS: &[(&str, Row)] = &[
     ("import", Row::Omitted(NO_CLUSTER)),
     ("certificate request", Row::Omitted(EXTERNAL_CA)),
     ("certificate install", Row::Omitted(EXTERNAL_CA)),
-    ("migrate", Row::Omitted("it reads only the format of commit 8528e00")),
+    ("migrate", Row::Omitted("it needs data from before the last release")),
     ("dev", Row::Omitted("it starts a cluster of its own")),
 ];
 
