@@ -4,8 +4,7 @@ use std::{fs, thread, time::Duration};
 use tests::{
     balancer::Balancer,
     client::{Client, get},
-    cluster::{Cluster, Node, PATIENT, printed_context},
-    ctl::Ctl,
+    cluster::{Cluster, Node, PATIENT},
     json::{Value, list, number, text},
     upstream::Upstream,
     wait::eventually,
@@ -233,31 +232,10 @@ fn a_removed_node_serves_nothing_when_it_restarts_alone() {
 }
 
 #[test]
-fn the_new_fields_are_refused_until_the_upgrade_is_finalized() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::prepare(folder.path(), "n1", "");
-    let ctl = Ctl::new(printed_context(&node.quorate("init", &[])));
-    let file = node.data_dir().join("first-entry.json");
-    let mut first: Value = fs::read_to_string(&file).unwrap().parse().unwrap();
-    first["feature_level"] = 10.into();
-    fs::write(file, first.to_string()).unwrap();
-    node.run();
-    node.wait_ready();
-    let files = [
-        "defaults: { isolated_max: 1h }",
-        "routes: { r: { paths: [/r], respond: { status: 200 }, policies: off, isolated_max: 1h } }",
-        "limits: { l: { rate: 5/s, per: key, when_unavailable: local } }",
-    ];
-    for file in files {
-        let ran = ctl.run_file("apply", file, &[]);
-        assert!(ran.code != 0 && ran.stderr.contains("level 11"), "{ran}");
-    }
-    let nested = "upstreams: { u: { targets: ['http://127.0.0.1:1'], health: { path: /h, host: a.test } } }";
-    let ran = ctl.run_file("apply", nested, &[]);
-    assert!(ran.code != 0 && ran.stderr.contains("level 12"), "{ran}");
-    ctl.json(["cluster", "finalize-upgrade", "--yes"]);
-    ctl.apply(&files.join("\n"));
-    ctl.apply(nested);
+fn a_limit_of_one_node_takes_no_when_unavailable() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply("limits: { l: { rate: 5/s, per: key, when_unavailable: local } }");
     let ran =
         ctl.run_file("apply", "limits: { l: { rate: 5/s, per: key, scope: node, when_unavailable: local } }", &[]);
     assert!(ran.code != 0 && ran.stderr.contains("needs no cluster"), "{ran}");

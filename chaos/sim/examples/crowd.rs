@@ -29,10 +29,6 @@ fn main() {
             let crowd = Crowd { per_second: percent / 2, ..Crowd::light(nodes, spread) };
             let name = format!("{percent} % of the rate, on {spread} of {nodes} nodes");
             print(&name, crowd);
-            print(
-                "  with shares by the cluster's size",
-                Crowd { level: machine::Feature::StickyShares.level() - 1, ..crowd },
-            );
         }
     }
     for nodes in [3, 10, 30, 100].into_iter().filter(|_| is_chosen("new")) {

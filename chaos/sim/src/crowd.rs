@@ -57,8 +57,8 @@ pub struct Crowd {
     pub disk_us: (u64, u64),
     /// The length of the measurement. The same traffic runs for half as long before it.
     pub seconds: u64,
-    /// The cluster's feature level.
-    pub level: u32,
+    /// Whether nodes get standing shares, beside allowances.
+    pub has_shares: bool,
     /// Whether nodes ask for less when replies are slow.
     pub has_budget: bool,
 }
@@ -127,7 +127,9 @@ const fn at(now_us: u64) -> At {
 impl CrowdNode {
     fn new(id: u64, crowd: &Crowd) -> Self {
         let mut tokens = LocalTokens::new(id, id, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
-        tokens.enforce_level(crowd.level, [], 0, 0);
+        if crowd.has_shares {
+            tokens.enforce_limits([], 0, 0);
+        }
         let tokens = if crowd.has_budget { tokens } else { tokens.without_budget() };
         Self { tokens, queues: BTreeMap::new(), waiting: 0, wake_us: u64::MAX }
     }
@@ -189,7 +191,7 @@ impl Crowd {
             item_us: 10,
             disk_us: (0, 0),
             seconds: 120,
-            level: FEATURE_LEVEL_MAX,
+            has_shares: true,
             has_budget: true,
         }
     }
@@ -199,13 +201,21 @@ impl Crowd {
     #[must_use]
     pub const fn busy(callers: u64) -> Self {
         let rate = Rate { tokens: 1_000, period_us: SECOND_US, burst: 1_000 };
-        Self { callers, rate, per_second: 12 * callers, item_us: 250, seconds: 16, level: 1, ..Self::light(3, 3) }
+        Self {
+            callers,
+            rate,
+            per_second: 12 * callers,
+            item_us: 250,
+            seconds: 16,
+            has_shares: false,
+            ..Self::light(3, 3)
+        }
     }
 
     /// Callers that each send a single request, at the same leader.
     #[must_use]
     pub const fn new_callers(nodes: u64, per_second: u64) -> Self {
-        Self { nodes, spread: nodes, callers: u64::MAX / 2, per_second, level: FEATURE_LEVEL_MAX, ..Self::busy(0) }
+        Self { nodes, spread: nodes, callers: u64::MAX / 2, per_second, has_shares: true, ..Self::busy(0) }
     }
 
     /// Runs the traffic.
@@ -214,7 +224,8 @@ impl Crowd {
         let Ok(name) = Name::new("rate") else { return CrowdFigures::default() };
         let rule = Rule::Rate(self.rate);
         let limits = OrdMap::unit(name.clone(), Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) });
-        let sharing = Sharing::at_level(self.level, u32::try_from(self.nodes).unwrap_or(0));
+        let sharing = Sharing::at_level(FEATURE_LEVEL_MAX, u32::try_from(self.nodes).unwrap_or(0));
+        let sharing = if self.has_shares { sharing } else { Sharing::default() };
         let mut nodes: BTreeMap<u64, CrowdNode> = (0..self.nodes).map(|id| (id, CrowdNode::new(id, self))).collect();
         let mut referee = Referee { rule, meters: BTreeMap::new(), figures: CrowdFigures::default() };
         let (mut buckets, mut random) = (Buckets::default(), Random::new(seed));

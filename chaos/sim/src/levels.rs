@@ -1,6 +1,6 @@
-//! Chooses the feature levels of a run among those that releases have had.
+//! Chooses the feature levels of a run among the two that a node serves at.
 
-use machine::{FEATURE_LEVEL_MAX, feature::older_levels};
+use machine::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN};
 
 /// The level at which a run starts, and the one to which it is upgraded part of the way through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,16 +12,12 @@ pub struct RunLevels {
 }
 
 impl RunLevels {
-    /// Half of all seeds run the newest level. A quarter stay at an older one of at least `least`, and a quarter are
-    /// upgraded from there.
+    /// Half of all seeds run the newest level. A quarter stay at the previous one, and a quarter are upgraded from there.
     #[must_use]
-    pub fn of(seed: u64, least: u32) -> Self {
-        let older = older_levels(least);
-        let place = usize::try_from(seed / 4).ok().and_then(|number| number.checked_rem(older.len()));
-        let first = place.and_then(|place| older.get(place).copied()).unwrap_or(FEATURE_LEVEL_MAX);
+    pub const fn of(seed: u64) -> Self {
         match seed % 4 {
-            0 => Self::only(first),
-            1 => Self { first, last: FEATURE_LEVEL_MAX },
+            0 => Self::only(FEATURE_LEVEL_MIN),
+            1 => Self { first: FEATURE_LEVEL_MIN, last: FEATURE_LEVEL_MAX },
             _ => Self::only(FEATURE_LEVEL_MAX),
         }
     }

@@ -88,7 +88,6 @@ pub enum Wake {
 #[derive(Clone, Debug)]
 pub struct Enforced {
     tenancy: u32,
-    level: u32,
     limits: OrdMap<Name, Limit>,
     crowd: Option<Box<machine::State>>,
 }
@@ -597,7 +596,7 @@ impl Node {
             let delay_us = context.random.between(1, self.publish_us.max(1));
             let tenancy = self.replica.buckets.tenancies.get(&self.id).map_or(0, |tenancy| tenancy.number);
             let crowd = self.replica.crowd_state(context.mutation);
-            let state = Enforced { tenancy, level: self.replica.level(), limits: self.replica.limits.clone(), crowd };
+            let state = Enforced { tenancy, limits: self.replica.limits.clone(), crowd };
             context.later.push((delay_us, Wake::Published { process: self.process, index, report, state }));
         }
     }
@@ -621,7 +620,9 @@ impl Node {
             }
         }
         let tenancy = if context.mutation == Some(Mutation::ShareOutlivesTenancy) { 0 } else { state.tenancy };
-        self.tokens.enforce_level(state.level, &state.limits, tenancy, now_us);
+        if self.replica.levels.is_some() {
+            self.tokens.enforce_limits(&state.limits, tenancy, now_us);
+        }
         state.crowd.iter().for_each(|state| self.tokens.enforce_crowds(state, now_us));
     }
 

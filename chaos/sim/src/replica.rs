@@ -3,7 +3,7 @@
 use super::{levels::RunLevels, mutation::Mutation, unsound::Memory};
 use imbl::{OrdMap, OrdSet};
 use machine::{
-    At, Feature, Name, Tick,
+    At, Name, Tick,
     allowance::{Acquire, BucketId, Buckets, Served, Sharing},
     bucket::{AllowanceId, BucketReport, Limit, Terms},
     feature::FeatureLevel,
@@ -58,8 +58,8 @@ pub struct Replica {
     pub members: OrdSet<NodeId>,
     /// Members that are leaving.
     pub leaving: OrdSet<NodeId>,
-    /// The cluster's feature levels. See [`Replica::level`].
-    pub levels: RunLevels,
+    /// The cluster's feature levels. `None` runs the bare meter, which grants only allowances.
+    pub levels: Option<RunLevels>,
     /// The nodes' thresholds, in a run with a crowd.
     pub(super) crowd: Option<CrowdSettings>,
     /// Where its sweep resumes. Other runs have few buckets.
@@ -102,7 +102,7 @@ impl Replica {
             buckets: Buckets::default(),
             members: members.iter().copied().collect(),
             leaving: OrdSet::new(),
-            levels: RunLevels::only(1),
+            levels: None,
             crowd: None,
             swept: None,
             memory: Memory::default(),
@@ -111,9 +111,10 @@ impl Replica {
         }
     }
 
-    /// The feature level after the entries applied so far.
+    /// The feature level after the entries applied so far; 0 for the bare meter.
     pub const fn level(&self) -> u32 {
-        if self.applied < UPGRADE_ENTRY { self.levels.first } else { self.levels.last }
+        let Some(levels) = self.levels else { return 0 };
+        if self.applied < UPGRADE_ENTRY { levels.first } else { levels.last }
     }
 
     /// Applies the next entry.
@@ -209,7 +210,7 @@ impl Replica {
                 self.serve_soundly(&acquires)
             }
             Some(Mutation::QuotaReturnsIntoNextWindow) => self.returning_into_any_window(acquires),
-            Some(mutation) if Feature::Shares.is_at(self.level()) => self.serve_shares(acquires, mutation),
+            Some(mutation) if self.levels.is_some() => self.serve_shares(acquires, mutation),
             _ => self.serve_soundly(acquires),
         }
     }

@@ -76,7 +76,7 @@ pub struct Trace {
     pub(super) owed: BTreeMap<BucketId, (u64, u64)>,
     /// The accounts of each quota with a tally, by the end of their window.
     pub(super) accounts: BTreeMap<(BucketId, Wall), WindowAccounts>,
-    /// Whether quotas had tallies from the start, so that G6 applies.
+    /// Whether quotas have tallies, so that G6 applies.
     pub(super) is_tallied: bool,
     /// What became of the requests under a limit on requests in flight.
     pub(super) places: PlaceTrace,

@@ -19,7 +19,7 @@ use super::{
     worker::Request,
 };
 use machine::{
-    FEATURE_LEVEL_MAX, Feature, Name,
+    FEATURE_LEVEL_MAX, Name,
     allowance::BucketId,
     limit::{Quota, Rate, Rule, Window},
     member::NodeId,
@@ -167,17 +167,13 @@ impl World {
         let window_ends_ms = random.between(4_000, 9_000);
         let wall = Wall(1_795_348_800_000 + 60_000 - window_ends_ms);
         let mut initial = Replica::new(&limits, &all, wall);
-        // The first level has only allowances, which shares would otherwise relieve of much of their work.
+        // Some runs have only allowances, which shares would otherwise relieve of much of their work.
         let has_shares = is_about_quotas || is_about_shares || (by_chance && random.chance(500));
         initial.crowd = (scenario == Scenario::Crowds).then(|| crowds::settings(&mut random));
         initial.levels = match scenario {
-            Scenario::Crowds => RunLevels::only(FEATURE_LEVEL_MAX),
-            Scenario::Quotas => RunLevels::of(seed, Feature::Tallies.level()),
-            Scenario::Costs => RunLevels::of(seed, Feature::Holds.level()),
-            Scenario::Places | Scenario::ParallelCallers => RunLevels::of(seed, Feature::InFlight.level()),
-            _ if has_shares => RunLevels::of(seed, Feature::Shares.level()),
-            Scenario::Chance if seed % 8 == 7 => RunLevels { first: 1, last: FEATURE_LEVEL_MAX },
-            _ => RunLevels::only(1),
+            Scenario::Crowds => Some(RunLevels::only(FEATURE_LEVEL_MAX)),
+            Scenario::Costs | Scenario::Places | Scenario::ParallelCallers => Some(RunLevels::of(seed)),
+            _ => has_shares.then(|| RunLevels::of(seed)),
         };
         let mut nodes = BTreeMap::new();
         let extreme = random.chance(500);
@@ -267,7 +263,7 @@ impl World {
             learners,
             random,
         };
-        world.trace.is_tallied = Feature::Tallies.is_at(initial.levels.first);
+        world.trace.is_tallied = initial.levels.is_some();
         for id in all {
             world.schedule(id * 300, Event::Tick(id));
         }

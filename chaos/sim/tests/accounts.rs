@@ -16,7 +16,7 @@ mod story;
 use crate::trio::{SECOND_US, START_MS, Trio, bucket, name};
 use judge::{Judge, Judged, Seller, Verdict};
 use machine::{
-    Actor, Command, FEATURE_LEVEL_MAX, Feature, Wall,
+    Actor, Command, FEATURE_LEVEL_MAX, Wall,
     adjustment::AdjustmentAction,
     isolation::LocalUse,
     limit::{Rate, Rule},
@@ -29,7 +29,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, catch_unwind},
 };
-use story::{Call, Move, OLD_LEVEL, Opening, Story, Teller, law, shrink};
+use story::{Call, Move, Opening, Story, Teller, law, shrink};
+
+/// The last feature level without the book. Stories that begin there judge the accounts that a migration opens.
+const OLD_LEVEL: u32 = 20;
 
 const SEEDS: u64 = 120;
 /// A take-back meets an edit of the unit or a restore, an edit or a deletion meets an account without its book, a plan
@@ -72,46 +75,23 @@ fn the_level_before_the_book_breaks_its_laws() {
     assert!(is_all_broken, "{unbroken:?}");
 }
 
-#[test]
-fn the_levels_before_each_rule_of_credit_break_its_law() {
-    let overnight: fn(&Event) -> bool = |it| matches!(it, Event::Overnight(..));
-    let deletion: fn(&Event) -> bool = |it| matches!(it, Event::Repeat { deletion: Some(_), .. });
-    let silence: fn(&Event) -> bool = |it| matches!(it, Event::Silent(..));
-    for (feature, is_its, broken) in [
-        (Feature::HeldCredit, overnight, "Admission"),
-        (Feature::ClosedBalances, deletion, "Balance"),
-        (Feature::AwaitedCredit, silence, "Admission"),
-    ] {
-        let is_broken = (0..100).any(|seed| {
-            let script = Script::new(seed, Opening::Newest, feature.level() - 1);
-            let events = Vec::from_iter(script.events.iter().filter(|it| is_its(it)).cloned());
-            !events.is_empty() && script.run(&events).is_err_and(|failure| law(&failure) == broken)
-        });
-        assert!(is_broken, "{feature:?}");
-    }
-}
-
 /// A node reports such use once a second, so one report would have use of both plans.
 #[test]
 fn a_change_of_plan_moves_no_use_beyond_a_shadow_quota() {
-    let level = Feature::TimedShadowUse.level();
-    let [before, after] = [level - 1, level].map(|level| {
-        let (cycle, counts_cents, is_shared) = (Cycle::Day, false, false);
-        let offer = Offer { amount: 2, pro_amount: 3, overage: 0, cycle, counts_cents, is_shared, is_shadow: true };
-        let seller = TrioSeller::new(Trio::new(1, level, START_MS + 1_000));
-        let mut judge = Judge::new(seller, Opening::Newest, offer, DAY_MS);
-        for (count, pause_us) in [(7, 0), (4, 2 * SECOND_US)] {
-            for call in vec![[Call { node: 0, reserves: 1, costs: Some(1), has_side: false }]; count] {
-                let verdicts = judge.seller.call(&call);
-                judge.judge(&call, &verdicts)?;
-                judge.seller.wait(10_000);
-            }
-            judge.seller.wait(pause_us);
-            judge.take(&Move::SwitchPlan)?;
+    let (cycle, counts_cents, is_shared) = (Cycle::Day, false, false);
+    let offer = Offer { amount: 2, pro_amount: 3, overage: 0, cycle, counts_cents, is_shared, is_shadow: true };
+    let seller = TrioSeller::new(Trio::new(1, FEATURE_LEVEL_MAX, START_MS + 1_000));
+    let mut judge = Judge::new(seller, Opening::Newest, offer, DAY_MS);
+    for (count, pause_us) in [(7, 0), (4, 2 * SECOND_US)] {
+        for call in vec![[Call { node: 0, reserves: 1, costs: Some(1), has_side: false }]; count] {
+            let verdicts = judge.seller.call(&call);
+            judge.judge(&call, &verdicts).unwrap();
+            judge.seller.wait(10_000);
         }
-        judge.take(&Move::Audit)
-    });
-    assert_eq!((before.as_ref().map_err(|failure| law(failure)), after), (Err("Bill"), Ok(())));
+        judge.seller.wait(pause_us);
+        judge.take(&Move::SwitchPlan).unwrap();
+    }
+    assert_eq!(judge.take(&Move::Audit), Ok(()));
 }
 
 #[test]

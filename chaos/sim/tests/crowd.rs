@@ -15,8 +15,6 @@ fn a_caller_on_one_or_two_nodes_rarely_needs_the_log_in_any_cluster() {
         let it = run(Crowd { seconds: 40, ..Crowd::light(nodes, spread) });
         assert!(it.entries * 8 < it.requests && it.admitted * 200 > it.ideal * 199, "{spread} of {nodes}: {it:?}");
     }
-    let it = run(Crowd { seconds: 20, level: machine::Feature::StickyShares.level() - 1, ..Crowd::light(30, 1) });
-    assert!(it.entries > it.requests, "shares by the cluster's size are enough: {it:?}");
 }
 
 #[test]

@@ -1,10 +1,9 @@
 //! Guarantee 1 for a crowd whose amounts change: the real state machine and three real nodes, with plans, overrides,
-//! namesakes, edits, deletions, an upgrade, joins, crashes and stops. The scenario `crowds` has the leases and the elections.
+//! namesakes, edits, deletions, joins, crashes and stops. The scenario `crowds` has the leases and the elections.
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 use crate::trio::{SECOND_US, START_MS, Trio, bucket, name};
 use machine::{
-    Command, Feature,
     adjustment::AdjustmentAction,
     allowance::BucketId,
     consumer::ConsumerSpec,
@@ -40,16 +39,6 @@ fn changing_amounts_are_never_exceeded_in_a_crowd() {
 }
 
 #[test]
-fn switching_plans_exceeds_a_rate_at_the_previous_level() {
-    let found = (0..24).map(|seed| {
-        let mut run = CrowdRun::new(4 * seed + 2);
-        run.trio.state.registry.feature_level = Feature::WholeRates.level() - 1;
-        run.run()
-    });
-    assert!(found.filter_map(Result::err).any(|it| it.starts_with("G1 across changes")));
-}
-
-#[test]
 fn a_namesake_starts_with_full_shares_and_an_override_ends_them() {
     let mut run = CrowdRun::new(2);
     run.trio.lossy_us = 0;
@@ -77,8 +66,6 @@ struct CrowdRun {
     waiting: [Vec<(Arc<Slot>, usize, u64)>; NODES_MAX],
     visitors: u64,
     implicit: u64,
-    /// Whether it has yet to reach [`Feature::WholeRates`].
-    is_upgrading: bool,
 }
 
 #[derive(Clone, Default)]
@@ -124,35 +111,15 @@ fn limit(edition: u8) -> Change {
 
 impl CrowdRun {
     fn new(seed: u64) -> Self {
-        let level = match seed % 8 {
-            0 => Feature::Crowds.level() - 1,
-            1 => Feature::Crowds.level(),
-            _ => Feature::WholeRates.level(),
-        };
-        let mut trio = Trio::new(seed, level, START_MS);
+        let mut trio = Trio::new(seed, machine::FEATURE_LEVEL_MAX, START_MS);
         (trio.delay_us, trio.lossy_us) = (30_000, if seed % 2 == 1 { u64::MAX } else { 0 });
         trio.apply((0..CONSUMERS).map(|caller| consumer(caller, 0)).chain([limit(1)]).collect());
-        Self {
-            trio,
-            callers: Default::default(),
-            waiting: Default::default(),
-            visitors: 0,
-            implicit: 0,
-            is_upgrading: !Feature::WholeRates.is_at(level),
-        }
+        Self { trio, callers: Default::default(), waiting: Default::default(), visitors: 0, implicit: 0 }
     }
 
     /// Returns the number of requests that used implicit shares.
     fn run(mut self) -> Result<u64, String> {
         while self.trio.now_us < 60 * SECOND_US {
-            if self.trio.now_us == 5 * SECOND_US && !self.trio.state.registry.has(Feature::Crowds) {
-                assert!(self.implicit == 0 && self.trio.state.buckets.divisions.is_empty());
-                self.trio.write(Command::RaiseFeatureLevel { level: Feature::Crowds.level() });
-            }
-            if self.trio.now_us == 30 * SECOND_US && self.is_upgrading {
-                self.trio.write(Command::RaiseFeatureLevel { level: Feature::WholeRates.level() });
-                self.is_upgrading = false;
-            }
             self.step(true);
             self.operate();
             self.callers.iter().enumerate().try_for_each(|(number, it)| it.check(number, self.trio.now_us))?;
@@ -194,9 +161,7 @@ impl CrowdRun {
             for caller in &mut self.callers {
                 caller.is_changing = false;
                 caller.earlier.iter_mut().for_each(|(_, until_us)| *until_us = self.trio.now_us.min(*until_us));
-                if !self.is_upgrading {
-                    caller.history_us.get_or_insert_default();
-                }
+                caller.history_us.get_or_insert_default();
             }
             changed.into_iter().for_each(|caller| (0..60).for_each(|_| self.request(0, &id(caller), caller)));
         }

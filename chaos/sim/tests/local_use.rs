@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use machine::{
-    Actor, At, Command, Entry, Feature, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
+    Actor, At, Command, Entry, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
     adjustment::{AdjustmentAction, LimitAdjustment},
     allowance::{Acquire, BucketId, Part, Want},
     bucket::{Limit, Terms},
@@ -93,10 +93,10 @@ fn a_free_call_needs_no_local_tokens() {
 
 #[test]
 fn a_window_that_begins_in_an_outage_lacks_spent_credit_and_carried_debt() {
-    let (book, window_end) = (Feature::Accounts.level(), Window::Month.end(Wall(0)));
+    let window_end = Window::Month.end(Wall(0));
     // The quota is 30, and so is the credit.
-    for (level, used, room) in [(book - 1, 45, 45), (book, 9, 60), (book, 45, 45), (book, 69, 21), (book, 99, 0)] {
-        let mut run = OutageRun::new(Random::new(0), 30, level);
+    for (used, room) in [(9, 60), (45, 45), (69, 21), (99, 0)] {
+        let mut run = OutageRun::new(Random::new(0), 30, machine::FEATURE_LEVEL_MAX);
         // An order needs the limit's document.
         let (name, root) = (bucket("quota").limit, || Actor::Operator(Name::new("root").unwrap()));
         let rule = run.cluster.state.registry.limits.remove(&name).unwrap().rule;
@@ -113,7 +113,7 @@ fn a_window_that_begins_in_an_outage_lacks_spent_credit_and_carried_debt() {
         let held = state.buckets.peek(&state.registry, At { wall: window_end, ..state.at }, &bucket("quota")).unwrap();
         assert_eq!(held.window_end(), window_end, "the allowance keeps the bucket in the old window");
         let admitted = (0..99).filter(|_| reserve(&mut ledger, state, ("quota", 1), window_end).is_ok()).count();
-        assert_eq!(admitted as u64, room / NODES, "level {level}, after a use of {used}");
+        assert_eq!(admitted as u64, room / NODES, "after a use of {used}");
     }
 }
 
@@ -136,7 +136,7 @@ fn reserve(
 fn run(seed: u64, broken: Option<BrokenRule>) -> Result<u64, &'static str> {
     let mut random = Random::new(seed);
     let amount = random.between(30, 900);
-    let levels = RunLevels::of(seed / 2, Feature::Isolation.level());
+    let levels = RunLevels::of(seed / 2);
     let mut run = OutageRun { broken, ..OutageRun::new(random, amount, levels.first) };
     for step in 0..1_500 {
         if step == 750 {

@@ -5,7 +5,7 @@
 
 use crate::trio::{SECOND_US, START_MS, Trio, bucket, name};
 use machine::{
-    Command, Feature, Wall,
+    Command, Wall,
     adjustment::AdjustmentAction,
     consumer::ConsumerSpec,
     limit::{Quota, Rate, Rule, Window},
@@ -43,13 +43,13 @@ fn nodes_that_keep_their_tokens_and_denials_fail_the_checks() {
 #[test]
 #[ignore = "simulations"]
 fn edits_of_the_kind_of_a_limit_neither_add_nor_remove_reported_use() {
-    let level = Feature::LastingUsage.level();
-    let run = |seed, level| PlanRun::with_levels(seed, RunLevels::only(level)).edit_kinds();
     for seed in 0..SEEDS {
-        assert_eq!(run(seed, level), Ok(()), "seed {seed}");
+        assert_eq!(
+            PlanRun::with_levels(seed, RunLevels::only(machine::FEATURE_LEVEL_MAX)).edit_kinds(),
+            Ok(()),
+            "seed {seed}"
+        );
     }
-    let before = (0..SEEDS).find_map(|seed| run(seed, level - 1).err());
-    assert!(before.as_ref().is_some_and(|failure| failure.starts_with("G6")), "{before:?}");
 }
 
 struct PlanRun {
@@ -112,7 +112,7 @@ impl WrittenAmounts {
 
 impl PlanRun {
     fn new(seed: u64, retires: bool) -> Self {
-        let mut run = Self::with_levels(seed, RunLevels::of(seed / 2, Feature::Plans.level()));
+        let mut run = Self::with_levels(seed, RunLevels::of(seed / 2));
         run.trio.retires = retires;
         run
     }

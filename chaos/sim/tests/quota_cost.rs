@@ -162,7 +162,7 @@ impl QuotaCluster {
         for node in 1..=3 {
             let mut tokens = LocalTokens::new(node, node, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
             tokens.enforce_subjects(&cluster.state.registry, cluster.state.at.wall, 0);
-            tokens.enforce_level(FEATURE_LEVEL_MAX, &cluster.state.registry.limits, 0, 0);
+            tokens.enforce_limits(&cluster.state.registry.limits, 0, 0);
             cluster.nodes.push(tokens);
         }
         cluster

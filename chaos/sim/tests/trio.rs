@@ -6,7 +6,7 @@ use machine::{
     Actor, At, Command, Effects, Entry, Name, Outcome, Proposal, RequestId, State, Tick, Wall,
     adjustment::{AdjustmentAction, LimitAdjustment},
     allowance::{Acquire, AcquireReply, BucketId, Recall},
-    bucket::{BucketReport, Terms},
+    bucket::{BucketReport, Terms, UseReport},
     command::Initialize,
     lineage::ForkOrigin,
     member::MemberSpec,
@@ -254,7 +254,7 @@ impl Trio {
         for limit in limits.filter(|limit| old.get(*limit) != new.get(*limit)) {
             node.tokens.limit_changed(limit, new.get(limit), now_us);
         }
-        node.tokens.enforce_level(registry.feature_level, new, tenancy, now_us);
+        node.tokens.enforce_limits(new, tenancy, now_us);
         node.enforced = self.state.clone();
         if self.hides_plans {
             node.enforced.registry.limit_plans.clear();
@@ -291,6 +291,14 @@ impl Trio {
 
     fn serve(&mut self, mut acquire: Acquire) -> AcquireReply {
         acquire.reports.retain(|(_, spent)| !(self.omits)(*spent));
+        // The history that a migration finds was written by nodes that reported such use by the minute.
+        for (_, report) in &mut acquire.reports {
+            if let BucketReport::Use(UseReport::UncoveredAt { number, at, tokens }) = *report
+                && !self.state.registry.is_servable()
+            {
+                *report = BucketReport::Use(UseReport::Uncovered { number, minute: at.0 / 60_000, tokens });
+            }
+        }
         let acquires = &[acquire];
         let Effects { mut answers, recalls, .. } = self.enter(Vec::new(), acquires.to_vec());
         let is_gone = &|id, process| !self.nodes.iter().any(|node| (node.id, node.process) == (id, process));

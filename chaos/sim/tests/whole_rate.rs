@@ -4,7 +4,7 @@
 
 use crate::trio::{SECOND_US, START_MS, Trio, bucket, name};
 use machine::{
-    FEATURE_LEVEL_MAX, Feature,
+    FEATURE_LEVEL_MAX,
     allowance::{Acquire, BucketId},
     bucket::CrowdReport,
     consumer::ConsumerSpec,
@@ -36,7 +36,7 @@ const SETTINGS: CrowdSettings = CrowdSettings {
 #[ignore = "simulations"]
 fn a_subject_lacks_only_what_it_has_used_itself() {
     let seeds = std::env::var("QUORATE_CROWD_SEEDS").map_or(16, |seeds| seeds.parse().unwrap());
-    let run = |seed| RateRun::new(seed, FEATURE_LEVEL_MAX).run().map_err(|it| (seed, it)).unwrap();
+    let run = |seed| RateRun::new(seed).run().map_err(|it| (seed, it)).unwrap();
     let implicit: u64 = (0..seeds).map(run).sum();
     assert!(implicit > 1_000 * seeds, "only {implicit} requests used implicit shares");
 }
@@ -54,15 +54,9 @@ fn finds_shares_that_refill_at_the_slowest_plan_s_rate() {
 }
 
 #[test]
-#[ignore = "planted-bugs"]
-fn finds_the_refill_that_two_edits_cost_at_the_previous_level() {
-    finds(|run| run.trio.state.registry.feature_level = Feature::WholeRates.level() - 1);
-}
-
-#[test]
 fn a_crowd_stays_out_of_the_log_through_a_raise_and_a_join() {
-    let waits = |level, change: fn(&mut RateRun)| {
-        let mut run = RateRun::seated(level, rate(4, 40));
+    let waits = |change: fn(&mut RateRun)| {
+        let mut run = RateRun::seated(rate(4, 40));
         change(&mut run);
         run.waits = [0; NODES_MAX];
         run.pass_crowd(20 * SECOND_US);
@@ -70,15 +64,14 @@ fn a_crowd_stays_out_of_the_log_through_a_raise_and_a_join() {
         run.waits[..3].iter().sum::<u64>()
     };
     for change in [|run: &mut RateRun| run.raise(0), |run: &mut RateRun| run.trio.grow()] {
-        assert_eq!(waits(FEATURE_LEVEL_MAX, change), 0);
-        assert!(waits(Feature::WholeRates.level() - 1, change) > 0);
+        assert_eq!(waits(change), 0);
     }
 }
 
 #[test]
 fn a_further_seat_waits_until_the_shares_of_the_others_fit() {
     let admitted = |is_promised_early: bool| {
-        let mut run = RateRun::seated(FEATURE_LEVEL_MAX, rate(1, 40));
+        let mut run = RateRun::seated(rate(1, 40));
         let id = bucket("rate", "anna");
         let implicit = |run: &RateRun, node: usize| {
             let shares = run.trio.nodes[node].tokens.implicit_shares();
@@ -104,7 +97,7 @@ fn a_further_seat_waits_until_the_shares_of_the_others_fit() {
 
 fn finds(inject: fn(&mut RateRun)) {
     let fails = |seed| {
-        let mut run = RateRun::new(seed, FEATURE_LEVEL_MAX);
+        let mut run = RateRun::new(seed);
         inject(&mut run);
         run.run().is_err_and(|what| what.starts_with("G6"))
     };
@@ -180,8 +173,8 @@ impl IdealBucket {
 }
 
 impl RateRun {
-    fn new(seed: u64, level: u32) -> Self {
-        let mut trio = Trio::new(seed, level, START_MS);
+    fn new(seed: u64) -> Self {
+        let mut trio = Trio::new(seed, FEATURE_LEVEL_MAX, START_MS);
         trio.delay_us = STEP_US;
         let customers = std::array::from_fn(|it| IdealBucket { plan: it % 2, next_plan: it % 2, ..<_>::default() });
         trio.apply((0..CUSTOMERS).map(|customer| consumer(customer, customer % 2)).collect());
@@ -205,8 +198,8 @@ impl RateRun {
     }
 
     /// A cluster whose nodes all have a seat.
-    fn seated(level: u32, rule: Rate) -> Self {
-        let mut run = Self::new(1, level);
+    fn seated(rule: Rate) -> Self {
+        let mut run = Self::new(1);
         run.rules = vec![rule];
         run.put_limit();
         run.pass_crowd(3 * SECOND_US);

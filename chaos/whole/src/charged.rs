@@ -21,11 +21,8 @@ pub struct AccountsRead {
     counts: QuotaUse,
 }
 
-/// Reads the quotas in turn while the node leads. A cluster that starts at an old feature level promises no accounts.
+/// Reads the quotas in turn while the node leads.
 pub(super) async fn watch(seat: Arc<Seat>, handle: Handle) {
-    if !machine::Feature::Tallies.is_at(seat.cluster.first_level) {
-        return;
-    }
     for limit in QUOTAS.into_iter().cycle() {
         tokio::time::sleep(READ_INTERVAL).await;
         let (id, began_us) = (BucketId { limit: admin::name(limit), subject: b"all".as_slice().into() }, now_us());

@@ -25,7 +25,6 @@ const PLACES: &str = "seats";
 /// One write of the operator. Repeating it changes nothing.
 #[derive(Clone, Copy)]
 pub(super) enum Sale {
-    Quota(Quota),
     /// The plan `pro` doubles the quota.
     PlannedQuota(Quota),
     Plan {
@@ -135,7 +134,6 @@ fn bucket(limit: &str) -> BucketId {
 impl Sale {
     fn command(self, validated_against: u64) -> Command {
         let change = match self {
-            Self::Quota(quota) => put(QUOTA, Rule::Quota(quota)),
             Self::Places(places) => put(PLACES, Rule::InFlight(places)),
             Self::PlannedQuota(quota) => {
                 let plans = LimitPlans {

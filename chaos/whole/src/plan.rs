@@ -15,7 +15,7 @@ use super::{
     record::Figures,
     shape::Shape,
 };
-use machine::{FEATURE_LEVEL_MAX, cap::MEMBERS_MAX, feature::older_levels, member::MemberStanding};
+use machine::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, cap::MEMBERS_MAX, member::MemberStanding};
 use raft::{Profile, Timing};
 use script::Script;
 use sim::random::Random;
@@ -51,7 +51,7 @@ pub(super) struct Plan {
     /// The number of nodes that may join later.
     pub(super) spares: u64,
     pub(super) voters: u8,
-    /// The level of the release on which the cluster starts. An older release gets a rolling upgrade under load.
+    /// The level of the release on which the cluster starts. The previous release gets a rolling upgrade under load.
     pub(super) first_level: u32,
     pub(super) latency_ms: u64,
     pub(super) disk_us: u64,
@@ -210,7 +210,6 @@ impl Plan {
         let clocks = (0..founders + spares).map(|_| (signed(&mut random, ppm_max), signed(&mut random, 200))).collect();
         let latency_ms = *random.pick(&[2, 5, 20, 60]).unwrap_or(&5);
         let profile = shape.profile(seed, mutation);
-        let older = older_levels(1).into_iter().cycle().nth(usize::try_from(seed / 4 % 1_000).unwrap_or(0));
         let mut plan = Self {
             shape,
             founders,
@@ -218,7 +217,7 @@ impl Plan {
             crowd: u32::try_from(founders.div_ceil(NODES_USUAL)).unwrap_or(1),
             spares,
             voters,
-            first_level: older.filter(|_| seed % 4 == 2 && shape.is_hostile()).unwrap_or(FEATURE_LEVEL_MAX),
+            first_level: if seed % 4 == 2 && shape.is_hostile() { FEATURE_LEVEL_MIN } else { FEATURE_LEVEL_MAX },
             latency_ms,
             disk_us: *random.pick(&[500, 2_000, 2_000, 20_000]).unwrap_or(&2_000),
             publish_us: *random.pick(&[100, 5_000, 30_000]).unwrap_or(&5_000),

@@ -26,7 +26,7 @@ pub use session::{
 use capacity::{WaitingCounts, has_room, limits_of};
 use imbl::OrdMap;
 use machine::{
-    At, Feature, Name, State, Wall,
+    At, Name, State, Wall,
     allowance::{Acquire, AcquireReply, BucketId, Recall, Refill},
     bucket::{Bucket, Incarnation, Limit},
     member::NodeId,
@@ -413,7 +413,7 @@ impl Allowances {
         let tenancy = state.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number);
         let (registry, now_us) = (&state.registry, self.clock.boot_us());
         let tokens = &mut lock(&self.inner).tokens;
-        tokens.enforce_level(registry.feature_level, &registry.limits, tenancy, now_us);
+        tokens.enforce_limits(&registry.limits, tenancy, now_us);
         // A floor counts from here, so the clock is read after the state was applied.
         tokens.enforce_crowds(state, now_us);
         if self.revision.swap(registry.revision, Ordering::SeqCst) != registry.revision {
@@ -452,12 +452,10 @@ impl Allowances {
         self.outage.with_ledger(|_, state| state.buckets.peek(&state.registry, state.at.max(at), id))
     }
 
-    /// The usage ledger's count of a subject's use in the window that ends at `end`; `None` unless the cluster keeps one.
+    /// The usage ledger's count of a subject's use in the window that ends at `end`; `None` if it has none.
     #[must_use]
     pub fn counted(&self, id: &BucketId, end: Wall) -> Option<u64> {
-        self.outage.with_ledger(|_, state| {
-            state.buckets.ledger.counted(id, end).filter(|_| state.registry.has(Feature::UsageLedger))
-        })
+        self.outage.with_ledger(|_, state| state.buckets.ledger.counted(id, end))
     }
 
     /// Returns recalled standing shares and places, because requests are waiting for them.

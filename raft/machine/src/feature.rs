@@ -57,12 +57,6 @@ pub const FEATURE_LEVEL_MIN: u32 = {
     previous.level
 };
 
-/// The levels of at least `least` that releases have had before the newest level.
-#[must_use]
-pub fn older_levels(least: u32) -> Vec<u32> {
-    RELEASES.iter().map(|release| release.level).filter(|level| (least..FEATURE_LEVEL_MAX).contains(level)).collect()
-}
-
 /// Declares [`Feature`]. A row has the level, what the feature enables, and what happens below its level if that is not
 /// a rejection.
 macro_rules! features {

@@ -32,7 +32,7 @@
 //! - a share is spent only under a valid lease, checked after reading the clock and before loading the share;
 //! - a share refills from when it *arrived*, slightly slower than its part of the rate;
 //! - when the node enforces a state that ends its tenancy or changes the limit, the share is removed before a lease
-//!   that requires that state takes effect ([`LocalTokens::enforce_level`], [`LocalTokens::limit_changed`]);
+//!   that requires that state takes effect ([`LocalTokens::enforce_limits`], [`LocalTokens::limit_changed`]);
 //! - a node reports that it holds no share only when no earlier request can still deliver one.
 //!
 //! A slot of a limit on requests in flight holds **places** instead of tokens: see `places`.
@@ -74,7 +74,6 @@ pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, 
 
 use crate::{lease::Lease, pacing::RequestBudget};
 use crowds::Crowds;
-use enforced::EnforcedLevel;
 use machine::{
     Name, Registry, Wall,
     allowance::{Acquire, BucketId, Part, Want},
@@ -157,17 +156,14 @@ pub struct LocalTokens {
     generations: BTreeMap<Name, u64>,
     /// Recalled shares that the node does not hold, or not yet.
     early_recalls: Vec<(BucketId, AllowanceId)>,
-    level: EnforcedLevel,
-    /// The limits that are quotas; `None` until the cluster keeps tallies.
+    /// The limits that are quotas; `None` until the node enforces a state.
     quotas: Option<BTreeSet<Name>>,
-    /// The quotas until then. They get no shares, because an upgrade would leave the use of such a share out of the book.
-    untallied: BTreeSet<Name>,
     check_requests: Arc<CheckRequests>,
     /// When quotas next report. A time in the past after a quiet interval.
     reports_us: u64,
     /// The last request whose reply was accepted.
     accepted: u64,
-    /// The registry that the node enforces, and its time. Empty until the cluster supports plans.
+    /// The registry that the node enforces, and its time.
     enforced: (Registry, Wall),
     /// How far the wall clock of that state was ahead of local time, in milliseconds.
     wall_offset_ms: i128,
@@ -256,9 +252,7 @@ impl LocalTokens {
             tenancy: None,
             generations: BTreeMap::new(),
             early_recalls: Vec::new(),
-            level: EnforcedLevel::default(),
             quotas: None,
-            untallied: BTreeSet::new(),
             check_requests: Arc::default(),
             reports_us: 0,
             accepted: 0,
@@ -490,9 +484,6 @@ impl LocalTokens {
     /// Whether to accept a standing share instead of an allowance. A burst of one token cannot be divided.
     fn wants_share(&self, number: u64) -> bool {
         let Some(state) = self.states.get(&number) else { return false };
-        if self.untallied.contains(&state.slot().id().limit) {
-            return false;
-        }
         let has_room = self.tenancy.is_some() && self.states.len() <= SLOTS_WITH_SHARES_MAX;
         has_room && !state.slot().has_share() && state.slot().burst.load(Ordering::Relaxed) > 1
     }
@@ -624,7 +615,7 @@ impl LocalTokens {
     /// Creates the slot of a bucket of which the node has nothing.
     fn add_slot(&mut self, id: &BucketId, now_us: u64) -> Arc<Slot> {
         let slot = self.new_slot(id);
-        let mut state = SlotState::new(Arc::clone(&slot), self.level, now_us);
+        let mut state = SlotState::new(Arc::clone(&slot), now_us);
         self.check_requests.attach(&mut state, self.is_quota(&id.limit), now_us);
         self.insert_slot(state, now_us);
         slot

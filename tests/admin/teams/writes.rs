@@ -1,6 +1,6 @@
 //! What the operators of a team may write, and what an admin may do to a team, through `quoratectl`.
 
-use std::{fs, thread};
+use std::thread;
 use tempfile::TempDir;
 use tests::{
     Client, Cluster, Ctl, Ran, Upstream,
@@ -246,25 +246,6 @@ fn a_restored_cluster_keeps_the_boundary() {
     shop.run_file("apply", &route("r", "hosts: [bank.test], paths: [/x]"), &[]).refused(4);
     shop.run_json(["routes", "delete", "vault"]).refused(4);
     shop.json(["keys", "revoke", text(&key, "id")]);
-}
-
-#[test]
-fn teams_are_refused_until_the_upgrade_is_finalized() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::prepare(folder.path(), "n1", "");
-    let admin = Ctl::new(printed_context(&node.quorate("init", &[])));
-    let file = node.data_dir().join("first-entry.json");
-    let mut first: Value = fs::read_to_string(&file).unwrap().parse().unwrap();
-    first["feature_level"] = 19.into();
-    fs::write(file, first.to_string()).unwrap();
-    node.run();
-    node.wait_ready();
-    assert_says(&admin.run_file("apply", SHOP, &[]), &["level 20"]);
-    let context = folder.path().join("ci.toml").display().to_string();
-    let ran = admin.run_json(["operators", "create", "ci", "--role", "operator", "--team", "shop", "--out", &context]);
-    assert_says(&ran, &["level 20"]);
-    admin.json(["cluster", "finalize-upgrade", "--yes"]);
-    assert_eq!(text(&admin.apply(SHOP)["changes"][0], "kind"), "team");
 }
 
 #[test]

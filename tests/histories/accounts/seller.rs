@@ -4,7 +4,7 @@ use super::{
     book::Bill,
     judge::{Figures, Judged, Record, Seller, Verdict},
     shop::{Cycle, DAY_MS, Offer, Order, SIDE_CALLS, Write},
-    story::{Call, OLD_LEVEL, Opening},
+    story::{Call, Opening},
 };
 use crate::{
     run::{applying, wait_until},
@@ -34,14 +34,15 @@ pub struct NodeSeller {
 }
 
 impl NodeSeller {
-    /// Until a story is finalized, it runs on the programs in `QUORATE_OLD_PROGRAMS`, if that is set.
+    /// Until a story is finalized, it has the previous release's level. It runs on the programs in
+    /// `QUORATE_OLD_PROGRAMS`, if that is set.
     pub fn start(opening: Opening) -> Self {
         let old = env::var_os("QUORATE_OLD_PROGRAMS").filter(|_| opening != Opening::Newest);
         let mut site = Site::prepare(old.map(|folder| Path::new(&folder).join("quorate")));
         if opening != Opening::Newest {
             let file = site.node.data_dir().join("first-entry.json");
             let mut first: Value = fs::read_to_string(&file).unwrap().parse().unwrap();
-            first["feature_level"] = OLD_LEVEL.into();
+            first["feature_level"] = machine::FEATURE_LEVEL_MIN.into();
             fs::write(file, first.to_string()).unwrap();
         }
         site.run();
@@ -101,7 +102,7 @@ impl NodeSeller {
     }
 
     /// The node may still be settling the last call. A rejection with a short wait is therefore repeated until it is
-    /// final, but it stays a rejection. Level 20's rejections are not judged, so there the last response counts.
+    /// final, but it stays a rejection. Rejections before an upgrade are not judged, so there the last response counts.
     fn call_alone(&mut self, request: &str) -> Response {
         let is_final = |it: &Response| it.status != 429 || it.retry_after.is_none_or(|wait| wait > UNCERTAIN_S);
         let mut response = self.site.gateway.ask(request.to_owned());
@@ -135,10 +136,6 @@ impl NodeSeller {
 }
 
 impl Seller for NodeSeller {
-    fn runs_old_programs(&self) -> bool {
-        std::env::var_os("QUORATE_OLD_PROGRAMS").is_some()
-    }
-
     fn now_ms(&self) -> u64 {
         self.site.now_ms()
     }
@@ -245,7 +242,11 @@ impl Seller for NodeSeller {
         }
         eventually("the upgrade is finalized", || {
             let (_, response) = self.site.call(FIRST_ADMIN, "cluster/finalize-upgrade", &json!({}));
-            if response["feature_level"].as_u64() > Some(u64::from(OLD_LEVEL)) { Ok(()) } else { Err(response) }
+            if response["feature_level"].as_u64() > Some(u64::from(machine::FEATURE_LEVEL_MIN)) {
+                Ok(())
+            } else {
+                Err(response)
+            }
         });
     }
 }

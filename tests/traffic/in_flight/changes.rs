@@ -1,11 +1,9 @@
 //! What an operator changes while requests hold places: amounts, plans, overrides, the kind of limit, and the cluster.
 
 use super::Rig;
-use std::fs;
 use tests::{
-    Cluster, Ctl,
-    cluster::{Node, PATIENT, printed_context, quorate},
-    json::{Value, text},
+    Cluster,
+    cluster::{PATIENT, quorate},
     occupancy::OpenRequest,
 };
 
@@ -129,27 +127,4 @@ fn a_restored_cluster_starts_with_all_places_free() {
     let _streams = [1, 1].map(|node| rig.try_stream(node, "saved").unwrap());
     rig.assert_full("saved");
     assert_eq!(rig.upstream.take_peak("saved"), 2);
-}
-
-#[test]
-fn in_flight_is_refused_until_the_upgrade_is_finalized() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::prepare(folder.path(), "n1", "");
-    let ctl = Ctl::new(printed_context(&node.quorate("init", &[])));
-    let file = node.data_dir().join("first-entry.json");
-    let mut first: Value = fs::read_to_string(&file).unwrap().parse().unwrap();
-    first["feature_level"] = 18.into();
-    fs::write(file, first.to_string()).unwrap();
-    node.run();
-    node.wait_ready();
-    let files =
-        ["cluster", "node"].map(|scope| format!("limits: {{ {scope}: {{ in_flight: 4, per: key, scope: {scope} }} }}"));
-    for file in &files {
-        let ran = ctl.run_file("apply", file, &[]);
-        assert!(ran.code != 0 && ran.stderr.contains("level 19"), "{ran}");
-    }
-    ctl.json(["cluster", "finalize-upgrade", "--yes"]);
-    for file in &files {
-        assert_eq!(text(&ctl.apply(file)["changes"][0], "kind"), "limit");
-    }
 }

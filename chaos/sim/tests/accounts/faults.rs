@@ -2,7 +2,6 @@
 //! those do to the date.
 
 use super::{AccountRun, Call, DAY_MS, Event, Judge, Judged, Move, SECOND_US, Seller};
-use machine::Feature;
 use session::clock::ClusterClock;
 
 const MINUTE_MS: u64 = 60_000;
@@ -50,11 +49,10 @@ impl AccountRun {
         let gained_ms = self.boot((4_000 * DAY_MS).cast_signed(), 15);
         (0..3).for_each(|_| drop(self.judge.seller.trio.enter(Vec::new(), Vec::new())));
         let is_kept = records(self).starts_with(&before);
-        match self.judge.seller.trio.state.registry.has(Feature::LastingRecords) {
-            _ if gained_ms < 4_000 * DAY_MS => Err(format!("Date: it has gained only {gained_ms} ms")),
-            true if !is_kept => Err("Written records: some have expired by a wrong date".to_owned()),
-            _ => Ok(()),
+        if gained_ms < 4_000 * DAY_MS {
+            return Err(format!("Date: it has gained only {gained_ms} ms"));
         }
+        if is_kept { Ok(()) } else { Err("Written records: some have expired by a wrong date".to_owned()) }
     }
 
     /// Lets the date gain what a leader's clock gains on the true time, and returns that.

@@ -25,9 +25,6 @@ pub trait Seller {
     fn back_up(&mut self);
     fn restore(&mut self);
     fn finalize(&mut self);
-    fn runs_old_programs(&self) -> bool {
-        false
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -162,11 +159,6 @@ impl<S: Seller> Judge<S> {
                 self.write(Write::PutConsumer { is_pro: !is_pro, day });
             }
             Move::Namesake => {
-                // A node of 0.8.0 can let the namesake spend tokens that it still holds.
-                if self.opening != Opening::Newest && self.seller.runs_old_programs() {
-                    self.take(&Move::Restart)?;
-                }
-
                 self.write(Write::DeleteConsumer);
                 self.write(Write::PutConsumer { is_pro: false, day });
                 // Level 20 deletes the override of a shared account too, if it was once the consumer's own.

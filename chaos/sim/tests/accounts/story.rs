@@ -2,9 +2,6 @@
 
 use super::shop::{Cycle, Offer};
 
-/// The last feature level without the book.
-pub const OLD_LEVEL: u32 = 20;
-
 #[derive(Clone, Copy, Debug)]
 pub struct Call {
     pub node: usize,
@@ -71,9 +68,9 @@ pub enum Move {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Opening {
     Newest,
-    /// At feature level 20, with the moves in which that level agrees with the book.
+    /// Before an upgrade, with the moves in which even feature level 20 agrees with the book.
     Tame,
-    /// At level 20, with all moves. The story ends with the upgrade, because the book cannot follow.
+    /// Before an upgrade, with all moves. The story ends with it, because the book cannot follow level 20.
     Wild,
 }
 

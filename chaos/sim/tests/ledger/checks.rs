@@ -1,9 +1,9 @@
 //! Compares what the cluster bills with what the calls really cost.
 
-use super::world::{BillingBug, BillingRun, CUSTOMERS, LIMITS, PREPAID};
+use super::world::{BillingRun, CUSTOMERS, LIMITS, PREPAID};
 use crate::trio::{bucket, name};
 use machine::{
-    Feature, Name, State, Wall,
+    Name, State, Wall,
     allowance::BucketId,
     limit::Window,
     usage::{ReportedWindow, WindowUsage},
@@ -62,7 +62,7 @@ impl BillingRun {
         let mut bills: BTreeMap<BillKey, Bill> = self.truth.keys().map(|key| (key.clone(), Bill::default())).collect();
         for (bucket, row) in LIMITS.iter().flat_map(|limit| self.rows(limit, ReportedWindow::All)) {
             let minute = LIMITS[2..].contains(&bucket.limit.as_str()).then(|| Window::Minute.start(row.start));
-            let unit = row.extra.unit.clone().filter(|_| !self.is_old);
+            let unit = row.extra.unit.clone();
             let bill = bills.entry(BillKey { bucket, unit, minute }).or_default();
             bill.used += row.used;
             bill.estimated += row.extra.estimated;
@@ -78,15 +78,13 @@ impl BillingRun {
             if bill.used > truth.used || bill.estimated > truth.estimated {
                 return Err(format!("overbilled: {key:?} has {bill:?} for {truth:?} at {} µs", self.trio.now_us));
             }
-            // Nothing covers use beyond a shadow quota, and earlier levels lose held tokens in an edit.
-            let is_covered = key.bucket.limit.as_str() != "shadow" && !self.is_old;
+            // Nothing covers use beyond a shadow quota.
+            let is_covered = key.bucket.limit.as_str() != "shadow";
             if is_covered && truth.used + truth.estimated - truth.doubt > bill.used + bill.estimated + bill.doubt {
                 return Err(format!("unaccounted: {key:?} has {bill:?} for {truth:?} at {} µs", self.trio.now_us));
             }
         }
-        for id in
-            CUSTOMERS.map(|customer| bucket("metered", customer)).iter().filter(|_| !self.has_faults && !self.is_old)
-        {
+        for id in CUSTOMERS.map(|customer| bucket("metered", customer)).iter().filter(|_| !self.has_faults) {
             let carried = self
                 .trio
                 .state
@@ -97,7 +95,7 @@ impl BillingRun {
                 return Err(format!("deducted from the next window: {carried:?} of {id:?} at {} µs", self.trio.now_us));
             }
         }
-        if self.trio.state.registry.has(Feature::UsageLedger) { self.job.read(&self.trio.state) } else { Ok(()) }
+        self.job.read(&self.trio.state)
     }
 
     /// Ten seconds after the last call, two hours later, and on the first of the next month.
@@ -108,9 +106,7 @@ impl BillingRun {
             return Err("the state does not read back".to_owned());
         }
         let bills = self.bills();
-        let is_exact = !self.has_crashed
-            && (!self.is_old || matches!(self.bug, Some(BillingBug::None | BillingBug::LateUseIsDropped)));
-        for (key, bill) in bills.iter().filter(|_| is_exact) {
+        for (key, bill) in bills.iter().filter(|_| !self.has_crashed) {
             let truth = self.truth.get(key).copied().unwrap_or_default();
             if (bill.used, bill.estimated) != (truth.used, truth.estimated) {
                 return Err(format!("not billed: {key:?} has {bill:?} for {truth:?}"));
@@ -133,7 +129,7 @@ impl BillingRun {
                 return Err(format!("not in the previous window: {id:?} has {previous:?}"));
             }
         }
-        if self.trio.state.registry.has(Feature::UsageLedger) { self.check_records(&bills) } else { Ok(()) }
+        self.check_records(&bills)
     }
 
     /// The records that the job has read add up to the reports, and the credit to the orders.

@@ -3,7 +3,7 @@
 use super::checks::{Bill, BillKey, BillingJob};
 use crate::trio::{SECOND_US, START_MS, Trio, bucket, name};
 use machine::{
-    Command, FEATURE_LEVEL_MAX, Feature, Wall,
+    FEATURE_LEVEL_MAX, Wall,
     adjustment::AdjustmentAction,
     allowance::BucketId,
     bucket::{AllowanceId, BucketReport, UseReport},
@@ -26,15 +26,9 @@ pub(super) const CUSTOMERS: [&str; 2] = ["acme", "initech"];
 /// `edited` is monthly until an operator changes it, and `monthly` has billing days. The others are per minute.
 pub(super) const LIMITS: [&str; 5] = ["edited", "monthly", "metered", "prepaid", "shadow"];
 
-/// What is wrong in a run. At an earlier feature level, it selects the moves that show what that level did wrong.
+/// What is wrong in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BillingBug {
-    /// Only what the earlier level did right, and an upgrade half way.
-    None,
-    EditsAreBilled,
-    ShortWindowsDisplaceMonths,
-    LeaversAreForgotten,
-    LateUseIsDropped,
     OwnFailuresAreUse,
     NotItemized,
     ShadowStopsCounting,
@@ -45,7 +39,6 @@ pub(super) enum BillingBug {
 pub(super) struct BillingRun {
     pub(super) trio: Trio,
     pub(super) bug: Option<BillingBug>,
-    pub(super) is_old: bool,
     /// Whether the run has crashes and lost messages, and whether a node has crashed.
     pub(super) has_faults: bool,
     pub(super) has_crashed: bool,
@@ -101,13 +94,11 @@ fn consumer(customer: &str, plan: &str) -> Change {
 }
 
 impl BillingRun {
-    pub(super) fn new(seed: u64, level: u32, bug: Option<BillingBug>) -> Self {
-        let is_old = !Feature::UsageLedger.is_at(level);
+    pub(super) fn new(seed: u64, bug: Option<BillingBug>) -> Self {
         let mut run = Self {
-            trio: Trio::new(seed, level, START_MS + 60_000 - FIRST_END_US / 1_000),
+            trio: Trio::new(seed, FEATURE_LEVEL_MAX, START_MS + 60_000 - FIRST_END_US / 1_000),
             bug,
-            is_old,
-            has_faults: seed % 2 == 1 && bug != Some(BillingBug::None),
+            has_faults: seed % 2 == 1,
             has_crashed: false,
             workers: Default::default(),
             edited: Some((MONTHLY, "calls")),
@@ -121,7 +112,7 @@ impl BillingRun {
         run.trio.retires = bug != Some(BillingBug::TokensOutliveEdits);
         run.trio.omits = match bug {
             Some(BillingBug::ShadowStopsCounting) => {
-                |it| matches!(it, BucketReport::Use(UseReport::Uncovered { .. } | UseReport::UncoveredAt { .. }))
+                |it| matches!(it, BucketReport::Use(UseReport::UncoveredAt { .. }))
             }
             Some(BillingBug::NotItemized) => |it| matches!(it, BucketReport::Use(_)),
             Some(BillingBug::StopIsNotReported) => |it| matches!(it, BucketReport::Stopped { .. }),
@@ -164,11 +155,6 @@ impl BillingRun {
         self.check_settled()
     }
 
-    /// Whether the run makes the moves that show this bug of an earlier level.
-    fn shows(&self, bug: BillingBug) -> bool {
-        !self.is_old || self.bug == Some(bug)
-    }
-
     /// Sometimes loses the leader, most often just before a window ends.
     fn elect(&mut self) {
         if self.trio.now_us < self.trio.elected_us {
@@ -178,28 +164,19 @@ impl BillingRun {
         let is_before_end =
             (self.trio.now_us + 60 * SECOND_US - FIRST_END_US + SECOND_US) % (60 * SECOND_US) < SECOND_US;
         let chance = if is_before_end { 10 } else { u64::from(self.trio.now_us.is_multiple_of(100 * STEP_US)) * 20 };
-        if self.trio.now_us < BUSY_US - 3 * SECOND_US
-            && self.shows(BillingBug::LateUseIsDropped)
-            && self.trio.random.chance(chance)
-        {
+        if self.trio.now_us < BUSY_US - 3 * SECOND_US && self.trio.random.chance(chance) {
             self.trio.elected_us = self.trio.now_us + self.trio.random.between(SECOND_US, 2 * SECOND_US);
         }
     }
 
     fn operate(&mut self) {
-        if self.bug == Some(BillingBug::None) && self.trio.now_us == BUSY_US / 2 {
-            self.trio.write(Command::RaiseFeatureLevel { level: FEATURE_LEVEL_MAX });
-        }
         if !(3 * SECOND_US..BUSY_US).contains(&self.trio.now_us) || !self.trio.random.chance(6) {
             return;
         }
         let customer = *self.trio.random.pick(&CUSTOMERS).unwrap();
-        let edits = self.shows(BillingBug::EditsAreBilled) || self.shows(BillingBug::ShortWindowsDisplaceMonths);
         match self.trio.random.between(0, 11) {
-            0..=4 if edits => self.edit(),
-            5 if self.shows(BillingBug::LeaversAreForgotten)
-                && self.trio.state.registry.consumers.contains_key("initech") =>
-            {
+            0..=4 => self.edit(),
+            5 if self.trio.state.registry.consumers.contains_key("initech") => {
                 self.trio.apply(vec![Change::DeleteConsumer { name: name("initech") }]);
                 LIMITS.iter().for_each(|limit| self.note_ending(bucket(limit, "initech")));
             }
@@ -207,7 +184,7 @@ impl BillingRun {
                 let plan = *self.trio.random.pick(&["free", "pro"]).unwrap();
                 self.trio.apply(vec![consumer(customer, plan)]);
             }
-            8 if !self.is_old => {
+            8 => {
                 self.orders += 1;
                 let action = AdjustmentAction::Credit { amount: PREPAID.2, id: Some(self.orders.to_string()) };
                 for _ in 0..2 {
@@ -224,11 +201,7 @@ impl BillingRun {
     fn edit(&mut self) {
         let rate = Rule::Rate(Rate { tokens: 4_000, period_us: 86_400 * SECOND_US, burst: 4_000 });
         let minute = quota(1_000_000, Window::Minute);
-        let mistakes = match self.bug.filter(|_| self.is_old) {
-            Some(BillingBug::EditsAreBilled) => vec![Some((rate, "calls"))],
-            Some(_) => vec![Some((minute, "calls"))],
-            None => vec![Some((rate, "calls")), Some((minute, "calls")), Some((MONTHLY, "cents")), None],
-        };
+        let mistakes = [Some((rate, "calls")), Some((minute, "calls")), Some((MONTHLY, "cents")), None];
         let right = Some((MONTHLY, "calls"));
         self.edited = if self.edited == right { *self.trio.random.pick(&mistakes).unwrap() } else { right };
         self.trio.apply(vec![match self.edited {
@@ -268,7 +241,7 @@ impl BillingRun {
         };
         let is_of_minute = window == Window::Minute && id.limit.as_str() != "edited";
         let minute = is_of_minute.then(|| window.start(self.trio.at().wall));
-        Some(BillKey { bucket: id.clone(), unit: unit.filter(|_| !self.is_old), minute })
+        Some(BillKey { bucket: id.clone(), unit, minute })
     }
 
     /// Retries the node's waiting request, or sometimes starts one.
@@ -278,7 +251,7 @@ impl BillingRun {
         let parts = match waited {
             Some(parts) => parts,
             None if now_us < BUSY_US && self.trio.random.chance(120) => {
-                let limit = *self.trio.random.pick(if self.is_old { &LIMITS[..3] } else { &LIMITS }).unwrap();
+                let limit = *self.trio.random.pick(&LIMITS).unwrap();
                 let id = bucket(limit, self.trio.random.pick(&CUSTOMERS).unwrap());
                 [(node.tokens.slot(&id, 1_000, now_us), if limit == "metered" { 10 } else { 1 })]
             }
@@ -301,7 +274,7 @@ impl BillingRun {
                 parts[0].0.count_uncovered(1, self.trio.at().wall);
                 self.truth.entry(self.bill_of(&id).unwrap()).or_default().used += 1;
             }
-            (Err(_), "metered" | "monthly") if !self.is_old && !is_deleted => {
+            (Err(_), "metered" | "monthly") if !is_deleted => {
                 return Err(format!("rejected far below its quota: {id:?} at {now_us} µs"));
             }
             (Err(_), _) => {}
@@ -311,7 +284,7 @@ impl BillingRun {
 
     fn begin_call(&mut self, place: usize, id: &BucketId, reservation: Reservation) -> Result<(), String> {
         let grant = reservation.allowance().and_then(|allowance| self.grants.get(&allowance)).cloned();
-        if let Some((bill, granted)) = grant.as_ref().filter(|_| !self.is_old) {
+        if let Some((bill, granted)) = &grant {
             let enforced = self.trio.nodes[place].enforced.registry.revision;
             if self.endings.get(id).into_iter().flatten().any(|ending| (granted + 1..=enforced).contains(ending)) {
                 return Err(format!("spent after an edit: a token of {bill:?} at {} µs", self.trio.now_us));
@@ -321,16 +294,15 @@ impl BillingRun {
             }
         }
         let is_metered = id.limit.as_str() == "metered";
-        let is_long = is_metered && self.shows(BillingBug::LateUseIsDropped) && self.trio.random.chance(30);
+        let is_long = is_metered && self.trio.random.chance(30);
         let lasts_us = self.trio.random.between(0, if is_long { CALL_MAX_US } else { 2 * STEP_US });
-        // Earlier levels book an overrun in the window of its report, and cannot tell estimates from use.
-        let cost = if is_metered { self.trio.random.between(1, if self.is_old { 10 } else { 14 }) } else { 1 };
+        let cost = if is_metered { self.trio.random.between(1, 14) } else { 1 };
         self.workers[place].calls.push(SimulatedCall {
             reservation,
             bill: grant.map(|(bill, _)| bill),
             ends_us: self.trio.now_us + lasts_us,
             cost: (!self.trio.random.chance(50)).then_some(cost),
-            is_estimate: !self.is_old && id.limit.as_str() != "shadow" && self.trio.random.chance(100),
+            is_estimate: id.limit.as_str() != "shadow" && self.trio.random.chance(100),
         });
         Ok(())
     }

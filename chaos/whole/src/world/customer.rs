@@ -7,10 +7,7 @@ use crate::{
     customer::{CallOutcome, Decision, PlannedCall, Sale},
     seat::{Order, lock},
 };
-use machine::{
-    Feature,
-    limit::{Quota, Window},
-};
+use machine::limit::{Quota, Window};
 use std::sync::{Arc, atomic::Ordering};
 use tokio::sync::Notify;
 
@@ -48,22 +45,17 @@ impl Purse {
 
 impl World<'_> {
     pub(super) fn check_customer(&mut self) -> Result<(), String> {
-        let level = self.cluster.record.note(|known| known.latest.registry.feature_level);
-        if Feature::Tallies.is_at(level) {
-            self.check_quota(Feature::Accounts.is_at(level))?;
-        }
-        if Feature::InFlight.is_at(level) { self.check_places() } else { Ok(()) }
+        self.check_quota()?;
+        self.check_places()
     }
 
-    fn check_quota(&mut self, has_book: bool) -> Result<(), String> {
+    fn check_quota(&mut self) -> Result<(), String> {
         let is_metered = self.random.chance(500);
         let window = if self.random.chance(700) { Window::Minute } else { Window::Day };
         let amount = if is_metered { 10_000 } else { self.random.between(1, 100) };
         let quota = Quota { amount, window };
-        if has_book {
-            self.sell(Sale::Plan { is_pro: false })?;
-        }
-        let began = self.sell(if has_book { Sale::PlannedQuota(quota) } else { Sale::Quota(quota) })?.ended;
+        self.sell(Sale::Plan { is_pro: false })?;
+        let began = self.sell(Sale::PlannedQuota(quota))?.ended;
         let (end, began_ms) = (window.end(began), self.now_ms);
         if window.start(began).plus_ms(SLACK_MS) > began {
             self.wait(SLACK_MS)?;
@@ -73,7 +65,7 @@ impl World<'_> {
         let moves = self.random.between(50, 1_000);
         let (mut purse, mut rejections, mut member) = (Purse { amount, used: 0, credit: 0 }, 0, 0);
         for order in 0..CALLS_MAX {
-            if has_book && self.random.chance(if purse.room() == 0 || is_metered { 300 } else { 30 }) {
+            if self.random.chance(if purse.room() == 0 || is_metered { 300 } else { 30 }) {
                 self.trade(&mut purse, amount, order)?;
             }
             member += usize::from(self.random.chance(moves));

@@ -6,7 +6,7 @@ use crate::{
     local_tokens::{LocalTokens, NO_RETRY_US, RefreshSettings, Reservation, Slot, TokenResult, reserve},
 };
 use machine::{
-    FEATURE_LEVEL_MAX, Feature, Name, State, Tick,
+    FEATURE_LEVEL_MAX, Name, State, Tick,
     allowance::Sharing,
     bucket::{Limit, Terms},
     limit::{Quota, Rule, Window},
@@ -49,11 +49,11 @@ fn id() -> BucketId {
 impl ThreeNodes {
     fn at(now_us: u64) -> Self {
         let (mut state, rule) = (State::default(), Rule::Quota(Quota { amount: AMOUNT, window: Window::Minute }));
-        state.registry.feature_level = Feature::UsageLedger.level();
+        state.registry.feature_level = FEATURE_LEVEL_MAX;
         state.registry.limits.insert(id().limit, Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) });
         let tokens = |node| {
             let mut tokens = LocalTokens::new(node, 1, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
-            tokens.enforce_level(FEATURE_LEVEL_MAX, &state.registry.limits, 0, now_us);
+            tokens.enforce_limits(&state.registry.limits, 0, now_us);
             tokens
         };
         let (nodes, review) = ((1..=3).map(tokens).collect(), DenialReview::new(LEASE_US));

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::lease::Lease;
 use machine::{
-    At, Feature, Name, Registry, State,
+    At, Name, Registry, State,
     allowance::{BucketId, Buckets, Division},
     bucket::{AllowanceId, BucketReport, CrowdReport},
     cap::{DIVISION_FILL_MAX_US, DIVISIONS_MAX},
@@ -169,9 +169,6 @@ impl LocalTokens {
     /// Follows the divisions and the buckets of the state that the node now enforces. Call it before a lease that
     /// requires this state takes effect. `now_us` must have been read after the state was applied.
     pub fn enforce_crowds(&mut self, state: &State, now_us: u64) {
-        if !state.registry.has(Feature::Crowds) {
-            return;
-        }
         let crowds = &mut self.crowds;
         let tenancy = state.buckets.tenancies.get(&self.node).copied().unwrap_or_default();
         let enforced = &mut crowds.enforced;
@@ -477,7 +474,7 @@ impl HeldSeat {
 impl EnforcedDivisions {
     /// The divisor that would give every member a seat. `None` if all have one, or such shares would be too small.
     fn wanted_one_of(&self, limit: &Name, division: &Division) -> Option<u32> {
-        let lacks_seats = self.members > division.seats.len() && self.registry.has(Feature::WholeRates);
+        let lacks_seats = self.members > division.seats.len();
         lacks_seats.then(|| Division::of(&*self.registry, limit, self.members))?.map(|wanted| wanted.one_of())
     }
 

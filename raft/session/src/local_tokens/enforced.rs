@@ -1,18 +1,8 @@
-//! How the refresher follows the state that its node enforces: the limits, the feature level and the node's tenancy.
+//! How the refresher follows the state that its node enforces: the limits and the node's tenancy.
 
 use super::LocalTokens;
-use machine::{Feature, Name, allowance::BucketId, bucket::Limit};
+use machine::{Name, allowance::BucketId, bucket::Limit};
 use std::sync::atomic::Ordering;
-
-/// The feature level of the state that the node enforces. It decides which reports the cluster understands.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct EnforcedLevel(u32);
-
-impl EnforcedLevel {
-    pub(super) const fn has(self, feature: Feature) -> bool {
-        feature.is_at(self.0)
-    }
-}
 
 impl LocalTokens {
     /// Handles a limit whose rule changed or that was deleted (`None`). Discards its buckets' denials, both cached ones
@@ -32,10 +22,7 @@ impl LocalTokens {
             self.numbers.range(&first..).take_while(|(id, _)| id.limit == *limit).map(|(_, number)| *number).collect();
         for number in numbers {
             // The edit may have ended the period in which the node's tokens were granted.
-            if self.level.has(Feature::UsageLedger)
-                && is_new
-                && (is_quota || self.states.get(&number).is_some_and(|it| it.is_quota()))
-            {
+            if is_new && (is_quota || self.states.get(&number).is_some_and(|it| it.is_quota())) {
                 self.retire(number, now_us);
             }
             let Some(state) = self.states.get_mut(&number) else { continue };
@@ -58,34 +45,23 @@ impl LocalTokens {
         }
     }
 
-    /// Adopts the feature level of the state that the node now enforces, with that state's limits and the number of the
-    /// node's tenancy. Call it before a lease that requires that state takes effect.
-    pub fn enforce_level<'a>(
+    /// Adopts the limits of the state that the node now enforces, and the number of the node's tenancy. Call it before a
+    /// lease that requires that state takes effect.
+    pub fn enforce_limits<'a>(
         &mut self,
-        level: u32,
         limits: impl IntoIterator<Item = (&'a Name, &'a Limit)>,
         tenancy: u32,
         now_us: u64,
     ) {
-        self.adopt_level(level);
-        self.untallied.clear();
-        if Feature::Tallies.is_at(level) {
-            self.enable_tallies(limits, now_us);
-        } else {
-            let quotas = limits.into_iter().filter(|(_, limit)| limit.rule.window().is_some());
-            self.untallied.extend(quotas.map(|(name, _)| name.clone()));
-        }
-        if Feature::Shares.is_at(level) {
-            self.enforce_tenancy(tenancy, now_us);
-        }
+        self.enable_tallies(limits, now_us);
+        self.enforce_tenancy(tenancy, now_us);
     }
 
     /// Records the node's tenancy in the state it now enforces, and drops shares of earlier tenancies. The cluster has
     /// counted those as spent, because it considered their process dead or without a lease. A quota's share is only
     /// unconfirmed, so it is closed: the cluster then books what was spent and takes back the rest.
     ///
-    /// Call it before a lease that requires that state takes effect, and only once the cluster supports standing
-    /// shares. No share is requested before the first call.
+    /// Call it before a lease that requires that state takes effect. No share is requested before the first call.
     pub(super) fn enforce_tenancy(&mut self, number: u32, now_us: u64) {
         if self.tenancy.replace(number).is_none_or(|before| before == number) {
             return;
@@ -102,12 +78,5 @@ impl LocalTokens {
             }
         }
         self.check_requests.wake();
-    }
-
-    pub(super) fn adopt_level(&mut self, level: u32) {
-        if level > self.level.0 {
-            self.level = EnforcedLevel(level);
-            self.states.values_mut().for_each(|state| state.set_level(self.level));
-        }
     }
 }

@@ -111,7 +111,7 @@ impl LocalTokens {
 
     fn restore(&mut self, id: &BucketId, taken: &TakenRow, now_us: u64) -> Arc<Slot> {
         let slot = self.new_slot(id);
-        let mut state = SlotState::new(Arc::clone(&slot), self.level, taken.row.used_us);
+        let mut state = SlotState::new(Arc::clone(&slot), taken.row.used_us);
         self.check_requests.attach(&mut state, true, now_us);
         let due_us = state.restore(taken, self.reports_us, now_us, self.pace);
         self.insert_slot(state, due_us);

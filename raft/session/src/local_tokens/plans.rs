@@ -79,9 +79,6 @@ impl LocalTokens {
     /// Call it before [`LocalTokens::limit_changed`], and before a lease that requires this state takes effect.
     pub fn enforce_subjects(&mut self, registry: &Registry, wall: Wall, now_us: u64) {
         self.follow_date(wall, now_us);
-        if !registry.has(Feature::Plans) {
-            return;
-        }
         self.enforced.1 = wall;
         let adjusted = registry.adjustments.changed_since(&self.enforced.0.adjustments);
         if adjusted.is_empty() && registry.revision == self.enforced.0.revision {
@@ -116,7 +113,7 @@ impl LocalTokens {
                 state.requests_mut().outdate(self.requests);
             }
         }
-        if gain_ms > DATE_JUMP_MIN_MS && self.level.has(Feature::UsageLedger) {
+        if gain_ms > DATE_JUMP_MIN_MS {
             let quotas = self.states.iter().filter(|(_, state)| state.is_quota()).map(|(number, _)| *number);
             quotas.collect::<Vec<u64>>().into_iter().for_each(|number| self.retire(number, now_us));
             self.rows.end(|_, _| true);
@@ -134,7 +131,7 @@ impl LocalTokens {
         }
         let planned = registry.limit_plans.iter().filter(|(_, plans)| plans.reads_consumers());
         let planned = planned.filter_map(|(limit, plans)| Some((limit, plans.consumer_part.as_ref()?, true)));
-        let booked = self.quotas.iter().flatten().filter(|_| registry.has(Feature::UsageLedger));
+        let booked = self.quotas.iter().flatten();
         let booked = booked.filter_map(|limit| Some((limit, registry.terms_of(limit).consumer_part.as_ref()?, false)));
         let limits: Vec<(&Name, &ConsumerPart, bool)> = planned.chain(booked).collect();
         let changed = if limits.is_empty() { BTreeSet::new() } else { registry.consumers_changed_since(before) };

@@ -26,8 +26,8 @@ impl LocalTokens {
         self
     }
 
-    /// Call it once the cluster has reached [`machine::Feature::Tallies`], with the limits that the node enforces.
-    /// Shares of quotas from before are closed. Later calls do nothing: [`LocalTokens::limit_changed`] follows the limits.
+    /// Learns the quotas among the limits of the first state that the node enforces.
+    /// Later calls do nothing: [`LocalTokens::limit_changed`] follows the limits.
     pub(super) fn enable_tallies<'a>(&mut self, limits: impl IntoIterator<Item = (&'a Name, &'a Limit)>, now_us: u64) {
         if self.quotas.is_none() {
             self.quotas = Some(BTreeSet::new());

@@ -12,11 +12,10 @@ pub(super) use quota::{next_report_us, report_interval_us};
 
 use super::{
     RefreshSettings,
-    enforced::EnforcedLevel,
     slot::{Holding, Slot},
 };
 use demand::SlotDemand;
-use machine::{Feature, bucket::AllowanceId};
+use machine::bucket::AllowanceId;
 use pending::PendingReports;
 use quota::QuotaDemand;
 use requests::SlotRequests;
@@ -39,7 +38,6 @@ const SHARE_CHECKS_PER_IDLE: u64 = 8;
 #[derive(Debug)]
 pub(super) struct SlotState {
     slot: Arc<Slot>,
-    level: EnforcedLevel,
     /// When the slot was last checked, or its share closed.
     checked_us: u64,
     /// When the next check is due. Also the slot's key in the schedule.
@@ -53,10 +51,9 @@ pub(super) struct SlotState {
 }
 
 impl SlotState {
-    pub(super) fn new(slot: Arc<Slot>, level: EnforcedLevel, now_us: u64) -> Self {
+    pub(super) fn new(slot: Arc<Slot>, now_us: u64) -> Self {
         Self {
             slot,
-            level,
             checked_us: now_us,
             due_us: 0,
             demand: SlotDemand::new(now_us),
@@ -85,10 +82,6 @@ impl SlotState {
 
     pub(super) const fn set_due_us(&mut self, due_us: u64) {
         self.due_us = due_us;
-    }
-
-    pub(super) const fn set_level(&mut self, level: EnforcedLevel) {
-        self.level = level;
     }
 
     /// Records the cost of a request that waits for tokens.
@@ -133,8 +126,7 @@ impl SlotState {
         let lasts = kept >= self.demand.tokens_in(pace.return_us);
         let ends_us = if self.requests.is_renewal_due(now_us, pace) && lasts { before_next_us } else { last_us };
         let ends = |holding: &Holding| holding.deadline_us <= ends_us && holding.deadline_us > now_us;
-        let is_reserved =
-            self.level.has(Feature::Holds) && holdings.iter().any(|holding| ends(holding) && holding.is_reserved());
+        let is_reserved = holdings.iter().any(|holding| ends(holding) && holding.is_reserved());
         // Do not return tokens that the demand will use up before they expire.
         let taken = self.demand.tokens_in(pace.return_us);
         if !is_reserved && ends_us == last_us && left(&|deadline_us| deadline_us <= last_us) <= taken {
@@ -305,7 +297,7 @@ mod tests {
         };
         let bucket = BucketId { limit: Name::new("l").unwrap(), subject: b"anna".as_slice().into() };
         let slot = Arc::new(Slot::new(1, bucket, 100_000, Arc::default()));
-        let mut state = SlotState::new(Arc::clone(&slot), EnforcedLevel::default(), 0);
+        let mut state = SlotState::new(Arc::clone(&slot), 0);
         state.hold(1, 1_000, 2_000_000, 0);
         let parts = [(slot, 1)];
         for _ in 0..500 {

@@ -29,7 +29,6 @@ fn id() -> BucketId {
 /// A node that holds an allowance of `amount` tokens, from time 0 until 2 s.
 fn holding(amount: u64) -> (LocalTokens, Arc<Slot>) {
     let mut tokens = LocalTokens::new(1, 77, PACE);
-    tokens.adopt_level(machine::Feature::Holds.level());
     let slot = tokens.slot(&id(), 100, 0);
     grant(&mut tokens, &slot, 5, amount, 0);
     (tokens, slot)
@@ -100,17 +99,6 @@ fn a_call_that_outlives_its_allowance_holds_its_tokens_until_settled() {
 }
 
 #[test]
-fn reserved_tokens_count_as_spent_until_holds_are_enabled() {
-    let mut tokens = LocalTokens::new(1, 77, PACE);
-    let slot = tokens.slot(&id(), 100, 0);
-    grant(&mut tokens, &slot, 5, 10, 0);
-    let call = reserved(&slot, 6, 10).unwrap();
-    assert_eq!(said(&mut tokens, 600_000), [BucketReport::Closed { allowance: 5, spent: 6 }]);
-    call.settle(0, 700_000);
-    assert!(matches!(reserved(&slot, 1, 700_000), Err(TokenResult::Dry)));
-}
-
-#[test]
 fn cost_beyond_the_reservation_is_paid_from_the_next_grant() {
     let (mut tokens, slot) = holding(10);
     let call = reserved(&slot, 8, 10).unwrap();
@@ -130,7 +118,6 @@ fn a_call_that_outlives_everything_else_of_its_bucket_still_owes() {
     grant(&mut tokens, &slot, 5, 10, 0);
     let call = reserved(&slot, 4, 10).unwrap();
     drop(slot);
-    // Without holds the allowance is closed for good, so only the call still refers to the bucket.
     for second in 1..=60 {
         said(&mut tokens, second * 1_000_000);
     }
@@ -243,7 +230,6 @@ fn concurrent_calls_and_refresher_conserve_tokens() {
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
     let pace = RefreshSettings { cycle_us: 1, renew_us: 20, election_us: 10, idle_us: 1_000, return_us: 2, ..PACE };
     let mut tokens = LocalTokens::new(1, 77, pace);
-    tokens.adopt_level(machine::Feature::Holds.level());
     let slot = tokens.slot(&id(), 1_000, 0);
     let (now, used, stop) = (AtomicU64::new(1), AtomicU64::new(0), AtomicBool::new(false));
     let (mut granted, mut spent) = (0, 0);

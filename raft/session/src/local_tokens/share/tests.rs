@@ -6,10 +6,10 @@ use crate::{
     local_tokens::{LocalTokens, RefreshSettings, Slot, TokenResult, admit},
 };
 use machine::{
-    Feature, Name, Tick, Wall,
+    Name, Tick, Wall,
     allowance::{Acquire, AcquireReply, BucketId, Grant, Recall},
     bucket::{BucketReport, Limit},
-    limit::{Quota, Rate, Rule, Window},
+    limit::{Rate, Rule},
 };
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ fn closes(tokens: &mut LocalTokens, now_us: u64) -> Vec<BucketReport> {
 }
 
 #[test]
-fn a_node_reports_no_share_only_once_shares_are_enabled() {
+fn a_node_reports_no_share_only_once_it_knows_its_tenancy() {
     let mut tokens = LocalTokens::new(1, 77, PACE);
     let parts = one(&mut tokens, "l");
     let asked = ask(&mut tokens, &parts, 0);
@@ -104,23 +104,6 @@ fn a_node_reports_no_share_only_once_shares_are_enabled() {
     tokens.accept(asked.request, &AcquireReply::default(), 10);
     tokens.enforce_tenancy(0, 10);
     assert_eq!(ask(&mut tokens, &parts, 10_000).reports, [(id("l"), BucketReport::NoShare)]);
-}
-
-/// An upgrade would leave the use of an earlier share out of the quota's book.
-#[test]
-fn a_quota_asks_for_no_share_until_the_cluster_keeps_tallies() {
-    let asks_for_share = |rule, level| {
-        let limit = Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) };
-        let mut tokens = tokens();
-        tokens.enforce_level(level, [(&id("l").limit, &limit)], 3, 0);
-        let parts = one(&mut tokens, "l");
-        !ask(&mut tokens, &parts, 0).reports.is_empty()
-    };
-    let quota = Rule::Quota(Quota { amount: 30, window: Window::Month });
-    let rate = Rule::Rate(Rate { tokens: 3, period_us: SECOND_US, burst: 30 });
-    assert!(!asks_for_share(quota, Feature::Tallies.level() - 1));
-    assert!(asks_for_share(rate, Feature::Tallies.level() - 1));
-    assert!(asks_for_share(quota, Feature::Tallies.level()));
 }
 
 #[test]

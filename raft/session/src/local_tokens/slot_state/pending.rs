@@ -3,10 +3,7 @@
 mod uses;
 
 use super::{Holding, RefreshSettings, SlotState};
-use machine::{
-    Feature,
-    bucket::{AllowanceId, BucketReport},
-};
+use machine::bucket::{AllowanceId, BucketReport};
 use std::sync::{Arc, atomic::Ordering};
 use uses::PendingUses;
 
@@ -102,7 +99,7 @@ impl SlotState {
         let (is_exact, is_ending) = (self.is_quota(), self.is_ending(&holding));
         let closed =
             InFlight { holding, gone, is_known: false, known_kept: gone, is_exact, is_ending, stopped_us: None };
-        if self.level.has(Feature::Holds) && closed.is_open() {
+        if closed.is_open() {
             self.pending.in_flight.push(closed);
             self.pending.hurries = true;
         } else {

@@ -2,7 +2,7 @@
 
 use super::{RefreshSettings, SlotState};
 use crate::local_tokens::share::LocalShare;
-use machine::{Feature, bucket::BucketReport};
+use machine::bucket::BucketReport;
 use std::num::NonZeroU64;
 use std::sync::{Arc, atomic::Ordering};
 
@@ -66,7 +66,6 @@ impl SlotState {
         self.close_quota_share();
         if let Some(share) = self.slot.share.swap(None) {
             let (left, fraction) = share.close(now_us);
-            let fraction = if self.level.has(Feature::StickyShares) { fraction } else { 0 };
             self.queue_close(share.id, BucketReport::less_fraction(share.burst.saturating_sub(left), fraction));
         }
     }
@@ -93,10 +92,7 @@ impl SlotState {
         let is_used_up = |share: &LocalShare| share.level(now_us) < cost && !share.is_reserved();
         let is_light = |share: &LocalShare| {
             let lasted_us = (share.burst / cost.max(1)).saturating_mul(EXCHANGE_US_PER_REQUEST);
-            self.level.has(Feature::StickyShares)
-                && self.demand.is_zero()
-                && self.requests.is_stocked()
-                && now_us.saturating_sub(share.received_us) >= lasted_us
+            self.demand.is_zero() && self.requests.is_stocked() && now_us.saturating_sub(share.received_us) >= lasted_us
         };
         let is_too_small = |share: &LocalShare| {
             cost > share.burst || (is_used_up(share) && (share.deadline_us < u64::MAX || is_light(share)))

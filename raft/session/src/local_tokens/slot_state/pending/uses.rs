@@ -1,11 +1,7 @@
-//! What a slot tells the cluster for its usage ledger, beside the tokens spent. Only with
-//! [`machine::Feature::UsageLedger`].
+//! What a slot tells the cluster for its usage ledger, beside the tokens spent.
 
 use super::{Holding, InFlight, SlotState};
-use machine::{
-    Feature,
-    bucket::{AllowanceId, BucketReport, UNCOVERED_TOKENS_MAX, UseReport},
-};
+use machine::bucket::{AllowanceId, BucketReport, UNCOVERED_TOKENS_MAX, UseReport};
 
 /// A report on a share that is this close to its deadline may arrive in the next window, after an election.
 const ENDING_US: u64 = 3_000_000;
@@ -15,11 +11,11 @@ const UNCOVERED_US: u64 = 1_000_000;
 /// The reports that are not acknowledged yet.
 #[derive(Debug, Default)]
 pub(super) struct PendingUses {
-    /// The final figures of closed allowances, and at most one [`UseReport::Uncovered`].
+    /// The final figures of closed allowances, and at most one [`UseReport::UncoveredAt`].
     reports: Vec<UseReport>,
     /// The closed shares that have ended with their window, and when spending them had stopped.
     stops: Vec<(AllowanceId, u64)>,
-    /// When the next [`UseReport::Uncovered`] is due.
+    /// When the next [`UseReport::UncoveredAt`] is due.
     uncovered_us: u64,
 }
 
@@ -37,7 +33,7 @@ impl SlotState {
     /// until the cluster has answered the share's last report.
     pub(super) fn is_ending(&self, holding: &Holding) -> bool {
         let is_near = holding.deadline_us.saturating_sub(ENDING_US) <= self.checked_us;
-        self.level.has(Feature::UsageLedger) && holding.standing.is_some() && is_near
+        holding.standing.is_some() && is_near
     }
 
     /// Notes when spending the closed allowances had stopped, and which of them are ending by now.
@@ -55,16 +51,13 @@ impl SlotState {
         let (holding, kept) = (&closed.holding, closed.kept());
         let spent = holding.spent();
         // Even for a rate: the node may not know yet that the limit has become a quota.
-        if self.level.has(Feature::UsageLedger) {
-            let mut reports =
-                holding.exceptions.reports(holding.allowance, spent, kept.saturating_sub(spent)).peekable();
-            // Without a time of its own, the share had stopped by its deadline.
-            let stopped_us = (closed.is_ending && spent > 0).then(|| closed.stopped_us.unwrap_or(holding.deadline_us));
-            if reports.peek().is_some() || stopped_us.is_some() {
-                let uses = self.pending.uses.get_or_insert_default();
-                uses.reports.extend(reports);
-                uses.stops.extend(stopped_us.map(|stopped_us| (holding.allowance, stopped_us)));
-            }
+        let mut reports = holding.exceptions.reports(holding.allowance, spent, kept.saturating_sub(spent)).peekable();
+        // Without a time of its own, the share had stopped by its deadline.
+        let stopped_us = (closed.is_ending && spent > 0).then(|| closed.stopped_us.unwrap_or(holding.deadline_us));
+        if reports.peek().is_some() || stopped_us.is_some() {
+            let uses = self.pending.uses.get_or_insert_default();
+            uses.reports.extend(reports);
+            uses.stops.extend(stopped_us.map(|stopped_us| (holding.allowance, stopped_us)));
         }
         self.pending.closes.push((holding.allowance, kept));
     }
@@ -74,12 +67,9 @@ impl SlotState {
         if self.next_uncovered_us().is_none_or(|due_us| now_us < due_us) {
             return;
         }
-        let taken = self.slot.uncovered.take().filter(|_| self.level.has(Feature::UsageLedger));
+        let taken = self.slot.uncovered.take();
         let uses = self.pending.uses.get_or_insert_default();
-        uses.reports.extend(taken.map(|(at, tokens)| match self.level.has(Feature::TimedShadowUse) {
-            true => UseReport::UncoveredAt { number, at, tokens },
-            false => UseReport::Uncovered { number, minute: at.0 / 60_000, tokens },
-        }));
+        uses.reports.extend(taken.map(|(at, tokens)| UseReport::UncoveredAt { number, at, tokens }));
         let is_full = matches!(taken, Some((_, UNCOVERED_TOKENS_MAX)));
         uses.uncovered_us = if is_full { now_us } else { now_us.saturating_add(UNCOVERED_US) };
     }
@@ -92,7 +82,7 @@ impl SlotState {
     }
 
     pub(in crate::local_tokens) fn has_use_news(&self) -> bool {
-        let is_uncovered = |it: &UseReport| matches!(it, UseReport::Uncovered { .. } | UseReport::UncoveredAt { .. });
+        let is_uncovered = |it: &UseReport| matches!(it, UseReport::UncoveredAt { .. });
         self.pending.uses.as_ref().is_some_and(|uses| uses.reports.iter().any(is_uncovered))
     }
 
@@ -107,7 +97,7 @@ impl SlotState {
         }
         let (holdings, standing) = (self.slot.holdings.load(), self.slot.standing.load());
         let all = || holdings.iter().chain(standing.iter()).chain(self.pending.in_flight.iter().map(|it| &it.holding));
-        for report in spending.iter().filter(|_| self.level.has(Feature::UsageLedger)) {
+        for report in spending {
             if let BucketReport::Used { allowance, spent } = *report
                 && let Some(holding) = all().find(|it| it.allowance == allowance)
             {
