@@ -131,6 +131,23 @@ pub struct Denied {
     pub policy: Option<Box<PolicyDecision>>,
 }
 
+impl<'s> Rules<'s> {
+    /// The rules for a request that is not sent: a node with a lease, and no caches.
+    pub(crate) const fn uncached(view: &'s View, compiled: &'s Compiled) -> Self {
+        Self {
+            view,
+            compiled,
+            cache: None,
+            keys: None,
+            tokens: None,
+            resolved: None,
+            proofs: None,
+            is_exchange: false,
+            has_lease: true,
+        }
+    }
+}
+
 impl<'r> AccessRequest<'r> {
     /// The route that stands for a canonical path while the caller is unknown: conditions on the caller fail.
     #[inline]

@@ -166,17 +166,7 @@ fn explained(
         Err(rejection) => return Ok(Explanation::malformed(&rejection)),
     };
     let (uri, method, headers) = (&parts.uri, &parts.method, &parts.headers);
-    let rules = Rules {
-        view,
-        compiled,
-        cache: None,
-        keys: None,
-        tokens,
-        resolved: None,
-        proofs: None,
-        is_exchange: false,
-        has_lease: true,
-    };
+    let rules = Rules { tokens, ..Rules::uncached(view, compiled) };
     let scheme = uri.scheme_str().unwrap_or(if has_tls == Some(true) { "https" } else { "http" });
     let presented = match request.credential {
         Presented::Several([]) => Presented::Headers(headers),

@@ -11,25 +11,27 @@ mod listeners;
 mod mcp;
 mod moves;
 mod outside;
-mod samples;
+mod past;
 #[cfg(test)]
 mod tests;
 mod undo;
 mod weakened;
 
+pub use moves::{RequestMove, request_moves};
+pub use past::affects_route;
 pub use undo::RollbackStates;
 
-use crate::authorize;
+use crate::RouteOutlook;
 use imbl::ordmap::DiffItem;
 use machine::{Name, Registry, consumer::Consumer, owner::Ownable, resource::Kind};
-use policy::{NamedCaller, Outlook, PolicyOutlook, Principal, document_of};
+use policy::{NamedCaller, Outlook, document_of};
 use resources::{
     compile::{Compiled, CompiledRoute},
-    document::{Authenticate, Method, RequiredCredential, Route},
     lost_requests::{
         revocations::StatementChange,
         touched::{changed_keys, moved, recompiled},
     },
+    samples::OTHER_METHOD,
 };
 use std::{
     cell::LazyCell,
@@ -50,20 +52,16 @@ const DIFFERENCES_MAX: usize = 1_000;
 const NOTES_MAX: usize = 100;
 /// Stands for callers without a credential in a difference.
 const ANONYMOUS: &str = "anonymous";
-/// The methods that are tested on a route that accepts every method.
-const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
-/// The action that decides for [`samples::OTHER_METHOD`]. No policy can name it.
-const UNNAMED_METHOD: &str = "";
 /// Maximum names in one note.
 const NAMES_MAX: usize = 5;
-/// Further methods that are tested because a policy names them.
-const NAMED_METHODS_MAX: usize = 16;
 
 /// The effect of a change on who may use which routes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessImpact {
     /// Sorted by route, then consumer.
     pub differences: Vec<AccessDifference>,
+    /// The requests that reach another route, or none.
+    pub moves: Vec<RequestMove>,
     /// Notes on other gains, and on what was not compared.
     pub notes: Vec<String>,
     /// Notes on the requests that begin to be rejected, as far as no difference shows them.
@@ -87,16 +85,6 @@ pub struct AccessDifference {
     pub depends: Vec<String>,
     /// The policies that cause the difference.
     pub policies: Vec<String>,
-}
-
-/// A route on one side of the change.
-pub(crate) struct RouteVersion {
-    route: Arc<CompiledRoute>,
-    document: Route,
-    methods: Vec<String>,
-    outlook: Option<PolicyOutlook>,
-    /// Tells the teams of consumers. `None` in a cluster without teams.
-    teams: Option<Registry>,
 }
 
 /// Compares consumers' access in two states. `old` is compiled from `before`. `stop` is polled periodically and cancels
@@ -182,6 +170,7 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         .flat_map(|versions| weakened::of_route(scope, [old, &new], *versions, (&widened, has_moved)));
     let mut moves = moves::MoveSearch::new(scope, [old, &new], &routes);
     impact.notes.extend(moves.run(&stop));
+    impact.moves = moves.moves();
     let sampled = || &*sample;
     let of_content =
         routes.values().filter_map(|[old, new]| Some(content::notes((*old)?, (*new)?, &policies))).flatten();
@@ -206,10 +195,10 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         if compared.is_empty() && anonymous.is_none() {
             continue;
         }
-        let old_side = old_route.and_then(|route| RouteVersion::new(before, old, route));
-        let new_side = new_route.and_then(|route| RouteVersion::new(after, &new, route));
+        let old_side = old_route.and_then(|route| RouteOutlook::new(old, route));
+        let new_side = new_route.and_then(|route| RouteOutlook::new(&new, route));
         pairs += compared.len();
-        evaluations += compared.len() * old_side.iter().chain(&new_side).map(RouteVersion::evaluations).sum::<usize>();
+        evaluations += compared.len() * old_side.iter().chain(&new_side).map(content::evaluations).sum::<usize>();
         if pairs > PAIRS_MAX || evaluations > EVALUATIONS_MAX {
             impact.notes.push(format!("only routes before {name} were compared, by name: more would take too long"));
             return impact;
@@ -217,7 +206,7 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         let sides = old_side.as_ref().zip(new_side.as_ref());
         let lifted = sides.and_then(|(old, new)| content::lifted_masks([old, new], compared, &policies));
         let moved = content::moving_callers([old_side.as_ref(), new_side.as_ref()], compared);
-        let untested = new_side.iter().chain(&old_side).find_map(RouteVersion::untested_methods);
+        let untested = new_side.iter().chain(&old_side).find_map(RouteOutlook::untested_methods);
         for note in [lifted, moved, untested].into_iter().flatten() {
             match impact.notes.len().cmp(&(2 * NOTES_MAX)) {
                 Ordering::Less => impact.notes.push(note),
@@ -348,8 +337,8 @@ fn differ(
 fn compare(
     route: &Name,
     consumer: &Name,
-    (old, was): (Option<&RouteVersion>, Option<&Consumer>),
-    (new, is): (Option<&RouteVersion>, Option<&Consumer>),
+    (old, was): (Option<&RouteOutlook<'_>>, Option<&Consumer>),
+    (new, is): (Option<&RouteOutlook<'_>>, Option<&Consumer>),
     changed: &BTreeSet<&str>,
 ) -> AccessDifference {
     let mut difference = AccessDifference {
@@ -361,7 +350,7 @@ fn compare(
         depends: Vec::new(),
         policies: Vec::new(),
     };
-    let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteVersion::compared_methods).collect();
+    let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteOutlook::compared_methods).collect();
     let is_anonymous = difference.is_anyone;
     // A condition that reads the request can also read these.
     let has_same_inputs = was.map(|was| (&was.roles, &was.attributes)) == is.map(|is| (&is.roles, &is.attributes))
@@ -370,9 +359,9 @@ fn compare(
     let has_other_conditions = old.zip(new).is_some_and(|(old, new)| {
         old.document.conditions != new.document.conditions || old.document.tools() != new.document.tools()
     });
-    let unnamed = methods.get(UNNAMED_METHOD).copied();
-    for method in methods.into_iter().filter(|method| *method != UNNAMED_METHOD).chain(unnamed) {
-        let decide = |side: Option<&RouteVersion>, consumer: Option<&Consumer>| {
+    let unnamed = methods.get(OTHER_METHOD).copied();
+    for method in methods.into_iter().filter(|method| *method != OTHER_METHOD).chain(unnamed) {
+        let decide = |side: Option<&RouteOutlook<'_>>, consumer: Option<&Consumer>| {
             side.map_or((Outlook::Denied, Vec::new()), |side| side.decide(consumer, is_anonymous, method))
         };
         let ((then, old_policies), (now, new_policies)) = (decide(old, was), decide(new, is));
@@ -390,7 +379,7 @@ fn compare(
             (then, now) if then == now && now != Outlook::Depends => continue,
             _ => &mut difference.depends,
         };
-        list.push(if method == UNNAMED_METHOD { samples::OTHER_METHOD } else { method }.to_owned());
+        list.push(method.to_owned());
         // If no policy applies any more, name the ones that applied before.
         difference.policies.extend(if new_policies.is_empty() { old_policies } else { new_policies });
     }
@@ -402,125 +391,5 @@ fn compare(
 impl AccessDifference {
     fn is_empty(&self) -> bool {
         self.gains.is_empty() && self.loses.is_empty() && self.depends.is_empty()
-    }
-}
-
-/// The methods whose decisions describe who may call a route. If it lists none, these are the common ones and those that
-/// its policies name, such as `HEAD`.
-#[must_use]
-pub fn tested_methods(compiled: &Compiled, route: &CompiledRoute) -> Vec<String> {
-    let written = route.written();
-    if !written.tools().is_empty() {
-        return vec!["POST".to_owned()];
-    }
-    if !written.methods.is_empty() {
-        return written.methods.iter().map(ToString::to_string).collect();
-    }
-    let is_further = |action: &String| {
-        !METHODS.contains(&action.as_str())
-            && action.parse().is_ok_and(|method| !compiled.features.is_mask_action(route, &method))
-    };
-    let named = route.policies.iter().flat_map(|policies| policies.named_actions()).filter(is_further);
-    METHODS.map(str::to_owned).into_iter().chain(named.take(NAMED_METHODS_MAX)).collect()
-}
-
-impl RouteVersion {
-    /// Returns `None` if the route is unavailable, so that no request passes.
-    pub(crate) fn new(registry: &Registry, compiled: &Compiled, route: &Arc<CompiledRoute>) -> Option<Self> {
-        route.upstream.as_ref().ok()?;
-        let outlook = match &route.policies {
-            Some(policies) => Some(PolicyOutlook::new(policies).ok()?),
-            None => None,
-        };
-        let teams = registry.has_teams().then(|| registry.clone());
-        Some(Self {
-            route: Arc::clone(route),
-            document: route.written().clone(),
-            methods: tested_methods(compiled, route),
-            outlook,
-            teams,
-        })
-    }
-
-    pub(crate) fn authenticate(&self) -> &Authenticate {
-        &self.route.authenticate
-    }
-
-    pub(crate) fn methods(&self) -> Vec<&str> {
-        self.methods.iter().map(String::as_str).collect()
-    }
-
-    /// The tested methods, and one for all others if the route takes them.
-    fn compared_methods(&self) -> impl Iterator<Item = &str> {
-        let takes_any = self.document.methods.is_empty() && self.document.tools().is_empty();
-        self.methods.iter().map(String::as_str).chain(takes_any.then_some(UNNAMED_METHOD))
-    }
-
-    /// A note, if the route's policies may name methods that are not tested.
-    pub(crate) fn untested_methods(&self) -> Option<String> {
-        let last =
-            self.methods.get(METHODS.len() + NAMED_METHODS_MAX - 1).filter(|_| self.document.methods.is_empty())?;
-        let route = &self.route.name;
-        Some(format!(
-            "of the uncommon methods that policies name, only those up to {last} were tested, in name order: list the methods of the route {route}"
-        ))
-    }
-
-    /// The most evaluations of a statement that one consumer takes.
-    fn evaluations(&self) -> usize {
-        self.compared_methods().count() * self.outlook.as_ref().map_or(0, PolicyOutlook::statements)
-            + content::evaluations(&self.route)
-    }
-
-    /// A consumer that does not exist can use only routes that ask for no credential.
-    fn decide(&self, consumer: Option<&Consumer>, is_anonymous: bool, method: &str) -> (Outlook, Vec<String>) {
-        let takes = self.document.methods.is_empty() || self.document.methods.iter().any(|one| one.as_str() == method);
-        let authenticate = &self.route.authenticate;
-        match consumer {
-            _ if takes && (!authenticate.identifies() || (is_anonymous && authenticate.admits_anonymous())) => {
-                self.judge(&Principal::ANONYMOUS, method)
-            }
-            Some(consumer)
-                if takes && self.identifies(consumer) && self.accepts(consumer) && self.may_choose(consumer) =>
-            {
-                self.judge(&authorize::principal_of(consumer), method)
-            }
-            _ => (Outlook::Denied, Vec::new()),
-        }
-    }
-
-    /// Whether the route accepts the callers of the consumer's team, if it has one.
-    fn accepts(&self, consumer: &Consumer) -> bool {
-        let Some(registry) = &self.teams else { return true };
-        registry.team_of_consumer(&consumer.name).is_none_or(|team| {
-            registry.team_of_document(Kind::Route, &self.route.name) == Some(team)
-                || self.document.accept_teams.contains(team)
-        })
-    }
-
-    /// Whether the route has a condition that only an identified caller can meet.
-    fn reads_caller(&self) -> bool {
-        self.document.conditions.as_ref().is_some_and(|conditions| conditions.read_caller())
-    }
-
-    /// Whether a consumer meets the route's conditions on roles and attributes.
-    pub(crate) fn may_choose(&self, consumer: &Consumer) -> bool {
-        self.document.conditions.as_ref().is_none_or(|conditions| conditions.may_choose(consumer))
-    }
-
-    /// Evaluates the policies for a caller.
-    pub(crate) fn judge(&self, principal: &Principal<'_>, method: &str) -> (Outlook, Vec<String>) {
-        self.outlook.as_ref().map_or((Outlook::Allowed, Vec::new()), |outlook| outlook.of(principal, method))
-    }
-
-    /// Whether the consumer can present a credential that the route accepts. Assumes that it has a key and that a token
-    /// can name it.
-    fn identifies(&self, consumer: &Consumer) -> bool {
-        let authenticate = &self.route.authenticate;
-        let can_show = |method: &Method| match method.requires() {
-            RequiredCredential::Certificate => !consumer.certificates.is_empty(),
-            RequiredCredential::Key | RequiredCredential::Password | RequiredCredential::Nothing => true,
-        };
-        consumer.enabled && authenticate.methods().iter().any(|method| method.each().iter().all(can_show))
     }
 }

@@ -21,6 +21,7 @@ pub mod manual_suspension;
 pub mod mcp;
 pub mod method_override;
 pub mod method_parameter;
+mod outlook;
 pub mod password;
 mod pending;
 pub mod problem;
@@ -40,9 +41,12 @@ pub use identify::{
     KnownToken, Presented, ProvenCaller, ProvenCredential, TokenCache, UsedKey, accepts_canary, credential_headers,
     is_caller_of, presents_nothing, remove_subprotocol_token, take_credentials,
 };
-pub use impact::{AccessDifference, AccessImpact, RollbackStates, access_impact, tested_methods};
+pub use impact::{
+    AccessDifference, AccessImpact, RequestMove, RollbackStates, access_impact, affects_route, request_moves,
+};
 pub use limits::{LimitSelection, billed_consumer, plan_holder, select_limits};
 pub use lookup::RouteLookup;
+pub use outlook::{RouteOutlook, identifying_methods};
 pub use pending::{NameQuestion, PasswordCheck, PendingCredential, ResolvedCredentials, TargetName, TokenQuestion};
 pub use running::{RunningCheck, RunningRequest};
 pub use traded::{ExchangeOptions, exchange_claims, inherit_claims};

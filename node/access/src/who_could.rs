@@ -2,10 +2,9 @@
 //! that admitted callers who are not consumers. Uses the same policies as real requests. Decisions that depend on the
 //! request are reported as such.
 
-use crate::{authorize, impact::RouteVersion};
+use crate::{RouteOutlook, authorize, identifying_methods};
 use machine::{
     Name, Wall,
-    consumer::Consumer,
     history::PastRegistry,
     key::{Key, KeyId, KeyOrigin},
     resource::Kind,
@@ -13,7 +12,7 @@ use machine::{
 use policy::{Outlook, Principal};
 use resources::{
     compile::Compiled,
-    document::{Authenticate, Method, RequiredCredential, Resource},
+    document::{Method, RequiredCredential, Resource},
     resource_set,
 };
 use std::collections::BTreeSet;
@@ -81,8 +80,7 @@ pub fn who_could(
     let compiled = Compiled::new(registry, current);
     let mut access = RouteAccess::default();
     let found = compiled.routes.iter().find(|compiled| compiled.name == *route);
-    let Some((found, side)) = found.and_then(|found| Some((found, RouteVersion::new(registry, &compiled, found)?)))
-    else {
+    let Some((found, side)) = found.and_then(|found| Some((found, RouteOutlook::new(&compiled, found)?))) else {
         access.notes.push(format!(
             "the route {route} could not serve then: an upstream, or something else it needs, was missing"
         ));
@@ -91,7 +89,7 @@ pub fn who_could(
     if let Some(scopes @ [_, ..]) = found.mcp().map(|mcp| mcp.needed_scopes()) {
         access.notes.push(format!("a call also needed a token or a key with the scopes {}", scopes.join(", ")));
     }
-    let authenticate = side.authenticate();
+    let authenticate = &found.authenticate;
     access.notes.extend(side.untested_methods());
     if authenticate.may_lack_caller() {
         let allowed = methods(&side, &Principal::ANONYMOUS);
@@ -118,9 +116,8 @@ pub fn who_could(
         }
         let is_deleted = past.deleted.contains(&consumer.name);
         let keys: Vec<&Key> = registry.keys_of(&consumer.name).filter(|key| was_good(key, at)).collect();
-        let by = ways(authenticate, consumer, &keys, is_deleted);
-        let is_accepted = consumer.enabled && compiled.accepts_consumer(found, &consumer.name);
-        if !is_accepted || by.is_empty() || !side.may_choose(consumer) {
+        let by = ways(identifying_methods(&compiled, found, consumer), &keys, is_deleted);
+        if !consumer.enabled || by.is_empty() || !side.may_choose(consumer) {
             continue;
         }
         let methods = methods(&side, &authorize::principal_of(consumer));
@@ -149,20 +146,18 @@ fn was_good(key: &Key, at: Wall) -> bool {
 }
 
 /// The route's authentication methods that a consumer could satisfy. Assumes that a token can name the consumer.
-fn ways(authenticate: &Authenticate, consumer: &Consumer, keys: &[&Key], is_deleted: bool) -> Vec<String> {
+fn ways<'m>(methods: impl Iterator<Item = &'m Method>, keys: &[&Key], is_deleted: bool) -> Vec<String> {
     let has = |method: &Method| match method.requires() {
         RequiredCredential::Key => is_deleted || keys.iter().any(|key| key.origin != KeyOrigin::Password),
         RequiredCredential::Password => is_deleted || keys.iter().any(|key| key.origin == KeyOrigin::Password),
-        RequiredCredential::Certificate => !consumer.certificates.is_empty(),
-        RequiredCredential::Nothing => true,
+        RequiredCredential::Certificate | RequiredCredential::Nothing => true,
     };
-    let ways = authenticate.methods().iter().filter(|method| method.each().iter().all(has));
-    ways.map(ToString::to_string).collect()
+    methods.filter(|method| method.each().iter().all(has)).map(ToString::to_string).collect()
 }
 
 /// The access that token subjects who are not consumers had, by role.
 fn tokens(
-    side: &RouteVersion,
+    side: &RouteOutlook<'_>,
     past: &PastRegistry,
     mut subjects: Vec<String>,
     notes: &mut Vec<String>,
@@ -197,7 +192,7 @@ fn subjects(past: &PastRegistry, accepts: impl Fn(&Name) -> bool) -> Vec<String>
 }
 
 /// The access of a group of callers. A method is unconditional only if it is so for each of them.
-fn merged(side: &RouteVersion, each: &[MethodsAllowed]) -> MethodsAllowed {
+fn merged(side: &RouteOutlook<'_>, each: &[MethodsAllowed]) -> MethodsAllowed {
     let mut allowed = MethodsAllowed::default();
     for method in side.methods().into_iter().map(str::to_owned) {
         if each.iter().any(|one| one.always.contains(&method) || one.depends.contains(&method)) {
@@ -223,7 +218,7 @@ fn named(past: &PastRegistry, entity_type: &str) -> BTreeSet<String> {
     ids
 }
 
-fn methods(side: &RouteVersion, principal: &Principal<'_>) -> MethodsAllowed {
+fn methods(side: &RouteOutlook<'_>, principal: &Principal<'_>) -> MethodsAllowed {
     let mut allowed = MethodsAllowed::default();
     for method in side.methods() {
         match side.judge(principal, method).0 {

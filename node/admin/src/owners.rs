@@ -1,6 +1,8 @@
 //! The owner that a request names, and the error for a resource of another owner. The crate `resources` decides what a
 //! file may change.
 
+mod taken_requests;
+
 use super::{CallingOperator, name, teams};
 use machine::{Name, Registry, owner::API};
 use pki::problem::Problem;

@@ -432,6 +432,8 @@ impl Admin {
         let violations = self.violations_by(caller, view, &plan.changes).await?.into_iter();
         plan.warnings
             .splice(..0, violations.filter(|one| !one.is_error).map(|one| preview::violation(Some(file), one)));
+        let taken = self.taken_request_warnings(caller, view, file, &plan.changes).await?;
+        plan.warnings.extend(taken);
         let lost = self.admission_warnings(caller, view, file, &plan.changes).await?;
         plan.warnings.splice(..0, lost);
         let busy = self.busy_route_warnings(caller, view, &plan.changes).await?.into_iter();

@@ -157,25 +157,24 @@ impl Timeline<'_> {
     /// The registry with the resources and owners that these revisions replaced. The history must reach back to them.
     #[must_use]
     pub fn without(&self, revisions: impl RangeBounds<u64>) -> Registry {
-        fn restore<K: Ord + Clone, V: Clone>(map: &mut imbl::OrdMap<K, V>, key: K, value: Option<&V>) {
-            match value {
-                Some(value) => map.insert(key, value.clone()),
-                None => map.remove(&key),
-            };
-        }
         let mut past = self.registry.clone();
         for (_, change) in self.newest_first().filter(|(revision, _)| revisions.contains(revision)) {
-            for ((kind, name), _) in values(change).filter(|(_, value)| value.is_none()) {
-                past.owners.remove(&ownable(kind, &name));
-            }
-            for (kind, name, document) in &change.documents {
-                restore(&mut past.documents, (*kind, name.clone()), document.as_ref());
-            }
-            change.consumers.iter().for_each(|(name, one)| restore(&mut past.consumers, name.clone(), one.as_ref()));
-            change.limits.iter().for_each(|(name, limit)| restore(&mut past.limits, name.clone(), limit.as_ref()));
-            change.owners.iter().for_each(|(one, owner)| restore(&mut past.owners, one.clone(), owner.as_ref()));
+            restore_replaced(&mut past, change);
         }
         past
+    }
+
+    /// The resources before and after each revision that changed a document, an owner or an existing consumer, newest
+    /// first.
+    pub fn edits(&self) -> impl Iterator<Item = (u64, [Registry; 2])> {
+        let mut past = self.registry.clone();
+        self.newest_first().filter_map(move |(revision, change)| {
+            let is_sign_up = change.documents.is_empty() && change.consumers.iter().all(|(_, was)| was.is_none());
+            let only_adds = is_sign_up && (!change.consumers.is_empty() || change.owners.is_empty());
+            let after = (!only_adds).then(|| past.clone());
+            restore_replaced(&mut past, change);
+            after.map(|after| (revision, [past.clone(), after]))
+        })
     }
 
     fn check_kept(&self, revision: u64) -> Result<(), UnknownRevision> {
@@ -222,6 +221,25 @@ impl Timeline<'_> {
         };
         ResourceVersion { value, owner: owner_of(self.registry, *resource_kind, name).cloned() }
     }
+}
+
+/// Gives `past` the values that a change replaced.
+fn restore_replaced(past: &mut Registry, change: &ReplacedResources) {
+    fn restore<K: Ord + Clone, V: Clone>(map: &mut imbl::OrdMap<K, V>, key: K, value: Option<&V>) {
+        match value {
+            Some(value) => map.insert(key, value.clone()),
+            None => map.remove(&key),
+        };
+    }
+    for ((kind, name), _) in values(change).filter(|(_, value)| value.is_none()) {
+        past.owners.remove(&ownable(kind, &name));
+    }
+    for (kind, name, document) in &change.documents {
+        restore(&mut past.documents, (*kind, name.clone()), document.as_ref());
+    }
+    change.consumers.iter().for_each(|(name, one)| restore(&mut past.consumers, name.clone(), one.as_ref()));
+    change.limits.iter().for_each(|(name, limit)| restore(&mut past.limits, name.clone(), limit.as_ref()));
+    change.owners.iter().for_each(|(one, owner)| restore(&mut past.owners, one.clone(), owner.as_ref()));
 }
 
 impl HistoryFilter {

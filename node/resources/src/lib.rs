@@ -28,6 +28,7 @@ mod read;
 pub mod resource_set;
 pub mod route;
 mod rule;
+pub mod samples;
 pub mod subject;
 pub mod suggestion;
 pub mod suspension_warnings;

@@ -1,5 +1,5 @@
-//! Finds the requests that an earlier version of a route matched, and that no route matches now. It makes up a request
-//! for each host, path and method of that version, and looks it up in the current table.
+//! Finds the requests that an earlier version of a route matched, and that no route matches now. It looks up the
+//! samples of that version in the current table.
 //!
 //! The submodules find what else a change does to traffic: `admission` before it is applied, `touched` and
 //! `revocations` for `apply --watch`.
@@ -9,11 +9,11 @@ pub mod revocations;
 pub mod touched;
 
 use crate::{
-    common_path::{CATCH_ALL, PARAMETER},
-    document::{ListenerName, Resource, Route},
+    document::{Resource, Route},
     pattern::PathPattern,
     resource_set,
     route::conditions::ConditionOutcome,
+    samples::{self, OTHER_METHOD, OwnSample},
     table::{RouteHost, RouteMatch, RouteTable},
 };
 use http::Method;
@@ -23,7 +23,7 @@ use machine::{
 };
 use std::collections::BTreeSet;
 
-/// The methods that are tried for a route that accepts any.
+/// The usual methods. A route that accepts any is also tried with one that stands for the others.
 const METHODS: [Method; 7] =
     [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::HEAD, Method::OPTIONS];
 /// Maximum pairs of a path and a method that are kept for one route.
@@ -50,33 +50,25 @@ impl LostRequests {
     #[must_use]
     pub fn without(route: &Route, table: &RouteTable, foreign: &BTreeSet<usize>) -> Option<Self> {
         let is_lost = |found: Option<usize>| found.is_none_or(|index| foreign.contains(&index));
-        let hosts = Vec::from_iter(route.sample_hosts());
-        let any = METHODS;
-        let methods = if route.methods.is_empty() { any.as_slice() } else { &route.methods };
-        let requests = route.paths.iter().flat_map(|path| methods.iter().map(move |method| (path, method)));
-        let mut lost = requests
-            .filter_map(|(path, method)| {
-                Some((
-                    hosts.iter().find(|host| look_up(table, route, host, path, method).into_iter().any(is_lost))?,
-                    path,
-                    method,
-                ))
-            })
-            .peekable();
-        let example = lost
-            .peek()
-            .map(|((listener, host), path, method)| format!("{method} {host}{path}{}", listener.suffix()))?;
+        let methods = methods_of(route);
+        let mut lost = samples::of_route(route, &methods).filter(|one| is_lost(look_up(table, route, one))).peekable();
+        let OwnSample { method, host, pattern, listener, .. } = lost.peek()?;
+        let example = format!("{method} {host}{pattern}{}", listener.suffix());
+        let mut lost = Vec::from_iter(lost.map(|one| (one.pattern, one.method)));
+        lost.dedup();
         Some(Self {
             example,
             is_ambiguous: !route.hosts.is_empty() || !route.listeners.is_default() || route.conditions.is_some(),
-            lost: lost.take(LOST_MAX).map(|(_, path, method)| (path.clone(), method.clone())).collect(),
+            lost: lost.into_iter().take(LOST_MAX).map(|(path, method)| (path.clone(), method.clone())).collect(),
         })
     }
 
     /// Whether a request that found no route is one of these.
     #[must_use]
     pub fn include(&self, method: &str, path: &str) -> bool {
-        self.lost.iter().any(|(pattern, lost)| lost.as_str() == method && pattern.captures(path).is_some())
+        let is_other = METHODS.iter().all(|usual| usual.as_str() != method);
+        let stands_for_it = |lost: &Method| lost.as_str() == method || (is_other && lost.as_str() == OTHER_METHOD);
+        self.lost.iter().any(|(pattern, lost)| stands_for_it(lost) && pattern.captures(path).is_some())
     }
 }
 
@@ -101,32 +93,22 @@ pub fn stored_route(name: &Name, document: &Document) -> Option<Route> {
 /// The indexes of the routes of `table` that take requests of `route`.
 #[must_use]
 pub fn takers(table: &RouteTable, route: &Route) -> BTreeSet<usize> {
-    let (any, mut found) = (METHODS, BTreeSet::new());
-    let methods = if route.methods.is_empty() { any.as_slice() } else { &route.methods };
-    for host in route.sample_hosts() {
-        let requests = route.paths.iter().flat_map(|path| methods.iter().map(move |method| (path, method)));
-        found.extend(requests.flat_map(|(path, method)| look_up(table, route, &host, path, method)).flatten());
-    }
-    found
+    samples::of_route(route, &methods_of(route)).filter_map(|sample| look_up(table, route, &sample)).collect()
 }
 
-/// No literal equals `*.domain` or `{p}`, so a made-up request matches only its own pattern and less specific ones.
-fn look_up(
-    table: &RouteTable,
-    route: &Route,
-    (listener, name): &(&ListenerName, String),
-    path: &PathPattern,
-    method: &Method,
-) -> [Option<usize>; 2] {
-    // Only a catch-all matches both one segment and two.
-    [PARAMETER.to_owned(), format!("{PARAMETER}/{PARAMETER}")].map(|rest| {
-        let found =
-            table.find_by(RouteHost { listener, name }, &path.shape().replace(CATCH_ALL, &rest), method, |other| {
-                let is_met = route.conditions.as_ref().is_some_and(|own| own.imply(&other.conditions));
-                if is_met { ConditionOutcome::Met } else { other.assume_unmet() }
-            });
-        if let RouteMatch::Route(index) = found { Some(index) } else { None }
-    })
+fn methods_of(route: &Route) -> Vec<Method> {
+    let usual = METHODS;
+    if route.methods.is_empty() { samples::methods(usual.iter()) } else { route.methods.clone() }
+}
+
+/// The sample stands for all requests of its pattern, so it meets only the conditions that those of `route` imply.
+fn look_up(table: &RouteTable, route: &Route, sample: &OwnSample<'_>) -> Option<usize> {
+    let host = RouteHost { listener: sample.listener, name: &sample.host };
+    let found = table.find_by(host, &sample.path, sample.method, |other| {
+        let is_met = route.conditions.as_ref().is_some_and(|own| own.imply(&other.conditions));
+        if is_met { ConditionOutcome::Met } else { other.assume_unmet() }
+    });
+    if let RouteMatch::Route(index) = found { Some(index) } else { None }
 }
 
 #[cfg(test)]
@@ -164,6 +146,14 @@ mod tests {
             // The opposite change widens the route, unless it changes the path to another one.
             assert_eq!(lost(&after, &[&before]).is_some(), after.contains("/vl/"), "{after}");
         }
+    }
+
+    #[test]
+    fn a_list_of_methods_loses_those_that_nothing_names() {
+        let usual = r#""methods": ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"]"#;
+        let lost = lost(V1, &[&format!("{V1}, {usual}")]).unwrap();
+        assert!(lost.include("PROPFIND", "/v1/a"));
+        assert!(!lost.include("HEAD", "/v1/a"));
     }
 
     #[test]

@@ -13,7 +13,6 @@ mod ownership;
 mod renames;
 pub(crate) mod sharing;
 pub(crate) mod sign_ups;
-mod taken_requests;
 mod unprotected;
 
 use super::{
@@ -160,7 +159,7 @@ fn plan_with(
     let removal = &owners.narrow(removal);
     let mut budget =
         WorkBudget::for_plan(index, registry, file, removal).map_err(|error| PlanError::Invalid(vec![error]))?;
-    let is_local = |_: &_| *removal == Removal::Nothing && !has_teams && !taken_requests::may_occur(&owners);
+    let is_local = |_: &_| *removal == Removal::Nothing && !has_teams;
     let mut resource_set = match index.filter(is_local) {
         Some(index) => ResourceSet::around(file, registry, index),
         None => ResourceSet::of(registry),
@@ -263,8 +262,6 @@ fn plan_with(
     warnings.splice(..0, adjustments::warnings(registry, file, &draft.changes));
     warnings.splice(..0, boundary.iter().flat_map(PlannedTeams::warnings));
     if owners.are_in_use() {
-        let written = PlannedOwners::written_routes(&draft.listing);
-        warnings.extend(taken_requests::warnings(&owners, &resource_set, &written));
         warnings.extend(owners.add_to(&mut draft));
     }
     Ok(ChangePlan {

@@ -1,7 +1,7 @@
 //! Compares what an admitted request gets from two versions of a route: its upstream and its masks. Also names the
 //! changed fields whose effect no comparison shows.
 
-use super::{Pairs, RouteVersion, listed};
+use super::{Pairs, RouteOutlook, listed};
 use crate::authorize;
 use machine::consumer::Consumer;
 use policy::{Outlook, PolicyOutlook, RoutePolicies};
@@ -40,7 +40,7 @@ pub(super) fn notes(old: &CompiledRoute, new: &CompiledRoute, policies: &BTreeSe
 
 /// Names the consumers for which a mask applied, and may no longer apply.
 pub(super) fn lifted_masks(
-    [old, new]: [&RouteVersion; 2],
+    [old, new]: [&RouteOutlook<'_>; 2],
     consumers: &Pairs<'_>,
     policies: &BTreeSet<&str>,
 ) -> Option<String> {
@@ -49,10 +49,10 @@ pub(super) fn lifted_masks(
     if masks.is_empty() || !masks.iter().all(|mask| present.iter().any(|other| other.hides_all_of(mask))) {
         return None;
     }
-    let has_other_rules = has_other_mask_rules(&old.route, &new.route, policies);
+    let has_other_rules = has_other_mask_rules(old.route, new.route, policies);
     let gains = |was: &Consumer, is: &Consumer| {
-        let is_same = (&was.roles, &was.attributes, old.identifies(was), old.accepts(was))
-            == (&is.roles, &is.attributes, new.identifies(is), new.accepts(is));
+        let is_same =
+            (&was.roles, &was.attributes, old.identifies(was)) == (&is.roles, &is.attributes, new.identifies(is));
         if is_same && !has_other_rules {
             return false;
         }
@@ -68,16 +68,16 @@ pub(super) fn lifted_masks(
 
 /// Names the callers that begin or cease to meet a route's conditions, so that their requests move. A caller that the
 /// route does not identify meets none.
-pub(super) fn moving_callers([old, new]: [Option<&RouteVersion>; 2], consumers: &Pairs<'_>) -> Option<String> {
+pub(super) fn moving_callers([old, new]: [Option<&RouteOutlook<'_>>; 2], consumers: &Pairs<'_>) -> Option<String> {
     let readers = Vec::from_iter([old, new].into_iter().flatten().filter(|side| side.reads_caller()));
     let name = &readers.first()?.route.name;
     let (old, new) = (old.or(new)?, new.or(old)?);
     let moves = |(was, is): (&Consumer, &Consumer)| {
-        let [knew, knows] = [(old, was), (new, is)].map(|(side, it)| side.identifies(it) && side.accepts(it));
+        let [knew, knows] = [(old, was), (new, is)].map(|(side, it)| side.identifies(it));
         readers.iter().any(|side| knew != knows && side.may_choose(is) || side.may_choose(was) != side.may_choose(is))
     };
     let names = consumers.iter().filter(|(_, (was, is))| was.zip(*is).is_some_and(moves));
-    let names = match old.route.identifies_like(&new.route) {
+    let names = match old.route.identifies_like(new.route) {
         true => listed(names.map(|(name, _)| name.to_string()))?,
         false => "every caller".to_owned(),
     };
@@ -96,9 +96,10 @@ pub(super) fn has_other_mask_rules(old: &CompiledRoute, new: &CompiledRoute, pol
         || (masks.iter().any(|mask| mask.unless_permitted.is_some()) && has_other_policies())
 }
 
-/// The most evaluations of a statement that the masks of a route take for one consumer.
-pub(super) fn evaluations(route: &CompiledRoute) -> usize {
-    over_mask_policies(route, |own| PolicyOutlook::new(own).map_or(0, |outlook| outlook.statements()))
+/// The most evaluations of a statement that a route and its masks take for one consumer.
+pub(super) fn evaluations(side: &RouteOutlook<'_>) -> usize {
+    side.evaluations()
+        + over_mask_policies(side.route, |own| PolicyOutlook::new(own).map_or(0, |outlook| outlook.statements()))
 }
 
 /// Sums a number over the policies of each mask.
@@ -132,9 +133,9 @@ pub(super) fn other_upstreams(old: &CompiledRoute, new: &CompiledRoute) -> Optio
 }
 
 /// The masks that apply to a consumer, if policies lift a mask for the outlooks that `lifts` accepts.
-fn applying<'r>(side: &'r RouteVersion, consumer: &Consumer, lifts: fn(Outlook) -> bool) -> Vec<&'r Mask> {
-    let route = &side.route;
-    if !side.identifies(consumer) || !side.accepts(consumer) {
+fn applying<'r>(side: &'r RouteOutlook<'_>, consumer: &Consumer, lifts: fn(Outlook) -> bool) -> Vec<&'r Mask> {
+    let route = side.route;
+    if !side.identifies(consumer) {
         return route.mask_settings().iter().collect();
     }
     let principal = authorize::principal_of(consumer);

@@ -1,19 +1,19 @@
 //! The effect on access of adding, changing or removing `forward_auth`. The service's decisions are not known here, so it
 //! is assumed to refuse some requests of every consumer.
 
-use super::RouteVersion;
+use super::RouteOutlook;
 use policy::Outlook;
 use resources::{compile::CompiledRoute, document::ForwardAuth};
 use std::sync::Arc;
 
-pub(super) fn service(side: Option<&RouteVersion>) -> Option<&ForwardAuth> {
+pub(super) fn service<'c>(side: Option<&RouteOutlook<'c>>) -> Option<&'c ForwardAuth> {
     side?.document.forward_auth.as_ref()
 }
 
 /// The outlooks to compare, given those of the policies. Removing the service is reported as a gain.
 pub(super) fn outlooks(
-    (old, then): (Option<&RouteVersion>, Outlook),
-    (new, now): (Option<&RouteVersion>, Outlook),
+    (old, then): (Option<&RouteOutlook<'_>>, Outlook),
+    (new, now): (Option<&RouteOutlook<'_>>, Outlook),
 ) -> (Outlook, Outlook) {
     match (service(old), service(new), then, now) {
         (Some(_), None, _, Outlook::Allowed) => (Outlook::Denied, now),

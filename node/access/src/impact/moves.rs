@@ -4,17 +4,13 @@
 
 mod rejections;
 
-use super::{
-    ComparedScope, Pairs, RouteVersion, UNNAMED_METHOD, content, listed,
-    outside::OUTSIDERS,
-    samples::{self, OTHER_METHOD, SampleFiller},
-};
+use super::{ComparedScope, Pairs, RouteOutlook, content, listed, outside::OUTSIDERS};
 use crate::{
     AccessRequest, Presented, RouteLookup, Rules,
     readings::{self, ReadingError},
     target::RequestTarget,
 };
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue};
 use machine::{Name, Registry, View, Wall, resource::Kind};
 use policy::Outlook;
 use rejections::Rejections;
@@ -22,18 +18,20 @@ use resources::{
     compile::{Compiled, CompiledRoute},
     document::Route,
     route::{conditions::ConditionOutcome, guards::RouteGuard, spellings::Respelling},
-    table::{RouteHost, RouteMatch},
+    samples::{self, SampleFiller, SampleRequest},
+    table::RouteMatch,
 };
 use std::{
     cell::{LazyCell, RefCell},
     collections::{BTreeMap, BTreeSet},
-    fmt,
     net::Ipv4Addr,
     sync::Arc,
 };
 
 /// Maximum steps of the search. A step compares two patterns, and costs on the order of 10 nanoseconds.
 const STEPS_MAX: usize = 60_000_000;
+/// The same for a search that every `apply` may run: enough for 100 new routes beside 10,000.
+const ROUTING_STEPS_MAX: usize = 20_000_000;
 /// The steps of deriving the samples of two patterns, or of deciding one sample before and after.
 const SAMPLE_STEPS: usize = 200;
 /// Maximum evaluations of a statement to name the consumers that gain moved requests.
@@ -52,6 +50,10 @@ pub(super) struct MoveSearch<'c> {
     /// Those of the changed routes whose change can affect routing or guards.
     edited: BTreeSet<&'c Name>,
     steps_left: usize,
+    /// If set, only these routes are neighbours, and only `rerouted` is filled.
+    only_from: Option<Vec<&'c Arc<CompiledRoute>>>,
+    /// An example and its path, by the routes of the requests before and after the change.
+    rerouted: BTreeMap<(&'c Name, Option<&'c Name>), (String, String)>,
     /// By the route that the requests reach now, and the one that had or guarded them.
     found: BTreeMap<(&'c Name, Option<&'c Name>), MovedRequests<'c>>,
     rejected: Rejections<'c>,
@@ -59,19 +61,49 @@ pub(super) struct MoveSearch<'c> {
     unknown_guards: BTreeSet<&'c Name>,
 }
 
-#[derive(Clone, Copy)]
-struct RoutedSample<'s> {
-    host: RouteHost<'s>,
-    path: &'s str,
-    method: &'s Method,
-    /// Whether it is derived from a route that the operator may not see.
-    is_hidden: bool,
+/// Requests that a route served before a change, and that it does not get afterwards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RequestMove {
+    /// The earlier route.
+    pub from: Name,
+    /// The route that gets them now. Without one, they get 404 or 405.
+    pub to: Option<Name>,
+    /// One of them, such as `GET api.example.com/v1/x`.
+    pub example: String,
+    /// The path of the example.
+    pub path: String,
 }
 
-impl fmt::Display for RoutedSample<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}{}{}", self.method, self.host.name, self.path, self.host.listener.suffix())
-    }
+/// Only the moves of [`super::AccessImpact`] in which the changed `routes` take requests from the unchanged
+/// `neighbours`, which costs less. Also returns the route at which the search reached its bound.
+#[must_use]
+pub fn request_moves(
+    (before, old): (&Registry, &Compiled),
+    (after, new): (&Registry, &Compiled),
+    routes: &[Name],
+    neighbours: &[&Name],
+) -> (Vec<RequestMove>, Option<Name>) {
+    let changed = BTreeMap::from_iter(routes.iter().map(|name| (name, [old, new].map(|it| it.route_named(name)))));
+    let mut search = MoveSearch::new(ComparedScope { team: None, before, after }, [old, new], &changed);
+    search.only_from = Some(neighbours.iter().filter_map(|name| old.route_named(name)).collect());
+    search.steps_left = ROUTING_STEPS_MAX;
+    let unsampled = search.sample_routes(&|| false).cloned();
+    let mut moves = search.moves();
+    let neighbours = BTreeSet::from_iter(neighbours.iter().copied());
+    moves.retain(|one| neighbours.contains(&one.from));
+    (moves, unsampled)
+}
+
+/// A sample, and what is assumed about it.
+#[derive(Clone, Copy)]
+struct RoutedSample<'s> {
+    request: SampleRequest<'s>,
+    /// Whether it is derived from a route that the operator may not see.
+    is_hidden: bool,
+    /// Whether it is assumed to meet a condition that tests more than its path.
+    meets_conditions: bool,
+    /// Whether it stands for other paths of its patterns, for which a condition on the path has the other result.
+    is_of_other_path: bool,
 }
 
 struct MovedRequests<'c> {
@@ -110,6 +142,8 @@ impl<'c> MoveSearch<'c> {
             changed,
             edited,
             steps_left: STEPS_MAX,
+            only_from: None,
+            rerouted: BTreeMap::new(),
             found: BTreeMap::new(),
             rejected: Rejections::new(),
             unknown_guards: BTreeSet::new(),
@@ -118,15 +152,12 @@ impl<'c> MoveSearch<'c> {
 
     /// Decides the samples of each changed route. Returns the notes on what was not compared.
     pub(super) fn run(&mut self, stop: &dyn Fn() -> bool) -> Vec<String> {
-        let (changed, mut notes) = (self.changed, Vec::new());
-        let edited = Vec::from_iter(changed.iter().filter(|(name, _)| self.edited.contains(**name)));
-        if let Some((name, _)) = edited.into_iter().find(|(_, versions)| self.sample_route(**versions, stop).is_none())
-        {
-            notes.push(format!(
+        let mut notes = Vec::from_iter(self.sample_routes(stop).map(|name| {
+            format!(
                 "requests that move between routes were not compared from the route {name} on, by name: more would \
                  take too long"
-            ));
-        }
+            )
+        }));
         let (own, hidden): (Vec<&&Name>, Vec<_>) =
             self.unknown_guards.iter().partition(|name| self.scope.has(Kind::Route, name));
         notes.extend(
@@ -144,6 +175,26 @@ impl<'c> MoveSearch<'c> {
         self.found.values().map(move |moved| self.note(moved, consumers, &mut evaluations_left))
     }
 
+    /// The moves between routes that the operator may see.
+    pub(super) fn moves(&self) -> Vec<RequestMove> {
+        let is_seen = |name: &Name| self.scope.has(Kind::Route, name);
+        let seen = self.rerouted.iter().filter(|((from, to), _)| is_seen(from) && to.is_none_or(is_seen));
+        let moves = seen.map(|(&(from, to), (example, path))| RequestMove {
+            from: from.clone(),
+            to: to.cloned(),
+            example: example.clone(),
+            path: path.clone(),
+        });
+        moves.collect()
+    }
+
+    /// Returns the route at which the search reached its bound.
+    fn sample_routes(&mut self, stop: &dyn Fn() -> bool) -> Option<&'c Name> {
+        let changed = self.changed;
+        let edited = Vec::from_iter(changed.iter().filter(|(name, _)| self.edited.contains(**name)));
+        edited.into_iter().find(|(_, versions)| self.sample_route(**versions, stop).is_none()).map(|(name, _)| *name)
+    }
+
     /// Pairs each version of a route with itself, and with its neighbours on the other side of the change. Returns `None`
     /// at the bound.
     fn sample_route(&mut self, [old, new]: RouteVersions<'c>, stop: &dyn Fn() -> bool) -> Option<()> {
@@ -152,10 +203,14 @@ impl<'c> MoveSearch<'c> {
             let (was, is) = (old.written(), new.written());
             (&was.listeners, &was.hosts, &was.paths, &was.methods) == (&is.listeners, &is.hosts, &is.paths, &is.methods)
         });
-        for (route, other_side) in [(old, after), (new.filter(|_| !is_in_place), before)] {
+        let is_whole = self.only_from.is_none();
+        for (route, other_side) in
+            [(old.filter(|_| is_whole || is_in_place), after), (new.filter(|_| !is_in_place), before)]
+        {
             let Some(route) = route else { continue };
             let (own, mut neighbours) = (route.written(), Vec::new());
-            for other in other_side.routes.iter() {
+            let chosen = self.only_from.clone().unwrap_or_default();
+            for other in chosen.into_iter().chain(other_side.routes.iter().take_while(|_| is_whole)) {
                 let theirs = other.written();
                 self.spend(
                     own.paths.len() * theirs.paths.len()
@@ -167,7 +222,7 @@ impl<'c> MoveSearch<'c> {
             }
             // Indexes differ between nodes, and the examples must not.
             neighbours.sort_by_key(|other| &other.name);
-            neighbours.splice(..0, old.and(new).map(|_| route));
+            neighbours.splice(..0, old.and(new).filter(|_| is_whole).map(|_| route));
             let seen = Vec::from_iter(neighbours.iter().copied().filter(|other| self.sees(other)));
             // An example must tell nothing about a route outside the team.
             let all = (seen.len() < neighbours.len()).then_some((neighbours, true));
@@ -175,59 +230,62 @@ impl<'c> MoveSearch<'c> {
                 let filler = SampleFiller::new(others.iter().map(|other| other.written()).chain([own]));
                 for other in others {
                     (!stop()).then_some(())?;
-                    self.spend(SAMPLE_STEPS)?;
-                    self.sample_pair(&filler, [route, other], is_hidden)?;
+                    self.spend(SAMPLE_STEPS * (1 + samples::shared_shapes(own, other.written()).count()))?;
+                    filler.each([own, other.written()], &mut |request| self.decide(request, is_hidden))?;
                 }
             }
         }
         Some(())
     }
 
-    fn sample_pair(&mut self, filler: &SampleFiller, pair: [&CompiledRoute; 2], is_hidden: bool) -> Option<()> {
-        let [one, other] = pair.map(CompiledRoute::written);
-        let (hosts, methods) = (filler.hosts(one, other), samples::methods(one, other));
-        let listeners = one.listeners.shared_with(&other.listeners);
-        let hosts =
-            Vec::from_iter(listeners.flat_map(|listener| hosts.iter().map(move |name| RouteHost { listener, name })));
-        let shapes = one.paths.iter().flat_map(|own| other.paths.iter().map(move |it| (own.shape(), it.shape())));
-        for (own, theirs) in shapes.filter(|(own, theirs)| samples::may_share_path(own, theirs)) {
-            self.spend(SAMPLE_STEPS)?;
-            for path in &filler.paths(own, theirs) {
-                for (host, method) in hosts.iter().flat_map(|host| methods.iter().map(move |it| (*host, it))) {
-                    self.decide(RoutedSample { host, path, method, is_hidden })?;
-                }
-            }
-        }
-        Some(())
-    }
-
-    /// Decides a sample as meeting no conditions, those of one route, and those of a changed route and another. Meeting
-    /// more leads to no further pair of routes.
-    fn decide(&mut self, sample: RoutedSample<'_>) -> Option<()> {
-        let mut conditional = Vec::from_iter(self.states.iter().flat_map(|state| conditional_routes(state.0, sample)));
+    /// Decides a sample as meeting the conditions that its path meets. Then as meeting none, those of one route, and those
+    /// of a changed route and another. Meeting more leads to no further pair of routes.
+    fn decide(&mut self, request: SampleRequest<'_>, is_hidden: bool) -> Option<()> {
+        let mut conditional = Vec::from_iter(self.states.iter().flat_map(|state| conditional_routes(state.0, request)));
         conditional.sort_by_key(|route| (&route.name, route.revision()));
         conditional.dedup_by_key(|route| (&route.name, route.revision()));
-        let steps = SAMPLE_STEPS + conditional.len() * SAMPLE_STEPS / 10;
-        self.spend(steps)?;
-        self.compare(sample, &[]);
+        // The search for guards takes most of the steps.
+        let steps = (conditional.len() + if self.only_from.is_some() { 1 } else { 10 }) * SAMPLE_STEPS / 10;
+        let by_path = conditional.iter().filter_map(|it| Some((*it, it.written().is_met_by_path(request.path)?)));
+        let by_path = Vec::from_iter(by_path);
+        let compare = |search: &mut Self, met: &[&CompiledRoute]| {
+            let is_of_other_path = by_path.iter().any(|(route, holds)| *holds != is_met(route, met));
+            let meets_conditions =
+                met.iter().any(|one| by_path.iter().all(|(it, _)| it.conditions() != one.conditions()));
+            search.spend(steps)?;
+            search.compare(RoutedSample { request, is_hidden, meets_conditions, is_of_other_path }, met);
+            Some(())
+        };
+        let really_met = Vec::from_iter(by_path.iter().filter(|(_, holds)| *holds).map(|(route, _)| *route));
+        if !really_met.is_empty() {
+            compare(self, &really_met)?;
+        }
+        compare(self, &[])?;
         for one in &conditional {
             let is_changed = self.edited.contains(&one.name);
             for other in conditional.iter().filter(|other| is_changed || other.name == one.name) {
-                self.spend(steps)?;
-                self.compare(sample, &[one, other]);
+                compare(self, &[one, other])?;
             }
         }
         Some(())
     }
 
     /// Compares a sample that meets the conditions of the routes in `met`.
-    fn compare(&mut self, sample: RoutedSample<'_>, met: &[&CompiledRoute]) {
+    fn compare(&mut self, routed: RoutedSample<'_>, met: &[&CompiledRoute]) {
+        let RoutedSample { request: sample, is_hidden, meets_conditions, is_of_other_path } = routed;
         let [from, to] = [self.states[0].0, self.states[1].0].map(|state| route_of(state, sample, met));
+        if let Some(from) = from.filter(|from| !is_hidden && to.is_none_or(|to| to.name != from.name)) {
+            let first = || (sample.to_string(), sample.path.to_owned());
+            self.rerouted.entry((&from.name, to.map(|to| &to.name))).or_insert_with(first);
+        }
+        if self.only_from.is_some() {
+            return;
+        }
         let to = to.filter(|to| to.upstream.is_ok());
         let then = from.map(|from| guards(&self.states[0], from, sample)).unwrap_or_default();
         let now = to.map(|to| guards(&self.states[1], to, sample)).unwrap_or_default();
         if let Some(from) = from {
-            self.find_rejections(sample, (from, &then), to.map(|to| (to, &now)));
+            self.find_rejections(routed, (from, &then), to.map(|to| (to, &now)));
         }
         let Some(to) = to.filter(|_| !now.is_rejected) else { return };
         let was_guarded = then.is_rejected || !then.routes.is_empty();
@@ -246,7 +304,7 @@ impl<'c> MoveSearch<'c> {
             None if matches!(self.changed.get(&to.name), Some([None, _])) => return,
             _ => (from, false),
         };
-        let (is_assumed, RoutedSample { method, is_hidden, .. }) = (!met.is_empty(), sample);
+        let is_assumed = meets_conditions || is_of_other_path;
         let first = MovedRequests {
             from,
             to,
@@ -258,7 +316,7 @@ impl<'c> MoveSearch<'c> {
         };
         let moved = self.found.entry((&to.name, from.map(|from| &from.name))).or_insert(first);
         moved.was_blocked |= then.is_rejected || (was_guarded && !is_unguarded);
-        moved.methods.insert(method.to_string());
+        moved.methods.insert(sample.method.to_string());
         // The plainest sample describes the move.
         if (is_unguarded, is_assumed) < (moved.is_unguarded, moved.is_assumed) {
             (moved.is_unguarded, moved.is_assumed, moved.example) = (is_unguarded, is_assumed, None);
@@ -269,7 +327,7 @@ impl<'c> MoveSearch<'c> {
     }
 
     /// The search for readings sees a sample without headers or a caller, so it misses guards that have conditions.
-    fn find_unknown_guards(&mut self, [from, to]: [&CompiledRoute; 2], sample: RoutedSample<'_>) {
+    fn find_unknown_guards(&mut self, [from, to]: [&CompiledRoute; 2], sample: SampleRequest<'_>) {
         let [before, after] = [self.states[0].0, self.states[1].0];
         let is_changed = |name: &Name| self.edited.contains(name);
         // The first pass finds the guards that may end, and the second those that may begin.
@@ -278,7 +336,7 @@ impl<'c> MoveSearch<'c> {
                 continue;
             }
             for path in &state.spellings(sample.host, sample.path) {
-                let respelled = RoutedSample { path, ..sample };
+                let respelled = SampleRequest { path, ..sample };
                 let there = LazyCell::new(|| conditional_routes(other, respelled));
                 // An unchanged guard does not guard where another route takes its requests.
                 let may_be_hidden = |name: &Name| {
@@ -333,12 +391,11 @@ impl<'c> MoveSearch<'c> {
         consumers: &dyn Fn() -> &'s Pairs<'s>,
         evaluations_left: &mut usize,
     ) -> Option<String> {
-        let [(before, old), (after, new)] = &self.states;
-        let from =
-            moved.from.filter(|_| !moved.was_blocked).and_then(|from| RouteVersion::new(&old.registry, before, from));
-        let to = RouteVersion::new(&new.registry, after, moved.to)?;
+        let [(before, _), (after, _)] = &self.states;
+        let from = moved.from.filter(|_| !moved.was_blocked).and_then(|from| RouteOutlook::new(before, from));
+        let to = RouteOutlook::new(after, moved.to)?;
         let gains = |was, is, is_anyone| {
-            moved.methods.iter().map(|it| if it == OTHER_METHOD { UNNAMED_METHOD } else { it }).any(|method| {
+            moved.methods.iter().any(|method| {
                 to.decide(is, is_anyone, method).0 != Outlook::Denied
                     && from.as_ref().is_none_or(|from| from.decide(was, is_anyone, method).0 != Outlook::Allowed)
             })
@@ -346,7 +403,7 @@ impl<'c> MoveSearch<'c> {
         if gains(None, None, true) {
             return Some("anyone may gain them, without a credential".to_owned());
         }
-        let cost = moved.methods.len() + to.evaluations() + from.as_ref().map_or(0, RouteVersion::evaluations);
+        let cost = moved.methods.len() + content::evaluations(&to) + from.as_ref().map_or(0, content::evaluations);
         let Some(left) = evaluations_left.checked_sub(cost * consumers().len()) else {
             return Some("who gains them was not compared, because it would take too long".to_owned());
         };
@@ -421,7 +478,7 @@ fn gives_all_of(from: &CompiledRoute, to: &CompiledRoute) -> bool {
 }
 
 /// The routes with conditions that a lookup of the sample can try.
-fn conditional_routes<'c>(state: &'c Compiled, sample: RoutedSample<'_>) -> Vec<&'c CompiledRoute> {
+fn conditional_routes<'c>(state: &'c Compiled, sample: SampleRequest<'_>) -> Vec<&'c CompiledRoute> {
     let tried = RefCell::new(Vec::new());
     let counts = |route: &CompiledRoute| {
         tried.borrow_mut().extend(route.conditions().map(|_| route.index));
@@ -431,19 +488,25 @@ fn conditional_routes<'c>(state: &'c Compiled, sample: RoutedSample<'_>) -> Vec<
     tried.into_inner().into_iter().filter_map(|index| state.routes.get(index)).map(|route| &**route).collect()
 }
 
+fn is_met(route: &CompiledRoute, met: &[&CompiledRoute]) -> bool {
+    route.conditions().is_none() || met.iter().any(|one| one.conditions() == route.conditions())
+}
+
 fn route_of<'c>(
     state: &'c Compiled,
-    sample: RoutedSample<'_>,
+    sample: SampleRequest<'_>,
     met: &[&CompiledRoute],
 ) -> Option<&'c Arc<CompiledRoute>> {
-    let counts = |route: &CompiledRoute| {
-        route.conditions().is_none() || met.iter().any(|one| one.conditions() == route.conditions())
-    };
+    let counts = |route: &CompiledRoute| is_met(route, met);
     let found = state.find_among((sample.host, sample.path, sample.method), &counts, &mut |_| ConditionOutcome::Met)?;
     if let RouteMatch::Route(index) = found.0 { state.routes.get(index) } else { None }
 }
 
-fn guards<'c>((state, view): &(&'c Compiled, View), own: &CompiledRoute, sample: RoutedSample<'_>) -> SampleGuards<'c> {
+fn guards<'c>(
+    (state, view): &(&'c Compiled, View),
+    own: &CompiledRoute,
+    sample: SampleRequest<'_>,
+) -> SampleGuards<'c> {
     let compiled: &'c Compiled = state;
     let target = RequestTarget {
         authority: HeaderValue::from_static(""),
@@ -465,17 +528,7 @@ fn guards<'c>((state, view): &(&'c Compiled, View), own: &CompiledRoute, sample:
         certificate: None,
         mcp: None,
     };
-    let rules = Rules {
-        view,
-        compiled,
-        cache: None,
-        keys: None,
-        tokens: None,
-        resolved: None,
-        proofs: None,
-        is_exchange: false,
-        has_lease: true,
-    };
+    let rules = Rules::uncached(view, compiled);
     let mut guards = SampleGuards::default();
     let readings =
         match readings::find(RouteLookup { rules: &rules, request: &request, now: &|| Wall(0) }, (own, own.index)) {

@@ -1,5 +1,6 @@
 //! What the comparison reports for changes of small clusters.
 
+mod moved;
 mod surroundings;
 
 use super::*;
@@ -308,7 +309,8 @@ fn a_changed_schema_gets_a_note() {
 
 #[test]
 fn a_method_that_no_policy_names_is_compared() {
-    let five = Vec::from_iter(METHODS.map(|method| format!(r#"Action::"{method}""#))).join(", ");
+    let five =
+        Vec::from_iter(resources::samples::COMMON_METHODS.map(|method| format!(r#"Action::"{method}""#))).join(", ");
     let text = NEIGHBOURS.replace(r#"== Action::"GET""#, &format!("in [{five}]"));
     let differences = impact_of(&text, &format!(" in [{five}]"), "").differences;
     assert!(differences.iter().any(|one| one.route.as_str() == "admin" && one.gains == ["OTHER"]), "{differences:?}");

@@ -1,7 +1,7 @@
 //! Decides whether `apply --watch` may leave a state behind. There are only two: the one before the change, and the
 //! earlier routing with the present access half. No revision had the second, so sampled requests are decided on it.
 
-use super::{RouteVersion, samples};
+use super::RouteOutlook;
 use machine::{Name, Registry, consumer::Consumer, resource::Kind};
 use policy::Outlook;
 use resources::{
@@ -14,6 +14,7 @@ use resources::{
         takers,
         touched::{RouteExposure, changed_keys, recompiled, watched_routes},
     },
+    samples,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -205,13 +206,12 @@ impl RollbackStates {
             (&self.now, current),
             (&self.result, Some(restored)),
         ];
-        let [before, bystander, now, result] =
-            sides.map(|(state, route)| RouteVersion::new(&state.registry, &state.compiled, route?));
+        let [before, bystander, now, result] = sides.map(|(state, route)| RouteOutlook::new(&state.compiled, route?));
         let regains_requests = has_more_requests(restored, current);
         let callers = consumers.iter().map(|name| (self.before.consumer(name), self.now.consumer(name)));
         callers.chain([(None, None)]).any(|(old, new)| {
-            result.iter().flat_map(RouteVersion::methods).any(|method| {
-                let on = |side: &Option<RouteVersion>, consumer| openness(side.as_ref(), consumer, method);
+            result.iter().flat_map(RouteOutlook::methods).any(|method| {
+                let on = |side: &Option<RouteOutlook<'_>>, consumer| openness(side.as_ref(), consumer, method);
                 let (was, is, will) = (on(&before, old), on(&now, new), on(&result, new));
                 let is_shut_out = old.is_some()
                     && old != new
@@ -262,7 +262,7 @@ fn has_more_requests(route: &CompiledRoute, other: Option<&Arc<CompiledRoute>>) 
 }
 
 /// Orders decisions from denied to allowed. Without a consumer, the caller is anonymous.
-fn openness(route: Option<&RouteVersion>, consumer: Option<&Consumer>, method: &str) -> u8 {
+fn openness(route: Option<&RouteOutlook<'_>>, consumer: Option<&Consumer>, method: &str) -> u8 {
     match route.map(|route| route.decide(consumer, consumer.is_none(), method).0) {
         None | Some(Outlook::Denied) => 0,
         Some(Outlook::Depends) => 1,

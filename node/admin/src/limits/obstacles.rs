@@ -5,7 +5,7 @@
 //! INVARIANT: the first obstacle that covers a key and a route has the status and the reason of that request. Watched by
 //! `the_view_of_a_consumer_predicts_the_gateways_status`.
 
-use super::of_consumer::{first_methods, is_known};
+use super::of_consumer::is_known;
 use crate::CallingOperator;
 use machine::{
     Name, Registry, Wall,
@@ -159,7 +159,10 @@ impl ConsumerSituation {
         }
         let name = self.consumer.name.clone();
         for issuer in compiled.issuers.iter().map(|issuer| &issuer.settings).filter(|it| it.may_name(&name)) {
-            let takes_tokens = |to: &CallableRoute| first_methods(&to.route).any(|it| it.takes_tokens_of(&issuer.name));
+            let takes_tokens = |to: &CallableRoute| {
+                let mut naming = to.route.authenticate.methods().iter().filter_map(|method| method.each().first());
+                naming.any(|method| method.takes_tokens_of(&issuer.name))
+            };
             let is_every_subject = issuer.as_consumer.is_some();
             let is_named = issuer.is_cluster || issuer.consumer.as_ref().is_some_and(|claim| claim.as_str() == "sub");
             let first = format!("{}/{}", issuer.name, if is_named && !is_every_subject { name.as_str() } else { "" });

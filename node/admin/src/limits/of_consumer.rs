@@ -7,6 +7,7 @@ use super::{
     running_out::rank,
 };
 use crate::{Admin, CallingOperator, ReadFrom, cluster::now, keys::key_id, lists::plan_attribute, name, usage::find};
+use access::{RouteOutlook, identifying_methods};
 use futures::future::join_all;
 use machine::{
     At, Name, State,
@@ -18,11 +19,11 @@ use machine::{
     resource::Kind,
 };
 use pki::problem::Problem;
-use policy::{ContextUse, Outlook, PolicyOutlook, Principal, PrincipalId};
+use policy::Outlook;
 use proto::admin::{ConsumerLimit, ConsumerLimitsReply, ConsumerLimitsRequest};
 use resources::{
-    compile::{Compiled, CompiledLimit, CompiledRoute},
-    document::{LimitDocument, Method, Per, RequiredCredential, Scope},
+    compile::{Compiled, CompiledLimit},
+    document::{LimitDocument, Per, RequiredCredential, Scope},
     subject,
 };
 use std::{
@@ -115,20 +116,33 @@ fn situation(
     if only_key.is_some_and(|id| registry.keys.get(&id).is_none_or(|key| *key.consumer() != name)) {
         return Err(Problem::not_found(ObjectKind::Key, &request.key));
     }
-    let accepting = compiled.routes.iter().filter(|route| compiled.accepts_consumer(route, &name));
-    let identifying = accepting.map(|route| CallableRoute {
-        is_seen: caller.sees(registry.team_of_document(Kind::Route, &route.name)),
-        takes_keys: first_methods(route).any(|method| method.requires() == RequiredCredential::Key),
-        takes_passwords: first_methods(route).any(|method| method.requires() == RequiredCredential::Password),
-        takes_others: only_key.is_none() && identifies_without_key(compiled, route, consumer),
-        is_undecided: true,
-        route: Arc::clone(route),
+    let identifying = compiled.routes.iter().map(|route| {
+        // Of several credentials, the first names the caller.
+        let naming = || identifying_methods(compiled, route, consumer).filter_map(|method| method.each().first());
+        let takes = |credential| naming().any(|method| method.requires() == credential);
+        let takes_token = || {
+            compiled.issuers.iter().map(|issuer| &issuer.settings).any(|issuer| {
+                issuer.may_name(&name)
+                    && naming().any(|method| method.takes_tokens_of(&issuer.name))
+                    && compiled.may_stand_for(route, &issuer.name, &name)
+            })
+        };
+        CallableRoute {
+            is_seen: caller.sees(registry.team_of_document(Kind::Route, &route.name)),
+            takes_keys: takes(RequiredCredential::Key),
+            takes_passwords: takes(RequiredCredential::Password),
+            takes_others: only_key.is_none() && (takes(RequiredCredential::Certificate) || takes_token()),
+            is_undecided: true,
+            route: Arc::clone(route),
+        }
     });
     // An open route does not count, because a key gives no access to it.
     let identifying = identifying.filter(|one| one.takes_keys || one.takes_passwords || one.takes_others).enumerate();
     let mut situation = ConsumerSituation::new(Arc::clone(consumer), only_key, Vec::new());
     for (place, one) in identifying {
-        match (place < ROUTES_EVALUATED_MAX).then(|| outlook(compiled, &one.route, consumer)) {
+        let evaluate = || Some(RouteOutlook::new(compiled, &one.route)?.of_identified(consumer));
+        let outlook = if place < ROUTES_EVALUATED_MAX { evaluate() } else { None };
+        match outlook {
             Some((Outlook::Denied, policies)) if one.is_seen => situation.forbidding.extend(policies),
             Some((Outlook::Denied, _)) => {}
             Some((Outlook::Allowed, _)) => situation.routes.push(CallableRoute { is_undecided: false, ..one }),
@@ -210,52 +224,6 @@ fn limits(
         found.push(FoundLimit { listed, document, buckets });
     }
     Ok((reply, found))
-}
-
-/// The methods of a route that name the caller.
-pub(super) fn first_methods(route: &CompiledRoute) -> impl Iterator<Item = &Method> {
-    route.authenticate.methods().iter().filter_map(|method| method.each().first())
-}
-
-/// Whether the route accepts a token or a certificate that can stand for the consumer.
-fn identifies_without_key(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> bool {
-    let has_token = |method: &Method| {
-        compiled.issuers.iter().map(|issuer| &issuer.settings).any(|issuer| {
-            issuer.may_name(&consumer.name)
-                && method.takes_tokens_of(&issuer.name)
-                && compiled.may_stand_for(route, &issuer.name, &consumer.name)
-        })
-    };
-    first_methods(route).any(|method| match method.requires() {
-        RequiredCredential::Key | RequiredCredential::Password => false,
-        RequiredCredential::Certificate => !consumer.certificates.is_empty(),
-        RequiredCredential::Nothing => has_token(method),
-    })
-}
-
-/// Whether the route matches and permits requests of the consumer, which may be disabled at the moment. A denial comes
-/// with the policies that forbid.
-fn outlook(compiled: &Compiled, route: &CompiledRoute, consumer: &Consumer) -> (Outlook, Vec<String>) {
-    let written = route.written();
-    if written.conditions.as_ref().is_some_and(|conditions| !conditions.may_choose(consumer)) {
-        return (Outlook::Denied, Vec::new());
-    }
-    let Some(policies) = &route.policies else { return (Outlook::Allowed, Vec::new()) };
-    let Ok(outlook) = PolicyOutlook::new(policies) else { return (Outlook::Depends, Vec::new()) };
-    let principal = Principal {
-        id: PrincipalId::Consumer(&consumer.name),
-        roles: consumer.roles.iter().map(Name::as_str).collect(),
-        attributes: consumer.attributes.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect(),
-    };
-    let (mut best, mut forbidding) = (Outlook::Denied, Vec::new());
-    for method in access::tested_methods(compiled, route) {
-        match outlook.of(&principal, &method) {
-            (Outlook::Denied, named) => forbidding.extend(named),
-            (Outlook::Allowed, _) if policies.context() != ContextUse::Nothing => best = Outlook::Allowed,
-            found => return found,
-        }
-    }
-    (best, forbidding)
 }
 
 /// The subjects that one consumer can have in a limit.

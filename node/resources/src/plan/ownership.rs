@@ -7,7 +7,7 @@ use crate::{
     owner::{OwnerClaim, ownable, owner_of},
 };
 use machine::{Name, Registry, resource::Change};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The Terraform provider's default owner. The provider sets it unasked, so a file without an owner may still change its
 /// resources, as in a cluster without owners. They keep their owner, and are not pruned.
@@ -107,14 +107,6 @@ impl PlannedOwners<'_> {
             }
         }
         warnings
-    }
-
-    /// The routes that the plan creates or changes.
-    pub(super) fn written_routes(listing: &[Listing]) -> BTreeSet<&Name> {
-        let route = ResourceKind::Document(machine::resource::Kind::Route);
-        let is_written =
-            |one: &&Listing| one.resource_kind == route && matches!(one.action, Action::Create | Action::Update);
-        listing.iter().filter(is_written).map(|one| &one.name).collect()
     }
 }
 

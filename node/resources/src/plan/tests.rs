@@ -19,36 +19,6 @@ fn messages(plan: &ChangePlan) -> Vec<&str> {
 }
 
 #[test]
-fn a_route_that_takes_requests_from_another_owner_gets_a_warning() {
-    let file = |name: &str, fields: &str| {
-        format!("routes: {{ {name}: {{ {fields}, respond: {{ status: 204 }}, authenticate: [none], policies: off }} }}")
-    };
-    for (theirs, ours, taken) in [
-        ("paths: ['/a/{*r}']", "paths: [/a/b]", Some("GET /a/b")),
-        ("paths: [/a/b]", "paths: ['/a/{*r}']", None),
-        ("paths: [/a/b]", "paths: [/a/c]", None),
-        ("paths: ['/{x}/b/c']", "paths: ['/a/{x}/c']", Some("GET /a/b/c")),
-        ("paths: [/a/b]", "hosts: [api.example], paths: ['/{*r}']", Some("GET api.example/a/b")),
-        ("hosts: [one.example], paths: ['/{*r}']", "hosts: [two.example], paths: [/a]", None),
-        (
-            "hosts: ['*.example'], paths: ['/a{*r}']",
-            "hosts: [two.example], paths: ['/ab/{id}']",
-            Some("GET two.example/ab/*"),
-        ),
-        ("paths: [/a], methods: [POST]", "paths: [/a], match: { query: { beta: '1' } }", Some("POST /a")),
-        ("paths: [/a], methods: [POST]", "paths: [/a], methods: [GET]", None),
-    ] {
-        let registry = with(&file("theirs", theirs), "shop");
-        let plan = |owner| planned(&registry, &file("ours", ours), Some(owner), &Removal::Nothing).unwrap();
-        let expected = taken.map(|request| {
-            format!("takes requests such as {request} from the route \"theirs\", which belongs to shop")
-        });
-        assert_eq!(messages(&plan("billing")), Vec::from_iter(expected), "{ours} beside {theirs}");
-        assert_eq!(messages(&plan("shop")), [""; 0]);
-    }
-}
-
-#[test]
 fn a_resource_of_another_owner_may_be_repeated_but_not_deleted() {
     let registry = with("consumers: { acme: {} }", "shop");
     let repeated = planned(&registry, "consumers: { acme: {} }", Some("billing"), &Removal::Nothing).unwrap();

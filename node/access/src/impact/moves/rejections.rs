@@ -2,7 +2,7 @@
 //! caller that loses the route itself has a difference in `impact.rs`.
 
 use super::{EVALUATIONS_MAX, MoveSearch, OUTSIDE, RoutedSample, SampleGuards};
-use crate::impact::{Pairs, RouteVersion, UNNAMED_METHOD, listed, samples::OTHER_METHOD, undo::only_rejects};
+use crate::impact::{Pairs, RouteOutlook, content, listed, undo::only_rejects};
 use machine::Name;
 use policy::Outlook;
 use resources::compile::CompiledRoute;
@@ -32,8 +32,11 @@ pub(super) enum RejectionCause {
 pub(super) struct RejectedRequests<'c> {
     from: &'c Arc<CompiledRoute>,
     other: Option<&'c Arc<CompiledRoute>>,
-    /// With whether its path has capital letters. Clients rarely send those, so any other example replaces it.
-    example: Option<(bool, String)>,
+    /// Whether only other paths than those of the samples may be rejected.
+    is_assumed: bool,
+    /// With whether it is assumed, and whether its path has capital letters, which clients rarely send. A plainer example
+    /// replaces it.
+    example: Option<((bool, bool), String)>,
     methods: BTreeSet<String>,
 }
 
@@ -41,7 +44,7 @@ impl<'c> MoveSearch<'c> {
     /// Records what may reject a sample that `from` served.
     pub(super) fn find_rejections(
         &mut self,
-        sample: RoutedSample<'_>,
+        RoutedSample { request: sample, is_hidden, is_of_other_path, .. }: RoutedSample<'_>,
         (from, then): GuardedRoute<'_, 'c>,
         now: Option<GuardedRoute<'_, 'c>>,
     ) {
@@ -63,11 +66,13 @@ impl<'c> MoveSearch<'c> {
         };
         let has_capitals = sample.path.bytes().any(|byte| byte.is_ascii_uppercase());
         for (cause, other) in causes {
-            let first = RejectedRequests { from, other, example: None, methods: BTreeSet::new() };
+            let first = RejectedRequests { from, other, is_assumed: true, example: None, methods: BTreeSet::new() };
             let found = self.rejected.entry((&from.name, cause, other.map(|it| &it.name))).or_insert(first);
             found.methods.insert(sample.method.to_string());
-            if !sample.is_hidden && found.example.as_ref().is_none_or(|(had, _)| *had && !has_capitals) {
-                found.example = Some((has_capitals, sample.to_string()));
+            found.is_assumed &= is_of_other_path;
+            let oddness = (is_of_other_path, has_capitals);
+            if !is_hidden && found.example.as_ref().is_none_or(|(had, _)| oddness < *had) {
+                found.example = Some((oddness, sample.to_string()));
             }
         }
     }
@@ -84,17 +89,21 @@ impl<'c> MoveSearch<'c> {
                 false => OUTSIDE.to_owned(),
             };
             let requests = found.example.as_ref().map_or("requests".into(), |it| format!("requests such as {}", it.1));
+            let (may, guarded) =
+                if found.is_assumed { ("may ", "may now be guarded") } else { ("", "are now guarded") };
             let (from, other) = (named(found.from), found.other.map_or("another route".to_owned(), named));
             let mut losers = || self.losers(found, consumers, &mut evaluations_left);
             Some(match cause {
-                RejectionCause::NoRoute => format!("{requests} lose {from}, and get 404 or 405"),
+                RejectionCause::NoRoute => format!("{requests} {may}lose {from}, and get 404 or 405"),
                 RejectionCause::Spelling => {
-                    format!("{requests} lose {from}, because {other} guards another spelling of their path")
+                    format!("{requests} {may}lose {from}, because {other} guards another spelling of their path")
                 }
                 RejectionCause::Guard => {
-                    format!("{requests} to {from} are now guarded by {other}: {} may lose them", losers()?)
+                    format!("{requests} to {from} {guarded} by {other}: {} may lose them", losers()?)
                 }
-                RejectionCause::Move => format!("{requests} leave {from} for {other}: {} may lose them", losers()?),
+                RejectionCause::Move => {
+                    format!("{requests} {may}leave {from} for {other}: {} may lose them", losers()?)
+                }
             })
         })
     }
@@ -106,7 +115,8 @@ impl<'c> MoveSearch<'c> {
         consumers: &dyn Fn() -> &'s Pairs<'s>,
         evaluations_left: &mut usize,
     ) -> Option<String> {
-        let ([(before, old), (after, new)], other) = (&self.states, (*other)?);
+        let [(before, _), (after, _)] = &self.states;
+        let other = (*other)?;
         let some = || Some("callers".to_owned());
         if !self.sees(from) || !self.sees(other) || only_rejects(other) {
             return some();
@@ -114,13 +124,12 @@ impl<'c> MoveSearch<'c> {
         if other.authenticate.is_open() && other.policies.is_none() {
             return None;
         }
-        let (then, now) =
-            (RouteVersion::new(&old.registry, before, from)?, RouteVersion::new(&new.registry, after, other)?);
-        let cost = methods.len() + then.evaluations() + now.evaluations();
+        let (then, now) = (RouteOutlook::new(before, from)?, RouteOutlook::new(after, other)?);
+        let cost = methods.len() + content::evaluations(&then) + content::evaluations(&now);
         let Some(left) = evaluations_left.checked_sub(cost * consumers().len()) else { return some() };
         *evaluations_left = left;
         let loses = |was, is, is_anyone| {
-            methods.iter().map(|it| if it == OTHER_METHOD { UNNAMED_METHOD } else { it }).any(|method| {
+            methods.iter().any(|method| {
                 then.decide(was, is_anyone, method).0 != Outlook::Denied
                     && now.decide(is, is_anyone, method).0 != Outlook::Allowed
             })

@@ -1,22 +1,43 @@
-//! Derives sample requests from the patterns of routes. It decides nothing.
+//! Derives sample requests from the patterns of routes, for every prediction of a change. It decides nothing.
 //!
 //! A request that moves between two routes matches a pattern of each. The sample for two patterns is the most general
 //! request that matches both: it has a filler wherever neither has a literal. A third pattern that matches this sample
 //! matches all their common requests, so pairs suffice. `/{tenant}/admin` and `/shop/{*rest}` give `/shop/admin`, and
 //! the spellings `/shop/ADMIN`, `/SHOP/admin` and `/shop/admin/`.
 
-use super::METHODS;
+use crate::{
+    common_path::{CATCH_ALL, PARAMETER},
+    document::{ListenerName, Route},
+    pattern::PathPattern,
+    table::RouteHost,
+};
 use http::Method;
-use resources::document::Route;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt};
 
-const PARAMETER: &str = "{p}";
-const CATCH_ALL: &str = "{*r}";
+/// The methods that are tried whether or not a route or a policy names them.
+pub const COMMON_METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 /// Stands for every method that no route and no policy names.
-pub(super) const OTHER_METHOD: &str = "OTHER";
+pub const OTHER_METHOD: &str = "OTHER";
+
+/// A request that is made up.
+#[derive(Clone, Copy, Debug)]
+pub struct SampleRequest<'s> {
+    /// The listener and the host.
+    pub host: RouteHost<'s>,
+    /// The canonical path.
+    pub path: &'s str,
+    /// The method.
+    pub method: &'s Method,
+}
+
+impl fmt::Display for SampleRequest<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}{}{}", self.method, self.host.name, self.path, self.host.listener.suffix())
+    }
+}
 
 /// What stands for the wildcards of some overlapping routes.
-pub(super) struct SampleFiller {
+pub struct SampleFiller {
     /// A segment or label that none of the routes names.
     word: String,
     /// What follows a catch-all. One is deeper than any of the patterns.
@@ -24,7 +45,8 @@ pub(super) struct SampleFiller {
 }
 
 impl SampleFiller {
-    pub(super) fn new<'r>(routes: impl Iterator<Item = &'r Route>) -> Self {
+    /// A filler that none of these routes names.
+    pub fn new<'r>(routes: impl Iterator<Item = &'r Route>) -> Self {
         let (mut named, mut depth, mut takes_deep) = (BTreeSet::new(), 0, false);
         for route in routes {
             for shape in route.paths.iter().map(|path| path.shape()) {
@@ -45,8 +67,27 @@ impl SampleFiller {
         Self { word, rests }
     }
 
+    /// Visits the samples of two routes, until `visit` returns `None`.
+    pub fn each(
+        &self,
+        [one, other]: [&Route; 2],
+        visit: &mut dyn FnMut(SampleRequest<'_>) -> Option<()>,
+    ) -> Option<()> {
+        let hosts = self.hosts(one, other);
+        let methods = methods(one.methods.iter().chain(&other.methods));
+        let listeners = Vec::from_iter(one.listeners.shared_with(&other.listeners));
+        for path in shared_shapes(one, other).flat_map(|(own, theirs)| self.paths(own, theirs)) {
+            for &listener in &listeners {
+                for (name, method) in hosts.iter().flat_map(|name| methods.iter().map(move |it| (name, it))) {
+                    visit(SampleRequest { host: RouteHost { listener, name }, path: &path, method })?;
+                }
+            }
+        }
+        Some(())
+    }
+
     /// The most general hosts that both routes match. The empty host stands for those that no route names.
-    pub(super) fn hosts(&self, one: &Route, other: &Route) -> BTreeSet<String> {
+    fn hosts(&self, one: &Route, other: &Route) -> BTreeSet<String> {
         let within = |own: &Route, wider: &Route| {
             let hosts = own.hosts.iter();
             let hosts = hosts.filter(|host| wider.hosts.is_empty() || wider.hosts.iter().any(|it| it.covers(host)));
@@ -57,7 +98,7 @@ impl SampleFiller {
     }
 
     /// The paths that match one shape, and the other in some spelling. Those that match both come first.
-    pub(super) fn paths(&self, one: &str, other: &str) -> Vec<String> {
+    fn paths(&self, one: &str, other: &str) -> Vec<String> {
         let mut paths = Vec::new();
         for respells in [false, true] {
             for (own, guard) in [(one, other), (other, one)] {
@@ -109,26 +150,76 @@ impl SampleFiller {
     }
 }
 
-/// The common methods, those that the routes list, and one for all others.
-pub(super) fn methods(one: &Route, other: &Route) -> Vec<Method> {
-    let mut methods = Vec::from_iter(METHODS.into_iter().chain([OTHER_METHOD]).filter_map(|it| it.parse().ok()));
-    let listed = BTreeSet::from_iter(one.methods.iter().chain(&other.methods).map(Method::as_str));
-    methods.extend(listed.into_iter().filter(|it| !METHODS.contains(it)).filter_map(|it| it.parse::<Method>().ok()));
-    methods
+/// The common methods, the `listed` ones, and one for all others.
+pub(crate) fn methods<'m>(listed: impl Iterator<Item = &'m Method>) -> Vec<Method> {
+    let further = BTreeSet::from_iter(listed.map(Method::as_str).filter(|it| !COMMON_METHODS.contains(it)));
+    COMMON_METHODS.into_iter().chain(further).chain([OTHER_METHOD]).filter_map(|it| it.parse().ok()).collect()
+}
+
+/// A sample of one route, with the pattern that it stands for.
+pub(crate) struct OwnSample<'r> {
+    pub pattern: &'r PathPattern,
+    pub method: &'r Method,
+    pub listener: &'r ListenerName,
+    pub host: String,
+    pub path: String,
+}
+
+/// The samples of one route. They keep the wildcards, which equal no literal, so they match only
+/// their own pattern and less specific ones.
+pub(crate) fn of_route<'r>(route: &'r Route, methods: &'r [Method]) -> impl Iterator<Item = OwnSample<'r>> {
+    let requests = route.paths.iter().flat_map(move |pattern| methods.iter().map(move |method| (pattern, method)));
+    requests.flat_map(move |(pattern, method)| {
+        route.sample_hosts().flat_map(move |(listener, host)| {
+            // Only a catch-all matches both one segment and two.
+            let rests = ["{p}", "{p}/{p}"].into_iter().take(1 + usize::from(pattern.shape().ends_with(CATCH_ALL)));
+            rests.map(move |rest| OwnSample {
+                pattern,
+                method,
+                listener,
+                host: host.clone(),
+                path: pattern.shape().replace(CATCH_ALL, rest),
+            })
+        })
+    })
+}
+
+impl Route {
+    /// The place of the first pattern that matches a canonical path.
+    #[must_use]
+    pub fn pattern_of(&self, path: &str) -> Option<usize> {
+        self.paths.iter().position(|pattern| pattern.matches(path))
+    }
+
+    /// Whether a request with this path meets the route's conditions. `None` if that depends on more than its path.
+    #[must_use]
+    pub fn is_met_by_path(&self, path: &str) -> Option<bool> {
+        let Some(conditions) = &self.conditions else { return Some(true) };
+        let mut patterns = self.paths.iter().filter(|pattern| pattern.matches(path));
+        let holds = patterns.any(|pattern| conditions.unmet_by_path(pattern, path).is_none());
+        (conditions.read_path() && !(holds && conditions.are_optional_for_callers())).then_some(holds)
+    }
 }
 
 /// A cheap test that is false only if no request matches both routes, in any spelling.
-pub(super) fn may_overlap(one: &Route, other: &Route) -> bool {
+#[must_use]
+pub fn may_overlap(one: &Route, other: &Route) -> bool {
     let shares_host = one.hosts.is_empty()
         || other.hosts.is_empty()
         || one.hosts.iter().any(|own| other.hosts.iter().any(|it| own.covers(it) || it.covers(own)));
     shares_host
         && one.listeners.shared_with(&other.listeners).next().is_some()
-        && one.paths.iter().any(|own| other.paths.iter().any(|it| may_share_path(own.shape(), it.shape())))
+        && shared_shapes(one, other).next().is_some()
 }
 
-/// The same for two shapes. It compares them up to the first wildcard.
-pub(super) fn may_share_path(one: &str, other: &str) -> bool {
+/// The pairs of shapes that may match a common path.
+pub fn shared_shapes<'r>(one: &'r Route, other: &'r Route) -> impl Iterator<Item = (&'r str, &'r str)> {
+    let shapes = one.paths.iter().flat_map(|own| other.paths.iter().map(move |it| (own.shape(), it.shape())));
+    shapes.filter(|(own, theirs)| may_share_path(own, theirs))
+}
+
+/// Compares two shapes up to the first wildcard.
+fn may_share_path(one: &str, other: &str) -> bool {
     let literals = one.bytes().zip(other.bytes()).take_while(|pair| pair.0 != b'{' && pair.1 != b'{');
     literals.into_iter().all(|(own, theirs)| own.eq_ignore_ascii_case(&theirs))
 }
