@@ -41,10 +41,9 @@ pub use upstream::{
 };
 
 use crate::{
-    document::{CertificateDocument, Defaults, ListenerDocument, Resource},
+    document::{CertificateDocument, Defaults, ListenerDocument, Resource, WhenIsolated},
     key_header::KeyHeader,
     resource_set::{self, CertificateOwners, ResourceIndex},
-    route::serves_isolated,
     table::{RouteMatch, RouteTable},
 };
 use http::{HeaderValue, Method};
@@ -130,7 +129,7 @@ impl Compiled {
         let unreadable = next.problems_of(Kind::Suspension);
         next.suspensions = Suspensions::compile(registry, &before.suspensions, places, unreadable);
         next.watches_callers = next.defaults.as_ref().is_some_and(|defaults| defaults.unusual_callers.is_some());
-        next.serves_isolated = serves_isolated(None, &next.defaults.clone().unwrap_or_default());
+        next.serves_isolated = next.defaults.as_ref().is_some_and(|it| it.when_isolated == Some(WhenIsolated::Serve));
         next.cdn_name = HeaderValue::from_str(&format!("quorate-{}", hex::encode(registry.cluster))).ok();
         next.unreadable = next.list_unreadable();
         next

@@ -1,7 +1,6 @@
 //! The typed form of every resource. The stored form is its JSON, which has the same structure as a resource file.
 //! Fields with default values are omitted, so equivalent spellings produce the same document.
 
-pub use crate::route::default_limits::LimitOrigin;
 pub use crate::route::{
     compress::{ResponseCoding, ResponseCompression},
     errors::{CustomError, CustomErrors, ErrorSelector, ErrorValues},

@@ -57,7 +57,6 @@ pub use plan::{
 };
 pub use tree::TEXT_BYTES_MAX;
 
-use document::{Defaults, Resource};
 use field::FieldShape;
 use machine::{Name, Registry, resource::Kind, secret::SEALING_KEY_MARKER};
 use std::{fmt, str::FromStr};
@@ -155,18 +154,9 @@ impl FromStr for ResourceKind {
 /// Whether a node without a lease serves at least one route from its last known state.
 #[must_use]
 pub fn serves_isolated(registry: &Registry) -> bool {
-    let of_kind = |kind| {
-        registry.documents_of(kind).filter_map(move |(name, document)| resource_set::stored(kind, name, document).ok())
-    };
-    let defaults = of_kind(Kind::Defaults).find_map(|resource| match resource {
-        Resource::Defaults(defaults) => Some(defaults),
-        _ => None,
-    });
-    let defaults = defaults.unwrap_or_else(Defaults::default);
-    of_kind(Kind::Route).any(|resource| match resource {
-        Resource::Route(route) => route::serves_isolated(Some(&route), &defaults),
-        _ => false,
-    })
+    let defaults = lost_requests::admission::stored_defaults(registry);
+    let mut routes = registry.documents_of(Kind::Route).filter_map(|(name, it)| lost_requests::stored_route(name, it));
+    routes.any(|route| route.settings(&defaults).serves_isolated)
 }
 
 /// The feature level that the fields of a stored document need. An older release could not read the document, and

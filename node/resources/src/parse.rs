@@ -226,6 +226,12 @@ impl ResourceFile {
         Self { resources, owners, sources, source_of: BTreeMap::new(), unfilled: Vec::new(), memory: Arc::default() }
     }
 
+    /// Whether the text of a resource has this field, even with its default value.
+    pub(crate) fn has_field(&self, resource_kind: ResourceKind, name: &Name, field: &str) -> bool {
+        let path = path_of(resource_kind, name, field);
+        self.sources.iter().any(|source| source.positions.contains_key(&path))
+    }
+
     /// The number of resources.
     #[must_use]
     pub fn len(&self) -> usize {

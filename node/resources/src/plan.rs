@@ -191,7 +191,7 @@ fn plan_with(
     if let Some(error) = draft.too_many(registry, file).filter(|_| !is_partial) {
         return Err(PlanError::Invalid(vec![error]));
     }
-    resource_set.inherit_limits(|route| owners.after(ResourceKind::Document(Kind::Route), route));
+    resource_set.inherit(|route| owners.after(ResourceKind::Document(Kind::Route), route));
     let conflicts = owners.conflicts(&draft.listing);
     if !conflicts.is_empty() {
         return Err(PlanError::Owned(conflicts));
@@ -520,6 +520,8 @@ impl PlannedCallers<'_> {
     fn check(&self, after: &ResourceSet, index: Option<&ResourceIndex>, budget: &mut WorkBudget) -> Findings {
         let mut findings = after.check(self, budget);
         after.check_secrets(self.registry, &mut findings);
+        let all_inherit = self.is_offline() || self.registry.has(machine::Feature::InheritedGuards);
+        after.check_inheritance(self.file, all_inherit, &mut findings);
         after.check_consumer_plans(self.file, &mut findings);
         after.check_shared_claims(self.file, &mut findings);
         findings.errors.extend(self.shared_certificates(index));

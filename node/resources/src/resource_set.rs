@@ -8,6 +8,7 @@ mod idle_forbids;
 mod idle_guards;
 mod in_flight;
 mod index;
+mod inheritance;
 mod issuers;
 mod limit;
 mod listeners;
@@ -50,7 +51,7 @@ use super::{
     parse::path_of,
     plan::for_team::NO_PERMIT,
     read::{DocumentReader, Path},
-    route::RouteIntent,
+    route::{PartOrigin, RouteIntent},
     suggestion::policy_remedy,
     tree,
 };
@@ -222,6 +223,7 @@ impl ResourceSet {
         self.check_certificates(&mut findings);
         self.check_ports(callers, &mut findings);
         self.check_policies(callers, &mut findings);
+        self.drop_inherited(&mut findings);
         findings
     }
 
@@ -528,7 +530,9 @@ impl Findings {
 
     /// Adds an unprotected finding about `route`, unless the route says that it is meant.
     fn unless_intended(&mut self, route: &Route, intent: RouteIntent, found: Finding) {
-        if !route.intends(intent) {
+        let is_of_base = matches!(route.origin(&found.field), Some(PartOrigin::BaseRoute(_)));
+        let is_intended = route.intends(intent) || (is_of_base && route.origins.intents.contains(&intent));
+        if !is_intended {
             self.unprotected.push(Finding { message: found.message + &intent.offer(), ..found });
         }
     }

@@ -13,6 +13,7 @@ pub(crate) mod credential_place;
 pub(crate) mod default_limits;
 pub(crate) mod deprecated;
 pub(crate) mod destination;
+pub(crate) mod effective;
 pub(crate) mod errors;
 pub(crate) mod firewall;
 pub(crate) mod forward_auth;
@@ -44,6 +45,7 @@ pub use cost::{Cost, MeteredCost, OnOverrun};
 pub use credential_place::CredentialPlace;
 pub use deprecated::{Deprecated, DeprecationHeaders, Moment};
 pub use destination::Destination;
+pub use effective::{PartOrigin, RouteOrigins};
 pub use firewall::{FirewallExclusion, RequestFirewall};
 pub use forward_auth::ForwardAuth;
 pub use headers::{HeaderAction, HeaderChanges, HeaderRules};
@@ -332,9 +334,9 @@ pub struct Route {
     /// The route's limits. All of them must admit a request.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub limits: Vec<Name>,
-    /// Where `limits` come from.
-    #[serde(rename = "limits", skip_serializing_if = "default_limits::LimitOrigin::is_unwritten")]
-    pub limit_origin: default_limits::LimitOrigin,
+    /// Where the parts come from that the route does not list.
+    #[serde(rename = "limits", skip_serializing_if = "RouteOrigins::is_unwritten")]
+    pub origins: RouteOrigins,
     /// The limits of anonymous callers, if they differ.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "anonymous::serialize")]
     pub anonymous_limits: Option<Vec<Name>>,
@@ -421,7 +423,7 @@ impl DocumentReader<'_> {
         let cors = self.field(&fields, path, "cors", |reader, node, path| {
             reader.cors(node, path, methods.as_deref().unwrap_or_default())
         });
-        let (limits, limit_origin) = self.own_limits(&fields, path);
+        let (limits, origins) = self.own_limits(&fields, path);
         let route = Route {
             conditions: self
                 .field(&fields, path, "match", |reader, node, path| reader.conditions(node, path, places.1)),
@@ -442,7 +444,7 @@ impl DocumentReader<'_> {
             policies: self.field(&fields, path, "policies", Self::policy_mode).unwrap_or_default(),
             attributes: self.field(&fields, path, "attributes", Self::attributes).unwrap_or_default(),
             limits,
-            limit_origin,
+            origins,
             anonymous_limits: self.field(&fields, path, "anonymous_limits", Self::route_limits),
             cost: self.field(&fields, path, "cost", Self::cost).unwrap_or_default(),
             limit_headers: self.field(&fields, path, "limit_headers", Self::limit_headers).unwrap_or_default(),
@@ -585,8 +587,6 @@ pub struct CompiledRoute {
     pub masks: Option<Arc<MaskRules>>,
     /// For each mask, the policies that can permit a caller to see the unmasked values, if it has any.
     pub(crate) mask_policies: Vec<Option<Arc<RoutePolicies>>>,
-    /// For a group of MCP tools whose base routes have further masks: its own masks, followed by those.
-    pub(crate) joined_masks: Option<Arc<[Mask]>>,
     /// The rules for caching responses, or `None` if nothing is cached.
     pub cache: Option<Arc<CacheRules>>,
     /// The CORS policy, or `None` if the route has none.
@@ -620,13 +620,6 @@ impl CompiledRoute {
     }
 }
 
-/// Whether an isolated node serves requests for this route, or with `None` requests that match no route. The route's
-/// setting wins over the defaults. If neither is set, the node rejects the requests.
-pub(crate) fn serves_isolated(route: Option<&Route>, defaults: &Defaults) -> bool {
-    let said = route.and_then(|route| route.when_isolated).or(defaults.when_isolated);
-    said == Some(WhenIsolated::Serve)
-}
-
 pub(crate) fn is_judged(route: &Route) -> bool {
     route.policies == PolicyMode::On && !route.authenticate.is_open()
 }
@@ -640,6 +633,7 @@ pub(crate) fn compile_route(
     (statements, environment): (&[&StatementGroup], Option<&String>),
 ) -> CompiledRoute {
     let route = &*source.1;
+    let settings = route.settings(defaults);
     let is_needed = is_judged(route) || route.mask.iter().any(|mask| mask.unless_permitted.is_some());
     let of_methods = is_needed.then(|| RoutePolicies::new(name, &route.attributes, statements));
     let mask_policies = route.mask_policies(of_methods.as_ref().and_then(|it| it.as_ref().ok()), statements);
@@ -662,20 +656,19 @@ pub(crate) fn compile_route(
             route.key_headers.as_slice().into()
         },
         policies,
-        body_bytes_max: crate::compile::schema::body_bytes_max(route, defaults),
-        serves_isolated: serves_isolated(Some(route), defaults),
-        isolated_max: route.isolated_max.or(defaults.isolated_max).map(Span::duration),
-        cuts_on_revoke: route.on_revoke.or(defaults.on_revoke) != Some(OnRevoke::Finish),
+        body_bytes_max: crate::compile::schema::body_bytes_max(route, settings.body_bytes_max),
+        serves_isolated: settings.serves_isolated,
+        isolated_max: settings.isolated_max.map(Span::duration),
+        cuts_on_revoke: settings.cuts_on_revoke,
         requires_log: route.log == RouteLog::Required,
-        response_timeout: route.response_timeout.or(defaults.response_timeout).map(Span::duration),
+        response_timeout: settings.response_timeout.map(Span::duration),
         limits: Vec::new(),
         anonymous_limits: None,
         split: Vec::new(),
         mirror: Vec::new(),
         validation: None,
-        masks: (!route.mask.is_empty()).then(|| Arc::new(route.mask_rules(&route.mask))),
+        masks: (!route.mask.is_empty()).then(|| Arc::new(route.mask_rules())),
         mask_policies,
-        joined_masks: None,
         cache: route.cache.as_ref().map(|cache| Arc::new(cache::rules(cache))),
         cors: route.cors.as_ref().map(|cors| Arc::new(CorsPolicy::new(cors))),
         deprecated: route.deprecated.as_ref().map(|deprecated| Arc::new(DeprecationHeaders::new(deprecated))),

@@ -408,7 +408,7 @@ mod tests {
             log: Default::default(),
             method_override: false,
             exact_paths: false,
-            limit_origin: crate::document::LimitOrigin::Own,
+            origins: Default::default(),
             anonymous_limits: None,
             forward_auth: None,
             rewrite: None,

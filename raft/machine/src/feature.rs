@@ -265,6 +265,8 @@ features! {
         "It is a tenth of the consumers, for all callers together.";
     BarredAddresses: 28, "The address of a [deleted consumer](leaving.md) is barred in every letter case",
         "If it had capitals, a token with other capitals passes as a subject.";
+    InheritedGuards: 28, "A [group of tools](mcp.md#what-a-group-inherits) can leave out `authenticate`, `key_headers`, `forward_auth` and `log`",
+        "It must repeat those of its base route.";
     AllowedRoles: 28, "An issuer's [`allowed_roles`](tokens.md#roles-of-several-issuers)";
     KeyEdits: 28, "[Pausing a key](keys.md#pausing-a-key), and changing its [name or scopes](keys.md#name-and-scopes)";
 }

@@ -186,7 +186,7 @@ fn uncompared(before: &CompiledRoute, after: &CompiledRoute) -> Vec<&'static str
         log: _,
         // They decide how much, how long and in which form, and not who reaches what.
         limits: _,
-        limit_origin: _,
+        origins: _,
         anonymous_limits: _,
         cost: _,
         limit_headers: _,
@@ -213,7 +213,7 @@ fn uncompared(before: &CompiledRoute, after: &CompiledRoute) -> Vec<&'static str
         ("method_override", *method_override && !old.method_override),
         ("key_headers", after.authenticate.identifies() && after.key_headers != before.key_headers),
         ("forward_key", *forward_key && !old.forward_key),
-        ("headers", *headers != old.headers),
+        ("headers", *headers != old.headers || new.request_rules() != old.request_rules()),
         ("validate", old.validate.is_some() && *validate != old.validate),
         ("firewall", old.firewall.is_some() && *firewall != old.firewall),
         ("cors", cors.is_some() && *cors != old.cors),

@@ -458,7 +458,7 @@ fn routes_alike(old: &CompiledRoute, new: &CompiledRoute) -> bool {
         priority: is.priority,
         ..old.written().clone()
     };
-    old.revision() == new.revision() || with_those_fields() == *is
+    std::ptr::eq(old.written(), is) || with_those_fields() == *is
 }
 
 /// The upstreams that get a route's requests, with their revisions.

@@ -41,7 +41,11 @@ impl Admin {
             return Ok(Vec::new());
         }
         let (now, view, changes) = (now(view, self.raft()), Arc::clone(view), changes.to_vec());
-        let judge = move |_: &_| judge(&view.registry, &WrittenResource::of_changes(&view.registry, &changes, now));
+        let latest = Arc::clone(&self.latest);
+        let judge = move |_: &_| {
+            let index = latest.index(&view.registry);
+            judge(&view.registry, &WrittenResource::of_changes(&view.registry, &index, &changes, now))
+        };
         self.jobs.run(caller, judge).await?
     }
 

@@ -8,18 +8,14 @@ use crate::{
     document::{CredentialPlace, Defaults, Destination, Route},
     key_header::KeyHeader,
     resource_set::{IndexChanges, IndexedRoute},
-    route::{compile_route, is_judged, mask::InheritedMask, mirror},
-    table::PathRoutes,
+    route::{PartOrigin, compile_route, is_judged, mirror},
 };
 use http::{HeaderName, Method};
 use imbl::OrdMap;
 use machine::{Name, Registry, resource::Kind};
 use masking::MaskRules;
 use policy::{RoutePolicies, StatementGroup};
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-};
+use std::{collections::HashMap, sync::Arc};
 
 /// The options that at least one route uses.
 #[derive(Clone, Debug, Default)]
@@ -60,19 +56,11 @@ impl Compiled {
         if affects_all {
             changed.extend(self.index.numbers());
         }
-        let mut touches_groups = false;
-        for number in changed.union(&changes.users).copied() {
-            // A group of tools also inherits the masks of a route without `mcp` on its path.
-            let matters = |route: &Arc<CompiledRoute>| route.mcp().is_some() || !route.source.1.mask.is_empty();
-            let bears_on_groups = |all: &Self| all.routes.get(number).is_some_and(matters);
-            touches_groups |= bears_on_groups(self);
-            self.put_route(registry, number, changed.contains(&number), &[]);
-            touches_groups |= bears_on_groups(self);
-        }
-        if touches_groups {
-            for (group, masks) in self.outdated_groups() {
-                self.put_route(registry, group, true, &masks);
-            }
+        // Groups of tools come last, because they read the policies of their base routes.
+        let mut numbers = Vec::from_iter(changed.union(&changes.users).copied());
+        numbers.sort_by_key(|number| self.index.routes.get(*number).is_some_and(|it| !it.source.1.tools().is_empty()));
+        for number in numbers {
+            self.put_route(registry, number, changed.contains(&number));
         }
         if !masked.ptr_eq(&self.features.masked) {
             let masks = self.features.masked().filter_map(|route| route.masks.as_deref());
@@ -80,13 +68,13 @@ impl Compiled {
         }
     }
 
-    fn put_route(&mut self, registry: &Registry, number: usize, is_changed: bool, inherited: &[InheritedMask]) {
+    fn put_route(&mut self, registry: &Registry, number: usize, is_changed: bool) {
         // A usable route whose document and policies are unchanged only needs its references resolved again.
         let known = self.routes.get(number).filter(|route| route.upstream.is_ok() && !is_changed);
         let new = self.index.routes.get(number).map(|route| {
             let mut route = self.compile_one(registry, number, route, known.map(Arc::as_ref));
-            if !inherited.is_empty() {
-                route.inherit(inherited);
+            if route.mcp().is_some() {
+                self.lift_masks_like_bases(&mut route);
             }
             route.respelling = route.needed_respelling();
             route.rereads_paths = route.rewrite().is_some() || self.index.table.has_mistaken_guards();
@@ -98,23 +86,15 @@ impl Compiled {
         new.iter().for_each(|new| self.features.add(new));
     }
 
-    /// The groups of MCP tools whose inherited masks are not those of their base routes, each with the right ones.
-    fn outdated_groups(&self) -> Vec<(usize, Vec<InheritedMask>)> {
-        let route = |index: usize| self.routes.get(index).map(Arc::as_ref);
-        let has_mcp = |index: usize| route(index).is_some_and(|route| route.mcp().is_some());
-        let mut bases: BTreeMap<usize, BTreeMap<&Name, &CompiledRoute>> = BTreeMap::new();
-        for PathRoutes { direct, groups } in self.index.table.paths_with(has_mcp).into_keys() {
-            let direct = Vec::from_iter(direct.into_iter().filter_map(route).filter(|it| it.source.1.takes_post()));
-            for group in groups {
-                bases.entry(group).or_default().extend(direct.iter().map(|base| (&base.name, *base)));
-            }
+    /// An inherited mask is lifted by the policies of its base route, and not by those of the group.
+    fn lift_masks_like_bases(&self, group: &mut CompiledRoute) {
+        let route = &group.source.1;
+        for (index, (mask, policies)) in route.mask.iter().zip(&mut group.mask_policies).enumerate() {
+            let Some(PartOrigin::BaseRoute(base)) = route.origin(&format!("mask[{index}]")) else { continue };
+            *policies = self.route_named(base).and_then(|base| {
+                base.mask_policies.get(base.mask_settings().iter().position(|own| own == mask)?)?.clone()
+            });
         }
-        let outdated = bases.into_iter().filter_map(|(index, bases)| {
-            let group = route(index)?;
-            let masks = group.masks_to_inherit(bases.into_values());
-            (!group.has_inherited(&masks)).then_some((index, masks))
-        });
-        outdated.collect()
     }
 
     fn compile_one(
@@ -137,7 +117,7 @@ impl Compiled {
             (Some(reason), _) => Err(reason.clone()),
             (None, None) => Err("the defaults cannot be read".into()),
             (None, Some(_)) if !has_policies => Err("a policy cannot be read".into()),
-            (None, Some(_)) => upstreams_of(route, &upstreams),
+            (None, Some(_)) => route.excess().map_or_else(|| upstreams_of(route, &upstreams), |(_, it)| Err(it.into())),
         };
         let (upstream, split) = match parts {
             Ok(parts) => {

@@ -2,7 +2,7 @@
 
 use super::Read;
 use crate::{
-    document::{Defaults, RequestDescription, RequestValidation, Resource, Route, ValidationMode},
+    document::{RequestDescription, RequestValidation, Resource, Route, ValidationMode},
     resource_set,
 };
 use machine::{Name, Registry, resource::Kind};
@@ -148,8 +148,7 @@ pub(super) fn of_route(
 
 /// The route's maximum body size. If the route rejects invalid bodies, it also rejects bodies too large to check. This
 /// does not apply to an API, which can describe files that are not checked.
-pub(crate) fn body_bytes_max(route: &Route, defaults: &Defaults) -> Option<u64> {
-    let said = route.body_bytes_max.or(defaults.body_bytes_max);
+pub(crate) fn body_bytes_max(route: &Route, said: Option<u64>) -> Option<u64> {
     let is_checked = match &route.validate {
         Some(RequestValidation { description: RequestDescription::Body(_), mode, .. }) => {
             *mode == ValidationMode::Block

@@ -59,6 +59,7 @@ const OPTIONS: &[&str] = &[
     "mask: [{find: [iban]}]",
     "mcp: {}, mask: [{find: [card], unless_permitted: SEE-ALL}]",
     "mcp: {}, mask: [{find: [iban]}]",
+    "mcp: {}, limits: [l0], log: required, headers: {request: {set: {X-T: a}}}",
     "mcp: {tools: [t]}",
     "mcp: {tools: [u]}, mask: [{find: [iban]}]",
     "validate: {body: s0}",
@@ -78,6 +79,8 @@ const OTHERS: &[&str] = &[
     "upstreams: {u#: {targets: [http://d]}}",
     "upstreams: {u#: {targets: [http://d], protocol: http2, balance: 'hash:header:X-T'}}",
     "limits: {l#: {rate: 2/s, per: 'header:X-T', scope: node}}",
+    "upstreams: {u#: {targets: [http://d], request_headers: {set: {X-T: b}}}}",
+    "limits: {l#: {in_flight: 2, per: route}}",
     "limits: {l#: {rate: 2/s, per: route}}",
     "limits: {l#: {rate: 9/s, per: key}}",
     "limits: {l#: {rate: 8/s, per: route}}",
@@ -210,7 +213,7 @@ fn observed(compiled: &Compiled) -> Vec<String> {
         let schema = route.validation.as_ref().map(|validation| validation.schema.revision);
         let CompiledRoute { name, policies, mask_policies, limits, key_headers, serves_isolated, .. } = &**route;
         let own = (route.revision(), &route.team, policies, mask_policies, limits, key_headers, serves_isolated);
-        format!("{name} {own:?} {first:?} {parts:?} {schema:?} {:?}", route.mask_settings())
+        format!("{name} {own:?} {first:?} {parts:?} {schema:?} {:?}", route.written())
     };
     let mut lines: Vec<String> = compiled.routes.iter().map(route).collect();
     lines.sort();
@@ -325,11 +328,11 @@ fn an_open_route_is_checked_against_the_protected_routes_that_fall_to_it() {
 
 /// Random sequences rarely hit this.
 #[test]
-fn a_group_of_tools_follows_the_masks_of_a_route_without_mcp() {
+fn a_group_of_tools_follows_the_masks_of_its_base_route() {
     let (mut registry, mut compiled) = (base(), Compiled::default());
     let route = |more: &str| format!("routes: {{r5: {{hosts: [h.test], paths: [/a], upstream: u0, {more}}}}}");
     let group = "routes: {r0: {hosts: [h.test], paths: [/a], upstream: u0, mcp: {tools: [t]}}}".to_owned();
-    for (text, masks) in [(group, 0), (route("mask: [{find: [email]}]"), 1), (route(""), 0)] {
+    for (text, masks) in [(group, 0), (route("mcp: {}, mask: [{find: [email]}]"), 1), (route(""), 0)] {
         force(&mut registry, &SequenceStep::Apply(text));
         compiled = Compiled::new(&registry, &compiled);
         assert_eq!(compiled.route_named(&Name::new("r0").unwrap()).unwrap().mask_settings().len(), masks);

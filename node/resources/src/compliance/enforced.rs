@@ -3,12 +3,14 @@
 //! nothing, and neither does a revocation.
 
 use super::{AuditedKey, AuditedResource, ComplianceRules, consumer, document, keys_in_use, texts};
-use crate::{document::Resource, lost_requests::admission::stored_defaults, resource_set};
+use crate::{
+    document::{Resource, Route},
+    resource_set::{self, ResourceIndex},
+};
 use machine::{
     Command, Name, Registry, Wall,
     consumer::{ConsumerEdit, ConsumerSpec},
     key::{KeyId, KeyScope},
-    owner::Ownable,
     resource::{Change, Document, Kind},
 };
 use std::{
@@ -43,53 +45,25 @@ pub struct AddedViolation {
 }
 
 impl WrittenResource {
-    /// The resources that these changes write.
+    /// The resources that these changes write, and the routes that inherit from them. `index` is that of `registry`.
     #[must_use]
-    pub fn of_changes(registry: &Registry, changes: &[Change], now: Wall) -> Vec<Self> {
-        let inherited = stored_defaults(registry).limits;
-        let inherited_after = default_limits_after(changes);
-        let inherited_after = inherited_after.as_ref().unwrap_or(&inherited);
-        let new_owners = BTreeMap::from_iter(changes.iter().filter_map(|change| match change {
-            Change::SetOwner { resource, owner } => Some((resource, owner.as_ref())),
-            _ => None,
-        }));
-        let of_document = |kind: Kind, name: &Name, after: &Document| {
-            let read = |one: &Document, limits: &[Name], owner: Option<&Name>| {
-                let mut resource = resource_set::stored(kind, name, one).ok()?;
-                if let Resource::Route(route) = &mut resource {
-                    route.inherit_limits(limits, owner);
-                }
-                document(name, &resource)
-            };
-            let id = Ownable::Document(kind, name.clone());
-            let owner = registry.owners.get(&id);
-            let after = read(after, inherited_after, new_owners.get(&id).copied().unwrap_or(owner))?;
-            Some(Self { before: registry.document(kind, name).and_then(|one| read(one, &inherited, owner)), after })
-        };
+    pub fn of_changes(registry: &Registry, index: &ResourceIndex, changes: &[Change], now: Wall) -> Vec<Self> {
         let written = changes.iter().filter_map(|change| match change {
-            Change::PutDocument { kind: kind @ (Kind::Route | Kind::Upstream | Kind::Issuer), name, bytes } => {
-                of_document(*kind, name, &Document { bytes: Arc::clone(bytes), revision: 0 })
+            Change::PutDocument { kind: kind @ (Kind::Upstream | Kind::Issuer), name, bytes } => {
+                let read = |one: &Document| document(name, &resource_set::stored(*kind, name, one).ok()?);
+                let after = read(&Document { bytes: Arc::clone(bytes), revision: 0 })?;
+                Some(Self { before: registry.document(*kind, name).and_then(read), after })
             }
             Change::PutConsumer { name, spec } => Some(Self::of_consumer(registry, name, spec, now)),
             _ => None,
         });
-        let mut written = Vec::from_iter(written);
-        // Other defaults, or another owner, change the limits of a route that is not written.
-        let has_new_defaults = *inherited_after != inherited;
-        if has_new_defaults || !(new_owners.is_empty() || inherited.is_empty()) {
-            let edited = BTreeSet::from_iter(changes.iter().filter_map(|change| match change {
-                Change::PutDocument { kind: Kind::Route, name, .. }
-                | Change::DeleteDocument { kind: Kind::Route, name } => Some(name),
-                _ => None,
-            }));
-            let is_affected = |name: &Name| {
-                has_new_defaults || new_owners.contains_key(&Ownable::Document(Kind::Route, name.clone()))
-            };
-            let routes =
-                registry.documents_of(Kind::Route).filter(|(name, _)| !edited.contains(name) && is_affected(name));
-            written.extend(routes.filter_map(|(name, stored)| of_document(Kind::Route, name, stored)));
-        }
-        written
+        let later = index.following(&with_routes_after(registry, changes));
+        let routes = index.routes.differences(&later.routes).filter_map(|number| {
+            let name = &later.routes.get(number)?.name;
+            let read = |route: &Route| document(name, &Resource::Route(Box::new(route.clone())));
+            Some((name, Self { before: index.route(name).and_then(read), after: read(later.route(name)?)? }))
+        });
+        written.chain(BTreeMap::from_iter(routes).into_values()).collect()
     }
 
     /// The keys and consumers that a command writes, other than by [`Change`]s. Empty if it cannot succeed.
@@ -244,16 +218,25 @@ fn edited(registry: &Registry, name: &Name, edit: &ConsumerEdit) -> Option<Consu
     }
 }
 
-/// The default limits after these changes. `None` if they leave the defaults alone.
-fn default_limits_after(changes: &[Change]) -> Option<Vec<Name>> {
-    changes.iter().find_map(|change| match change {
-        Change::PutDocument { kind: Kind::Defaults, name, bytes } => {
-            match resource_set::stored(Kind::Defaults, name, &Document { bytes: Arc::clone(bytes), revision: 0 }) {
-                Ok(Resource::Defaults(defaults)) => Some(defaults.limits),
-                _ => None,
+/// The registry with those of the changes that decide what its routes have. Unlike a preview, this cannot fail.
+fn with_routes_after(registry: &Registry, changes: &[Change]) -> Registry {
+    let mut after = registry.clone();
+    let stored = |bytes: &Arc<[u8]>| Document { bytes: Arc::clone(bytes), revision: 0 };
+    for change in changes {
+        match change {
+            Change::PutDocument { kind: kind @ (Kind::Route | Kind::Defaults), name, bytes } => {
+                after.documents.insert((*kind, name.clone()), stored(bytes));
             }
+            Change::PutLimit { name, bytes, .. } | Change::PutPlannedLimit { name, bytes, .. } => {
+                after.documents.insert((Kind::Limit, name.clone()), stored(bytes));
+            }
+            Change::DeleteDocument { kind, name } => drop(after.documents.remove(&(*kind, name.clone()))),
+            Change::SetOwner { resource, owner: Some(owner) } => {
+                drop(after.owners.insert(resource.clone(), owner.clone()))
+            }
+            Change::SetOwner { resource, owner: None } => drop(after.owners.remove(resource)),
+            _ => {}
         }
-        Change::DeleteDocument { kind: Kind::Defaults, .. } => Some(Vec::new()),
-        _ => None,
-    })
+    }
+    after
 }

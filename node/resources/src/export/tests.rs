@@ -315,11 +315,7 @@ fn route(index: usize, upstream: Name, limits: Vec<Name>) -> impl Strategy<Value
             policies: if bits[2] { PolicyMode::Off } else { PolicyMode::On },
             attributes,
             limits: limits.clone(),
-            limit_origin: if limits.is_empty() && bits[3] {
-                crate::document::LimitOrigin::Off
-            } else {
-                crate::document::LimitOrigin::Own
-            },
+            origins: crate::route::RouteOrigins { has_limits_off: limits.is_empty() && bits[3], ..Default::default() },
             cost: cost(body_bytes_max.unwrap_or(0), &limits),
             translate: (bits[1] && bits[0]).then_some(if bits[2] { BodyForm::Form } else { BodyForm::Json }),
             limit_headers: if limits.is_empty() { Vec::new() } else { vec![LimitHeaders::Draft12] },

@@ -4,8 +4,9 @@
 use super::touched::recompiled;
 use crate::{
     compile::{Compiled, CompiledRoute},
-    document::{Defaults, LimitOrigin, Method, Resource},
+    document::{Defaults, Method, Resource},
     resource_set,
+    route::PartOrigin,
 };
 use machine::{
     Name, Registry,
@@ -100,7 +101,7 @@ pub fn lost_admissions(
             lose(Some("response_timeout"), format!("requests whose response takes more than {most}"));
         }
         for limit in limits.iter().filter(|limit| !was.limits.contains(limit) && !old_document.limits.contains(limit)) {
-            if document.limit_origin == LimitOrigin::Defaults {
+            if document.origin("limits[0]") == Some(&PartOrigin::Defaults) {
                 lose(Some("limits"), format!("requests above the limit {limit}"));
             }
         }

@@ -195,7 +195,7 @@ impl StatementChange {
 }
 
 impl CompiledRoute {
-    /// The route as it was written.
+    /// The route's fields, with all that it inherits.
     #[must_use]
     pub fn written(&self) -> &Route {
         &self.source.1

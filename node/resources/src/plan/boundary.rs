@@ -254,7 +254,7 @@ impl TeamResource<'_> {
                 false => self.fault(&format!("hosts[{index}]"), format!("{host} is outside {territory}")),
             }
         }
-        for (field, kind, name) in route.references().into_iter().filter(|(field, ..)| !route.inherits(field)) {
+        for (field, kind, name) in route.references().into_iter().filter(|(field, ..)| route.origin(field).is_none()) {
             self.refers_to(&field, kind, name);
         }
         if let Destination::Exchange(exchange) = &route.destination {

@@ -23,7 +23,7 @@ impl ResourceFile {
                 set.put(kind, name.clone(), resource.clone());
             }
         }
-        set.inherit_limits(|route| self.owners.get(&(ResourceKind::Document(Kind::Route), route.clone())));
+        set.inherit(|route| self.owners.get(&(ResourceKind::Document(Kind::Route), route.clone())));
         let callers = PlannedCallers {
             registry,
             file: self,

@@ -94,8 +94,19 @@ pub(super) fn check(name: &Name, route: &Route, findings: &mut Findings) {
     check_protections(name, route, findings);
     let mut warn = |field: &str, message: String| findings.warning(Kind::Route, name, field, message);
     super::option_needs::check(route, &mut warn);
-    check_request_rules(route, &mut warn);
     check_response_rules(route, &mut warn);
+    for (field, rules) in request_rules(route) {
+        for (rule, message) in idle_rules(route, rules, field == "headers.request") {
+            warn(&format!("{field}.{rule}"), message);
+        }
+    }
+    for (upstream, rules) in &route.origins.upstream_rules {
+        for (rule, message) in idle_rules(route, rules, route.forwards_to(upstream)) {
+            let message = format!("`request_headers.{rule}` of the upstream {upstream:?}: {message}");
+            let other = Some((ResourceKind::Document(Kind::Upstream), upstream.clone()));
+            findings.warnings.push(Finding { other, ..finding(Kind::Route, name, "", message) });
+        }
+    }
 }
 
 fn check_protections(name: &Name, route: &Route, findings: &mut Findings) {
@@ -160,31 +171,30 @@ fn request_rules(route: &Route) -> impl Iterator<Item = (&'static str, &HeaderCh
     of_service.chain([("headers.request", &route.headers.request)])
 }
 
-fn check_request_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {
-    let rules = &route.headers.request;
-    for (field, rules) in request_rules(route) {
-        for (header, action) in &rules.0 {
-            if matches!(action, HeaderAction::SetIfAbsent(_)) && ALWAYS_SET.contains(&header.as_str()) {
-                let message =
-                    format!("the gateway sets {header} before the rules run, so it is never absent: use `set`");
-                warn(&format!("{field}.set_if_absent"), message);
-            }
+/// The request rules that undo something or never apply, each as its kind and a message.
+fn idle_rules(route: &Route, rules: &HeaderChanges, follows_service: bool) -> Vec<(&'static str, String)> {
+    let mut found = Vec::new();
+    for (header, action) in &rules.0 {
+        if matches!(action, HeaderAction::SetIfAbsent(_)) && ALWAYS_SET.contains(&header.as_str()) {
+            let message = format!("the gateway sets {header} before the rules run, so it is never absent: use `set`");
+            found.push(("set_if_absent", message));
         }
     }
-    for copied in route.forward_auth.iter().flat_map(|service| &service.copy_headers) {
+    for copied in route.forward_auth.iter().filter(|_| follows_service).flat_map(|service| &service.copy_headers) {
         // A pattern spares a header that is copied by its full name.
         let is_pattern = copied.as_str().ends_with('*');
         let is_removed = rules.0.iter().any(|(listed, action)| {
             *action == HeaderAction::Remove && (listed == copied || (is_pattern && removes(listed.as_str(), copied)))
         });
-        if is_removed && !reads(rules, copied) {
+        if is_removed && !reads(&route.headers.request, copied) {
             let message = format!(
                 "this removes the {copied} that `copy_headers` supplies: leave it out, because `copy_headers` already \
                  removes the client's copy"
             );
-            warn("headers.request.remove", message);
+            found.push(("remove", message));
         }
     }
+    found
 }
 
 fn check_response_rules(route: &Route, warn: &mut impl FnMut(&str, String)) {

@@ -1,10 +1,7 @@
 //! The settings of a route that a limit on requests in flight does not follow. The checks that all limits share are in
 //! `limit.rs`.
 
-use super::{
-    Callers, Finding, Findings, ResourceSet, finding,
-    limit::{INHERITED, named_by},
-};
+use super::{Callers, Finding, Findings, ResourceSet, finding, limit::named_by};
 use crate::{
     ResourceKind,
     document::{
@@ -74,7 +71,7 @@ fn check_costs(name: &Name, route: &Route, limits: &[(&Name, &LimitDocument)], f
                  end, so use a rate or a quota"
             );
             let field = field.as_deref().unwrap_or("limits");
-            findings.errors.push(about(field, message + if route.inherits(field) { INHERITED } else { "" }));
+            findings.errors.push(about(field, message + &route.remark_on(field)));
         }
         let one_place = format!("a request takes one place of the in_flight limit {limit:?}, whatever its cost");
         if route.cost.of(limit).is_some() {
@@ -117,15 +114,14 @@ fn check_idle_streams(name: &Name, route: &Route, limits: &[(&Name, &LimitDocume
 }
 
 fn opt_outs(route: &Route, defaults: Option<&Defaults>) -> impl Iterator<Item = OptOut> {
-    let on_revoke = route.on_revoke.or(defaults.and_then(|defaults| defaults.on_revoke));
-    let finishes = (on_revoke == Some(OnRevoke::Finish)).then_some(OptOut {
+    let settings = route.settings(defaults.unwrap_or(&Defaults::default()));
+    let finishes = (!settings.cuts_on_revoke).then_some(OptOut {
         field: "on_revoke",
         value: "finish",
         effect: "aborts the requests that hold places",
         is_inherited: route.on_revoke.is_none(),
     });
-    let when_isolated = route.when_isolated.or(defaults.and_then(|defaults| defaults.when_isolated));
-    let serves = (when_isolated == Some(WhenIsolated::Serve)).then_some(OptOut {
+    let serves = settings.serves_isolated.then_some(OptOut {
         field: "when_isolated",
         value: "serve",
         effect: "admits no request that needs a place",

@@ -23,7 +23,7 @@ use crate::{
     tree::{self, Value},
 };
 use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
-use inherited::InheritedLimits;
+use inherited::InheritedParts;
 use machine::{
     Name, Registry,
     resource::{Document, Kind},
@@ -40,7 +40,7 @@ pub struct ResourceIndex {
     pub(crate) certificates: CertificateOwners,
     pub(crate) policies: PolicyIndex,
     pub(crate) teams: TeamIndex,
-    pub(crate) inherited: InheritedLimits,
+    pub(crate) inherited: InheritedParts,
     pub(crate) costs: CostLedger,
     /// By number. A route keeps its number until it is deleted.
     pub(crate) routes: SharedList<IndexedRoute>,
@@ -94,18 +94,25 @@ impl ResourceIndex {
         let mut moved = self.teams.follow(registry);
         let before = std::mem::replace(&mut self.documents, registry.documents.clone());
         let (mut changes, mut policies) = (IndexChanges::default(), Vec::new());
-        for name in self.inherited.follow(registry) {
+        let routes_before = self.routes.clone();
+        let differences = Vec::from_iter(before.diff(&registry.documents).map(|difference| match difference {
+            DiffItem::Add(key, document) | DiffItem::Update { new: (key, document), .. } => (key, Some(document)),
+            DiffItem::Remove(key, _) => (key, None),
+        }));
+        let mut heirs = BTreeSet::from_iter(self.inherited.follow(registry));
+        for ((kind, name), document) in &differences {
+            if *kind == Kind::Upstream && self.inherited.follow_upstream(name, *document) {
+                heirs.extend(self.users_of(*kind, name).map(|route| route.name.clone()));
+            }
+        }
+        for name in heirs {
             let key = (Kind::Route, name);
             // A changed document is read below.
             if let Some(document) = registry.documents.get(&key).filter(|it| before.get(&key) == Some(it)) {
                 changes.routes.extend(self.set_route(&key.1, Some(document)));
             }
         }
-        for difference in before.diff(&registry.documents) {
-            let (key @ (kind, name), document) = match difference {
-                DiffItem::Add(key, document) | DiffItem::Update { new: (key, document), .. } => (key, Some(document)),
-                DiffItem::Remove(key, _) => (key, None),
-            };
+        for (key @ (kind, name), document) in differences {
             changes.kinds.insert(*kind);
             moved.remove(key);
             if matches!(kind, Kind::Schema | Kind::Api) {
@@ -125,9 +132,20 @@ impl ResourceIndex {
                 _ => changes.users.extend(self.users.get(key)),
             }
         }
+        let has_mcp = |number: &usize| {
+            [&routes_before, &self.routes].iter().filter_map(|all| all.get(*number)).any(|it| it.source.1.mcp.is_some())
+        };
+        if changes.routes.union(&changes.users).any(has_mcp) {
+            self.follow_base_routes(&mut changes);
+        }
         let affected = self.policies.update(&policies, &self.teams);
         let routes = affected.routes.iter().chain(self.teams.documents_of(Kind::Route, &affected.teams));
         changes.routes.extend(routes.filter_map(|route| self.numbers.get(route)));
+        // The policies of a base route lift the masks that its groups inherit.
+        let bases = changes.routes.iter().filter_map(|number| self.routes.get(*number));
+        let bases = bases.filter(|route| route.source.1.mcp.is_some()).map(|route| (Kind::Route, route.name.clone()));
+        let groups: Vec<usize> = bases.flat_map(|base| self.users.get(&base)).copied().collect();
+        changes.routes.extend(groups);
         changes.affects_all_policies = affected.is_everything;
         changes
     }
@@ -135,6 +153,11 @@ impl ResourceIndex {
     /// The number of a route.
     pub(crate) fn number_of(&self, route: &Name) -> Option<usize> {
         self.numbers.get(route).copied()
+    }
+
+    /// A readable route, with all that it inherits.
+    pub(crate) fn route(&self, name: &Name) -> Option<&Route> {
+        self.routes.get(self.number_of(name)?).filter(|it| it.refusal.is_none()).map(|it| &*it.source.1)
     }
 
     /// The numbers of all routes.
@@ -164,6 +187,12 @@ impl ResourceIndex {
 
     /// Adds, replaces or removes a route. Returns its number, unless it matches no request before and after.
     fn set_route(&mut self, name: &Name, document: Option<&Document>) -> Option<usize> {
+        self.unreadable_routes.remove(name);
+        let new = document.and_then(|document| self.read_route(name, document));
+        self.put_route(name, new)
+    }
+
+    fn put_route(&mut self, name: &Name, new: Option<IndexedRoute>) -> Option<usize> {
         let known = self.numbers.remove(name);
         if let Some((number, old)) = known.and_then(|number| Some((number, self.routes.set(number, None)?))) {
             self.table.remove(number, &old.source.1);
@@ -171,8 +200,6 @@ impl ResourceIndex {
             avoidable_upstreams(&old.source.1).for_each(|upstream| self.avoidable.remove(upstream, &number));
             open_upstreams(&old.source.1).for_each(|upstream| self.open.remove(upstream, &number));
         }
-        self.unreadable_routes.remove(name);
-        let new = document.and_then(|document| self.read_route(name, document));
         self.costs.set(&(Kind::Route, name.clone()), new.as_ref().map(|new| DocumentCost::of_route(&new.source.1)));
         let Some(new) = new else {
             self.free_numbers.extend(known);
@@ -211,12 +238,13 @@ impl fmt::Debug for ResourceIndex {
     }
 }
 
-/// The upstreams, limits, schemas and APIs that a route refers to.
+/// The upstreams, limits, schemas and APIs that a route refers to, and the base routes that it inherits from.
 pub(super) fn references(route: &Route) -> impl Iterator<Item = (Kind, Name)> {
     let upstreams = route.upstreams().map(|(name, _)| (Kind::Upstream, name));
     let limits = route.charged_limits().chain(route.destination.reported_limits()).map(|name| (Kind::Limit, name));
     let description = route.validate.as_ref().map(|validate| validate.description.document());
-    upstreams.chain(limits).chain(description).map(|(kind, name)| (kind, name.clone()))
+    let bases = route.giving_bases().map(|name| (Kind::Route, name));
+    upstreams.chain(limits).chain(description).chain(bases).map(|(kind, name)| (kind, name.clone()))
 }
 
 fn avoidable_upstreams(route: &Route) -> impl Iterator<Item = &Name> {

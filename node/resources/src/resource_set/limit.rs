@@ -4,13 +4,12 @@ use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceKind,
     document::{CredentialPlace, Defaults, LimitDocument, LimitMode, MeteredCost, Per, Resource, Route, Scope},
-    owner::owner_of,
     parse::ResourceFile,
     route::conditions::is_alike,
     rule,
 };
 use machine::{
-    Name, Registry,
+    Name,
     consumer::ConsumerSpec,
     limit::{Rate, Rule},
     plan::parse_day,
@@ -23,10 +22,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const BURST_COVERS_US: u128 = 20_000;
 /// What a long prompt to a language model reserves. A default burst below it is probably an oversight.
 const LARGE_RESERVATION: u64 = 200_000;
-
-/// The end of a message about a limit that the route does not list.
-pub(super) const INHERITED: &str =
-    "; this limit comes from `defaults`: to do without it, give the route its own `limits`, or `limits: off`";
 
 /// The limits that a route charges or reports, each with the field that names it.
 pub(crate) fn named_by(route: &Route) -> impl Iterator<Item = (String, &Name)> {
@@ -92,23 +87,6 @@ impl<'l> PlanAttributes<'l> {
 }
 
 impl ResourceSet {
-    /// Like [`ResourceSet::of`], but routes have the limits that they inherit.
-    pub(crate) fn as_enforced(registry: &Registry) -> Self {
-        let mut set = Self::of(registry);
-        set.inherit_limits(|route| owner_of(registry, ResourceKind::Document(Kind::Route), route));
-        set
-    }
-
-    /// Gives the routes the limits of the defaults. `owner` names the owner of a route.
-    pub(crate) fn inherit_limits<'o>(&mut self, owner: impl Fn(&Name) -> Option<&'o Name>) {
-        let limits = self.defaults().map(|(_, defaults)| defaults.limits.clone()).unwrap_or_default();
-        for ((_, name), resource) in self.documents.iter_mut().take_while(|_| !limits.is_empty()) {
-            if let Ok(Resource::Route(route)) = resource {
-                route.inherit_limits(&limits, owner(name));
-            }
-        }
-    }
-
     pub(super) fn defaults(&self) -> Option<(&Name, &Defaults)> {
         self.of_kind(Kind::Defaults).find_map(|(name, resource)| match resource {
             Ok(Resource::Defaults(defaults)) => Some((name, defaults)),
@@ -160,13 +138,13 @@ impl ResourceSet {
 
     fn check_limits_of(&self, name: &Name, route: &Route, findings: &mut Findings) {
         for (field, limit_name) in named_by(route) {
-            let origin = if route.inherits(&field) { INHERITED } else { "" };
+            let origin = route.remark_on(&field);
             let about = |message: String| Finding {
                 other: Some((ResourceKind::Document(Kind::Limit), limit_name.clone())),
-                ..finding(Kind::Route, name, &field, message + origin)
+                ..finding(Kind::Route, name, &field, message + &origin)
             };
             let Some(limit) = self.documents.get(&(Kind::Limit, limit_name.clone())) else {
-                // The defaults have this error once for all routes.
+                // The defaults or the base route have this error once for all routes.
                 findings.unresolved.extend(origin.is_empty().then(|| about(format!("unknown limit {limit_name:?}"))));
                 continue;
             };

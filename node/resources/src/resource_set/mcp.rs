@@ -4,7 +4,7 @@
 use super::{Callers, Finding, Findings, ResourceSet, fallback::upstreams_of, finding};
 use crate::{
     ResourceKind,
-    document::{Resource, Route, RouteLog},
+    document::{Resource, Route},
     route::RouteIntent,
     table::{CONDITIONAL_ROUTES_MAX, PathRoutes, RouteTable, SeenPaths},
 };
@@ -49,9 +49,12 @@ impl ResourceSet {
     pub(super) fn groups_needing(&self, base: &Name) -> BTreeSet<&Name> {
         let routes: Vec<NamedRoute<'_>> = self.routes().collect();
         let mut needing = BTreeSet::new();
-        let Some(own) = routes.iter().position(|(name, route)| *name == base && is_base(route)) else { return needing };
+        let Some(own) = routes.iter().position(|(name, route)| *name == base && route.is_mcp_base()) else {
+            return needing;
+        };
         let (table, _) = RouteTable::build(routes.iter().map(|(_, route)| *route));
-        let is_other_base = |index: usize| index != own && routes.get(index).is_some_and(|(_, route)| is_base(route));
+        let is_other_base =
+            |index: usize| index != own && routes.get(index).is_some_and(|(_, route)| route.is_mcp_base());
         for PathRoutes { direct, groups } in table.paths_with(|index| index == own).into_keys() {
             if !direct.into_iter().any(is_other_base) {
                 needing.extend(groups.into_iter().filter_map(|index| routes.get(index)).map(|(name, _)| *name));
@@ -117,7 +120,7 @@ fn check_base(
         );
         findings.errors.push(involving((Kind::Route, first), name, "paths", message));
     }
-    let bases = || direct.iter().filter(|(_, route)| is_base(route));
+    let bases = || direct.iter().filter(|(_, route)| route.is_mcp_base());
     for (name, group) in groups {
         let has_scopes = group.mcp.as_ref().is_some_and(|mcp| !mcp.scopes.is_empty());
         let lacks_resource = |route: &Route| route.mcp.as_ref().is_some_and(|mcp| mcp.resource.is_none());
@@ -130,20 +133,6 @@ fn check_base(
                  `mcp` without `tools`{of_team}"
             );
             findings.missing(Kind::Route, name, "mcp.tools", message);
-        } else if let Some((base, _)) =
-            bases().find(|(_, it)| it.forward_auth.is_some() && group.forward_auth.is_none())
-        {
-            let message =
-                format!("calls of these tools would skip the `forward_auth` of the base route {base:?}: copy it");
-            findings.errors.push(involving((Kind::Route, base), name, "mcp.tools", message));
-        } else if let Some((base, _)) = bases().find(|(_, it)| it.log == RouteLog::Required && group.log != it.log) {
-            let message =
-                format!("calls of these tools would skip `log: required` of the base route {base:?}: copy it");
-            findings.errors.push(involving((Kind::Route, base), name, "mcp.tools", message));
-        } else if let Some((base, _)) = bases().find(|(_, it)| it.cors.is_some() && group.cors.is_none()) {
-            let message =
-                format!("browsers cannot read the results of these tools: copy `cors` from the base route {base:?}");
-            findings.warnings.push(involving((Kind::Route, base), name, "mcp.tools", message));
         } else if let Some((base, _)) =
             bases().next().filter(|_| has_scopes && bases().all(|(_, it)| lacks_resource(it)))
         {
@@ -162,10 +151,10 @@ fn check_callers(
     callers: &impl Callers,
     findings: &mut Findings,
 ) {
-    let bases = || direct.iter().filter(|(_, route)| is_base(route) && !route.authenticate.is_open());
+    let bases = || direct.iter().filter(|(_, route)| route.is_mcp_base() && !route.authenticate.is_open());
     for group in groups {
         if let Some((base, field)) = bases().find_map(|base| Some((base.0, differing_field(*base, *group, callers)?))) {
-            let message = format!("a group must identify callers like its base route: copy `{field}` from {base:?}");
+            let message = format!("a group must identify callers like its base route {base:?}: leave out `{field}`");
             // A route also accepts its own team, which the files may not name.
             let list = if field == "accept_teams" { &mut findings.unresolved } else { &mut findings.errors };
             list.push(involving((Kind::Route, base), group.0, field, message));
@@ -218,18 +207,13 @@ fn check_other_ways((name, base): NamedRoute<'_>, covering: &[NamedRoute<'_>], f
     }
 }
 
-/// Whether tool calls can arrive through this route.
-fn is_base(route: &Route) -> bool {
-    route.mcp.is_some() && route.tools().is_empty() && route.takes_post()
-}
-
 /// The teams whose callers a route accepts, including its own.
 fn accepted_teams<'r>((name, route): NamedRoute<'r>, callers: &'r impl Callers) -> impl Iterator<Item = &'r Name> {
     route.accept_teams.iter().chain(callers.team_of(Kind::Route, name))
 }
 
 /// A finding about a route, which is also shown to the author of the `other` document.
-fn involving((kind, other): (Kind, &Name), route: &Name, field: &str, message: String) -> Finding {
+pub(super) fn involving((kind, other): (Kind, &Name), route: &Name, field: &str, message: String) -> Finding {
     Finding {
         other: Some((ResourceKind::Document(kind), other.clone())),
         ..finding(Kind::Route, route, field, message)

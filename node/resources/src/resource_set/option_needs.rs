@@ -132,7 +132,7 @@ fn needs(route: &Route) -> Vec<(&'static str, String, OptionNeed<'_>)> {
         conditions: _,
         // Compared with the limits' own settings in `limit.rs`.
         limits: _,
-        limit_origin: _,
+        origins: _,
         cost: _,
         // These have an effect on every route, if only through a client certificate or a `forbid` without a team.
         listeners: _,

@@ -25,7 +25,7 @@ impl ResourceSet {
                 let other = other.map(|(kind, name)| (ResourceKind::Document(kind), name.clone()));
                 Finding { other, ..finding(Kind::Route, name, field, message) }
             };
-            let rules = &route.headers.request;
+            let rules = &route.request_rules();
             for (field, limit_name) in super::limit::named_by(route).filter(|(field, _)| !field.starts_with("usage")) {
                 let Some(Ok(Resource::Limit(limit))) = self.documents.get(&(Kind::Limit, limit_name.clone())) else {
                     continue;
@@ -41,7 +41,7 @@ impl ResourceSet {
             }
             for (upstream, field, rules) in balanced(route) {
                 if let Some(Upstream { balance: Balance::Hash(per), .. }) = self.upstream(upstream)
-                    && let Some(problem) = by_client(per, route, rules)
+                    && let Some(problem) = by_client(per, route, &route.rules_to(upstream, rules))
                 {
                     let message = format!(
                         "the upstream {upstream:?} is balanced by {problem}: hash by consumer, key, claim:NAME or ip"
@@ -63,7 +63,10 @@ impl ResourceSet {
                     "cost" | "match" => {
                         findings.unless_intended(route, RouteIntent::ClientHeader, about(field, None, message))
                     }
-                    _ => findings.warnings.push(about(field, None, message)),
+                    _ => {
+                        let cause = route.origins.upstream_rules.first().map(|(name, _)| (Kind::Upstream, name));
+                        findings.warnings.push(about(field, cause, message));
+                    }
                 }
             }
         }
@@ -103,7 +106,7 @@ fn masks_calls(route: &Route) -> bool {
 
 /// The findings about the route's own options, each with its field.
 fn own_options(route: &Route) -> Vec<(&'static str, String)> {
-    let rules = &route.headers.request;
+    let rules = &route.request_rules();
     let mut warnings = Vec::new();
     if let Some(problem) = route.split_by.as_ref().and_then(|by| by_client(&by.0, route, rules)) {
         let message = format!("the split is chosen by {problem}: split by consumer, key, claim:NAME or ip");

@@ -206,6 +206,8 @@ impl DocumentSelection<'_> {
                 let mut relaying =
                     index.users_of(kind, name).take_while(|_| upstream.forward_token && index.table.has_mcp());
                 self.has_mcp |= relaying.any(|route| route.source.1.mcp.is_some());
+                let has_rules = !upstream.request_headers.is_empty();
+                index.users_of(kind, name).take_while(|_| has_rules).for_each(|route| self.add_route(route));
                 let is_read = supplied_headers::is_read(upstream)
                     || idle_guards::changes_headers(upstream)
                     || upstream_needs::may_need_host(upstream);
@@ -254,6 +256,7 @@ impl DocumentSelection<'_> {
             let read = || stored(Kind::Upstream, name, self.index.documents.get(&key)?).ok();
             if let Some(Resource::Upstream(upstream)) = self.upstreams.entry(name.clone()).or_insert_with(read)
                 && (can_warn(upstream, route)
+                    || !upstream.request_headers.is_empty()
                     || upstream_needs::depends_on_routes(upstream)
                     || upstream_needs::has_priority(route))
             {

@@ -113,7 +113,7 @@ impl CompiledRoute {
             isolated_max: _,
             on_revoke: _,
             body_bytes_max: _,
-            limit_origin: _,
+            origins: _,
             anonymous_limits: _,
             // Checked for each reading by the crate `access`.
             listeners: _,
@@ -148,7 +148,19 @@ impl CompiledRoute {
         let is_charged_alike = own.cost == *cost && (own.limit_messages || !limit_messages);
         let charges = |own: &[Name], other: &[Name]| other.iter().all(|limit| is_charged_alike && own.contains(limit));
         let may_lack_caller = self.authenticate.may_lack_caller() && other.authenticate.may_lack_caller();
-        changes(&own.headers.request, &headers.request)
+        let theirs = &*other.source.1;
+        // An upstream that both routes use adds its rules to both. Any other must have all that `other` may apply.
+        let has_rules = |upstream: &Name| {
+            changes(&own.rules_to(upstream, &own.headers.request), &theirs.request_rules())
+                || (theirs.forwards_to(upstream) && changes(&own.headers.request, &headers.request))
+        };
+        let has_request_rules = if own.origins.upstream_rules.is_empty() && theirs.origins.upstream_rules.is_empty() {
+            changes(&own.headers.request, &headers.request)
+        } else {
+            let parts = own.destination.parts();
+            !parts.is_empty() && parts.into_iter().all(|(upstream, _)| has_rules(upstream))
+        };
+        has_request_rules
             // A route without `cors` passes the upstream's own headers on, which may admit every origin.
             && (cors.is_none() || own.cors == *cors)
             && changes(&own.headers.response, &headers.response)

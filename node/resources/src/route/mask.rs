@@ -193,9 +193,6 @@ impl DocumentReader<'_> {
     }
 }
 
-/// A mask of a base route, with the policies that can lift it there.
-pub(crate) type InheritedMask = (Mask, Option<Arc<RoutePolicies>>);
-
 impl Route {
     /// For each mask, the policies that can lift it. If they cannot be built, the values stay masked.
     pub(crate) fn mask_policies(
@@ -208,8 +205,8 @@ impl Route {
     }
 
     /// The rules of the route's masks. An MCP task carries the outcome of its call one level deeper than a response does.
-    pub(crate) fn mask_rules(&self, masks: &[Mask]) -> MaskRules {
-        let mut rules: Vec<MaskRule> = masks.iter().map(|mask| mask.rule.clone()).collect();
+    pub(crate) fn mask_rules(&self) -> MaskRules {
+        let mut rules: Vec<MaskRule> = self.mask.iter().map(|mask| mask.rule.clone()).collect();
         if self.mcp.is_some() {
             for path in rules.iter_mut().flat_map(|rule| &mut rule.fields) {
                 *path = path.clone().also_nested(&["result", "error"]);
@@ -227,39 +224,7 @@ impl CompiledRoute {
 
     /// The route's masks. A group of MCP tools also has those of its base routes.
     pub fn mask_settings(&self) -> &[Mask] {
-        self.joined_masks.as_deref().unwrap_or(&self.source.1.mask)
-    }
-
-    /// The masks that a group must add to its own, so that it hides all that these base routes do.
-    pub(crate) fn masks_to_inherit<'b>(&self, bases: impl Iterator<Item = &'b Self>) -> Vec<InheritedMask> {
-        let mut all: Vec<InheritedMask> = Vec::new();
-        for (mask, policies) in bases.flat_map(|base| base.source.1.mask.iter().zip(&base.mask_policies)) {
-            // Policies may lift the same mask on one base route and not on another.
-            let is_known = policies.is_none() && all.iter().any(|(other, lifting)| other == mask && lifting.is_none());
-            if !is_known && !self.source.1.mask.contains(mask) && all.len() <= RULES_MAX {
-                all.push((mask.clone(), policies.clone()));
-            }
-        }
-        all
-    }
-
-    /// Whether these are exactly the masks that the route has inherited.
-    pub(crate) fn has_inherited(&self, masks: &[InheritedMask]) -> bool {
-        let present = self.mask_settings().iter().zip(&self.mask_policies).skip(self.source.1.mask.len());
-        let address = |policies: &Option<Arc<RoutePolicies>>| policies.as_ref().map(Arc::as_ptr);
-        present.map(|(mask, policies)| (mask, address(policies))).eq(masks.iter().map(|it| (&it.0, address(&it.1))))
-    }
-
-    /// Adds masks to a newly compiled group.
-    pub(crate) fn inherit(&mut self, masks: &[InheritedMask]) {
-        let route = &self.source.1;
-        let all: Arc<[Mask]> = route.mask.iter().chain(masks.iter().map(|(mask, _)| mask)).cloned().collect();
-        if all.len() > RULES_MAX {
-            self.upstream = Err(format!("it has more than {RULES_MAX} masks, with those of its base routes").into());
-        }
-        self.masks = Some(Arc::new(route.mask_rules(&all)));
-        self.mask_policies.extend(masks.iter().map(|(_, policies)| policies.clone()));
-        self.joined_masks = Some(all);
+        &self.source.1.mask
     }
 
     /// A bit set of the masks that apply to a caller. `is_permitted` evaluates policies for an action.

@@ -127,6 +127,11 @@ impl Route {
         self.mcp.as_ref().map_or(&[], |mcp| &mcp.tools)
     }
 
+    /// Whether tool calls can arrive through this route.
+    pub(crate) fn is_mcp_base(&self) -> bool {
+        self.mcp.is_some() && self.tools().is_empty() && self.takes_post()
+    }
+
     pub(crate) fn takes_post(&self) -> bool {
         self.methods.is_empty() || self.methods.contains(&Method::POST)
     }

@@ -33,7 +33,7 @@ impl Route {
             split_return: _,
             // In `limits_named_by`.
             limits: _,
-            limit_origin: _,
+            origins: _,
             anonymous_limits: _,
             // In `secrets_of`.
             mask: _,

@@ -2,7 +2,8 @@
 //! chooses among the groups on that same host and path. So a call cannot fall through to a less specific route.
 
 use super::{RouteCandidate, RouteHost, RouteTable};
-use crate::route::conditions::ConditionalPath;
+use crate::route::{Route, conditions::ConditionalPath};
+use machine::Name;
 use std::collections::BTreeMap;
 
 /// The routes that share a host and a path, by their indexes.
@@ -41,6 +42,20 @@ impl RouteTable {
             None => slot.choices.iter().any(|one| one.conditional.is_none()).then_some(None),
         });
         found.flatten()
+    }
+
+    /// Each group of tools with its base routes, sorted by name. `route` finds a route by its index.
+    pub(crate) fn bases_of_groups<'r>(
+        &self,
+        route: impl Fn(usize) -> Option<(&'r Name, &'r Route)>,
+    ) -> BTreeMap<usize, Vec<(&'r Name, &'r Route)>> {
+        let has_mcp = |index: usize| route(index).is_some_and(|(_, route)| route.mcp.is_some());
+        let mut all: BTreeMap<usize, BTreeMap<&Name, &Route>> = BTreeMap::new();
+        for PathRoutes { direct, groups } in self.paths_with(has_mcp).into_keys() {
+            let bases = Vec::from_iter(direct.into_iter().filter_map(&route).filter(|(_, it)| it.is_mcp_base()));
+            groups.into_iter().for_each(|group| all.entry(group).or_default().extend(bases.iter().copied()));
+        }
+        all.into_iter().map(|(group, bases)| (group, bases.into_iter().collect())).collect()
     }
 
     /// Each distinct set of routes on a host and path that has a route with `is_wanted`. The value is the index of that

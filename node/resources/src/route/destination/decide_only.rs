@@ -103,7 +103,7 @@ fn refusals(route: &Route) -> impl Iterator<Item = (&'static str, &'static str)>
         policies: _,
         attributes: _,
         limits: _,
-        limit_origin: _,
+        origins: _,
         anonymous_limits: _,
         limit_headers: _,
         when_isolated: _,
