@@ -346,6 +346,26 @@ def resources_of_another_owner_block_only_their_own_objects() -> None:
     wait("the upstream is deleted", lambda: not own("upstreams", "backend"))
 
 
+def a_rejection_ends_when_another_object_is_repaired() -> None:
+    """A clash rejects the route while it is on the port 80, and the Gateway then narrows that listener's hosts."""
+    [route] = own("routes", "third")
+    clashing = control("export")["routes"][route] | {"paths": ["/repaired"]}
+    control("apply", "--file", "-", "--owner", "files", stdin=json.dumps({"routes": {"clashing": clashing}}))
+    redirect("repaired", 301)
+    wait("it is rejected", lambda: "the cluster rejected" in json.dumps(api("GET", path_of("HTTPRoute", "repaired"))))
+    spec = api("GET", path_of("Gateway", "public"))["spec"]
+    listeners = [one | {"hostname": "only.test"} if one["name"] == "http" else one for one in spec["listeners"]]
+    put("Gateway", "public", spec=spec | {"listeners": listeners})
+    # The round that applies the Gateway's change must also offer the route again.
+    wait("the listener is narrowed", lambda: "only.test" in json.dumps(control("export")["routes"]))
+    routes = control("export")["routes"]
+    assert any("redirect" in routes[name] for name in own("routes", "repaired")), routes
+    control("apply", "--file", "-", "--owner", "files", "--prune", stdin="{}")
+    api("DELETE", path_of("HTTPRoute", "repaired"))
+    put("Gateway", "public", spec=spec)
+    wait("the listener has all hosts", lambda: served("/third") == {302})
+
+
 def a_silent_node_keeps_a_route_pending() -> None:
     leader = control("cluster", "status")["leader"]
     node = next(node for node in json.loads(pathlib.Path("ready.json").read_text())["nodes"] if node["id"] != leader)
@@ -390,6 +410,7 @@ def main() -> None:
     for scenario in (
         drift_is_repaired,
         resources_of_another_owner_block_only_their_own_objects,
+        a_rejection_ends_when_another_object_is_repaired,
         a_silent_node_keeps_a_route_pending,
         a_later_crd_of_another_version_is_watched,
     ):

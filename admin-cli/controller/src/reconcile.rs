@@ -57,8 +57,10 @@ pub struct Reconciler<'a> {
     enforcement: Arc<Enforcement>,
     /// As stored in the ConfigMap. `None` if that must be read.
     ports: Option<PortLedger>,
-    /// Each with the generation that was rejected.
-    rejected: BTreeMap<ObjectKey, (Option<i64>, String, bool)>,
+    rejected: BTreeMap<ObjectKey, ClusterRejection>,
+    /// The resources that the objects ask for if none is rejected. A change ends all rejections, because the cause of one
+    /// can be in another object, such as a route's guard.
+    wanted: BTreeMap<(&'static str, String), Arc<str>>,
     rejections_expire: Instant,
     /// The secrets of all translations since no object was rejected. Deleting the secret of a rejected
     /// certificate would cost two revisions at every retry.
@@ -86,6 +88,7 @@ impl<'a> Reconciler<'a> {
             enforcement: Arc::new(Enforcement::Pending(NOT_APPLIED.to_owned())),
             ports: None,
             rejected: BTreeMap::new(),
+            wanted: BTreeMap::new(),
             rejections_expire: Instant::now() + REJECTION_LIFE,
             secrets: BTreeSet::new(),
         }
@@ -123,7 +126,6 @@ impl<'a> Reconciler<'a> {
         let absent =
             || format!("the Service {namespace}/{service} does not exist: name the nodes' Service in --service");
         let nodes = services.get(service).ok_or_else(absent)?;
-        self.rejected.retain(|key, (generation, ..)| objects.generation(key) == *generation);
         if is_due && self.rejections_expire <= Instant::now() {
             self.rejected.clear();
             self.rejections_expire = Instant::now() + REJECTION_LIFE;
@@ -131,7 +133,13 @@ impl<'a> Reconciler<'a> {
         if self.rejected.is_empty() {
             self.secrets.clear();
         }
-        let mut translation = self.translate(&objects).await?;
+        let mut translation = self.translate_with(&objects, BTreeMap::new()).await?;
+        if translation.resources != self.wanted {
+            self.wanted.clone_from(&translation.resources);
+            self.rejected.clear();
+        } else if !self.rejected.is_empty() {
+            translation = self.translate(&objects).await?;
+        }
         let mut writes = match self.enforce(&objects, nodes, &mut translation, is_due).await {
             Ok(()) => {
                 self.health.report(ControllerPart::Apply, Ok(()));
@@ -185,7 +193,7 @@ impl<'a> Reconciler<'a> {
                     match outcome {
                         ApplyOutcome::Committed(fenced) => Some(fenced),
                         ApplyOutcome::Rejected(culprits) => {
-                            self.reject(objects, culprits);
+                            self.reject(culprits);
                             *translation = self.translate(objects).await?;
                             continue;
                         }
@@ -210,11 +218,11 @@ impl<'a> Reconciler<'a> {
         Err(format!("the cluster has rejected {REJECTIONS_MAX} translations in a row"))
     }
 
-    fn reject(&mut self, objects: &KubeObjects, culprits: BTreeMap<ObjectKey, String>) {
+    fn reject(&mut self, culprits: BTreeMap<ObjectKey, String>) {
         for (key, message) in culprits {
             tracing::warn!(object = %key, reason = message, "the cluster rejects an object");
-            let rejection = self.rejected.entry(key.clone()).and_modify(|(.., is_repeated)| *is_repeated = true);
-            rejection.or_insert((objects.generation(&key), message, false));
+            let rejection = self.rejected.entry(key).and_modify(|rejection| rejection.is_repeated = true);
+            rejection.or_insert(ClusterRejection { message, is_repeated: false });
         }
     }
 
@@ -225,10 +233,15 @@ impl<'a> Reconciler<'a> {
     }
 
     async fn translate(&mut self, objects: &KubeObjects) -> Result<GatewayTranslation, String> {
+        self.translate_with(objects, self.rejected.clone()).await
+    }
+
+    async fn translate_with(
+        &mut self,
+        objects: &KubeObjects,
+        rejected: BTreeMap<ObjectKey, ClusterRejection>,
+    ) -> Result<GatewayTranslation, String> {
         let (ports, settings) = (self.stored_ports().await?, self.settings.clone());
-        let rejected: BTreeMap<_, _> = (self.rejected.clone().into_iter())
-            .map(|(key, (_, message, is_repeated))| (key, ClusterRejection { message, is_repeated }))
-            .collect();
         let (translator, objects, now) = (Arc::clone(&self.translator), objects.clone(), jiff::Timestamp::now());
         let translation = apart(move || {
             let input =
