@@ -11,6 +11,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Holds a digest of the other fields, so that a field which is no longer wanted is a difference too.
 const DIGEST_ANNOTATION: &str = "quorate.dev/digest";
+/// Both say whether a load balancer of AWS is internal, and the first wins. So a Gateway's own replaces either of the chart's.
+const SCHEME_ANNOTATIONS: [&str; 2] =
+    ["service.beta.kubernetes.io/aws-load-balancer-scheme", "service.beta.kubernetes.io/aws-load-balancer-internal"];
 
 /// The writes that turn the `present` Services into the `wanted` ones. `nodes` is the nodes' own Service.
 pub fn writes(
@@ -58,14 +61,22 @@ fn manifest(service: &GatewayService, nodes: &Value, options: &ControllerOptions
         (Some(only), "LoadBalancer") => spec.insert("loadBalancerIP".into(), json!(only)),
         (Some(_), _) => spec.insert("externalIPs".into(), json!(addresses)),
     };
-    let mut annotations: BTreeMap<String, String> = options.service_annotations.iter().cloned().collect();
-    annotations.extend(service.annotations.clone());
+    let mut annotations = merged(options.service_annotations.iter().cloned().collect(), &service.annotations);
     let mut hasher = DefaultHasher::new();
     json!([service.name, spec, service.labels, annotations]).to_string().hash(&mut hasher);
     let digest = format!("{:016x}", hasher.finish());
     annotations.insert(DIGEST_ANNOTATION.into(), digest.clone());
     let metadata = json!({ "name": service.name, "labels": service.labels, "annotations": annotations });
     (json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }), digest)
+}
+
+/// The chart's annotations, as far as a Gateway's `own` do not replace them, and those.
+fn merged(mut of_chart: BTreeMap<String, String>, own: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    if SCHEME_ANNOTATIONS.iter().any(|key| own.contains_key(*key)) {
+        of_chart.retain(|key, _| !SCHEME_ANNOTATIONS.contains(&key.as_str()));
+    }
+    of_chart.extend(own.clone());
+    of_chart
 }
 
 /// Whether `present` has everything of `wanted`. The API server and other controllers add fields and items.
@@ -80,5 +91,18 @@ fn contains(present: &Value, wanted: &Value) -> bool {
             wanted.iter().all(|wanted| present.iter().any(|present| contains(present, wanted)))
         }
         _ => present == wanted,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_older_way_to_be_internal_replaces_the_scheme_of_the_chart() {
+        let one = |key: &str, value: &str| BTreeMap::from([(key.to_owned(), value.to_owned())]);
+        let [scheme, internal] = SCHEME_ANNOTATIONS;
+        assert_eq!(merged(one(scheme, "internet-facing"), &one(internal, "true")), one(internal, "true"));
+        assert_eq!(merged(one(scheme, "internal"), &one("other", "x"))[scheme], "internal");
     }
 }
