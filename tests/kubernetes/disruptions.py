@@ -3,6 +3,7 @@
 import collections
 import concurrent.futures
 import contextlib
+import ipaddress
 import os
 import signal
 import time
@@ -10,7 +11,7 @@ from collections.abc import Iterator
 
 import kube
 import traffic
-from installation import CONTROLLER_DEPLOYMENT, process
+from installation import CONTROLLER_DEPLOYMENT, STATE, process
 from objects import Object, echo, guard, guarded, listener, named, route, rule
 from tenants import new_key
 from trial import Trial, api, case, eventually, get, path_of
@@ -192,6 +193,71 @@ def controller_is_down(t: Trial) -> None:
 def controller_is_silent(t: Trial) -> None:
     with outage(t) as steady, frozen("quorate-controller"):
         steady.wait_for(OUTAGE_REQUESTS)
+
+
+def lone_pod(name: str, backend: str, host: str | None = None) -> Object:
+    """A pod of `echo` that no Deployment replaces, and that stops at once."""
+    template = echo(name, backend)[0]["spec"]["template"]
+    container = {key: template["spec"]["containers"][0][key] for key in ("name", "image", "command")}
+    spec = {"containers": [container], "terminationGracePeriodSeconds": 0} | ({"nodeName": host} if host else {})
+    return named("Pod", name, {"echo": backend}, spec=spec)
+
+
+def address_of(pod: Object) -> str:
+    def running() -> str | None:
+        status = get(pod)["status"]
+        return status.get("podIP") if status["phase"] == "Running" else None
+
+    return kube.until(f"{path_of(pod)} is running", running)
+
+
+def reuse_an_address(t: Trial, turn: int) -> float:
+    """Returns how long after the controller's stop another namespace's pod had a backend's address."""
+    leaving = t.apply(lone_pod(f"shop/leaving-{turn}", "own"))
+    address, host = address_of(leaving), get(leaving)["spec"]["nodeName"]
+    kube.until("the pod gets requests", lambda: f"leaving-{turn}" in pods_of(t, "/"))
+    reserved = STATE / host / "lib/cni/networks/pods"
+
+    def post(count: int) -> set[str]:
+        with concurrent.futures.ThreadPoolExecutor(30) as pool:
+            return set(pool.map(lambda _: traffic.send(t.address, "/", method="POST").result, range(count)))
+
+    with frozen("quorate-controller"):
+        began = time.monotonic()
+        t.delete(leaving)
+        kube.until("the address is free", lambda: not (reserved / address).exists())
+        # Each node fails to connect to it.
+        post(30)
+        (reserved / "last_reserved_ip.0").write_text(str(ipaddress.ip_address(address) - 1))
+        stranger = t.apply(lone_pod(f"depot/stranger-{turn}", "stranger", host))
+        assert address_of(stranger) == address
+        took = time.monotonic() - began
+        while time.monotonic() < began + max(took + 2, 15):
+            assert (results := post(30)) == {"own"}, results
+    return took
+
+
+@case
+def reused_address_gets_no_request_after_a_failed_connection(t: Trial) -> None:
+    service = echo("shop/own", "own")[1]
+    address_of(t.apply(service, lone_pod("shop/staying", "own")))
+    t.serve(rule("own"))
+    t.expect_soon("POST / -> own")
+    # A term has at least 10 s left when the controller stops. A slower turn would pass without showing anything.
+    assert any(reuse_an_address(t, turn) < 10 for turn in range(5)), "no address was reused within its term"
+
+
+@case
+def new_headless_service_survives_a_silent_controller(t: Trial) -> None:
+    """The route precedes the pod, so a lookup of the Service's name would leave a denial in the cache of DNS."""
+    service = echo("shop/headless", "headless")[1]
+    t.apply(service | {"spec": service["spec"] | {"clusterIP": "None"}})
+    t.serve(rule("headless"))
+    t.apply(lone_pod("shop/headless", "headless"))
+    kube.until("the pod gets all requests", lambda: pods_of(t, "/") == {"headless"})
+    with kube.Traffic(t.address, "/") as steady, frozen("quorate-controller"):
+        steady.wait_for(OUTAGE_REQUESTS)
+    steady.assert_no_failure()
 
 
 @case

@@ -5,6 +5,7 @@ use crate::api::{KubeApi, KubeApiError, ObjectChange, text};
 use crate::ops::{ControllerHealth, ControllerPart};
 use crate::options::ControllerOptions;
 use serde_json::{Value, json};
+use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -16,6 +17,21 @@ const HOLD_MAX: Duration = Duration::from_secs(10);
 const LEASE_INTERVAL: Duration = Duration::from_secs(2);
 /// The least pause after a renewal that was slow or has failed.
 const RENEWAL_PAUSE_MIN: Duration = Duration::from_millis(500);
+
+/// How long after a renewal the API server counts as reachable. It is well below the time after which a node takes a report
+/// as the confirmation of a failed address, which is half of the term.
+const CONTACT_MAX: Duration = Duration::from_secs(4);
+
+/// When the Lease was last renewed, unless a renewal has failed since. A watch that is cut off only looks quiet.
+#[derive(Default)]
+pub struct ApiContact(Cell<Option<Instant>>);
+
+impl ApiContact {
+    /// Whether the API server has responded a moment ago.
+    pub fn is_recent(&self) -> bool {
+        self.0.get().is_some_and(|renewed| renewed.elapsed() < CONTACT_MAX)
+    }
+}
 
 /// This process's side of the election.
 pub struct LeaderLease<'a> {
@@ -53,7 +69,8 @@ impl<'a> LeaderLease<'a> {
     }
 
     /// Renews the Lease, and returns when this process must stop writing.
-    pub async fn keep(&mut self, mut renewed: Instant) {
+    pub async fn keep(&mut self, mut renewed: Instant, contact: &ApiContact) {
+        contact.0.set(Some(renewed));
         loop {
             let due = (renewed + LEASE_INTERVAL).max(Instant::now() + RENEWAL_PAUSE_MIN);
             let renewal = async {
@@ -61,8 +78,11 @@ impl<'a> LeaderLease<'a> {
                 self.attempt().await
             };
             match timeout_at(renewed + HOLD_MAX, renewal).await {
-                Ok(Ok(Some(began))) => renewed = began,
-                Ok(Err(_)) => {}
+                Ok(Ok(Some(began))) => {
+                    renewed = began;
+                    contact.0.set(Some(began));
+                }
+                Ok(Err(_)) => contact.0.set(None),
                 Ok(Ok(None)) | Err(_) => break,
             }
         }

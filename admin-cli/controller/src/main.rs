@@ -18,7 +18,7 @@ mod writer;
 
 use api::KubeApi;
 use clap::Parser;
-use lease::LeaderLease;
+use lease::{ApiContact, LeaderLease};
 use ops::ControllerHealth;
 use options::ControllerOptions;
 use reconcile::Reconciler;
@@ -65,10 +65,11 @@ async fn serve(options: &ControllerOptions) -> Result<(), Box<dyn Error>> {
     let terms = async {
         loop {
             let acquired = lease.acquire().await;
+            let contact = ApiContact::default();
             tokio::select! {
                 biased;
-                () = lease.keep(acquired) => {}
-                never = lead(&api, options, &health) => match never {},
+                () = lease.keep(acquired, &contact) => {}
+                never = lead(&api, options, &health, &contact) => match never {},
             }
         }
     };
@@ -84,13 +85,18 @@ async fn serve(options: &ControllerOptions) -> Result<(), Box<dyn Error>> {
 }
 
 /// The work of the process that holds the Lease.
-async fn lead(api: &KubeApi, options: &ControllerOptions, health: &ControllerHealth) -> Infallible {
+async fn lead(
+    api: &KubeApi,
+    options: &ControllerOptions,
+    health: &ControllerHealth,
+    contact: &ApiContact,
+) -> Infallible {
     let cache = ObjectCache::new(api, options, health);
     let (writes, queue) = tokio::sync::watch::channel(Arc::default());
     let (backends, applied) = tokio::sync::watch::channel(BTreeMap::new());
     tokio::select! {
         never = cache.follow() => never,
-        never = pods::run(&cache, applied, options, health) => never,
+        never = pods::run(&cache, applied, options, health, contact) => never,
         never = writer::run(api, queue, health) => never,
         never = Reconciler::new(api, &cache, options, health, backends).run(writes) => never,
     }

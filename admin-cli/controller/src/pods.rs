@@ -3,6 +3,7 @@
 //! Each report renews all addresses for a term. None is sent while the EndpointSlices may be out of date, so that nodes
 //! go back to the Services' names before another pod can have one of the addresses.
 
+use crate::lease::ApiContact;
 use crate::ops::{ControllerHealth, ControllerPart};
 use crate::options::ControllerOptions;
 use crate::reconcile::described;
@@ -43,6 +44,7 @@ pub async fn run(
     mut backends: Receiver<WantedPods>,
     options: &ControllerOptions,
     health: &ControllerHealth,
+    contact: &ApiContact,
 ) -> Infallible {
     let (mut session, mut reported, mut due) = (None::<UnattendedSession>, ReportedPods::default(), Instant::now());
     loop {
@@ -50,6 +52,9 @@ pub async fn run(
             Ok(()) = backends.changed() => {}
             () = cache.pods_changed.notified() => {}
             () = sleep_until(due) => {}
+        }
+        while !contact.is_recent() {
+            sleep(GATHER_TIME).await;
         }
         let began = Instant::now();
         let changes = reported.changes(cache, &backends.borrow_and_update());

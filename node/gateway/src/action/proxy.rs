@@ -595,6 +595,9 @@ fn not_connected(context: &mut RequestContext, pool: &UpstreamPool, error: &Conn
     pool.refused.increment(1);
     if pool.targets().unreachable(target, reason, shared.clock.boot_us()) {
         shared.target_checks.notify_one();
+        if pool.upstream().addresses.is_some() {
+            shared.discovery.check();
+        }
     }
     context.record.upstream = pool.upstream().targets.get(target).map(|target| target.text.clone());
     context.leave_failed(reason);

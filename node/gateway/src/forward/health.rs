@@ -15,11 +15,11 @@ use super::{
     connect_cause::ConnectCause,
     credential::{UpstreamCertificate, UpstreamCredential},
     discovery::{Discovery, TARGETS_MAX, UpstreamHosts},
-    reported::{self, ReportedAddresses},
+    reported::{ReportedAddresses, ReportedServers},
     throttle::{Throttle, UpstreamLoad},
 };
 use crate::io::secret::SecretSource;
-use machine::{Registry, address_set::AddressSet};
+use machine::Registry;
 use metrics::gauge;
 use parking_lot::Mutex;
 use reasons::Reason;
@@ -67,14 +67,13 @@ pub(crate) struct UpstreamTargets {
     document: Arc<CompiledUpstream>,
     /// The upstream including the servers that were discovered or reported.
     pub(crate) upstream: Arc<CompiledUpstream>,
-    /// The reported servers, if they replace the document's.
-    set: Option<Arc<AddressSet>>,
+    reported: ReportedServers,
     credential: Option<Arc<UpstreamCredential>>,
     pub(super) certificate: Option<Arc<UpstreamCertificate>>,
     /// `None` if the upstream has no concurrency limit.
     throttle: Option<Arc<Throttle>>,
     pub(super) hosts: UpstreamHosts,
-    /// Whether the first lookup of a `dns://` or `srv://` name had not ended when this was built.
+    /// Whether the first lookup of a `dns://` or `srv://` name, or the first report, was awaited when this was built.
     awaits_lookup: bool,
     /// Whether the targets that came with this change, or that its lookup finds, wait for their first check.
     holds_back_new: bool,
@@ -89,6 +88,8 @@ pub(crate) struct TargetHealth {
     verdict: AtomicU8,
     /// When the target last began a response, on any worker.
     answered_us: AtomicU64,
+    /// When a connection to a reported address last failed, or 0.
+    unreachable_us: AtomicU64,
     /// Whether requests have failed and the target has not been seen to recover since.
     pub(crate) fails_requests: AtomicBool,
     /// How often the target has failed since it last responded to a request. Determines the backoff.
@@ -144,16 +145,17 @@ impl NodeTargets {
             before.0.binary_search_by(|of| of.upstream.name.as_str().cmp(name)).ok().and_then(|at| before.0.get(at))
         };
         let build = |upstream: &Arc<CompiledUpstream>| {
-            let (set, known) = (addresses.set_of(upstream), known(upstream.name.as_str()));
-            let same = known.filter(|of| Arc::ptr_eq(&of.document, upstream) && of.set.as_ref() == set);
+            let known = known(upstream.name.as_str());
+            let failed = known.into_iter().flat_map(|of| of.failed_addresses());
+            let reported = addresses.servers_of(upstream, known.map(|of| &of.reported), failed);
+            let same = known.filter(|of| Arc::ptr_eq(&of.document, upstream) && of.reported == reported);
             if let Some(same) = same.filter(|of| of.upstream.names.is_empty()) {
                 return Arc::clone(same);
             }
-            // Asked before the servers are read: a lookup that ends in between must not look as if it had found none.
-            let awaits_lookup = set.is_none() && discovery.awaits_lookup(upstream);
-            let complete = match set {
-                Some(set) => Some(reported::complete(upstream, set, TARGETS_MAX)),
-                None => discovery.complete(upstream),
+            let (awaits_lookup, complete) = match reported.complete(upstream, TARGETS_MAX) {
+                Some(complete) => (reported.is_awaited(), Some(complete)),
+                // In this order: a lookup that ends in between must not look as if it had found none.
+                None => (discovery.awaits_lookup(upstream), discovery.complete(upstream)),
             };
             if let Some(same) =
                 same.filter(|of| of.has_servers_of(complete.as_ref()) && of.awaits_lookup == awaits_lookup)
@@ -163,7 +165,7 @@ impl NodeTargets {
             let (document, before) = (Arc::clone(upstream), known.map(|of| &**of));
             let new = UpstreamTargets::new(document, complete, awaits_lookup, before, discovery);
             new.count();
-            Arc::new(UpstreamTargets { set: set.cloned(), ..new })
+            Arc::new(UpstreamTargets { reported, ..new })
         };
         let all = upstreams.iter().map(build).collect();
         let gone = before.0.iter().filter(|of| {
@@ -188,6 +190,11 @@ impl NodeTargets {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<UpstreamTargets>> {
         self.0.iter()
+    }
+
+    /// Whether the use of some upstream's reports may change without a new report.
+    pub(crate) fn have_unsettled_reports(&self) -> bool {
+        self.0.iter().any(|of| of.reported.is_temporary() || of.failed_addresses().next().is_some())
     }
 
     pub(crate) fn have_credentials(&self) -> bool {
@@ -284,7 +291,7 @@ impl UpstreamTargets {
         let hosts = discovery.hosts(&upstream);
         Self {
             hosts,
-            set: None,
+            reported: ReportedServers::default(),
             awaits_lookup,
             holds_back_new,
             document,
@@ -311,6 +318,15 @@ impl UpstreamTargets {
 
     fn each(&self) -> impl Iterator<Item = (&CompiledTarget, &Arc<TargetHealth>)> {
         self.upstream.targets.iter().zip(&self.targets)
+    }
+
+    /// The reported targets that a connection has failed to, each with the time.
+    fn failed_addresses(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
+        let reported = self.reported.set.iter().flat_map(|_| self.each()).filter(|(target, _)| !target.is_backup());
+        reported.filter_map(|(target, health)| {
+            let failed_us = health.unreachable_us.load(Relaxed);
+            (failed_us != 0).then(|| (Arc::clone(&target.text), failed_us))
+        })
     }
 
     pub(crate) const fn upstream(&self) -> &Arc<CompiledUpstream> {
@@ -346,7 +362,7 @@ impl UpstreamTargets {
 
     /// How long a request waits while the targets [lack servers](Self::lack_servers).
     pub(crate) fn lookup_patience(&self) -> Duration {
-        if self.hosts.are_gone() { Duration::ZERO } else { self.upstream.connect_timeout }
+        if self.hosts.are_gone() && !self.awaits_lookup { Duration::ZERO } else { self.upstream.connect_timeout }
     }
 
     pub(super) fn rank(&self, target: usize) -> TargetRank {
@@ -367,7 +383,15 @@ impl UpstreamTargets {
 
     /// Records a failed connection to a target. Returns true if the target is newly skipped.
     pub(crate) fn unreachable(&self, target: usize, reason: Reason, now_us: u64) -> bool {
-        self.targets.get(target).is_some_and(|health| self.pass_over(health, target, reason, now_us))
+        let Some(health) = self.targets.get(target) else { return false };
+        self.doubt_address(health, now_us);
+        self.pass_over(health, target, reason, now_us)
+    }
+
+    fn doubt_address(&self, health: &TargetHealth, now_us: u64) {
+        if self.reported.set.is_some() {
+            health.unreachable_us.store(now_us, Relaxed);
+        }
     }
 
     /// Records that a target accepted a request and did not respond. Returns true if the target is newly skipped.
@@ -427,6 +451,9 @@ impl UpstreamTargets {
             // The check did not leave this node.
             Err(Reason::OpenFiles) => {}
             Err(reason) => {
+                if matches!(reason, Reason::ConnectRefused | Reason::ConnectTimeout) {
+                    self.doubt_address(health, now_us);
+                }
                 // A server that was down may return with a bad certificate, and one that had it may go down.
                 if let Some((shown, _)) = &mut *health.away.lock()
                     && (*shown == Reason::TlsNotAccepted || reason == Reason::TlsNotAccepted)

@@ -17,14 +17,16 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         let published = shared.published.load_full();
         let addresses = shared.reported_addresses(&published.view);
-        if !addresses.is_same(published.targets.addresses())
+        let is_unsettled = published.targets.have_unsettled_reports();
+        if is_unsettled
+            || !addresses.is_same(published.targets.addresses())
             || published.targets.iter().any(|of| !of.upstream.names.is_empty())
         {
             publish(&shared);
         }
         drop(published);
         tokio::select! {
-            () = tokio::time::sleep(TERM_CHECK_INTERVAL), if addresses.has_terms() => {}
+            () = tokio::time::sleep(TERM_CHECK_INTERVAL), if is_unsettled || addresses.has_terms() => {}
             _ = changes.changed() => {}
             // A result may have arrived while targets without it were being published.
             () = shared.discovery.names.notified() => {}
@@ -35,7 +37,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 impl Shared {
     /// The reported addresses that may be used now.
     pub(super) fn reported_addresses(&self, view: &View) -> ReportedAddresses {
-        ReportedAddresses::of(&view.registry, self.clock.presumed())
+        ReportedAddresses::of(&view.registry, self.clock.presumed(), self.clock.boot_us())
     }
 }
 

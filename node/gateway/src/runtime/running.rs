@@ -159,7 +159,7 @@ pub fn start(
     splits::export_returns_metric(&first.registry);
     let limits = Arc::new(NodeLimits::of(&compiled.limits, &NodeLimits::default()));
     let discovery = Discovery::new(settings.dns_servers.clone());
-    let reported = ReportedAddresses::of(&first.registry, clock.presumed());
+    let reported = ReportedAddresses::of(&first.registry, clock.presumed(), clock.boot_us());
     let targets = Arc::new(NodeTargets::of(&compiled.upstreams, reported, &NodeTargets::default(), &discovery));
     let challenges = AcmeChallenges::of(&first.registry);
     let shared = Arc::new(Shared {
