@@ -148,3 +148,24 @@ upstreams:
         });
     }
 }
+
+#[test]
+fn explain_follows_the_authority_of_the_listener_that_the_port_selects() {
+    let site = Site::new();
+    let [partners, strangers] = ["partners", "strangers"].map(Authority::new);
+    site.apply(&format!("client_ca: {}", json!(partners.0.pem())), "");
+    let url = format!("https://b.a.test:{}/", site.port);
+    for (issuer, expected) in [
+        (None, "the listener side requires a client certificate"),
+        (Some(&partners), "the route is open"),
+        (Some(&strangers), "fails the TLS handshake"),
+    ] {
+        let chain = issuer.map(|issuer| site.write("explained", &issuer.issue(&["c.test"])[0]));
+        let shown = chain.iter().flat_map(|file| ["--certificate", file.to_str().unwrap()]);
+        let arguments = Vec::from_iter(["explain"].into_iter().chain(shown).chain(["GET", url.as_str()]));
+        let told = site.cluster.ctl().run(arguments).to_string();
+        assert!(told.contains(expected), "{told}");
+        let response = site.client("b.a.test", &[0, 1], issuer).try_send(get("/").host("b.a.test"));
+        assert_eq!(response.is_ok_and(|it| it.status == 200), told.contains("the route is open"), "{told}");
+    }
+}

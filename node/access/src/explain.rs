@@ -13,6 +13,7 @@ mod team;
 
 pub use assumed::{AssumedCaller, AssumedRequest, Explainer};
 pub use counted::AppliedLimit;
+pub use head::listener_of;
 pub use team::{is_for_team, registry_of_team};
 
 use crate::{
@@ -29,7 +30,7 @@ use policy::PolicyDecision;
 use reasons::Reason;
 use resources::{
     compile::{Compiled, CompiledRoute},
-    document::{CredentialPlace, Destination},
+    document::{CredentialPlace, Destination, ListenerName},
 };
 use std::{
     collections::BTreeSet,
@@ -118,7 +119,7 @@ pub fn explain_with_headers(
 
 /// Like [`explain_with_headers`], with resources that the caller has compiled and given their shared secrets.
 /// With a `team`, `registry` must be [that team's](registry_of_team).
-/// `tool` makes the request a call of that MCP tool. Without a `listener`, it arrives on the ports of the settings.
+/// `tool` makes the request a call of that MCP tool. [`listener_of`] says where it arrives.
 #[must_use]
 pub fn explain_with(
     compiled: &Compiled,
@@ -152,7 +153,9 @@ fn explained(
     (team, tool, listener): (Option<&Name>, Option<&str>, Option<&str>),
 ) -> Result<Explanation, String> {
     let mut parts = head::written(request, headers)?;
-    let (listener, has_tls) = head::listener(compiled, listener)?;
+    let arrival = listener_of(compiled, listener, request.url)?;
+    let has_tls = arrival.is_some_and(|(_, document)| document.tls);
+    let listener = arrival.map(|(name, _)| ListenerName::new(name.clone())).unwrap_or_default();
     if tool.is_some() && parts.method != Method::POST {
         return Err("a tool is called with POST".to_owned());
     }
@@ -167,7 +170,7 @@ fn explained(
     };
     let (uri, method, headers) = (&parts.uri, &parts.method, &parts.headers);
     let rules = Rules { tokens, ..Rules::uncached(view, compiled) };
-    let scheme = uri.scheme_str().unwrap_or(if has_tls == Some(true) { "https" } else { "http" });
+    let scheme = uri.scheme_str().unwrap_or(if has_tls { "https" } else { "http" });
     let presented = match request.credential {
         Presented::Several([]) => Presented::Headers(headers),
         given => given,
@@ -258,6 +261,22 @@ fn explained(
 }
 
 impl Explanation {
+    /// The explanation of the same request on a listener that requires a client certificate, if it has none.
+    #[must_use]
+    pub fn without_handshake(self, listener: &Name) -> Self {
+        if self.basis == ExplanationBasis::NoRequest {
+            return self;
+        }
+        Self {
+            basis: ExplanationBasis::NoDecision,
+            stage: Stage::Identify.name(),
+            reason: format!("the TLS handshake fails: the listener {listener} requires a client certificate"),
+            route: self.route,
+            credential_headers: self.credential_headers,
+            ..Self::default()
+        }
+    }
+
     /// The explanation for an invalid request.
     fn none(reason: String) -> Self {
         Self { stage: Stage::Route.name(), reason, ..Self::default() }

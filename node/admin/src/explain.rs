@@ -1,18 +1,21 @@
 //! Explains what the gateway would do with a request. The crate `access` decides, and `live_explain.rs` adds what only
 //! the running cluster knows.
 
-use super::{Admin, CallingOperator, cluster::now, resource_files::URL_BYTES_MAX, teams::outside};
+use super::{
+    Admin, CallingOperator, cluster::now, health::HealthSource, resource_files::URL_BYTES_MAX, teams::outside,
+};
 use access::{
     ClientCertificate, Presented,
     credential::{Credential, Malformed, hash_of_text},
     explain::{
-        AppliedLimit, Explanation, ExplanationBasis, HypotheticalRequest, explain_with, is_for_team, registry_of_team,
+        AppliedLimit, Explanation, ExplanationBasis, HypotheticalRequest, explain_with, is_for_team, listener_of,
+        registry_of_team,
     },
 };
 use machine::{Name, Registry, key::KeyId, outcome::ObjectKind};
 use pki::problem::Problem;
 use proto::admin::{ExplainReply, ExplainRequest, LimitUse};
-use resources::compile::Compiled;
+use resources::{compile::Compiled, document::ListenerDocument};
 use rustls_pki_types::CertificateDer;
 use std::sync::Arc;
 use units::credentials::redacted;
@@ -35,25 +38,20 @@ impl Admin {
                 Some(text.parse().map_err(|error: machine::key::InvalidKeyId| Problem::invalid(error.to_string()))?)
             }
         };
-        let certificate = match request.certificate.as_str() {
-            "" => None,
-            pem => Some(Arc::new(self.client_certificate(pem).map_err(Problem::invalid)?)),
-        };
         let client = match request.client.as_str() {
             "" => None,
             text => Some(text.parse().map_err(|_| Problem::invalid(format!("{text:?} is not an IP address")))?),
         };
         let (sealing, latest) = (self.registrar.sealing().clone(), Arc::clone(&self.latest));
         let team = caller.team.clone();
+        let node = Arc::clone(&self.health);
         let explain = move |_: &_| {
-            let certificate = certificate.as_ref();
             // A route with `all` may need two tokens, which are separated by white space.
             let texts = [request.key.as_str()].into_iter().chain(request.token.split_whitespace().take(2));
             let texts = texts.filter(|text| !text.is_empty()).map(Presented::Text);
             let credentials: Vec<Presented<'_>> = key_id.map(Presented::Id).into_iter().chain(texts).collect();
             let credential = Presented::Several(&credentials);
             let (method, url) = (&request.method, &request.url);
-            let imagined = HypotheticalRequest { credential, certificate, method, url, client };
             let tool = Some(request.tool.as_str()).filter(|tool| !tool.is_empty());
             let listener = Some(request.listener.as_str()).filter(|listener| !listener.is_empty());
             let explain = |mut compiled: Compiled, registry: &Registry, team: Option<&Name>| {
@@ -63,20 +61,37 @@ impl Admin {
                     }
                     _ => Err("only the gateway reads it".to_owned()),
                 });
-                explain_with(&compiled, registry, now, &imagined, &request.headers, (team, tool, listener))
+                let arrival =
+                    listener_of(&compiled, listener, url).map_err(|error| Problem::invalid(redacted(&error)))?;
+                let certificate = match request.certificate.as_str() {
+                    "" => None,
+                    pem => Some(Arc::new(shown_certificate(&*node, arrival, pem).map_err(Problem::invalid)?)),
+                };
+                let imagined =
+                    HypotheticalRequest { credential, certificate: certificate.as_ref(), method, url, client };
+                let explained =
+                    explain_with(&compiled, registry, now, &imagined, &request.headers, (team, tool, listener));
+                Ok::<_, Problem>(
+                    match arrival.filter(|(_, document)| certificate.is_none() && needs_certificate(&*node, document)) {
+                        Some((name, _)) => explained.without_handshake(name),
+                        None => explained,
+                    },
+                )
             };
             let real = explain(latest.compiled(&view.registry), &view.registry, None);
             let Some(team) = &team else {
                 return match key_id.filter(|id| view.registry.keys.get(id).is_none()) {
                     Some(id) => Err(Problem::not_found(ObjectKind::Key, &id.to_string())),
-                    None => Ok(real),
+                    None => real,
                 };
             };
             let seen = registry_of_team(&view.registry, team);
             if !has_keys(&seen, key_id, &request.key) {
                 return Err(outside(format!("the key is not among those of the team {team}")));
             }
-            let own = explain(Compiled::new(&seen, &Compiled::default()), &seen, Some(team));
+            let own = explain(Compiled::new(&seen, &Compiled::default()), &seen, Some(team))?;
+            // An error of the real explanation may name a listener that the team does not see.
+            let real = real.unwrap_or_default();
             if is_for_team(&view.registry, team, url, &own, &real) { Ok(own) } else { Err(outside(foreign_url(team))) }
         };
         let explained = self.jobs.run(caller, explain).await??;
@@ -85,20 +100,32 @@ impl Admin {
         }
         Ok(self.with_live_state(explained).await)
     }
+}
 
-    /// The identity in a chain. Its CA is part of that, so the chain is verified if this node has CAs for clients.
-    fn client_certificate(&self, pem: &str) -> Result<ClientCertificate, String> {
-        let unreadable = |error: &str| format!("the certificate cannot be read: {error}");
-        let chain: Vec<CertificateDer<'_>> =
-            pem_blocks::all(pem.as_bytes()).map_err(|_| unreadable("its PEM is damaged"))?;
-        let own = chain.first().ok_or_else(|| unreadable("it is not PEM"))?;
-        let unverified = ClientCertificate::read(own).map_err(|error| unreadable(&error))?;
-        self.health.identify_client(&chain).unwrap_or(Ok(unverified)).map_err(|error| {
-            format!(
-                "the certificate fails the TLS handshake ({error}): give a valid one, followed by its intermediate CAs"
-            )
-        })
+/// The identity that the handshake on a listener gives a client with this chain. Its CA is part of that, so the chain is
+/// verified if the listener or this node has CAs for clients.
+fn shown_certificate(
+    node: &dyn HealthSource,
+    listener: Option<(&Name, &ListenerDocument)>,
+    pem: &str,
+) -> Result<ClientCertificate, String> {
+    if let Some((name, _)) = listener.filter(|(_, document)| !document.tls) {
+        return Err(format!("the listener {name} has no TLS, so no client presents a certificate: leave it out"));
     }
+    let unreadable = |error: &str| format!("the certificate cannot be read: {error}");
+    let chain: Vec<CertificateDer<'_>> =
+        pem_blocks::all(pem.as_bytes()).map_err(|_| unreadable("its PEM is damaged"))?;
+    let own = chain.first().ok_or_else(|| unreadable("it is not PEM"))?;
+    let unverified = ClientCertificate::read(own).map_err(|error| unreadable(&error))?;
+    let own_ca = listener.and_then(|(_, document)| document.client_ca.as_deref());
+    node.identify_client(own_ca, &chain).unwrap_or(Ok(unverified)).map_err(|error| {
+        format!("the certificate fails the TLS handshake ({error}): give a valid one, followed by its intermediate CAs")
+    })
+}
+
+/// Whether the handshake on a listener fails for a client without a certificate.
+fn needs_certificate(node: &dyn HealthSource, listener: &ListenerDocument) -> bool {
+    listener.client_ca.is_some() || (listener.tls && matches!(node.identify_client(None, &[]), Some(Err(_))))
 }
 
 /// The error for a URL that a team may not ask about. It is the same whether or not another route serves the URL.

@@ -35,8 +35,13 @@ pub trait HealthSource: Send + Sync + 'static {
     fn own_route_use(&self, routes: Vec<String>) -> BoxFuture<'static, Vec<u64>>;
     /// How the requests of these routes have ended on this node. Without a watched revision (0), no routes means all.
     fn own_outcomes(&self, routes: Vec<String>, watched_revision: u64) -> BoxFuture<'static, NodeOutcomes>;
-    /// The identity of a client with this chain, or why its handshake fails. `None` if this node has no CAs for clients.
-    fn identify_client(&self, chain: &[CertificateDer<'_>]) -> Option<Result<access::ClientCertificate, String>>;
+    /// The identity of a client with this chain, or why its handshake fails. `own_ca` is the `client_ca` of
+    /// its listener. `None` if no CA applies, or if the chain is empty and may be. May block.
+    fn identify_client(
+        &self,
+        own_ca: Option<&str>,
+        chain: &[CertificateDer<'_>],
+    ) -> Option<Result<access::ClientCertificate, String>>;
     /// How much more memory this node may use. Blocks.
     fn free_memory_bytes(&self) -> usize;
     /// Where this node keeps its review of an upgrade.

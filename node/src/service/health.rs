@@ -248,8 +248,16 @@ impl HealthSource for LocalGateway {
         })
     }
 
-    fn identify_client(&self, chain: &[CertificateDer<'_>]) -> Option<Result<access::ClientCertificate, String>> {
-        Some(self.running()?.client_verifier()?.identify(chain).map_err(|error| error.to_string()))
+    fn identify_client(
+        &self,
+        own_ca: Option<&str>,
+        chain: &[CertificateDer<'_>],
+    ) -> Option<Result<access::ClientCertificate, String>> {
+        match self.running()?.client_verifier(own_ca)? {
+            Ok(verifier) if chain.is_empty() && !verifier.is_required() => None,
+            Ok(verifier) => Some(verifier.identify(chain).map_err(|error| error.to_string())),
+            Err(error) => Some(Err(error.to_string())),
+        }
     }
 
     fn own_route_use(&self, routes: Vec<String>) -> BoxFuture<'static, Vec<u64>> {

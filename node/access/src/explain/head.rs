@@ -9,7 +9,11 @@ use crate::{
 };
 use http::{Method, Request, Uri, Version, header, request::Parts};
 use machine::Name;
-use resources::{compile::Compiled, document::ListenerName, table::RouteMatch};
+use resources::{
+    compile::Compiled,
+    document::{ListenerDocument, ListenerName},
+    table::RouteMatch,
+};
 
 /// Each node has its own bounds, and the size of a hypothetical request is bounded where it is read.
 const ANY_SIZE: HeadLimits = HeadLimits { fields_max: usize::MAX, bytes_max: usize::MAX };
@@ -39,17 +43,26 @@ pub(super) fn written(request: &HypotheticalRequest<'_>, headers: &[String]) -> 
     Ok(parts)
 }
 
-/// The listener of this name, and whether it has TLS. The ports of a node's settings take either scheme.
+/// The listener on which a request arrives: the named one, or else the one whose port the URL has. `None` stands for the
+/// ports of a node's settings.
 ///
 /// # Errors
-/// There is no such listener.
-pub(super) fn listener(compiled: &Compiled, name: Option<&str>) -> Result<(ListenerName, Option<bool>), String> {
-    let Some(name) = name else { return Ok((ListenerName::default(), None)) };
+/// No listener has this name.
+pub fn listener_of<'c>(
+    compiled: &'c Compiled,
+    name: Option<&str>,
+    url: &str,
+) -> Result<Option<(&'c Name, &'c ListenerDocument)>, String> {
+    let mut listeners = compiled.listeners.iter().map(|(name, document)| (name, document));
+    let Some(name) = name else {
+        let port = url.parse::<Uri>().ok().and_then(|uri| uri.port_u16());
+        return Ok(listeners.find(|(_, document)| Some(document.port) == port));
+    };
     let unknown = || format!("there is no listener {name:?}: `quoratectl listeners list` lists them");
-    let listener = ListenerName::new(Name::new(name).map_err(|_| unknown())?);
-    let Some(name) = listener.document() else { return Ok((listener, None)) };
-    let (_, document) = compiled.listeners.iter().find(|(own, _)| own == name).ok_or_else(unknown)?;
-    Ok((listener, Some(document.tls)))
+    match ListenerName::new(Name::new(name).map_err(|_| unknown())?).document() {
+        Some(name) => listeners.find(|(own, _)| *own == name).map(Some).ok_or_else(unknown),
+        None => Ok(None),
+    }
 }
 
 /// The host and path. A request without a host matches the routes that have no `hosts`.

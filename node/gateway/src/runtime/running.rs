@@ -470,10 +470,10 @@ impl GatewayHandle {
         self.running().certificates.reload(certificates, self.running().shared.clock.presumed())
     }
 
-    /// The verifier of client certificates, if the node has CAs for them.
+    /// The verifier of client certificates on a listener with this `client_ca`. Without one, the node's if it has CAs.
     #[must_use]
-    pub fn client_verifier(&self) -> Option<Arc<listen::ClientVerifier>> {
-        self.running().certificates.client_verifier()
+    pub fn client_verifier(&self, ca: Option<&str>) -> Option<Result<Arc<listen::ClientVerifier>, CertificateError>> {
+        self.running().certificates.client_verifier(ca).transpose()
     }
 
     /// When the listener's certificates expire.

@@ -94,8 +94,12 @@ impl ListenerCertificates {
     }
 
     /// See [`crate::GatewayHandle::client_verifier`].
-    pub(crate) fn client_verifier(&self) -> Option<Arc<ClientVerifier>> {
-        self.verifier.borrow().clone()
+    pub(crate) fn client_verifier(
+        &self,
+        own_ca: Option<&str>,
+    ) -> Result<Option<Arc<ClientVerifier>>, CertificateError> {
+        let Some(pem) = own_ca else { return Ok(self.verifier.borrow().clone()) };
+        super::own_authorities::verifier(pem, self.sources.lock().files.clients.as_ref()).map(Some)
     }
 
     /// Whether any port has TLS.

@@ -43,7 +43,10 @@ impl Drop for ListenerAuthorities {
     }
 }
 
-fn verifier(pem: &str, of_node: Option<&ClientAuthorities>) -> Result<Arc<ClientVerifier>, CertificateError> {
+pub(super) fn verifier(
+    pem: &str,
+    of_node: Option<&ClientAuthorities>,
+) -> Result<Arc<ClientVerifier>, CertificateError> {
     let authorities = pem_blocks::all(pem.as_bytes()).map_err(|_| unusable(&"client_ca is not valid PEM"))?;
     ClientVerifier::of_listener(authorities, of_node)
 }

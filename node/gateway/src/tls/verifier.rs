@@ -75,6 +75,12 @@ impl ClientVerifier {
         })
     }
 
+    /// Whether the handshake of a client without a certificate fails.
+    #[must_use]
+    pub const fn is_required(&self) -> bool {
+        self.is_required
+    }
+
     /// Whether the CAs have more than one root, so that a consumer must list each name under its CA.
     #[must_use]
     pub fn has_several_roots(&self) -> bool {
