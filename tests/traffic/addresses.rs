@@ -93,7 +93,8 @@ fn an_address_that_refuses_a_connection_is_left_for_the_targets() {
     let (cluster, mut operator) = start(1, &fallback);
     assert_eq!(report(&mut operator, &json!(0), &[&first]).0, 200);
     serves(&cluster, 1, &["first"]);
-    let upstreams = json!([{ "upstream": "app", "addresses": [format!("127.0.0.1:{}", tests::free_port())] }]);
+    let upstreams =
+        json!([{ "upstream": "app", "addresses": [format!("127.0.0.1:{}", tests::free_port::free_port())] }]);
     eventually("the request goes to the target", || {
         // The term is renewed, so only the failure can end the set.
         assert_eq!(operator.call("addresses/report", &json!({ "follows": 0, "upstreams": upstreams })).0, 200);

@@ -130,6 +130,8 @@ fn a_target_needs_one_of_the_listed_names_and_a_trusted_chain() {
         ("'spiffe://a/b'", 0, 200),
         ("x.test, b.a.test", 0, 200),
         ("'spiffe://a/c', x.test", 0, 502),
+        ("'*.a.test'", 0, 200),
+        ("'*.x.test'", 0, 502),
         ("'spiffe://a/b'", 1, 502),
     ] {
         let more = format!(

@@ -172,7 +172,18 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
     if !matches!(shape, FieldShape::Table(_)) {
         return 0;
     }
-    serde_json::from_slice(bytes).map_or(0, |json| shape.level(&json))
+    serde_json::from_slice(bytes).map_or(0, |json| shape.level(&json).max(patterns_level(&json)))
+}
+
+/// The field tables cannot see a new form of value in an old field.
+fn patterns_level(document: &serde_json::Value) -> u32 {
+    let texts = |path| {
+        let items = document.pointer(path).and_then(serde_json::Value::as_array).into_iter().flatten();
+        items.filter_map(serde_json::Value::as_str)
+    };
+    let has_any_host = |text: &str| text != "*" && route::OriginPattern::new(text).is_ok_and(|it| it.has_any_host());
+    let is_new = texts("/cors/origins").any(has_any_host) || texts("/subject_alt_names").any(|it| it.starts_with('*'));
+    if is_new { machine::Feature::AnyHostPatterns.level() } else { 0 }
 }
 
 /// A kind of resource that does not exist.

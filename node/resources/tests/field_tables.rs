@@ -159,6 +159,10 @@ fn new_names_are_stored_under_the_old_ones() {
 #[test]
 fn newer_fields_need_their_feature_level() {
     for (kind, document, level) in [
+        (Kind::Upstream, json!({ "total_timeout": "1s" }), Feature::TotalTimeouts.level()),
+        (Kind::Upstream, json!({ "subject_alt_names": ["*.a.test"] }), Feature::AnyHostPatterns.level()),
+        (Kind::Route, json!({ "cors": { "origins": ["https://*"] } }), Feature::AnyHostPatterns.level()),
+        (Kind::Route, json!({ "cors": { "origins": ["https://*.a.test"] } }), 0),
         (Kind::Issuer, json!({ "allowed_roles": ["a"] }), Feature::AllowedRoles.level()),
         (Kind::Issuer, json!({ "audiences": ["allowed_roles"] }), 0),
         (Kind::Route, json!({ "attributes": { "allowed_roles": "a" } }), 0),

@@ -132,6 +132,7 @@ pub const EDITS: &[FieldEdit] = &[
     breaks("upstream.remove_headers", "", "'remove_headers': ['x-tenant']", "GET /v1/x\nx-tenant: a\nx-needs: x-tenant=a"),
     breaks("upstream.request_headers", "", "'request_headers': {'set': {'x-tenant': 'b'}}", "GET /v1/x\nx-tenant: a\nx-needs: x-tenant=a"),
     harmless("upstream.connect_timeout", "", "'connect_timeout': '20s'"),
+    breaks("upstream.total_timeout", "", "'total_timeout': '10ms'", SLOW),
     breaks("upstream.response_timeout", "", "'response_timeout': '10ms'", SLOW),
     harmless("upstream.idle_timeout", "", "'idle_timeout': '2min'"),
     harmless("upstream.connections_max", "", "'connections_max': 50"),

@@ -51,7 +51,7 @@ fn may_use_cookie(route: &CompiledRoute, request: &AccessRequest<'_>) -> bool {
     let (scheme, authority) = (request.scheme, request.target.authority.to_str().unwrap_or_default());
     let authority = authority.strip_suffix(if scheme == "https" { ":443" } else { ":80" }).unwrap_or(authority);
     origin.as_bytes().eq_ignore_ascii_case(format!("{scheme}://{authority}").as_bytes())
-        || route.cors.as_ref().is_some_and(|cors| !cors.allows_any() && cors.allows(origin))
+        || route.cors.as_ref().is_some_and(|cors| cors.trusts(origin))
 }
 
 impl AccessRequest<'_> {

@@ -105,7 +105,11 @@ pub(crate) async fn forward(
     if context.upload.is_some() || pool.targets().throttle().is_some() || request.mirrored.is_some() {
         forwarding.prepare(context, request).await?;
     }
+    if let Some(total) = pool.upstream().total_timeout {
+        forwarding.watch.end_after(total);
+    }
     while forwarding.retry.begin_attempt(pool) {
+        forwarding.check_time_left()?;
         context.enter(TracedStage::Upstream);
         let (taken, is_pinned) = forwarding.check_out(context, request.affinity);
         forwarding.time_attempt(context, &taken);
@@ -128,6 +132,7 @@ pub(crate) async fn forward(
         if request.clearance(context).is_none() {
             request.confirm(context).await?;
         }
+        forwarding.check_time_left()?;
         if is_pinned {
             pooled.pin_to(&context.connection.pinned, context.connection.is_trusted);
         }
@@ -254,6 +259,15 @@ impl<'f> Forwarding<'f> {
             mirrored.send(clearance, context, request.head.method, request.head.uri, &request.body);
         }
         Ok(())
+    }
+
+    /// Rejects the request if the upstream's `total_timeout` is over.
+    #[inline]
+    fn check_time_left(&self) -> Result<(), Rejection> {
+        match self.pool.upstream().total_timeout.is_some() && self.watch.has_ended() {
+            true => Err(Rejection::new(ProblemType::UpstreamTimeout, NO_ANSWER_IN_TIME)),
+            false => Ok(()),
+        }
     }
 
     /// Takes a connection, or the permit for a new one. Also returns whether it must stay with the client's connection.
@@ -494,7 +508,7 @@ impl<'f> Forwarding<'f> {
             // Targets usually share a firewall, so the retry would wait on the next target's forgotten connection.
             pool.close_unused(self.now_us);
         }
-        if self.retry.timed_out(pool, target, may_move, was_forgotten) {
+        if self.check_time_left().is_ok() && self.retry.timed_out(pool, target, may_move, was_forgotten) {
             context.leave_failed(NO_ANSWER_IN_TIME);
             self.begin_again(context, request.response_timeout);
             return Ok(());

@@ -37,6 +37,8 @@ struct DeadlineList {
 #[derive(Default)]
 struct DeadlineEntry {
     due: u64,
+    /// The latest time that `due` can be moved to.
+    last: u64,
     /// Whether `due` was set after the last scan, whose time it counts from.
     is_new: bool,
     waker: Option<Waker>,
@@ -71,7 +73,7 @@ impl Deadlines {
             }
         };
         if let Some(place) = list.places.get_mut(index) {
-            (place.due, place.is_new) = (due, true);
+            (place.due, place.last, place.is_new) = (due, NEVER, true);
         }
         drop(list);
         Watch { deadlines: Arc::clone(self), index }
@@ -123,12 +125,27 @@ impl DeadlineList {
 }
 
 impl Watch {
+    /// Keeps the deadline within this long from now, however often it is moved.
+    pub(crate) fn end_after(&self, total: Duration) {
+        let mut list = self.deadlines.list.lock();
+        let last = list.due(total);
+        if let Some(place) = list.places.get_mut(self.index) {
+            (place.due, place.last) = (place.due.min(last), last);
+        }
+    }
+
+    /// Whether the time of [`Self::end_after`] is over.
+    pub(crate) fn has_ended(&self) -> bool {
+        let list = self.deadlines.list.lock();
+        list.places.get(self.index).is_none_or(|place| place.last <= list.now)
+    }
+
     /// Moves the deadline to this long from now.
     pub(crate) fn rearm(&self, after: Duration) {
         let mut list = self.deadlines.list.lock();
         let due = list.due(after);
         if let Some(place) = list.places.get_mut(self.index) {
-            (place.due, place.is_new) = (due, true);
+            (place.due, place.is_new) = (due.min(place.last), true);
         }
     }
 
@@ -153,7 +170,7 @@ impl Drop for Watch {
     fn drop(&mut self) {
         let mut list = self.deadlines.list.lock();
         if let Some(place) = list.places.get_mut(self.index) {
-            *place = DeadlineEntry { due: NEVER, is_new: false, waker: None };
+            *place = DeadlineEntry { due: NEVER, last: NEVER, is_new: false, waker: None };
             list.free.push(self.index);
         }
     }

@@ -54,6 +54,10 @@ pub(super) fn at_end(
         Reason::TooLongToCheck | Reason::TooLongToTranslate | Reason::AnswerTooLongToTranslate => {
             of_body(context, None, true)
         }
+        // A longer `response_timeout` or `idle_timeout` may not help.
+        Reason::NoAnswerInTime | Reason::AnswerStoodStill if upstream.is_some_and(|it| it.total_timeout.is_some()) => {
+            Some(FailureClue::Incurable)
+        }
         Reason::NoAnswerInTime => {
             let timeout = record.route()?.response_timeout_of(upstream?);
             let has_own_deadline = is_grpc && Duration::from_micros(now_us.saturating_sub(record.began_us)) < timeout;

@@ -440,3 +440,28 @@ async fn title_case_headers_are_sent_to_the_upstream_if_configured() {
     let head = heads.recv().await.unwrap();
     assert!(head.contains("\r\nHost: ") && head.contains("\r\nX-Request-Id: "), "{head}");
 }
+
+#[tokio::test]
+async fn the_total_timeout_ends_the_retries() {
+    let (first, second) = (Upstream::start(|_| pending()).await, Upstream::echo().await);
+    let fields = format!("total_timeout: 100ms, backup_targets: ['{}'], targets:", second.url());
+    let cluster = Cluster::start(&resources(&first.url()).replace("targets:", &fields)).await;
+    assert_eq!(ask(cluster.address(), get("/open/x", "")).await.status, 504);
+    assert_eq!(second.accepted.load(Ordering::SeqCst), 0);
+}
+
+#[tokio::test]
+async fn the_total_timeout_ends_a_body_that_keeps_coming() {
+    let upstream = rude(|_, mut stream| async move {
+        stream.read_buf(&mut Vec::new()).await.unwrap();
+        let mut written = stream.write_all(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n").await;
+        while written.is_ok() {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            written = stream.write_all(b"1\r\nx\r\n").await;
+        }
+    })
+    .await;
+    let cluster = Cluster::start(&resources(&upstream).replace("targets:", "total_timeout: 300ms, targets:")).await;
+    let text = raw(cluster.address(), b"GET /open/x HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
+    assert!(!text.ends_with("\r\n0\r\n\r\n"), "{text}");
+}

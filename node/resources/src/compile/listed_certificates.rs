@@ -72,7 +72,7 @@ impl ListedCertificates {
         }
         let has = |wanted: &String| match ServerName::try_from(wanted.as_str()) {
             Ok(name) => verify_server_name(&parsed, &name).is_ok(),
-            Err(_) => has_uri(own, wanted),
+            Err(_) => has_uri_or_pattern(own, wanted),
         };
         self.alt_names
             .iter()
@@ -135,12 +135,17 @@ impl ServerCertVerifier for ListedCertificates {
     }
 }
 
-fn has_uri(certificate: &CertificateDer<'_>, wanted: &str) -> bool {
+/// `wanted` is a URI, or `*.` and a domain.
+fn has_uri_or_pattern(certificate: &CertificateDer<'_>, wanted: &str) -> bool {
     let Ok((_, fields)) = X509Certificate::from_der(certificate) else { return false };
     let names = fields.subject_alternative_name().ok().flatten();
-    names.is_some_and(|names| {
-        names.value.general_names.iter().any(|name| matches!(name, GeneralName::URI(uri) if *uri == wanted))
-    })
+    let domain = wanted.strip_prefix('*').map(str::to_ascii_lowercase);
+    let is_wanted = |name: &GeneralName<'_>| match (name, &domain) {
+        (GeneralName::URI(uri), None) => *uri == wanted,
+        (GeneralName::DNSName(name), Some(domain)) => name.to_ascii_lowercase().ends_with(domain),
+        _ => false,
+    };
+    names.is_some_and(|names| names.value.general_names.iter().any(is_wanted))
 }
 
 fn of_version_1<'c>(certificate: &'c CertificateDer<'_>) -> Option<X509Certificate<'c>> {

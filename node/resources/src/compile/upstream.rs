@@ -68,6 +68,8 @@ pub struct CompiledUpstream {
     pub connect_timeout: Duration,
     /// How long the upstream may take to begin a response.
     pub response_timeout: Duration,
+    /// How long all attempts of a request may take, to the end of the response.
+    pub total_timeout: Option<Duration>,
     /// How long the upstream may be silent between two chunks of a response.
     pub idle_timeout: Duration,
     /// How long the upstream may be silent between two messages of a gRPC call.
@@ -276,7 +278,9 @@ impl CompiledUpstream {
             retries: upstream.retries.unwrap_or(RETRIES),
             retry_on: upstream.retry_on.clone(),
             health: health.transpose()?,
-            connect_timeout: or(upstream.connect_timeout, CONNECT_TIMEOUT),
+            connect_timeout: or(upstream.connect_timeout, CONNECT_TIMEOUT)
+                .min(or(upstream.total_timeout, Duration::MAX)),
+            total_timeout: upstream.total_timeout.map(|total| total.duration()),
             response_timeout: or(upstream.response_timeout, RESPONSE_TIMEOUT),
             idle_timeout: or(upstream.idle_timeout, IDLE_TIMEOUT),
             call_idle_timeout: or(upstream.idle_timeout, CALL_IDLE_TIMEOUT),

@@ -165,6 +165,7 @@ fn upstream() -> impl Strategy<Value = Upstream> {
                 remove_headers: if preserve { Vec::new() } else { vec!["remote-user".parse().unwrap()] },
                 connect_timeout: timeout.map(Span::from_ms),
                 response_timeout: timeout.map(|ms| Span::from_ms(ms * 100)),
+                total_timeout: timeout.map(|ms| Span::from_ms(ms * 200)),
                 idle_timeout: None,
                 connections_max,
                 connection_age_max: timeout.map(Span::from_ms),

@@ -28,7 +28,7 @@ classify! {
             request_headers connections_max requests_max;
         other: targets backup_targets balance cookie_domain protocol proxy_protocol retries retry_on health host
             identity_token credentials client_certificate title_case_headers connect_timeout response_timeout
-            idle_timeout connection_age_max;
+            total_timeout idle_timeout connection_age_max;
     }
     addresses { protecting: operator networks; }
     target { other: url weight; }

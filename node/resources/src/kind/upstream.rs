@@ -94,6 +94,9 @@ pub struct Upstream {
     /// How long the upstream may take to begin a response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub response_timeout: Option<Span>,
+    /// How long all attempts of a request may take, to the end of the response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub total_timeout: Option<Span>,
     /// How long the upstream may be silent between two chunks of a response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<Span>,

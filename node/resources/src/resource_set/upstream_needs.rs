@@ -172,6 +172,7 @@ fn route_needs(upstream: &Upstream) -> impl Iterator<Item = (&'static str, Route
         request_headers: _,
         addresses: _,
         connect_timeout: _,
+        total_timeout: _,
         idle_timeout: _,
         connections_max: _,
         connection_age_max: _,

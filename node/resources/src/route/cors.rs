@@ -25,7 +25,7 @@ pub(crate) const CORS: FieldTable = FieldTable::new(
             "origins",
             Is::List(&Is::Text),
             "`https://app.example.com`, `https://*.example.com` for every subdomain, `https://pr-*.example.com` for a \
-         pattern in the first label, or `[\"*\"]` for every origin. Scheme, host and port must match; the port \
+         pattern in the first label, `https://*` for every host, or `[\"*\"]` for every origin. Scheme, host and port must match; the port \
          `*` matches any.",
         )
         .required(),
@@ -55,7 +55,7 @@ pub(crate) const CORS: FieldTable = FieldTable::new(
         FieldSpec::new(
             "credentials_for_any_origin",
             Is::Switch,
-            "Like `credentials`, for `\"*\"`. Every page can then act for its visitor, and read the responses.",
+            "Like `credentials`, for `\"*\"` or `https://*`. Every page can then act for its visitor, and read the responses.",
         )
         .or("`false`"),
         FieldSpec::new(
@@ -165,6 +165,9 @@ impl OriginPattern {
         };
         // Browsers omit the default port.
         let port = port.filter(|port| Some(*port) != usual).map_or_else(String::new, |port| format!(":{port}"));
+        if host == "*" {
+            return Ok(Self::Starred { before: format!("{scheme}://"), after: port });
+        }
         if let Some((before, after)) = host.split_once('*').filter(|_| !host.starts_with("*.")) {
             // Without two fixed labels, anyone could register a matching domain.
             let has_domain = after.matches('.').count() >= 2 || after.ends_with(".localhost");
@@ -186,6 +189,17 @@ impl OriginPattern {
         }
     }
 
+    /// Whether the pages of any host match, so that the pattern shows no trust in them.
+    #[must_use]
+    pub fn has_any_host(&self) -> bool {
+        match self {
+            Self::Any => true,
+            Self::Exact(_) => false,
+            Self::Starred { after, .. } => !after.contains('.'),
+            Self::AnyPort(pattern) => pattern.has_any_host(),
+        }
+    }
+
     /// Whether this origin matches. Browsers send origins in one canonical form, so the comparison is exact.
     #[must_use]
     pub fn matches(&self, origin: &str) -> bool {
@@ -194,7 +208,7 @@ impl OriginPattern {
             Self::Exact(exact) => exact == origin,
             Self::Starred { before, after } => {
                 let names = origin.strip_prefix(before.as_str()).and_then(|rest| rest.strip_suffix(after.as_str()));
-                let is_label = before.ends_with('/') && after.starts_with('.');
+                let is_label = before.ends_with('/') && (after.starts_with('.') || self.has_any_host());
                 let is_of_name =
                     |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte) || (is_label && byte == b'.');
                 names.is_some_and(|names| !names.is_empty() && names.bytes().all(is_of_name))
@@ -244,8 +258,8 @@ impl DocumentReader<'_> {
                     "the list is empty: name an origin, or leave out cors to allow no cross-origin reads",
                 );
             }
-            if origins.contains(&OriginPattern::Any) {
-                if origins.len() > 1 {
+            if origins.iter().any(OriginPattern::has_any_host) {
+                if origins.len() > 1 && origins.contains(&OriginPattern::Any) {
                     reader.wrong(node.position, path, "\"*\" must be the only entry: it allows every origin");
                 }
                 if credentials {
@@ -344,6 +358,13 @@ impl CorsPolicy {
         self.origins.contains(&OriginPattern::Any)
     }
 
+    /// Whether this origin is allowed by its host's name, and not as one of all.
+    #[must_use]
+    pub fn trusts(&self, origin: &HeaderValue) -> bool {
+        let named = || self.origins.iter().filter(|pattern| !pattern.has_any_host());
+        origin.to_str().is_ok_and(|origin| named().any(|pattern| pattern.matches(origin)))
+    }
+
     /// Whether this origin is allowed.
     #[must_use]
     pub fn allows(&self, origin: &HeaderValue) -> bool {
@@ -412,6 +433,8 @@ mod tests {
             ),
             ("https://*.a.test:*", vec!["https://b.a.test:1", "https://b.a.test"], vec!["https://a.test:1"]),
             ("http://[::1]:*", vec!["http://[::1]", "http://[::1]:1"], vec!["http://[::2]:1"]),
+            ("https://*", vec!["https://a.b.test"], vec!["http://a.test", "https://a.test:1", "https://", "null"]),
+            ("https://*:8443", vec!["https://a.test:8443"], vec!["https://a.test"]),
             ("http://localhost:3000", vec!["http://localhost:3000"], vec!["http://localhost"]),
             ("http://[::1]:3000", vec!["http://[::1]:3000"], vec!["http://[::1]"]),
             ("capacitor://localhost", vec!["capacitor://localhost"], vec!["https://localhost"]),
@@ -425,6 +448,26 @@ mod tests {
     }
 
     #[test]
+    fn a_pattern_for_any_host_trusts_no_origin_and_needs_consent_for_credentials() {
+        let parse = |cors: &str| {
+            let route = format!("paths: [/], respond: {{}}, authenticate: [none], cors: {{ {cors} }}");
+            crate::parse("", &format!("routes: {{ r: {{ {route} }} }}")).is_ok()
+        };
+        let fields = ["credentials", "credentials_for_any_origin"];
+        assert_eq!(fields.map(|field| parse(&format!("origins: ['https://*'], {field}: true"))), [false, true]);
+        let policy = CorsPolicy {
+            origins: ["https://*", "https://*.a.test"].map(|text| OriginPattern::new(text).unwrap()).into(),
+            allowed_methods: None,
+            allowed_headers: None,
+            exposed_headers: None,
+            has_credentials: true,
+            max_age: HeaderValue::from(0),
+        };
+        let origins = ["https://b.a.test", "https://other.test"].map(HeaderValue::from_static);
+        assert_eq!(origins.map(|origin| [policy.allows(&origin), policy.trusts(&origin)]), [[true; 2], [true, false]]);
+    }
+
+    #[test]
     fn invalid_origins_are_rejected() {
         for text in [
             "",
@@ -433,7 +476,6 @@ mod tests {
             "https://",
             "https://a/",
             "https://a/b",
-            "https://*",
             "https://a.*.b",
             "https://a*.com",
             "https://a*b*.example.com",

@@ -88,7 +88,7 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
         FieldSpec::new(
             "subject_alt_names",
             Is::List(&Is::Text),
-            "At most 16 DNS names or URIs. A target's certificate must carry one of them, instead of `server_name`.",
+            "At most 16 DNS names or URIs. `*.internal` stands for all names below it. A target's certificate must carry one of them, instead of `server_name`.",
         ),
         FieldSpec::new(
             "host",
@@ -135,6 +135,8 @@ pub(crate) const UPSTREAM: FieldTable = FieldTable::new(
         FieldSpec::new("connect_timeout", Is::Duration, "How long connecting may take, TLS included.").or("2s"),
         FieldSpec::new("response_timeout", Is::Duration, "How long the upstream may take to start its response.")
             .or("30s; 10min with a `preset`"),
+        FieldSpec::new("total_timeout", Is::Duration, "How long all attempts of a request may take together, to the end of the response's body.")
+            .since(machine::Feature::TotalTimeouts),
         FieldSpec::new(
             "idle_timeout",
             Is::Duration,
@@ -237,6 +239,7 @@ impl DocumentReader<'_> {
             request_headers: self.field(&fields, path, "request_headers", Self::literal_changes).unwrap_or_default(),
             connect_timeout: self.field(&fields, path, "connect_timeout", Self::timeout),
             response_timeout: self.field(&fields, path, "response_timeout", Self::timeout),
+            total_timeout: self.field(&fields, path, "total_timeout", Self::timeout),
             idle_timeout: self.field(&fields, path, "idle_timeout", Self::timeout),
             connections_max: self
                 .field(&fields, path, "connections_max", |reader, node, path| reader.number(node, path, 1, 65_536)),
@@ -420,7 +423,7 @@ impl DocumentReader<'_> {
 fn alt_name(text: &str) -> Result<String, String> {
     let is_valid = match text.contains(':') {
         true => text.len() <= PATH_BYTES_MAX && text.is_ascii() && url::Url::parse(text).is_ok(),
-        false => rustls_pki_types::DnsName::try_from(text).is_ok(),
+        false => rustls_pki_types::DnsName::try_from(text.strip_prefix("*.").unwrap_or(text)).is_ok(),
     };
     let wrong = || format!("{text:?} is neither a DNS name nor a URI: write api.internal or spiffe://prod/orders");
     is_valid.then(|| text.to_owned()).ok_or_else(wrong)
