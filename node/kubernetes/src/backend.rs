@@ -132,8 +132,9 @@ impl<'a> BackendSet<'a> {
         }
         let prefers_ipv6 = spec.ip_families.first().is_some_and(|family| family == "IPv6");
         let name = port.name.clone().unwrap_or_default();
-        let pods = BackendPods { service, port: name, prefers_ipv6, source: self.source.clone() };
-        let has_affinity = spec.session_affinity == "ClientIP";
+        let source = self.source.clone().filter(|_| !spec.chooses_pods);
+        let pods = BackendPods { service, port: name, prefers_ipv6, source };
+        let has_affinity = spec.session_affinity == "ClientIP" && !spec.chooses_pods;
         Ok(ResolvedBackend { pods, port: port.port, target, is_http2, is_grpc, has_affinity, tls, identity })
     }
 
@@ -196,6 +197,8 @@ impl BackendUse<'_> {
             // A stream may send its headers late, and a GRPCRoute has no field for a timeout.
             is_grpc.then(|| ("response_timeout", json!("1h"))),
             Some(("exact_paths", json!(true))),
+            // The standard repeats a request that may have been processed only for a rule's `retry`.
+            Some(("retries", json!(0))),
         ];
         let mut fields = Map::from_iter(own.into_iter().flatten().map(|(field, value)| (field.to_owned(), value)));
         let mut add = |more: Map<String, Value>, source: &ObjectKey, out: &mut GatewayTranslation| {

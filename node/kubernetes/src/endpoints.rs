@@ -98,7 +98,7 @@ impl SliceEndpoints {
         let address = |endpoint: &Value| {
             let holds = |name: &str| field(endpoint, "/conditions").get(name).and_then(Value::as_bool);
             let is_ready = holds("ready") != Some(false);
-            let serves = is_ready || (holds("serving") == Some(true) && holds("terminating") == Some(true));
+            let serves = is_ready || (holds("serving") != Some(false) && holds("terminating") == Some(true));
             serves.then_some((field(endpoint, "/addresses/0").as_str()?.parse().ok()?, is_ready))
         };
         Self {

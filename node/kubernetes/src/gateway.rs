@@ -17,7 +17,7 @@ use crate::{
 };
 use listener::{GatewayListener, is_http};
 use serde_json::{Value, json};
-use service::{NOT_USABLE, TakenAddresses};
+use service::{NOT_USABLE, TakenAddresses, misplaced_annotation};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -72,7 +72,8 @@ pub(crate) fn read<'a>(
         let (mut state, mut service) = (GatewayState::new(object), GatewayService::new(key));
         let granted = spec.as_ref().map_err(|problem| fault("Invalid", problem)).and_then(|spec| {
             state.read(input, checks, key, spec);
-            refusal(spec).map_or_else(|| service.grant(input, spec, &mut taken), Err)
+            let refusal = refusal(spec).or_else(|| misplaced_annotation(spec));
+            refusal.map_or_else(|| service.grant(input, spec, &mut taken), Err)
         });
         let rejection = input.rejection(key).map(|message| fault("Invalid", message));
         state.refusal = of_class.clone().or(rejection).or(granted.err());
@@ -253,6 +254,7 @@ impl<'a> GatewayState<'a> {
             conditions = conditions.unless(RESOLVED_REFS, identity.as_ref().err());
         }
         conditions.listeners = open;
+        conditions.notes_annotations = true;
         let listeners = self.listeners.iter().map(|listener| listener.status(ports, self.refusal.as_ref())).collect();
         StatusDraft::Gateway { conditions, addresses: self.addresses, listeners }
     }

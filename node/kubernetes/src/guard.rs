@@ -1,7 +1,8 @@
 //! `RouteGuard`: the authentication, policies and limits of the rules that name it, and of its targets.
 //!
 //! Its limits exist whether or not a rule uses them. While the guard is invalid, those of its status stay in the file,
-//! because deleting a limit would reset its counts.
+//! because deleting a limit would reset its counts. Its status also has its targets. They stay guarded while the guard is
+//! invalid or names a missing object, because that may be a mistake in one of their names.
 
 mod policies;
 
@@ -17,7 +18,11 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+};
 
 /// The kinds that `targetRefs` can name.
 pub(crate) const GUARDED_KINDS: [KubeKind; 3] = [KubeKind::Gateway, KubeKind::HttpRoute, KubeKind::GrpcRoute];
@@ -77,7 +82,7 @@ pub(crate) struct ValidGuard {
 pub(crate) struct GuardSet<'a> {
     guards: BTreeMap<&'a ObjectKey, GuardState<'a>>,
     /// The oldest guard of each target.
-    targets: BTreeMap<&'a ObjectKey, &'a ObjectKey>,
+    targets: BTreeMap<ObjectKey, &'a ObjectKey>,
 }
 
 struct GuardState<'a> {
@@ -87,6 +92,8 @@ struct GuardState<'a> {
     /// Why it does not apply to one of its targets.
     hidden: Option<StatusFault>,
     limits: Value,
+    /// The targets that it has found, and those that it keeps.
+    targets: BTreeSet<ObjectKey>,
 }
 
 /// Checks the guards, and writes their limits.
@@ -122,17 +129,39 @@ pub(crate) fn read<'a>(
             )
         });
         let absent = targets.iter().find(|target| guard.is_ok() && input.objects.content(&target.key).is_none());
-        let mut hidden = absent.map(|it| fault("TargetNotFound", format!("there is no {}", it.key)));
+        let mut guarded =
+            if guard.is_err() || absent.is_some() { stored_targets(key, object) } else { BTreeSet::new() };
+        let is_named = |kept: &&ObjectKey| targets.iter().any(|target| target.key == **kept);
+        let kept_one = guarded.iter().find(|kept| !is_named(kept)).map(|kept| format!(", so {kept} stays guarded"));
+        let mut hidden =
+            absent.map(|it| fault("TargetNotFound", format!("there is no {}{}", it.key, kept_one.unwrap_or_default())));
+        guarded.extend(targets.iter().map(|it| it.key.clone()).filter(|it| input.objects.content(it).is_some()));
         let unresolved = lacking.or_else(|| hidden.clone());
         for PolicyTarget { key: target, .. } in targets {
-            let older = *set.targets.entry(target).or_insert(key);
+            let older = *set.targets.entry(target.clone()).or_insert(key);
             hidden =
                 hidden.or_else(|| (older != key).then(|| fault(SHADOWED, format!("{target} has the older {older}"))));
         }
         let limits = limits.iter().map(|limit| without_nulls(json!(limit))).collect();
-        set.guards.insert(key, GuardState { object, guard: guard.map(Rc::new), unresolved, hidden, limits });
+        let guard = guard.map(Rc::new);
+        set.guards.insert(key, GuardState { object, guard, unresolved, hidden, limits, targets: guarded });
+    }
+    // Last, because a kept target yields to a guard that names it.
+    for (key, state) in &set.guards {
+        for target in &state.targets {
+            set.targets.entry(target.clone()).or_insert(*key);
+        }
     }
     set
+}
+
+fn stored_targets(guard: &ObjectKey, object: &KubeObject) -> BTreeSet<ObjectKey> {
+    let read = |target: &Value| {
+        let GuardTarget { kind, name, .. } = decode(target).ok()?;
+        let kind = GUARDED_KINDS.into_iter().find(|known| known.kind() == kind)?;
+        Some(ObjectKey::new(kind, &guard.namespace, &name))
+    };
+    items(&object.status, "/targets").iter().filter_map(read).collect()
 }
 
 impl<'a> GuardSet<'a> {
@@ -156,7 +185,8 @@ impl<'a> GuardSet<'a> {
                 .unless(ACCEPTED, refusal.as_ref())
                 .unless(RESOLVED_REFS, state.unresolved.as_ref())
                 .unless(PROGRAMMED, refusal.or(hidden).as_ref());
-            out.report(key, state.object, StatusDraft::Guard { conditions, limits: state.limits });
+            let targets = state.targets.iter().map(|it| json!({ "kind": it.kind.kind(), "name": it.name })).collect();
+            out.report(key, state.object, StatusDraft::Guard { conditions, limits: state.limits, targets });
         }
     }
 }

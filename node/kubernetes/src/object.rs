@@ -164,6 +164,8 @@ pub(crate) struct KubeObject {
     pub created: i64,
     /// As it is stored. `Null` for the kinds whose status others write.
     pub status: Value,
+    /// The keys of its annotations for other gateways.
+    pub foreign_annotations: Vec<String>,
     pub content: ObjectContent,
 }
 
@@ -204,9 +206,10 @@ impl KubeObjects {
         let body = spec::field(object, "/spec");
         let content = match kind {
             KubeKind::GatewayClass => ObjectContent::Class(spec::decode(body).unwrap_or_default()),
-            KubeKind::Gateway => {
-                ObjectContent::Gateway { class: text("/spec/gatewayClassName").to_owned(), spec: spec::whole(object) }
-            }
+            KubeKind::Gateway => ObjectContent::Gateway {
+                class: text("/spec/gatewayClassName").to_owned(),
+                spec: GatewaySpec::new(object),
+            },
             KubeKind::HttpRoute | KubeKind::GrpcRoute => ObjectContent::Route(KubeRouteSpec::new(kind, object)),
             KubeKind::ReferenceGrant => ObjectContent::Grant(spec::decode(body).unwrap_or_default()),
             KubeKind::Namespace => {
@@ -234,6 +237,7 @@ impl KubeObjects {
             resource_version: text("/metadata/resourceVersion").to_owned(),
             created: text("/metadata/creationTimestamp").parse::<jiff::Timestamp>().map_or(0, |at| at.as_second()),
             status: if kind.group().is_empty() { Value::Null } else { spec::field(object, "/status").clone() },
+            foreign_annotations: crate::foreign_annotations(object).map(str::to_owned).collect(),
             content,
         };
         self.0.insert(key.clone(), Arc::new(decoded));

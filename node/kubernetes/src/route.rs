@@ -236,6 +236,7 @@ impl<'a> RouteSet<'a> {
                     conditions = conditions.with(PARTIALLY_INVALID, true, why);
                 }
                 conditions.listeners = parent.listeners;
+                conditions.notes_annotations = true;
                 (parent.reference, conditions)
             };
             out.report(key, object, StatusDraft::Route(parents.into_iter().map(conditions).collect()));

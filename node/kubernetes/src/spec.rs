@@ -14,6 +14,10 @@ use serde::{
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// The annotations by which a Service asks for requests at its own address.
+const OWN_ADDRESS_ANNOTATIONS: [&str; 3] =
+    ["quorate.dev/use-cluster-ip", "service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints"];
+
 /// The value at a JSON pointer, or `Null`.
 pub(crate) fn field<'v>(value: &'v Value, pointer: &str) -> &'v Value {
     value.pointer(pointer).unwrap_or(&Value::Null)
@@ -62,7 +66,8 @@ impl PolicyTarget {
     /// kind, a target stands for each. Without a name, it has the empty one, which stands for all.
     pub(crate) fn all(policy: &Value, kinds: &[KubeKind]) -> Vec<Self> {
         let namespace = field(policy, "/metadata/namespace").as_str().unwrap_or_default();
-        let fields = field(policy, "/spec").as_object().into_iter().flatten();
+        // A wrong indentation puts the field beside `spec`.
+        let fields = [field(policy, "/spec"), policy].into_iter().filter_map(Value::as_object).flatten();
         let fields = fields.filter(|(name, value)| name.to_ascii_lowercase().starts_with("target") && !value.is_null());
         let targets = fields.flat_map(|(_, value)| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
         let read = |target: &Value| {
@@ -96,6 +101,15 @@ pub(crate) struct GatewaySpec {
     pub tls: GatewayTlsSpec,
     pub allowed_listeners: AllowedRoutes,
     pub default_scope: Option<String>,
+    /// The Gateway's own `metadata.annotations`.
+    #[serde(skip)]
+    pub annotations: BTreeMap<String, Value>,
+}
+
+impl GatewaySpec {
+    pub(crate) fn new(object: &Value) -> Result<Self, String> {
+        Ok(Self { annotations: decode(field(object, "/metadata/annotations"))?, ..whole(object)? })
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -309,6 +323,13 @@ pub(crate) struct ServiceSpec {
     pub load_balancer_ip: String,
     #[serde(rename = "sessionAffinity")]
     pub session_affinity: String,
+    #[serde(rename = "trafficDistribution")]
+    traffic_distribution: String,
+    #[serde(rename = "internalTrafficPolicy")]
+    internal_traffic_policy: String,
+    /// Whether requests go to the Service's own address, so that Kubernetes or a mesh chooses the pod.
+    #[serde(skip)]
+    pub chooses_pods: bool,
     pub selector: BTreeMap<String, IgnoredAny>,
     pub ports: Vec<ServicePortSpec>,
     /// For the Service of a Gateway, its addresses in the form of the Gateway's status.
@@ -332,6 +353,12 @@ pub(crate) struct ServicePortSpec {
 impl ServiceSpec {
     pub(crate) fn new(object: &Value) -> Result<Self, String> {
         let mut spec: Self = decode(field(object, "/spec"))?;
+        let is_on = |key: &&str| {
+            let value = field(object, "/metadata/annotations").get(*key).and_then(Value::as_str);
+            value.is_some_and(|value| ["true", "auto"].iter().any(|on| value.eq_ignore_ascii_case(on)))
+        };
+        let has_wish = !spec.traffic_distribution.is_empty() || spec.internal_traffic_policy == "Local";
+        spec.chooses_pods = spec.cluster_ip != "None" && (has_wish || OWN_ADDRESS_ANNOTATIONS.iter().any(is_on));
         if field(object, "/metadata/labels").get(GATEWAY_LABEL).is_some() {
             let address = |kind: &str, value: &str| json!({ "type": kind, "value": value });
             let of_balancer = |ingress: &Value| match ingress.get("ip").and_then(Value::as_str) {

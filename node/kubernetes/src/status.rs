@@ -65,6 +65,8 @@ pub(crate) struct ConditionList {
     conditions: Vec<(&'static str, bool, StatusFault)>,
     /// The listeners that must be open for `Programmed`.
     pub listeners: Vec<String>,
+    /// Whether `Accepted` names the object's annotations for other gateways.
+    pub notes_annotations: bool,
 }
 
 impl ConditionList {
@@ -94,6 +96,7 @@ pub(crate) enum StatusDraft {
     Guard {
         conditions: ConditionList,
         limits: Value,
+        targets: Vec<Value>,
     },
 }
 
@@ -148,8 +151,9 @@ impl StatusWriter<'_> {
             }
             StatusDraft::Route(parents) => self.by_gateway("parents", "parentRef", parents),
             StatusDraft::Policy(ancestors) => self.by_gateway("ancestors", "ancestorRef", ancestors),
-            StatusDraft::Guard { conditions, limits } => {
-                json!({ "conditions": self.conditions(conditions, stored), "limits": limits })
+            StatusDraft::Guard { conditions, limits, targets } => {
+                let own = [("conditions", self.conditions(conditions, stored).into()), ("limits", limits.clone())];
+                own.into_iter().chain((!targets.is_empty()).then(|| ("targets", json!(targets)))).collect()
             }
         }
     }
@@ -181,15 +185,24 @@ impl StatusWriter<'_> {
             let doubt = if *kind == PROGRAMMED && *holds { self.doubt(list, before) } else { None };
             let status = if *holds && doubt.is_none() { "True" } else { "False" };
             let why = doubt.as_ref().unwrap_or(why);
+            let note = (*kind == ACCEPTED && list.notes_annotations).then(|| self.annotations_note()).flatten();
+            let parts = [why.message.clone()].into_iter().chain(note).filter(|part| !part.is_empty());
+            let message = Vec::from_iter(parts).join("; ");
             let since = field(before, "/lastTransitionTime").as_str().filter(|_| field(before, "/status") == status);
             json!({
                 "type": kind, "status": status, "reason": why.reason,
-                "message": String::from_iter(why.message.chars().take(MESSAGE_CHARS_MAX)),
+                "message": String::from_iter(message.chars().take(MESSAGE_CHARS_MAX)),
                 "observedGeneration": self.object.generation, "lastTransitionTime": since.unwrap_or(self.now),
             })
         };
         let is_own = |one: &Value| OWN_CONDITIONS.iter().any(|kind| field(one, "/type") == kind);
         merge(before, list.conditions.iter().map(condition).collect(), &["type"], is_own)
+    }
+
+    /// They close nothing, because many tools annotate objects, and another gateway may serve the same route.
+    fn annotations_note(&self) -> Option<String> {
+        let keys = &self.object.foreign_annotations;
+        (!keys.is_empty()).then(|| format!("annotations of other gateways, which have no effect: {}", keys.join(", ")))
     }
 
     /// Why an object that is in the file may not be enforced.

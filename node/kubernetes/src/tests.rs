@@ -7,6 +7,7 @@ mod gateways;
 mod generated;
 mod guards;
 mod routes;
+mod rules;
 mod scenarios;
 
 use crate::*;

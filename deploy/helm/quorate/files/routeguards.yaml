@@ -23,6 +23,8 @@ spec:
         openAPIV3Schema:
           description: The authentication, policies and limits of its targets, and of the rules that name it in a filter.
           type: object
+          # A misspelt field must reach the controller, which closes the routes. Dropping it could open them.
+          x-kubernetes-preserve-unknown-fields: true
           required: [spec]
           properties:
             apiVersion: { type: string }
@@ -30,6 +32,7 @@ spec:
             metadata: { type: object }
             spec:
               type: object
+              x-kubernetes-preserve-unknown-fields: true
               properties:
                 authenticate:
                   description: >-
@@ -56,6 +59,7 @@ spec:
                   x-kubernetes-list-map-keys: [name]
                   items:
                     type: object
+                    x-kubernetes-preserve-unknown-fields: true
                     required: [name, per]
                     properties:
                       name:
@@ -108,6 +112,7 @@ spec:
                   maxItems: 16
                   items:
                     type: object
+                    x-kubernetes-preserve-unknown-fields: true
                     required: [kind, name]
                     properties:
                       group: { type: string, enum: [gateway.networking.k8s.io] }
@@ -134,4 +139,8 @@ spec:
                   description: The last valid limits. They keep their counts while the guard is invalid.
                   type: array
                   maxItems: 8
+                  items: { type: object, x-kubernetes-preserve-unknown-fields: true }
+                targets:
+                  description: The last found targets. They stay guarded while the guard is invalid or names a missing object.
+                  type: array
                   items: { type: object, x-kubernetes-preserve-unknown-fields: true }

@@ -15,6 +15,18 @@ use std::{
 
 /// The reason with which a Gateway is accepted, but serves nothing.
 pub(super) const NOT_USABLE: &str = "AddressNotUsable";
+/// Parts of the keys by which other implementations and clouds choose a Service's load balancer, without `-`.
+const BALANCER_KEY_PARTS: [&str; 9] = [
+    "loadbalancer",
+    "service.beta.kubernetes.io/",
+    "service.kubernetes.io/",
+    "networking.istio.io/servicetype",
+    "metallb.",
+    "kubevip.io/",
+    "lbipam.cilium.io/",
+    "io.cilium/lbipam",
+    "oci.oraclecloud.com/",
+];
 
 /// What Gateways may ask of their Services. The default is nothing.
 #[derive(Clone, Debug, Default)]
@@ -111,6 +123,21 @@ impl GatewayService {
             && BTreeSet::from_iter(asked.filter_map(|text| text.parse::<IpAddr>().ok()))
                 .is_superset(&self.addresses.iter().copied().collect())
     }
+}
+
+/// Some implementations copy a Gateway's own annotations to its Service. One that is ignored could make the Gateway public.
+pub(super) fn misplaced_annotation(spec: &GatewaySpec) -> Option<StatusFault> {
+    let is_misplaced = |(key, value): &(&String, &serde_json::Value)| {
+        let plain = key.to_ascii_lowercase().replace('-', "");
+        BALANCER_KEY_PARTS.iter().any(|part| plain.contains(part))
+            && spec.infrastructure.annotations.get(*key).map(String::as_str) != Some(value.as_str().unwrap_or_default())
+    };
+    let (key, _) = spec.annotations.iter().find(is_misplaced)?;
+    let message = format!(
+        "metadata.annotations has {key:?}, which may keep the Gateway internal but does not reach its Service: move it to \
+         spec.infrastructure.annotations, or remove it"
+    );
+    Some(fault("InvalidParameters", message))
 }
 
 fn check_keys(

@@ -11,9 +11,10 @@ use crate::{
     gateway::ServedPort,
     guard::ValidGuard,
     names,
-    spec::{ObjectReference, PathModifier, RedirectFilter, RuleBody, TimeoutsSpec},
+    spec::{ObjectReference, PathModifier, RedirectFilter, RetrySpec, RuleBody, TimeoutsSpec},
     status::{StatusFault, fault},
 };
+use machine::Feature;
 use resources::document::PathTemplate;
 use serde_json::{Map, Value, json};
 use std::{
@@ -27,6 +28,8 @@ const WEIGHT_MAX: u64 = 10_000;
 const TIMEOUT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
 /// The default of an upstream's `idle_timeout`. A longer timeout raises it.
 const IDLE_MS: u64 = 60_000;
+/// An upstream's maximum of `retries`.
+const RETRIES_MAX: u64 = 5;
 
 #[derive(Default)]
 pub(crate) struct RuleEffect {
@@ -100,7 +103,8 @@ impl RuleEffect {
         let guard = find_guard(context, route, filters.extension, terms).map_err(&mut note);
         let mut action = Self::open();
         action.read_filters(&filters)?;
-        action.read_timeouts(&body.timeouts)?;
+        action.read_timeouts(&body.timeouts, context.input.settings.feature_level)?;
+        body.retry.iter().try_for_each(|retry| action.read_retry(retry))?;
         context.checks.file(&action.piece(&filters)?).map_err(unsupported)?;
         let is_served = action.redirect.is_some() || backends.iter().any(|(it, weight)| it.is_some() && *weight > 0);
         let (Ok(guard), true) = (guard, is_served) else { return Ok(Self::closed(route.kind)) };
@@ -140,7 +144,9 @@ impl RuleEffect {
         route.extend(mirror_field(filters.mirrors.iter().copied().enumerate(), |at| format!("m{at}"))?);
         let of_backend =
             |(at, changes)| (format!("u{at}"), json!({ "targets": ["http://a"], "request_headers": changes }));
-        let upstreams = Map::from_iter(filters.of_backends.iter().flatten().enumerate().map(of_backend));
+        let mut upstreams = Map::from_iter(filters.of_backends.iter().flatten().enumerate().map(of_backend));
+        let retried = |codes| ("retried".to_owned(), json!({ "targets": ["http://a"], "retry_on": codes }));
+        upstreams.extend(self.of_upstreams.get("retry_on").map(retried));
         Ok(json!({ "routes": { "r": route }, "upstreams": upstreams }))
     }
 
@@ -219,7 +225,7 @@ impl RuleEffect {
         Ok(())
     }
 
-    fn read_timeouts(&mut self, timeouts: &TimeoutsSpec) -> Result<(), StatusFault> {
+    fn read_timeouts(&mut self, timeouts: &TimeoutsSpec, level: u32) -> Result<(), StatusFault> {
         let mut shortest = None;
         for text in [&timeouts.request, &timeouts.backend_request].into_iter().flatten() {
             let ms =
@@ -229,6 +235,24 @@ impl RuleEffect {
         if let Some(ms) = shortest.filter(|_| self.redirect.is_none()) {
             self.set("response_timeout", json!(format!("{ms}ms")));
             self.of_upstreams.extend((ms > IDLE_MS).then(|| ("idle_timeout".to_owned(), json!(format!("{ms}ms")))));
+        }
+        let total = timeouts.request.as_deref().and_then(milliseconds).filter(|ms| (1..TIMEOUT_MS_MAX).contains(ms));
+        let total = total.filter(|_| Feature::TotalTimeouts.is_at(level));
+        self.of_upstreams.extend(total.map(|ms| ("total_timeout".to_owned(), json!(format!("{ms}ms")))));
+        Ok(())
+    }
+
+    fn read_retry(&mut self, retry: &RetrySpec) -> Result<(), StatusFault> {
+        // The standard demands this of a gateway that retries at once.
+        if retry.backoff.as_deref().is_some_and(|backoff| milliseconds(backoff) != Some(0)) {
+            return Err(unsupported(
+                "retry.backoff is not supported, because a retry goes to another pod at once: remove it",
+            ));
+        }
+        let retries = retry.attempts.unwrap_or(1).min(RETRIES_MAX);
+        if retries > 0 {
+            self.of_upstreams.insert("retries".to_owned(), json!(retries));
+            self.of_upstreams.extend((!retry.codes.is_empty()).then(|| ("retry_on".to_owned(), json!(retry.codes))));
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! The CORS filter, as a route's `cors`. An empty list allows nothing in the standard, and everything in Quorate.
 
 use crate::spec::CorsFilter;
+use resources::document::OriginPattern;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
@@ -20,12 +21,16 @@ pub(crate) struct CorsRule {
 
 impl CorsRule {
     pub(super) fn new(filter: &CorsFilter) -> Self {
-        let (origins, headers) = (listed(&filter.allow_origins), listed(&filter.allow_headers));
+        // An origin can be listed with and without its default port.
+        let canonical = |text: &String| OriginPattern::new(text).map_or_else(|_| text.clone(), |it| it.to_string());
+        let origins = listed(&Vec::from_iter(filter.allow_origins.iter().map(canonical)));
+        let headers = listed(&filter.allow_headers);
         let or = |list: Vec<String>, harmless: &str| if list.is_empty() { json!([harmless]) } else { json!(list) };
         // With credentials, browsers read `*` as a name.
         let exposed = filter.expose_headers.iter().filter(|name| !filter.allow_credentials || *name != "*");
         let exposed = listed(&Vec::from_iter(exposed.cloned())).unwrap_or_else(|| vec!["*".to_owned()]);
-        let credentials = if origins.is_some() { "credentials" } else { "credentials_for_any_origin" };
+        let is_any = filter.allow_origins.iter().any(|text| OriginPattern::new(text).is_ok_and(|it| it.has_any_host()));
+        let credentials = if is_any { "credentials_for_any_origin" } else { "credentials" };
         let seconds = filter.max_age.unwrap_or(MAX_AGE_SECONDS).min(MAX_AGE_SECONDS_MAX);
         let fields = [
             Some(("origins", origins.map_or(json!(["*"]), |origins| or(origins, "https://none.invalid")))),

@@ -32,8 +32,8 @@ pub(super) struct RuleFilters<'a> {
 
 impl<'a> RuleFilters<'a> {
     pub(super) fn new(body: &'a RuleBody, kind: KubeKind) -> Result<Self, StatusFault> {
-        if body.retry.is_some() || body.session_persistence.is_some() {
-            return Err(unsupported("retry and sessionPersistence are not supported"));
+        if body.session_persistence.is_some() {
+            return Err(unsupported("sessionPersistence is not supported"));
         }
         if body.backend_refs.len() > BACKENDS_MAX {
             return Err(unsupported(format!("too many backends (maximum {BACKENDS_MAX})")));

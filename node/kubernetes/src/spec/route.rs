@@ -131,8 +131,16 @@ pub(crate) struct RuleBody {
     pub filters: Vec<FilterSpec>,
     pub backend_refs: Vec<ObjectReference>,
     pub timeouts: TimeoutsSpec,
-    pub retry: Option<IgnoredAny>,
+    pub retry: Option<RetrySpec>,
     pub session_persistence: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct RetrySpec {
+    pub codes: Vec<u16>,
+    pub attempts: Option<u64>,
+    pub backoff: Option<String>,
 }
 
 #[derive(Default, Deserialize)]

@@ -51,6 +51,8 @@ fn requests_go_to_the_ready_pods_of_the_port() {
         set("shop/1", "a", &format!("{unready}, {{ addresses: [127.0.0.1] }}, {{ addresses: [169.254.0.1] }}")),
         ""
     );
+    assert_eq!(set("shop/1", "a", &leaving.replace("serving: true, ", "")), "10.0.0.3:8080");
+    assert_eq!(set("shop/1", "a", &leaving.replace("serving: true", "serving: false")), "");
     assert_eq!(set("shop/1", "a", &format!("{leaving}, {unready}")), "10.0.0.3:8080");
     assert_eq!(set("shop/6", "a", "{ addresses: ['fd00::1'] }"), "[fd00::1]:8080");
     assert_eq!(

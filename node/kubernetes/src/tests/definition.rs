@@ -29,6 +29,11 @@ fn the_definition_has_the_names_fields_and_types_of_the_code() {
         [kind.group(), kind.version(), kind.kind(), kind.plural()]
     );
     let all = example(spec::field(&definition, "/spec/versions/0/schema/openAPIV3Schema/properties/spec"));
+    let root = "/spec/versions/0/schema/openAPIV3Schema";
+    let lists = ["limits", "targetRefs"].map(|list| format!("{root}/properties/spec/properties/{list}/items"));
+    for place in [root.to_owned(), format!("{root}/properties/spec")].into_iter().chain(lists) {
+        assert_eq!(spec::field(&definition, &place)["x-kubernetes-preserve-unknown-fields"], true, "{place}");
+    }
     // The code rejects an unknown field, and writes each of its own.
     assert_eq!(json!(spec::decode::<GuardSpec>(&all).unwrap()), all);
 }

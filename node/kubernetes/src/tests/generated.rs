@@ -184,7 +184,7 @@ fn bad_objects() -> Vec<Value> {
     let filter = |kind: &str, settings: &str| rule(&format!("filters: [{{ type: {kind}, {settings} }}]"));
     let rules = [
         "7".to_owned(),
-        rule("retry: { attempts: 2 }"),
+        rule("retry: { backoff: 1s }"),
         rule("timeouts: { request: soon }"),
         filter("CORS", "cors: { allowOrigins: [none] }"),
         filter("ExtensionRef", "extensionRef: { group: quorate.dev, kind: RouteGuard, name: bad }"),
@@ -254,7 +254,27 @@ const NEIGHBOURS: &str = "
   spec:
     parentRefs: [{ name: edge, namespace: shop }]
     rules: [{ backendRefs: [{ name: a, port: 80 }] }]
+- kind: RouteGuard
+  metadata: { name: t, namespace: bank }
+  spec:
+    authenticate: [api_key]
+    targetRefs: [{ group: gateway.networking.k8s.io, kind: HTTPRoute, name: vault }]
 ";
+
+/// The target of the guard `bank/t`.
+const VAULT: &str = "{ hostnames: [a.x.com], rules: [{ matches: [{ path: { value: /vault } }], backendRefs: [{ name: a, port: 80 }] }] }";
+
+/// The object with each text of its `spec` misspelt.
+fn misspellings(object: &Value) -> Vec<Value> {
+    let text = object["spec"].to_string();
+    let ends = text.match_indices('"').skip(1).step_by(2);
+    let misspelt = |(at, _)| {
+        let mut copy = object.clone();
+        copy["spec"] = serde_json::from_str(&format!("{}x{}", &text[..at], &text[at..])).unwrap();
+        copy
+    };
+    ends.map(misspelt).collect()
+}
 
 #[test]
 #[ignore = "generated"]
@@ -271,10 +291,13 @@ fn a_fault_in_one_namespace_changes_no_response_of_another() {
             Some((alone.decide_on("edge+80", &request), request)).filter(|(decision, _)| decision.starts_with("shop."))
         };
         let won = BTreeMap::from_iter((0..200).filter_map(request).map(|(decision, request)| (request, decision)));
-        world.apply(NEIGHBOURS);
+        world.apply(NEIGHBOURS).route("bank/vault", VAULT).settle();
         let kind = KubeKind::ALL.into_iter().find(|kind| object["kind"] == kind.kind()).unwrap();
         let key = key(kind, &format!("bank/{}", object["metadata"]["name"].as_str().unwrap()));
-        let mistakes = closing::mistakes(object).into_iter().map(|it| (it, false));
+        let is_guard = kind == KubeKind::RouteGuard;
+        let mistakes =
+            closing::mistakes(object).into_iter().chain(misspellings(object).into_iter().filter(|_| is_guard));
+        let mistakes = mistakes.map(|it| (it, false));
         for (fault, is_rejected) in mistakes.chain([false, true].map(|is_rejected| (object.clone(), is_rejected))) {
             world.put(fault.clone());
             let rejection = ClusterRejection { message: "no".to_owned(), is_repeated: false };
@@ -284,6 +307,7 @@ fn a_fault_in_one_namespace_changes_no_response_of_another() {
                 assert_eq!(served.decide_on("edge+80", request), *decision, "{request} beside {fault}");
             }
             compared += won.len();
+            assert_ne!(served.decide_on("edge+80", "GET a.x.com/vault"), "bank.a", "{fault}");
             // Without its parent, the route is not this controller's.
             let parent = |it: &Value| {
                 ["name", "namespace"].map(|name| it.pointer(&format!("/spec/parentRefs/0/{name}")).cloned())

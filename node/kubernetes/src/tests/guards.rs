@@ -230,3 +230,33 @@ fn a_guard_covers_the_rules_of_its_targets_that_name_none() {
     assert_eq!(world.problems(RouteGuard, "lost"), ["ResolvedRefs/TargetNotFound", "Programmed/TargetNotFound"]);
     world.apply(&target("bank", "own", "HTTPRoute", "x", "none")).settle().expect(&[("GET h/bank", "500")]);
 }
+
+#[test]
+fn a_guard_keeps_its_last_targets_while_one_is_missing_or_unreadable() {
+    let mut world = world();
+    let naming = |name: &str| format!("targetRefs: [{{ kind: HTTPRoute, name: {name} }}]");
+    world.guard(&naming("x")).expect(&[("GET h/", "shop.a guarded")]);
+    for (spec, expected) in [
+        (naming("typo"), "shop.a guarded"),
+        (naming("x").replace("HTTP", "GRPC"), "shop.a guarded"),
+        (naming("x").replace("targetRefs", "tagretRefs"), "500"),
+        (naming("other-typo"), "shop.a guarded"),
+    ] {
+        // A restarted controller has only the objects.
+        world.translator = GatewayTranslator::default();
+        world.guard(&spec).expect(&[("GET h/", expected)]);
+        assert_ne!(world.problems(RouteGuard, "g"), [""; 0], "{spec}");
+    }
+    world.route("y", "rules: [{ matches: [{ path: { value: /y } }], backendRefs: [{ name: b, port: 80 }] }]");
+    world.guard(&naming("y")).expect(&[("GET h/", "shop.a"), ("GET h/y", "shop.b guarded")]);
+    world.guard("").expect(&[("GET h/y", "shop.b")]);
+}
+
+#[test]
+fn a_kept_target_yields_to_a_guard_that_names_it() {
+    let mut world = world();
+    world.guard("authenticate: [none], targetRefs: [{ kind: HTTPRoute, name: x }]");
+    world.apply("[{ kind: RouteGuard, metadata: { name: h }, spec: { targetRefs: [{ kind: HTTPRoute, name: x }] } }]");
+    let served = world.guard("authenticate: [none], targetRefs: [{ kind: HTTPRoute, name: later }]");
+    served.expect(&[("GET h/", "shop.a guarded")]);
+}
