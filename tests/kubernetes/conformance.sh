@@ -8,7 +8,7 @@
 # Needs Go, and what cluster.sh needs.
 set -euo pipefail
 
-VERSION=v1.6.1
+VERSION=v1.7.1
 STANDARD=sigs.k8s.io/gateway-api
 # A documentation range, which only this cluster's kube-proxy serves.
 ALLOWED_NETWORK=192.0.2.0/24
@@ -24,14 +24,15 @@ mkdir -p "$cache"
 inside() { tests/kubernetes/cluster.sh run "$@"; }
 module_folder() { go -C "$cache" mod download -json "$1@$VERSION" | jq --exit-status --raw-output .Dir; }
 
-# The suite's go.mod points at the standard by a relative path, which a downloaded module lacks.
+# The suite's go.mod points at the standard by a relative path, which a downloaded module lacks. It also names the
+# version of the module with the backend.
 build_suite() {
   local options=(-modfile "$cache/suite.mod" -mod=mod)
   cat "$suite/go.mod" >"$cache/suite.mod"
   cat "$suite/go.sum" >"$cache/suite.sum"
   go mod edit -replace "$STANDARD=$STANDARD@$VERSION" "$cache/suite.mod"
   export CGO_ENABLED=0
-  go -C "$suite" build "${options[@]}" -o "$cache/echo-basic" ./echo-basic
+  go -C "$suite" build "${options[@]}" -o "$cache/echo-basic" "$STANDARD-conformance-images/echo-basic"
   go -C "$suite" test "${options[@]}" -vet=off -c -o "$cache/suite"
 }
 
@@ -79,10 +80,9 @@ install_chart >/dev/null
 
 # Some tests wait for all Gateways, including the invalid ones of tests that have not had their turn. So all run at once.
 status=0
-inside "$cache/suite" -test.run '^TestConformance$' -test.v -test.parallel 32 -test.timeout 30m --gateway-class=quorate \
+inside "$cache/suite" -test.run '^TestConformance$' -test.v -test.parallel 64 -test.timeout 30m --gateway-class=quorate \
   --usable-address="${ALLOWED_NETWORK%0/*}7" --unusable-address=198.51.100.7 --cleanup-base-resources=false "$@" >"$log" 2>&1 || status=$?
 
-# The suite's own report counts a failed parallel test as passed, so only the log and the exit status count.
 grep '^    --- FAIL: ' "$log" || true
 echo "$(count PASS) passed, $(count FAIL) failed, $(count SKIP) of other features skipped. The log is $log."
 ((status == 0 && $(count FAIL) == 0 && $(count PASS) > 0))

@@ -11,10 +11,10 @@ import kube
 from objects import ECHO_IMAGE, GROUP, echo, named
 from trial import api, put
 
-STANDARD = "https://raw.githubusercontent.com/kubernetes-sigs/gateway-api/v1.6.1/config/crd/standard"
+STANDARD = "https://raw.githubusercontent.com/kubernetes-sigs/gateway-api/v1.7.1/config/crd/standard"
 KINDS = ["gatewayclasses", "gateways", "grpcroutes", "httproutes", "referencegrants"]
 # Of the files of KINDS, joined in that order.
-STANDARD_SHA256 = "ba80765cd2fb53541acf23186e3864305de7757c8643abed068d294a81030859"
+STANDARD_SHA256 = "ee7a1392523515668ffa852725a896fca5a6a058842c17fc25caac1bd194ed46"
 NAMESPACES = {"shop": None, "depot": {"tier": "storage"}, "guest": None}
 # As in the guide, whose installation the other cases go on to use.
 NAMESPACE = "gateway"
