@@ -1,6 +1,7 @@
 //! What the operator tells an import because the configuration does not say it.
 
 use crate::{
+    ChartValues,
     ImportSource::{Apisix, GatewayApi, Htpasswd, Kong, Nginx, Openapi, Traefik},
     draft::Draft,
     remark::RemarkKind,
@@ -47,6 +48,10 @@ pub struct ImportChoices {
     #[arg(long, value_name = "NAME")]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub site: Option<String>,
+    /// Gateway API: the values of the Helm chart, which say what a Gateway may ask of its Service. [default: allow all,
+    /// and name the values that the chart needs]
+    #[arg(long, value_name = "FILE", value_parser = crate::command::chart_values)]
+    pub values: Option<ChartValues>,
 }
 
 /// How APISIX chose a route.
@@ -77,6 +82,7 @@ impl ImportChoices {
             role,
             unique_names,
             site,
+            values,
         } = self;
         let source = draft.source;
         let mut say = |message: String| draft.remarks.push(draft.remark(RemarkKind::Changed, 0, message));
@@ -89,6 +95,7 @@ impl ImportChoices {
             ("--role", role.is_some(), &[Htpasswd]),
             ("--site", site.is_some(), &[Kong, Apisix, Nginx, Traefik, Openapi]),
             ("--router", router.is_some(), &[Apisix]),
+            ("--values", values.is_some(), &[GatewayApi]),
         ] {
             if is_given && !sources.contains(&source) {
                 say(format!("{flag} has no effect on an import from {source}: leave it out"));

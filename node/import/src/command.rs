@@ -4,7 +4,7 @@
 mod secrets;
 
 use crate::{
-    ImportChoices, ImportSite, ImportSource, TEXT_BYTES_MAX, Translation,
+    ChartValues, ImportChoices, ImportSite, ImportSource, TEXT_BYTES_MAX, Translation,
     nginx::is_match,
     remark::{self, Remark},
     translate_with, variables,
@@ -124,6 +124,13 @@ pub fn run(options: &ImportOptions) -> Result<String, ImportError> {
             .map_err(|error| ImportError::File(PathBuf::from("standard output"), error))?,
     }
     Ok(units::text::escaped(&report(options, &translation)).into_owned())
+}
+
+/// Reads the file of `--values`.
+pub(crate) fn chart_values(file: &str) -> Result<ChartValues, String> {
+    let most = u64::try_from(TEXT_BYTES_MAX).unwrap_or(u64::MAX);
+    let text = text_file::open(Path::new(file), most).map_err(|error| error.to_string())?;
+    ChartValues::read(file, &text).map_err(|error| listed(&[error]))
 }
 
 /// Reads the named environment variables. A line break in a value would move the line numbers of remarks.

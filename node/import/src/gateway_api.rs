@@ -2,12 +2,17 @@
 //! module reads the documents, keeps secrets out of the result, and turns the statuses into remarks.
 
 mod attached;
+mod fields;
+mod foreign;
+mod values;
+
+pub use values::ChartValues;
 
 use crate::{
     CarriedSecret, Remark, RemarkKind, Translation, budget, draft::Draft, mistake, remark, secret, settle::comment,
     yaml,
 };
-use attached::is_foreign_policy;
+use attached::PolicyReach;
 use kubernetes::{
     CONTROLLER_NAME, Enforcement, GatewayTranslation, GatewayTranslator, KubeKind, KubeObjects, ObjectKey,
     ObjectStatus, PortLedger, TranslationInput, TranslationSettings,
@@ -19,19 +24,20 @@ use std::{collections::BTreeMap, fmt::Write};
 /// The manifests of a file.
 struct ManifestSet {
     draft: Draft,
+    settings: TranslationSettings,
     objects: KubeObjects,
     lines: BTreeMap<ObjectKey, u32>,
 }
 
 /// Translates a file. The draft only collects the remarks.
 pub fn translate(draft: Draft, text: &str) -> Result<Translation, Vec<Diagnostic>> {
-    let mut set = ManifestSet { draft, objects: KubeObjects::default(), lines: BTreeMap::new() };
+    let settings = draft.choices.values.as_ref().map(|values| values.0.clone()).unwrap_or_default();
+    let mut set = ManifestSet { draft, settings, objects: KubeObjects::default(), lines: BTreeMap::new() };
     let all = manifests(&set.draft.file, text)?;
-    let policies: Vec<Value> = all.iter().map(|(_, one)| one).filter(|one| is_foreign_policy(one)).cloned().collect();
-    for (line, mut manifest) in all {
-        let mut affordable = policies.iter().take_while(|_| set.draft.budget.spend(1, budget::ITEM_BYTES));
-        if KubeKind::of(&manifest).is_some() && affordable.any(|policy| attached::may_cover(policy, &manifest)) {
-            attached::close(&mut manifest);
+    let closed = set.review_foreign(&all);
+    for (at, (line, mut manifest)) in all.into_iter().enumerate() {
+        if closed.contains(&at) {
+            foreign::close(&mut manifest);
         }
         set.add(line, manifest);
     }
@@ -43,7 +49,7 @@ pub fn translate(draft: Draft, text: &str) -> Result<Translation, Vec<Diagnostic
     }
     let translation = GatewayTranslator::default().translate(&TranslationInput {
         objects: &set.objects,
-        settings: &TranslationSettings::default(),
+        settings: &set.settings,
         ports: &PortLedger::default(),
         rejected: &BTreeMap::new(),
         now: jiff::Timestamp::UNIX_EPOCH,
@@ -100,6 +106,14 @@ fn text_at<'v>(value: &'v Value, pointer: &str) -> &'v str {
     value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
+fn group_of(manifest: &Value) -> &str {
+    text_at(manifest, "/apiVersion").split_once('/').map_or("", |(group, _)| group)
+}
+
+fn namespace_of(manifest: &Value) -> &str {
+    Some(text_at(manifest, "/metadata/namespace")).filter(|name| !name.is_empty()).unwrap_or("default")
+}
+
 fn list_at<'v>(value: &'v Value, field: &str) -> &'v [Value] {
     value.get(field).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
@@ -112,12 +126,7 @@ impl ManifestSet {
     fn add(&mut self, line: u32, mut manifest: Value) {
         let label = format!("{} {}", text_at(&manifest, "/kind"), text_at(&manifest, "/metadata/name"));
         let Some(kind) = KubeKind::of(&manifest) else {
-            if is_foreign_policy(&manifest) {
-                let message = format!(
-                    "{label} is not imported: give the routes that it covers a RouteGuard, and import again without it"
-                );
-                self.say(RemarkKind::Exposed, line, &message);
-            } else if text_at(&manifest, "/apiVersion").contains("networking.") {
+            if PolicyReach::of(&manifest).is_none() && group_of(&manifest).contains("networking.") {
                 self.say(RemarkKind::Missing, line, &format!("{label}: this kind is not supported"));
             }
             return;
@@ -132,6 +141,13 @@ impl ManifestSet {
             let message = format!("{label}: the value of {name} looks like a secret, so it is not imported");
             self.say(RemarkKind::Missing, line, &message);
         }
+        if kind == KubeKind::GatewayClass && manifest.pointer("/spec/parametersRef").is_some() {
+            let message = format!(
+                "{label}: its parameters are not imported, and may keep its Gateways internal: compare them with the \
+                 chart's controller.service"
+            );
+            self.say(RemarkKind::Missing, line, &message);
+        }
         // Every class counts as ours, and requests go to Services.
         if matches!(kind, KubeKind::GatewayClass | KubeKind::EndpointSlice) {
             return;
@@ -143,6 +159,9 @@ impl ManifestSet {
             let metadata = json!({ "name": text_at(&manifest, "/spec/gatewayClassName") });
             let class = json!({ "metadata": metadata, "spec": { "controllerName": CONTROLLER_NAME } });
             self.objects.insert(KubeKind::GatewayClass, &class);
+            if self.draft.choices.values.is_none() {
+                self.assume_values(line, &manifest);
+            }
         }
         let namespace = ObjectKey { kind: KubeKind::Namespace, namespace: String::new(), name: key.namespace.clone() };
         if self.objects.generation(&namespace).is_none() {
@@ -169,6 +188,8 @@ impl ManifestSet {
                 let listener = part.get("name").map(|name| format!(", listener {name}")).unwrap_or_default();
                 for condition in list_at(part, "conditions").iter().filter(|it| !text_at(it, "/message").is_empty()) {
                     let kind = match (text_at(condition, "/type"), text_at(condition, "/reason")) {
+                        // The route has a remark that names the real cause.
+                        _ if text_at(condition, "/message").contains(foreign::MISSING_GUARD) => continue,
                         (_, "Shadowed") => RemarkKind::Changed,
                         (_, "AddressNotUsable") => kind,
                         // These two only repeat the others, or describe a cluster.

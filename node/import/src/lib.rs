@@ -48,6 +48,7 @@ mod yaml;
 pub use choices::{ApisixRouter, DefaultAuth, ImportChoices};
 pub use credentials::CarriedSecret;
 pub use draft::ImportSite;
+pub use gateway_api::ChartValues;
 pub use remark::{Remark, RemarkKind};
 
 use draft::Draft;

@@ -7,6 +7,7 @@ mod counters;
 mod defaults;
 mod error_pages;
 mod exposure;
+mod gateway_api;
 mod idioms;
 mod in_flight;
 mod large;
