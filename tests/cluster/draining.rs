@@ -263,6 +263,23 @@ fn a_node_that_stops_loses_no_request() {
     }
 }
 
+#[test]
+#[ignore = "tools"]
+fn grpc_streams_pass_through_the_shipped_haproxy_file() {
+    let service = grpc::Service::start();
+    let cluster = Cluster::start_with(3, &[PATIENT]);
+    let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };
+    cluster.apply_example(&service.url());
+    cluster.ctl().apply(&format!(
+        "upstreams: {{ services: {{ targets: ['{}'], protocol: http2 }} }}
+routes: {{ services: {{ paths: ['/quorate.peer.v1.Raft/{{method}}'], upstream: services, policies: off }} }}",
+        service.url(),
+    ));
+    let key = text(&cluster.ctl().json(["keys", "create", "--consumer", "acme"]), "key").to_owned();
+    let mut caller = grpc::Caller::new(&balancer.address, &key);
+    eventually("a stream passes in both directions", || caller.converse());
+}
+
 /// Restarts nodes and backends one at a time under every kind of traffic that the gateway supports. HAProxy retries
 /// only refused connections, so a missing response fails the test. A stream may end only as its protocol specifies.
 #[test]
