@@ -60,10 +60,11 @@ async fn make(session: &Session, new: &NewJoinToken) -> Result<CommandOutput, Fa
             if new.learner { ", as a learner" } else { "" },
         ),
     };
-    let people = vec![Block::Text(format!("{}\n", reply.token)), Block::Text(good_for)];
+    // Standard output has only the token, so that a script can capture it.
+    let people = vec![Block::Text(reply.token.clone())];
     let notices = written.notices();
     let data = Data { token: reply.token, id: reply.id, expires_at: moment::text(reply.expires_at_ms), written };
-    Ok(CommandOutput::new(data, people).with_notices(notices))
+    Ok(CommandOutput::new(data, people).with_notices([good_for]).with_notices(notices))
 }
 
 async fn list(session: &Session) -> Result<CommandOutput, Failure> {
