@@ -238,7 +238,7 @@ impl Provider {
             ResourceType::Document(kind) => self.plan_document(kind, prior, proposed, private).await,
             ResourceType::Set => set::plan(self.session()?, prior, proposed).await,
             ResourceType::Key => {
-                let planned = plan(key::ATTRIBUTES, prior, proposed, private);
+                let planned = plan_update(key::ATTRIBUTES, &key::UPDATED_IN_PLACE, prior, proposed, private);
                 if !planned.replace.is_empty() {
                     self.planned_keys.revoke(text(prior, "id"));
                 }
@@ -246,13 +246,7 @@ impl Provider {
             }
             ResourceType::LimitOverride => limit_override::plan(prior, proposed),
             ResourceType::Operator => {
-                let adopt = |state, name: &&'static str| with(state, name, get(&proposed, name).clone());
-                let updated = if prior.is_nil() {
-                    Value::Nil
-                } else {
-                    operator::UPDATED_IN_PLACE.iter().fold(prior.clone(), adopt)
-                };
-                Ok(plan(operator::ATTRIBUTES, &updated, proposed, private))
+                Ok(plan_update(operator::ATTRIBUTES, &operator::UPDATED_IN_PLACE, prior, proposed, private))
             }
             ResourceType::Secret => {
                 if prior.is_nil() {
@@ -277,7 +271,8 @@ impl Provider {
             }
             // Any other update in place only records another spelling, or configured attributes of an imported resource that
             // the cluster does not report.
-            ResourceType::Key | ResourceType::Operator if !prior.is_nil() => Ok(ProviderResponse::state(planned)),
+            ResourceType::Operator if !prior.is_nil() => Ok(ProviderResponse::state(planned)),
+            ResourceType::Key if !prior.is_nil() => key::update(session, prior, planned).await,
             ResourceType::Key => key::create(session, planned).await,
             ResourceType::LimitOverride => limit_override::set(session, planned).await,
             ResourceType::Operator => operator::create(session, planned).await,
@@ -343,6 +338,18 @@ impl Provider {
             ResourceType::Settings => settings::import(session).await,
         }
     }
+}
+
+/// Plans a resource that any change replaces, except one of the attributes `in_place`.
+fn plan_update(
+    attributes: &[Attribute],
+    in_place: &[&str],
+    prior: &Value,
+    proposed: Value,
+    private: &[u8],
+) -> ProviderResponse {
+    let updated = in_place.iter().fold(prior.clone(), |state, name| with(state, name, get(&proposed, name).clone()));
+    plan(attributes, &updated, proposed, private)
 }
 
 /// Plans an immutable resource: any change replaces it.
@@ -437,25 +444,21 @@ mod tests {
     }
 
     #[test]
-    fn the_order_of_scopes_does_not_replace_a_key() {
+    fn the_order_of_scopes_is_no_change() {
         let configured = object([("scopes", list(&["write", "read"]))]);
         assert_eq!(told(configured.clone(), "scopes", list(&["read", "write"])), configured);
-        let replaced = |scopes: &[&str]| {
-            plan(key::ATTRIBUTES, &object([("scopes", list(scopes))]), configured.clone(), b"").replace
-        };
-        assert!(replaced(&["read", "write"]).is_empty());
-        assert_eq!(replaced(&["read"]), ["scopes"]);
-        assert_eq!(replaced(&["admin", "read", "write"]), ["scopes"]);
+        assert_eq!(told(configured, "scopes", list(&["read"])), object([("scopes", list(&["read"]))]));
     }
 
     #[test]
-    fn an_imported_key_is_replaced_if_it_lacks_the_configured_scopes() {
+    fn an_imported_key_is_replaced_only_for_another_consumer() {
         let imported = object([("scopes", Value::Nil), ("lasts", Value::Nil)]);
         let replaced = |name: &str, value: Value| {
-            plan(key::ATTRIBUTES, &imported, with(imported.clone(), name, value), IMPORTED).replace
+            let proposed = with(imported.clone(), name, value);
+            plan_update(key::ATTRIBUTES, &key::UPDATED_IN_PLACE, &imported, proposed, IMPORTED).replace
         };
-        assert_eq!(replaced("scopes", list(&["read"])), ["scopes"]);
-        assert!(replaced("scopes", list(&[])).is_empty());
+        assert_eq!(replaced("consumer", "other".into()), ["consumer"]);
+        assert!(replaced("scopes", list(&["read"])).is_empty());
         assert!(replaced("lasts", "90d".into()).is_empty());
     }
 }

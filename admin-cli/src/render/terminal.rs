@@ -88,8 +88,8 @@ impl Tone {
     pub fn of_state(state: &str) -> Self {
         match state {
             "active" | "applied" | "create" | "healthy" | "ok" | "yes" => Self::Good,
-            "adopt" | "degraded" | "outdated" | "pending" | "rotating" | "serving_isolated" | "slow" | "update"
-            | "warning" => Self::Warning,
+            "adopt" | "degraded" | "outdated" | "paused" | "pending" | "rotating" | "serving_isolated" | "slow"
+            | "update" | "warning" => Self::Warning,
             "critical" | "delete" | "ejected" | "error" | "expired" | "failing" | "no" | "no response" | "revoked" => {
                 Self::Bad
             }

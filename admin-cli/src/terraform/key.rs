@@ -1,17 +1,21 @@
 //! `quorate_key`: an API key. Its secret is stored in Terraform's state, marked as sensitive. A revoked or expired key
 //! counts as deleted, so the next apply creates a new one.
 
-use super::{IMPORTED, told};
+use super::{IMPORTED, is_same, refused, told};
 use crate::exit::Failure;
+use crate::keys::edit;
 use crate::session::Session;
 use crate::{duration, moment};
 use proto::admin::keys_client::KeysClient;
 use proto::admin::{CreateKeyRequest, KeyInfo, RevokeKeyRequest, ShowKeyRequest};
-use terraform::value::{object, text, texts, with};
+use terraform::value::{get, object, text, texts, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// The description in the provider's schema.
-pub const DESCRIPTION: &str = "An API key of a consumer. Any change replaces the key.";
+pub const DESCRIPTION: &str = "An API key of a consumer. Another consumer or lifetime replaces the key.";
+
+/// The attributes that change without a new secret.
+pub const UPDATED_IN_PLACE: [&str; 3] = ["name", "scopes", "paused"];
 
 const fn attribute(
     name: &'static str,
@@ -33,6 +37,12 @@ pub const ATTRIBUTES: &[Attribute] = &[
         AttributeSource::OptionalInConfiguration,
         "How long it is valid: `90d`. Without it, until it is revoked.",
     ),
+    attribute(
+        "paused",
+        "\"bool\"",
+        AttributeSource::OptionalInConfiguration,
+        "Whether the key is paused. Without it, a pause from outside Terraform stays.",
+    ),
     attribute("id", "\"string\"", AttributeSource::Provider, "The id of the key in the cluster."),
     Attribute {
         is_sensitive: true,
@@ -46,7 +56,7 @@ pub const ATTRIBUTES: &[Attribute] = &[
     attribute("expires_at", "\"string\"", AttributeSource::Provider, "When the key expires."),
 ];
 
-/// Whether a key is accepted.
+/// Whether a key is accepted, or would be once it is resumed.
 pub fn is_valid(key: &KeyInfo) -> bool {
     !["revoked", "expired"].contains(&key.state.as_str())
 }
@@ -61,6 +71,9 @@ async fn find(session: &Session, id: &str) -> Result<Option<KeyInfo>, Failure> {
 }
 
 fn with_info(state: Value, key: KeyInfo) -> Value {
+    // An apply must not undo an operator's pause, unless the configuration says so.
+    let is_managed = !get(&state, "paused").is_nil();
+    let state = if is_managed { with(state, "paused", (!key.paused_by.is_empty()).into()) } else { state };
     let state = told(state, "consumer", key.consumer.into());
     let state = told(state, "name", key.name.into());
     let state = told(state, "scopes", key.scopes.into_iter().map(Value::from).collect::<Vec<_>>().into());
@@ -98,11 +111,35 @@ pub async fn create(session: &Session, planned: Value) -> Result<ProviderRespons
     let made = session.client.write(&check, call).await?;
     let state = with(planned, "id", made.id.into());
     let state = with(state, "key", made.key.into());
-    Ok(ProviderResponse::state(with(
-        state,
-        "expires_at",
-        moment::text(made.expires_at_ms).map_or(Value::Nil, Value::from),
-    )))
+    let state = with(state, "expires_at", moment::text(made.expires_at_ms).map_or(Value::Nil, Value::from));
+    if get(&state, "paused").as_bool() == Some(true) {
+        let paused = edit::set_paused(session, text(&state, "id"), true).await;
+        if let Err(failure) = paused {
+            // The key exists, so the state must have it.
+            return Ok(refused(with(state, "paused", false.into()), Vec::new(), failure));
+        }
+    }
+    Ok(ProviderResponse::state(state))
+}
+
+/// Sets the attributes of [`UPDATED_IN_PLACE`]. A pause comes first and a resumption last, so a failure between the
+/// calls leaves no key with more access than either state gives it.
+pub async fn update(session: &Session, prior: &Value, planned: Value) -> Result<ProviderResponse, Failure> {
+    let id = text(prior, "id");
+    let (was_paused, is_paused) = (get(prior, "paused").as_bool(), get(&planned, "paused").as_bool());
+    if is_paused == Some(true) && was_paused != Some(true) {
+        edit::set_paused(session, id, true).await?;
+    }
+    let differs = |name: &str| !is_same(get(prior, name), get(&planned, name));
+    let name = differs("name").then(|| text(&planned, "name").to_owned());
+    let scopes = differs("scopes").then(|| texts(&planned, "scopes"));
+    if name.is_some() || scopes.is_some() {
+        edit::update(session, id, name, scopes).await?;
+    }
+    if is_paused != Some(true) && is_paused != was_paused && was_paused != Some(false) {
+        edit::set_paused(session, id, false).await?;
+    }
+    Ok(ProviderResponse::state(planned))
 }
 
 /// Revokes the key on every node. Returns the cluster's notices, such as that of credit which the key had left.
@@ -123,6 +160,7 @@ pub async fn import(session: &Session, id: &str) -> Result<ProviderResponse, Fai
         ("name", nothing()),
         ("scopes", nothing()),
         ("lasts", nothing()),
+        ("paused", nothing()),
         ("id", id.into()),
         ("key", nothing()),
         ("expires_at", nothing()),

@@ -14,7 +14,7 @@ mod teams;
 mod token;
 
 pub use anonymous::presents_nothing;
-pub use api_key::{KeyCache, UsedKey, accepts_canary};
+pub use api_key::{KeyCache, UsedKey, accepts_canary, key_rejection};
 pub use client_certificate::ClientCertificate;
 pub use spare::take_credentials;
 pub use subprotocol::remove_subprotocol_token;
@@ -552,7 +552,8 @@ impl CredentialRef {
     pub fn renewed(&self, view: &View, now: Wall) -> Option<Self> {
         match self {
             Self::Key { key, shown } => {
-                let key = view.registry.keys.get(&key.id)?;
+                // The request was admitted with all of its scopes, and its upstream may have been told of them.
+                let key = view.registry.keys.get(&key.id).filter(|current| !current.lacks_scopes_of(key))?;
                 api_key::check(view, key, Some(&shown.hash), || now).ok().map(|identity| identity.credential)
             }
             Self::Token { known, names_consumer } => {

@@ -39,7 +39,7 @@ pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
     API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KeyCache,
     KnownToken, Presented, ProvenCaller, ProvenCredential, TokenCache, UsedKey, accepts_canary, credential_headers,
-    is_caller_of, presents_nothing, remove_subprotocol_token, take_credentials,
+    is_caller_of, key_rejection, presents_nothing, remove_subprotocol_token, take_credentials,
 };
 pub use impact::{
     AccessDifference, AccessImpact, RequestMove, RollbackStates, access_impact, affects_route, request_moves,

@@ -11,10 +11,9 @@ use crate::{
     identify::{Caller, CredentialRef, Identity},
     problem::{OAuthError, ProblemType, Rejection},
 };
-use data_encoding::HEXLOWER;
 use machine::{
     Name, View, Wall,
-    key::{KeyId, KeyOrigin, SecretHash},
+    key::{KeyId, KeyOrigin, KeyScope, SecretHash},
     resource::Kind,
     revocation::RevocableToken,
 };
@@ -40,8 +39,8 @@ pub struct ExchangeOptions {
 /// A credential that was exchanged for a token.
 #[derive(Clone, Debug)]
 pub(crate) enum ExchangeSource {
-    /// An API key and, if it can have several secrets, the fingerprint of the one that was presented.
-    Key(KeyId, Option<String>),
+    /// An API key, the fingerprint of the presented secret if the key can have several, and the token's scopes.
+    Key(KeyId, Option<u64>, Vec<KeyScope>),
     /// A token of this issuer.
     Token(Name, RevocableToken),
     /// The consumer that an exchanged token identified.
@@ -155,7 +154,7 @@ fn sources(identity: &Identity, issuer: &IssuerSettings) -> Option<Vec<Value>> {
     for credential in identity.credential.each() {
         let (mut source, earlier, is_origin) = match credential {
             CredentialRef::Key { key, shown } => {
-                let secret = (key.origin == KeyOrigin::Issued).then(|| fingerprint(&shown.hash));
+                let secret = (key.origin == KeyOrigin::Issued).then(|| format!("{:016x}", fingerprint(&shown.hash)));
                 (json!({ "key": key.id.to_string(), "secret": secret }), None, true)
             }
             CredentialRef::Token { known, .. } => {
@@ -192,8 +191,8 @@ fn names_consumers(issuer: &IssuerSettings) -> bool {
 }
 
 /// Distinguishes the secrets of a key. A secret has 256 random bits, so a truncated hash reveals nothing about it.
-fn fingerprint(secret: &SecretHash) -> String {
-    HEXLOWER.encode(Sha256::digest(secret.0).get(..8).unwrap_or_default())
+fn fingerprint(secret: &SecretHash) -> u64 {
+    Sha256::digest(secret.0).first_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 
 impl ExchangeSource {
@@ -204,7 +203,8 @@ impl ExchangeSource {
     pub(crate) fn read(claims: &TokenClaims) -> Result<Vec<Self>, ()> {
         let Some(sources) = claims.get(SOURCES) else { return Ok(Vec::new()) };
         let entries = sources.as_array().ok_or(())?;
-        let mut sources: Vec<Self> = entries.iter().map(Self::of).collect::<Option<_>>().ok_or(())?;
+        let mut sources: Vec<Self> =
+            entries.iter().map(|entry| Self::of(entry, claims)).collect::<Option<_>>().ok_or(())?;
         for (consumer, roles) in entries.iter().filter_map(|entry| entry.get("consumer").zip(entry.get("roles"))) {
             let (consumer, roles) = serde_json::from_value(json!([consumer, roles])).map_err(drop)?;
             sources.push(Self::Roles(consumer, roles));
@@ -217,10 +217,17 @@ impl ExchangeSource {
         Ok(sources)
     }
 
-    fn of(source: &Value) -> Option<Self> {
+    fn of(source: &Value, claims: &TokenClaims) -> Option<Self> {
         let text = |name: &str| source.get(name).and_then(Value::as_str);
         if let Some(id) = text("key") {
-            return Some(Self::Key(id.parse().ok()?, text("secret").map(str::to_owned)));
+            let secret = text("secret").map(|digits| u64::from_str_radix(digits, 16)).transpose().ok()?;
+            // No exchange adds a scope, so all of the token's came from this key.
+            let scopes = claims.get("scope").and_then(Value::as_str).unwrap_or_default().split_whitespace();
+            return Some(Self::Key(
+                id.parse().ok()?,
+                secret,
+                scopes.map(KeyScope::new).collect::<Result<_, _>>().ok()?,
+            ));
         }
         let issuer = Name::new(text("issuer")?).ok()?;
         let issued_at = source.get("iat").and_then(Value::as_u64).map(Wall);
@@ -230,20 +237,20 @@ impl ExchangeSource {
 
     /// When the key's secret expires. A rotation can set that after the exchange.
     pub(crate) fn expires(&self, view: &View) -> Option<Wall> {
-        let Self::Key(id, shown) = self else { return None };
+        let Self::Key(id, shown, _) = self else { return None };
         let mut secrets = view.registry.keys.get(id)?.secrets();
-        secrets.find(|secret| shown.as_ref().is_none_or(|shown| fingerprint(&secret.hash) == *shown))?.not_after
+        secrets.find(|secret| shown.is_none_or(|shown| fingerprint(&secret.hash) == shown))?.not_after
     }
 
     /// Whether the credential is still valid.
     pub(crate) fn holds(&self, view: &View, now: Wall) -> bool {
         let registry = &view.registry;
         match self {
-            Self::Key(id, secret) => registry.keys.get(id).is_some_and(|key| {
-                let is_shown = |hash: &SecretHash| secret.as_ref().is_none_or(|secret| fingerprint(hash) == *secret);
+            Self::Key(id, secret, scopes) => registry.keys.get(id).is_some_and(|key| {
+                let is_shown = |hash: &SecretHash| secret.is_none_or(|secret| fingerprint(hash) == secret);
                 let is_in_force = key.secrets().any(|secret| !secret.has_ended(now) && is_shown(&secret.hash));
                 let is_enabled = registry.consumers.get(key.consumer()).is_some_and(|consumer| consumer.enabled);
-                key.revoked_at().is_none() && is_in_force && is_enabled
+                !key.is_blocked() && is_in_force && is_enabled && scopes.iter().all(|scope| key.has_scope(scope))
             }),
             Self::Token(issuer, token) => {
                 registry.document(Kind::Issuer, issuer).is_some() && !registry.is_token_revoked(token)

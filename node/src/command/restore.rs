@@ -13,6 +13,7 @@
 
 mod choice;
 mod erasures;
+mod keys;
 mod ledger;
 mod losses;
 mod operators;

@@ -1,7 +1,7 @@
 //! API keys, in `X-Api-Key` or `Authorization: Bearer` unless the resource file names other headers. The first of these
 //! headers that holds a value is the credential. For an invalid key the client always gets the same 401, so it cannot
-//! learn whether the key exists, is revoked, has expired or belongs to a disabled consumer. The access log records the
-//! reason.
+//! learn whether the key exists, is revoked or paused, has expired or belongs to a disabled consumer. The access log
+//! records the reason.
 
 use super::{API_KEY, Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified};
 use crate::{
@@ -150,12 +150,23 @@ pub fn accepts_canary(view: &View, text: &str, now: Wall) -> bool {
     key.id == credential.id() && valid_secret(key, Some(&credential.hash()), || now).is_ok()
 }
 
-/// The secret of `key` that was presented, unless the key is revoked or the secret has expired.
+/// Why a request with the key's current secret is rejected, whatever its consumer and its route.
+#[must_use]
+pub fn key_rejection(key: &Key, now: Wall) -> Option<Reason> {
+    valid_secret(key, None, || now).err()
+}
+
+/// The secret of `key` that was presented, unless the key is revoked or paused, or the secret has expired.
 fn valid_secret(key: &Key, shown: Option<&SecretHash>, now: impl FnOnce() -> Wall) -> Result<Secret, Reason> {
     let mut fitting = key.secrets().filter(|secret| shown.is_none_or(|shown| credential::same(shown, &secret.hash)));
     let Some(secret) = fitting.next() else { return Err(Reason::WrongSecret) };
-    if key.revoked_at().is_some() {
-        return Err(Reason::RevokedKey);
+    if key.is_blocked() {
+        return Err(match key.pause() {
+            None => Reason::RevokedKey,
+            // Resuming the key would not help.
+            Some(_) if secret.has_ended(now()) => Reason::ExpiredKey,
+            Some(_) => Reason::PausedKey,
+        });
     }
     if secret.not_after.is_some() && secret.has_ended(now()) {
         return Err(Reason::ExpiredKey);

@@ -327,8 +327,8 @@ impl KnownToken {
         let consumer = token.consumer.as_ref().and_then(|name| Name::new(name).ok());
         let revocable = OnceLock::new();
         // Unreadable sources are replaced by a key that does not exist, so the token is rejected.
-        let sources =
-            ExchangeSource::read(&token.claims).unwrap_or_else(|()| vec![ExchangeSource::Key(KeyId([0; 10]), None)]);
+        let sources = ExchangeSource::read(&token.claims)
+            .unwrap_or_else(|()| vec![ExchangeSource::Key(KeyId([0; 10]), None, Vec::new())]);
         let unmatched_in = AtomicU64::new(u64::MAX);
         Self {
             named: named(&token),

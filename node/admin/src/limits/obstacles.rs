@@ -11,7 +11,7 @@ use machine::{
     Name, Registry, Wall,
     allowance::BucketId,
     consumer::Consumer,
-    key::{KeyId, KeyOrigin, KeyState},
+    key::{KeyId, KeyOrigin},
     manual_suspension::SuspensionTarget,
     plan::SUBJECT_SEPARATOR,
     suspension::{Suspended, Suspension},
@@ -211,31 +211,34 @@ impl ConsumerSituation {
         let name = self.consumer.name.clone();
         let only = self.only_key.and_then(|id| registry.keys.get(&id));
         let keys = || registry.keys_of(&name).filter(|key| only.is_none_or(|only| only.id == key.id));
-        let (valid, mut invalid): (Vec<_>, Vec<_>) =
-            keys().partition(|key| matches!(key.state(now), KeyState::Active | KeyState::Rotating));
+        let (valid, mut invalid): (Vec<_>, Vec<_>) = keys().partition(|key| access::key_rejection(key, now).is_none());
         self.keys = valid.iter().take(KEYS_MAX).map(|key| (key.id, key.origin == KeyOrigin::Password)).collect();
         self.caveats.extend((valid.len() > KEYS_MAX).then(|| format!("Only {KEYS_MAX} of its keys were checked")));
-        invalid.sort_by_key(|key| Reverse(key.created_at()));
-        for key in invalid.iter().take(NAMED_MAX).filter(|_| !valid.is_empty()) {
-            let state = if key.state(now) == KeyState::Revoked { "is revoked" } else { "has expired" };
-            self.caveats.insert(format!("The key {} {state}, and gets 401", key.id));
+        // A key that can be resumed is the nearest remedy.
+        invalid.sort_by_key(|key| Reverse((key.state(now).is_live(), key.created_at())));
+        let mut rejected = invalid.iter().filter_map(|key| Some((key.id, access::key_rejection(key, now)?)));
+        for (id, reason) in rejected.clone().take(NAMED_MAX).filter(|_| !valid.is_empty()) {
+            self.caveats.insert(format!("{}, and gets 401", key_cause(id, reason)));
         }
+        let first = rejected.next().filter(|_| valid.is_empty());
         let is_locked_out = |to: &CallableRoute| !to.takes_others && self.usable_keys(to).next().is_none();
-        let (reason, cause) = match keys().max_by_key(|key| key.created_at()).map(|key| (key.id, key.state(now))) {
+        let (reason, cause) = match first {
             _ if !self.keys.is_empty() && (self.routes.is_empty() || !self.routes.iter().all(is_locked_out)) => return,
-            Some((id, KeyState::Revoked)) if self.keys.is_empty() => {
-                (Reason::RevokedKey, format!("The key {id} is revoked"))
-            }
-            Some((id, _)) if self.keys.is_empty() => (Reason::ExpiredKey, format!("The key {id} has expired")),
+            Some((id, reason)) => (reason, key_cause(id, reason)),
             // A customer that uses tokens needs no key.
             _ if self.routes.iter().any(|to| to.takes_others) => return,
-            Some(_) => (Reason::NoCredential, format!("No route that {name} may call takes this kind of key")),
+            None if !valid.is_empty() => {
+                (Reason::NoCredential, format!("No route that {name} may call takes this kind of key"))
+            }
             None => (Reason::NoCredential, format!("The consumer {name} has no key")),
         };
         let is_last = reason != Reason::NoCredential && only.is_none();
         let cause = if is_last { format!("{cause}, and {name} has no valid one") } else { cause };
         let needs_user = self.routes.iter().any(|to| to.takes_passwords) && !self.routes.iter().any(|to| to.takes_keys);
-        let command = format!("keys create --consumer {name}{}", if needs_user { " --basic-user USER" } else { "" });
+        let command = match first {
+            Some((id, Reason::PausedKey)) => format!("keys resume {id}"),
+            _ => format!("keys create --consumer {name}{}", if needs_user { " --basic-user USER" } else { "" }),
+        };
         if self.add(told(reason, 401, cause, &command), None, |to| to.takes_keys || to.takes_passwords) {
             self.set_certain(!self.routes.iter().any(|to| to.takes_others));
         }
@@ -334,6 +337,14 @@ fn by_rule(caller: &CallingOperator, reason: Reason, who: &Suspended, one: &Susp
     let id = caller.team.is_none().then_some(one.id);
     let by = id.map_or_else(|| "a rule".to_owned(), |_| format!("the rule {}", one.rule));
     suspension(reason, format!("The {} {who} is suspended by {by}", who.kind()), id, one.until)
+}
+
+fn key_cause(id: KeyId, reason: Reason) -> String {
+    match reason {
+        Reason::RevokedKey => format!("The key {id} is revoked"),
+        Reason::PausedKey => format!("The key {id} is paused"),
+        _ => format!("The key {id} has expired"),
+    }
 }
 
 /// `command` is without the program's name, and may be empty.

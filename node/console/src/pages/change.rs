@@ -2,7 +2,7 @@
 //! that has a revision is changed only if it is still at the previewed one. Rollbacks take the same two steps, in
 //! `history.rs`.
 
-use super::{PageContent, Visit, adjust, history, limits::CallerLimits, resource};
+use super::{PageContent, Visit, adjust, history, limits::CallerLimits, resource, support::items};
 use crate::{
     api::{ApiFailure, ReadAt, read, write},
     html::{Html, html},
@@ -10,8 +10,8 @@ use crate::{
 };
 use http::StatusCode;
 use proto::admin::{
-    LiftSuspensionRequest, ListSuspensionsRequest, RevokeKeyRequest, SetConsumerEnabledRequest, ShowKeyRequest,
-    Suspension, WriteResult,
+    LiftSuspensionRequest, ListSuspensionsRequest, PauseKeyRequest, ResumeKeyRequest, RevokeKeyRequest, ScopeList,
+    SetConsumerEnabledRequest, ShowKeyRequest, Suspension, UpdateKeyRequest, WriteResult,
 };
 use reasons::Reason;
 
@@ -42,7 +42,7 @@ pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
     };
     let random = request_random()?;
     let query: Vec<(&str, &str)> = proposed.query.iter().map(|(field, value)| (*field, value.as_str())).collect();
-    let carried = ["do", "id", "name"].into_iter().chain(adjust::FIELDS);
+    let carried = ["do", "id", "name", "scopes"].into_iter().chain(adjust::FIELDS);
     let carried: Html = carried.map(|field| hidden(field, visit.fields.get(field))).collect();
     let form = html!(
         "{}<p>{}</p>{}<form method=\"post\" action=\"/change\">{}{}{}{}<p class=\"actions\"><button class=\"danger\">{}</button>{}</p></form>",
@@ -88,12 +88,31 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
                 query: vec![("name", name)],
             }
         }
-        "revoke" => {
+        what @ ("revoke" | "pause" | "resume" | "update-key") => {
             let key = read(visit.admin.keys(ReadAt::Cluster).show(ShowKeyRequest { id: id.clone() })).await?;
+            let state = |to: &str| format!("-state: {}\n+state: {to}\n", key.state);
+            let line = |field: &str, from: &str, to: &str| match from == to {
+                true => format!(" {field}: {to}\n"),
+                false => format!("-{field}: {from}\n+{field}: {to}\n"),
+            };
+            let (verb, lines, consequence) = match what {
+                "revoke" => (
+                    "Revoke",
+                    state("revoked"),
+                    "Every node rejects the key once this is applied. This cannot be undone.",
+                ),
+                "pause" => ("Pause", state("paused"), "Every node rejects the key until it is resumed."),
+                "resume" => ("Resume", state("active"), "Every node accepts the key again."),
+                _ => {
+                    let scopes = line("scopes", &key.scopes.join(", "), &items(visit, "scopes").join(", "));
+                    let lines = format!("{}{scopes}", line("name", &key.name, &name));
+                    ("Change", lines, "If the key loses a scope, its requests in flight end.")
+                }
+            };
             Proposed {
-                title: format!("Revoke the key {id}"),
-                diff: format!(" key: {id}\n consumer: {}\n-state: {}\n+state: revoked\n", key.consumer, key.state),
-                consequence: "Every node rejects the key once this is applied. This cannot be undone.",
+                title: format!("{verb} the key {id}"),
+                diff: format!(" key: {id}\n consumer: {}\n{lines}", key.consumer),
+                consequence,
                 remaining: Html::default(),
                 revision: Some(key.revision),
                 path: "/keys",
@@ -159,10 +178,19 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
                 made,
             )
         }
-        "revoke" => {
-            let request = RevokeKeyRequest { write: options, id: id.clone() };
-            let made = write(visit.admin.keys(ReadAt::Cluster).revoke(request)).await;
-            (format!("The key {id} is revoked"), link("/keys", &[("id", &id)], "Back to the key"), made)
+        what @ ("revoke" | "pause" | "resume" | "update-key") => {
+            let mut keys = visit.admin.keys(ReadAt::Cluster);
+            let (state, made) = match what {
+                "revoke" => ("revoked", write(keys.revoke(RevokeKeyRequest { write: options, id: id.clone() })).await),
+                "pause" => ("paused", write(keys.pause(PauseKeyRequest { write: options, id: id.clone() })).await),
+                "resume" => ("resumed", write(keys.resume(ResumeKeyRequest { write: options, id: id.clone() })).await),
+                _ => {
+                    let scopes = Some(ScopeList { names: items(visit, "scopes") });
+                    let request = UpdateKeyRequest { write: options, id: id.clone(), name: Some(name), scopes };
+                    ("changed", write(keys.update(request)).await)
+                }
+            };
+            (format!("The key {id} is {state}"), link("/keys", &[("id", &id)], "Back to the key"), made)
         }
         what @ ("override" | "remove-override" | "grant" | "credit") => {
             let title = match what {

@@ -5,7 +5,8 @@ use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
     parts::{
-        ago, badge, button, choice, code, day, empty, facts, input, link, search, section, span, still, table, url,
+        ago, badge, button, choice, code, day, empty, facts, hidden, input, link, search, section, span, still, table,
+        url,
     },
 };
 use futures::future::{join_all, try_join_all};
@@ -23,8 +24,14 @@ const SORTS: [(&str, &str); 5] = [
     ("created", "Oldest first"),
     ("expires", "Earliest expiry"),
 ];
-const STATES: [(&str, &str); 5] =
-    [("", "any"), ("active", "active"), ("rotating", "rotating"), ("expired", "expired"), ("revoked", "revoked")];
+const STATES: [(&str, &str); 6] = [
+    ("", "any"),
+    ("active", "active"),
+    ("rotating", "rotating"),
+    ("paused", "paused"),
+    ("expired", "expired"),
+    ("revoked", "revoked"),
+];
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match visit.fields.get("id") {
@@ -94,7 +101,7 @@ pub(super) async fn of_consumer(visit: &Visit, consumer: &str) -> Html {
         let request = ListKeysRequest { consumer, state, limit: OF_CONSUMER_MAX, ..ListKeysRequest::default() };
         async move { read(visit.admin.keys(ReadAt::Here).list(request)).await }
     };
-    let replies = match try_join_all(["active", "rotating", "expired", "revoked"].map(of_state)).await {
+    let replies = match try_join_all(["active", "rotating", "paused", "expired", "revoked"].map(of_state)).await {
         Ok(replies) => replies,
         Err(trouble) => return section("keys", "Keys", &trouble.to_html()),
     };
@@ -183,6 +190,7 @@ fn state(state: &str) -> Html {
     match state {
         "active" => html!("Active"),
         "rotating" => html!("Active, rotating"),
+        "paused" => badge("warn", "Paused"),
         "expired" => badge("warn", "Expired"),
         "revoked" => badge("bad", "Revoked"),
         other => badge("idle", other),
@@ -213,13 +221,14 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
         ("Revoked", ago(key.revoked_at_ms, now)),
         ("Previous secret expires", ago(key.previous_expires_at_ms, now)),
     ]);
-    let revoke = match visit.operator.may_write && key.state != "revoked" {
-        true => button("/change", &[("do", "revoke"), ("id", &key.id)], "Revoke…"),
-        false => Html::default(),
-    };
+    let may_change = visit.operator.may_write && key.state != "revoked";
+    let change = |(what, text): (&str, &str)| button("/change", &[("do", what), ("id", &key.id)], text);
+    let pause = if key.paused_by.is_empty() { ("pause", "Pause…") } else { ("resume", "Resume…") };
+    let changes = may_change.then(|| html!("{}{}", change(pause), change(("revoke", "Revoke…"))));
+    let edit = may_change.then(|| still("edit", "Name and scopes", &edit_form(&key)));
     let history = url("/audit", &[("since", "all"), ("about", &key.id)]);
     let actions =
-        html!("<p class=\"actions\">{}<a class=\"button\" href=\"{}\">Who changed it</a></p>", revoke, history);
+        html!("<p class=\"actions\">{}<a class=\"button\" href=\"{}\">Who changed it</a></p>", changes, history);
     let why = html!(
         "<form class=\"filter\" method=\"post\" action=\"/explain\"><input type=\"hidden\" name=\"credential\" value=\"{}\">{}{}<button class=\"primary\">Explain</button></form>",
         key.id,
@@ -234,13 +243,25 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
     Ok(PageContent::titled(
         format!("Key {}", key.id),
         html!(
-            "{}{}{}{}",
+            "{}{}{}{}{}",
             limits.alerts(visit),
             section("about", "Access", &html!("{}{}", about, actions)),
             still("why", "Why is a request with this key rejected?", &why),
+            edit,
             limits.sections(visit)
         ),
     ))
+}
+
+/// The name of a password is its user name, which cannot change.
+fn edit_form(key: &KeyInfo) -> Html {
+    html!(
+        "<form class=\"filter\" method=\"get\" action=\"/change\">{}{}{}{}<button>Review…</button></form>",
+        hidden("do", "update-key"),
+        hidden("id", &key.id),
+        if key.basic { hidden("name", &key.name) } else { input("Name", "name", &key.name, "") },
+        input("Scopes", "scopes", &key.scopes.join(", "), "such as read, write"),
+    )
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ impl WriteForm {
 }
 
 /// The items of a field that separates them by commas.
-fn items(visit: &Visit, field: &str) -> Vec<String> {
+pub(super) fn items(visit: &Visit, field: &str) -> Vec<String> {
     visit.fields.get(field).split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 

@@ -1,9 +1,9 @@
 //! The authenticated requests that one worker has in flight. A request is cancelled when its credential becomes
-//! invalid: its key, token or client certificate is revoked or expires, the overlap of a rotation ends, or its consumer
-//! is disabled or deleted. A token also ends when its issuer withdraws it or its signing key. A request is also
-//! cancelled when its node is cut off, and so cannot learn of a revocation, or when the cluster may no longer count
-//! its place under a limit on requests in flight. So is one whose route stops accepting its team, or whose consumer or
-//! address an operator suspends, and one that the policies now deny.
+//! invalid: its key, token or client certificate is revoked or expires, its key is paused or loses a scope, the overlap
+//! of a rotation ends, or its consumer is disabled or deleted. A token also ends when its issuer withdraws it or its
+//! signing key. A request is also cancelled when its node is cut off, and so cannot learn of a revocation, or when the
+//! cluster may no longer count its place under a limit on requests in flight. So is one whose route stops accepting its
+//! team, or whose consumer or address an operator suspends, and one that the policies now deny.
 //!
 //! A worker checks its list when a view with changed keys or resources is published, before that view counts as
 //! enforced. It checks for expiry and for the lease once a second. Both checks run on the worker's own thread, and a request reads its
@@ -187,11 +187,10 @@ impl RequestsInFlight {
         }
     }
 
-    /// Cancels the requests that the policies now deny. Evaluates them only if they or the caller's consumer have changed.
-    pub(crate) fn check_policies(&self, check: &RunningCheck<'_>, is_edited: impl Fn(&Name) -> bool) {
+    /// Cancels the requests that the policies now deny. Evaluates them only if they or the caller have changed.
+    pub(crate) fn check_policies(&self, check: &RunningCheck<'_>, is_edited: impl Fn(&CredentialRef) -> bool) {
         self.cancel_denied(check, |access, line| {
-            check.follow(&mut access.route, line)
-                || access.credential.as_ref().and_then(CredentialRef::counted_consumer).is_some_and(&is_edited)
+            check.follow(&mut access.route, line) || access.credential.as_ref().is_some_and(&is_edited)
         });
     }
 

@@ -47,6 +47,7 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
     let mut rechecks = TokenRechecks::default();
     let mut issuers: Arc<[_]> = Arc::default();
     let mut consumers = worker.shared.published.load().view.registry.consumers.clone();
+    let mut revision = 0;
     loop {
         let settings = &worker.shared.settings;
         // This is when the node is cut off, or earlier if its places are in doubt.
@@ -67,9 +68,15 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
                 worker.in_flight.check_teams(compiled);
                 worker.in_flight.check_suspensions(&published.view, now);
                 let current = &published.view.registry.consumers;
-                let is_edited = |name: &Name| consumers.get(name).map(Arc::as_ptr) != current.get(name).map(Arc::as_ptr);
+                let is_other = |name: &Name| consumers.get(name).map(Arc::as_ptr) != current.get(name).map(Arc::as_ptr);
+                // A `forbid` can test a scope that a key has gained.
+                let is_edited = |credential: &access::CredentialRef| {
+                    credential.counted_consumer().is_some_and(is_other)
+                        || credential.keys().any(|(key, _)| key.revision > revision)
+                };
                 worker.in_flight.check_policies(&RunningCheck::new(&published.view, compiled, resolved), is_edited);
                 consumers = current.clone();
+                revision = published.view.registry.revision;
                 end(&worker).await;
                 let _ = done.send(());
             }

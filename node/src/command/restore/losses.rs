@@ -1,7 +1,7 @@
 //! What surviving directories show to be lost by a restore. It is only named: taking it over would also repeat the
 //! change that the restore may be meant to undo.
 
-use super::{erasures, revocations, survivor::Survivor};
+use super::{erasures, keys, revocations, survivor::Survivor};
 use machine::{
     Feature, Name, Registry, State, Wall,
     adjustment::Adjustment,
@@ -25,13 +25,18 @@ pub(super) fn lost_keys(backup: &Registry, survivors: &[Survivor], now: Wall) ->
         let mut known = survivors.iter().filter_map(|survivor| survivor.state.registry.keys.get(&key.id));
         known.any(|known| known.revoked_at().is_some())
     };
+    let blocked = revocations::blocked_imports(backup, survivors).kept.into_iter();
+    let paused = BTreeSet::from_iter(blocked.filter(|_| backup.has(Feature::KeyEdits)).map(|key| key.id));
     let mut lost = BTreeMap::new();
     for survivor in survivors {
         for key in survivor.state.registry.keys.iter().filter(|key| survivor.is_news(key.revision)) {
             // An earlier restore revokes a rotated key too, but its owner still needs a new one.
             let is_lost = match backup.keys.get(&key.id) {
-                Some(old) => key.revoked_at().is_none() && revocations::is_void(old, survivor),
-                None => !is_revoked(key),
+                Some(old) => {
+                    key.revoked_at().is_none()
+                        && (revocations::is_void(old, survivor) || keys::is_revoked_instead(backup, old, survivor))
+                }
+                None => !is_revoked(key) && !paused.contains(&key.id),
             };
             if is_lost && !key.current().has_ended(now) {
                 lost.insert((key.consumer(), key.id), key.clone());
@@ -77,7 +82,10 @@ pub(super) fn lost_changes(backup: &Registry, survivors: &[Survivor], first_oper
     let names = revocations::blocked_names(backup, survivors, first_operator).left_out.into_iter();
     lost.extend(names.map(|one| format!("operator/{} (revoked, but can log in again)", one.name)));
     let keys = revocations::blocked_imports(backup, survivors).left_out.into_iter();
-    lost.extend(keys.map(|key| format!("key/{} of {} (revoked, but can be imported again)", key.id, key.consumer())));
+    lost.extend(keys.map(|key| {
+        let state = if key.pause().is_some() { "paused" } else { "revoked" };
+        format!("key/{} of {} ({state}, but can be imported again)", key.id, key.consumer())
+    }));
     let consumers = revocations::blocked_consumers(backup, survivors).left_out.into_iter();
     lost.extend(consumers.map(|(name, _)| format!("consumer/{name} (disabled, but its tokens are accepted again)")));
     lost.into_iter().collect()
@@ -128,7 +136,7 @@ impl Comparison<'_> {
             settings: _,
             takeover: _,
             leader_zones: _,
-            // Kept by `revocations`.
+            // Kept by `revocations`. `keys` names the edits that it does not keep.
             keys: _,
             revocations: _,
             barred_names: _,
@@ -171,6 +179,7 @@ impl Comparison<'_> {
         let mut lost = self.adjustments();
         lost.extend(self.documents().chain(self.consumers()).chain(self.owners()).chain(self.secrets()));
         lost.extend(self.operators(first_operator).chain(self.issuer_keys()).chain(self.suspensions()));
+        lost.extend(keys::lost_edits(self.backup, self.survivor));
         lost.extend(self.split_returns().chain(self.settings()));
         lost
     }

@@ -20,7 +20,7 @@ use std::{
 
 /// Revoked objects that the backup lacks. Only their records keep them from being created again.
 pub(super) struct BlockingRecords<T> {
-    kept: Vec<T>,
+    pub(super) kept: Vec<T>,
     /// Those that the restored cluster has no place for.
     pub(super) left_out: Vec<T>,
 }
@@ -63,6 +63,8 @@ pub(super) fn revocations(backup: &State, survivors: &[Survivor], first_operator
     withdrawn_roles(registry, survivors, first_operator)
         .into_iter()
         .chain(super::operators::narrowed(registry, survivors, first_operator))
+        // Before the revocations, after which a key takes no edit.
+        .chain(super::keys::narrowed(registry, survivors))
         .chain(keys.map(|one| key(one.id)))
         .chain(consumers.map(|one| Command::SetConsumerEnabled {
             name: one.name.clone(),
@@ -159,14 +161,19 @@ pub(super) fn blocked_names<'s>(
     BlockingRecords::of(revoked.into_values(), room, |one| certificates.insert(&one.certificate_sha256))
 }
 
-/// The revoked imported keys that the backup lacks. Repeating their import would otherwise make them valid again.
+/// The revoked or paused imported keys that the backup lacks. Repeating their import would otherwise make them valid.
 pub(super) fn blocked_imports<'s>(backup: &Registry, survivors: &'s [Survivor]) -> BlockingRecords<&'s Key> {
     let mut revoked = BTreeMap::new();
     for survivor in survivors {
         let imported = survivor.state.registry.keys.iter().filter(|key| key.origin == KeyOrigin::Imported);
-        let news = imported.filter(|key| key.revoked_at().is_some() && survivor.is_news(key.revision));
-        revoked
-            .extend(news.map(|key| (key.current().hash, key)).filter(|(hash, _)| backup.key_of_hash(hash).is_none()));
+        let news = imported.filter(|key| key.is_blocked() && survivor.is_news(key.revision));
+        for key in news.filter(|key| backup.key_of_hash(&key.current().hash).is_none()) {
+            let known: &mut &Key = revoked.entry(key.current().hash).or_insert(key);
+            // Another survivor's pause must not replace a revocation.
+            if key.revoked_at().is_some() || (known.revoked_at().is_none() && key.pause() > known.pause()) {
+                *known = key;
+            }
+        }
     }
     let (room, mut ids) = (KEYS_MAX.saturating_sub(backup.keys.len()), BTreeSet::new());
     BlockingRecords::of(revoked.into_values(), room, |key| {
@@ -214,9 +221,9 @@ fn revoked_logins(backup: &Registry, survivors: &[Survivor], first_operator: &Na
     })
 }
 
-/// The commands that import and revoke the keys of [`blocked_imports`].
+/// The commands that import the keys of [`blocked_imports`], and revoke or pause them.
 fn revoked_imports(backup: &Registry, survivors: &[Survivor]) -> impl Iterator<Item = Command> {
-    blocked_imports(backup, survivors).kept.into_iter().flat_map(|key| {
+    blocked_imports(backup, survivors).kept.into_iter().flat_map(move |key| {
         let imported = ImportedKey {
             id: key.id,
             consumer: key.consumer().clone(),
@@ -225,7 +232,7 @@ fn revoked_imports(backup: &Registry, survivors: &[Survivor]) -> impl Iterator<I
             hash: key.current().hash,
             not_after: key.current().not_after,
         };
-        [Command::ImportKeys(vec![imported]), Command::RevokeKey { id: key.id, precondition: Precondition::Any }]
+        [Command::ImportKeys(vec![imported]), super::keys::blocking(backup, key, key.pause())]
     })
 }
 

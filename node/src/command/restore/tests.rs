@@ -311,6 +311,7 @@ fn created_and_rotated_keys_are_lost_unless_they_were_revoked() {
     assert_eq!(lost(&cluster(), &[created(), revoked]), 0);
 }
 
+mod key_edits;
 mod namesakes;
 mod narrowed;
 mod quota_counts;

@@ -55,8 +55,11 @@ const WORDS: &[(&str, &str, SubjectForm)] = &[
     ("join_token.revoke", "revoked the join token", Code),
     ("key.create", "created", Key),
     ("key.import", "imported", Key),
+    ("key.pause", "paused", Key),
+    ("key.resume", "resumed", Key),
     ("key.revoke", "revoked", Key),
     ("key.rotate", "rotated", Key),
+    ("key.update", "changed", Key),
     ("key.used", "recorded the last use of keys", Omitted),
     ("limit.book_local", "booked the use that a node counted without the cluster", Omitted),
     ("limit.grant", "made a grant to", Adjustment),
@@ -169,7 +172,10 @@ fn key(entry: &AuditEntry) -> Html {
     let of = (!entry.consumer.is_empty()).then(|| html!(" of {}", consumer(entry, &entry.consumer)));
     match audit::imported_keys(&entry.subject) {
         Some((keys, first)) => html!("{}{} <small>first {}</small>", keys, of, to(first)),
-        None => html!("a key{} <small>{}</small>", of, to(&entry.subject)),
+        None => {
+            let id = audit::leading_name(&entry.subject);
+            html!("a key{} <small>{}{}</small>", of, to(id), entry.subject.strip_prefix(id).unwrap_or_default())
+        }
     }
 }
 

@@ -114,6 +114,7 @@ impl CallerLimits {
                 button("/change", &[("do", "lift"), ("id", &one.suspension.to_string())], "Lift…")
             }
             (_, Some(Reason::DisabledConsumer)) => button("/change", &[("do", "enable"), ("name", name)], "Enable it…"),
+            (_, Some(Reason::PausedKey)) => button("/keys", &[("consumer", name), ("state", "paused")], "Paused keys"),
             (_, Some(Reason::NotPermitted)) if one.command.is_empty() => button("/policies", &[], "Policies"),
             (_, Some(Reason::NotPermitted)) => button("/edit", &[("kind", "consumer"), ("name", name)], "Add a role…"),
             _ if one.status == 401 => button(new_key::PATH, &[("consumer", name)], "Issue a key…"),
