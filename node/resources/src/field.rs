@@ -11,6 +11,13 @@ pub use schema::json_schema;
 
 use serde_json::Value;
 
+/// Names that other gateways use, each with our field and the text that suggests it.
+const NAMES_ELSEWHERE: [(&str, &str, &str); 3] = [
+    ("public", "authenticate", "authenticate: [none]"),
+    ("strip_prefix", "rewrite", "rewrite: { path: \"/{rest}\" }"),
+    ("timeout", "response_timeout", "response_timeout"),
+];
+
 /// The fields of one kind of map.
 pub(crate) struct FieldTable {
     /// The table's heading in the reference, and its name in the schema.
@@ -81,8 +88,10 @@ impl FieldTable {
         let key: String = key.chars().take(SHOWN_CHARS_MAX).collect();
         let spellings = || self.fields.iter().flat_map(|field| field.spellings().map(move |text| (text, field.name)));
         let nearest = spellings().map(|(text, name)| (strsim::osa_distance(&key, text), name)).min_by_key(|one| one.0);
-        match nearest.filter(|(edits, _)| *edits <= (key.len() / 3).max(1)) {
-            Some((_, name)) => format!("unknown field `{key}`; did you mean `{name}`?"),
+        let nearest = nearest.filter(|(edits, _)| *edits <= (key.len() / 3).max(1)).map(|(_, name)| name);
+        let ours = NAMES_ELSEWHERE.iter().find(|(theirs, ours, _)| *theirs == key && self.find(ours).is_some());
+        match ours.map(|(.., text)| *text).or(nearest) {
+            Some(name) => format!("unknown field `{key}`; did you mean `{name}`?"),
             None => {
                 let names: Vec<&str> = spellings().map(|(text, _)| text).collect();
                 format!("unknown field `{key}`; expected one of: {}", names.join(", "))

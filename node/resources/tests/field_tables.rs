@@ -130,6 +130,21 @@ fn the_schema_and_the_reader_agree_on_short_forms_and_mistakes() {
 }
 
 #[test]
+fn a_name_of_other_gateways_gets_our_field_where_the_table_has_it() {
+    assert_eq!(
+        messages(&route(
+            "upstream: u, strip_prefix: true, public: true, timeout: 3s, mirror: { upstream: v, timeout: 3s }"
+        )),
+        [
+            "routes.r.strip_prefix: unknown field `strip_prefix`; did you mean `rewrite: { path: \"/{rest}\" }`?",
+            "routes.r.public: unknown field `public`; did you mean `authenticate: [none]`?",
+            "routes.r.timeout: unknown field `timeout`; did you mean `response_timeout`?",
+            "routes.r.mirror.timeout: unknown field `timeout`; expected one of: upstream, percent, fraction"
+        ]
+    );
+}
+
+#[test]
 fn an_unknown_field_gets_a_suggestion_or_the_list() {
     assert_eq!(
         messages(&route("upstream: u, upstrem: u, mirror: { upstream: v, zzz: 1 }")),
