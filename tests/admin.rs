@@ -15,6 +15,7 @@ mod first_steps;
 mod gitops;
 mod history;
 mod interruptions;
+mod key_edits;
 mod leaving;
 mod listings;
 mod losses;

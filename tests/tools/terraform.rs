@@ -362,6 +362,31 @@ fn the_terraform_provider_supports_every_resource_kind() {
 
 #[test]
 #[ignore = "tools"]
+fn a_key_is_edited_in_place_and_keeps_an_operators_pause() {
+    let Some(program) = programs::installed("tofu") else { return };
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply("consumers: { acme: {} }");
+    let terraform = Terraform::new(program, &cluster, &[]);
+    let provider = CONFIGURATION.split_once("variable").unwrap().0;
+    let applied = |attributes: &str| {
+        let key = format!("resource \"quorate_key\" \"ci\" {{\n consumer = \"acme\"\n {attributes}\n}}\n");
+        fs::write(terraform.folder.path().join("main.tf"), format!("{provider}{key}")).unwrap();
+        terraform.apply();
+        assert_eq!(terraform.changes(), []);
+        let keys = ctl.json(["keys", "list"]);
+        let [key] = list(&keys, "") else { panic!("the key was replaced: {keys}") };
+        format!("{} {} {}", text(key, "state"), text(key, "name"), key["scopes"])
+    };
+    assert_eq!(applied("paused = true\n name = \"one\""), "paused one []");
+    assert_eq!(applied("name = \"two\"\n scopes = [\"read\"]"), r#"active two ["read"]"#);
+    ctl.json(["keys", "pause", text(&ctl.json(["keys", "list"])[0], "id")]);
+    assert_eq!(applied("name = \"three\""), "paused three []");
+    assert_eq!(applied("name = \"three\"\n paused = false"), "active three []");
+}
+
+#[test]
+#[ignore = "tools"]
 fn an_interrupted_apply_records_every_key_that_it_created() {
     const KEYS: usize = 300;
     let Some(program) = programs::installed("tofu") else { return };

@@ -95,6 +95,24 @@ pub(super) fn secret(page: &Answer) -> Option<String> {
 
 #[test]
 #[ignore = "nodes"]
+fn a_key_is_paused_resumed_and_changed_from_its_page() {
+    let company = Company::start();
+    let browser = Browser::of(&company.dev, &company.shop);
+    let created = company.shop.json(["keys", "create", "--consumer", "shop-filed"]);
+    let (id, key) = (text(&created, "id"), text(&created, "key"));
+    for (verb, status) in [("pause", 401), ("resume", 200)] {
+        assert_page(&browser.get(&format!("/keys?id={id}")), 200, &[&format!("do={verb}"), "update-key"]);
+        assert_page(&browser.confirm(&format!("/change?do={verb}&id={id}")), 200, &[&format!("is {verb}d")]);
+        assert_eq!(company.order("shop", key), status);
+    }
+    let changed = browser.confirm(&format!("/change?do=update-key&id={id}&name=till&scopes=read%2C+write"));
+    assert_page(&changed, 200, &["is changed"]);
+    let shown = company.shop.json(["keys", "show", id]);
+    assert_eq!((text(&shown, "name"), shown["scopes"].to_string()), ("till", r#"["read","write"]"#.to_owned()));
+}
+
+#[test]
+#[ignore = "nodes"]
 fn a_form_that_is_sent_twice_acts_once() {
     let company = Company::start();
     let browser = Browser::of(&company.dev, &company.shop);

@@ -269,6 +269,18 @@ impl Cluster {
         self.command(Command::RevokeKey { id, precondition: Precondition::Any }).await;
     }
 
+    pub async fn pause_key(&mut self, id: KeyId, is_paused: bool) {
+        let pause = is_paused.then_some(machine::key::KeyPause::Operator);
+        self.command(Command::SetKeyPause { id, pause, precondition: Precondition::Any }).await;
+    }
+
+    /// Replaces the scopes of a key, and renames it.
+    pub async fn set_scopes(&mut self, id: KeyId, scopes: &[&str]) {
+        let scopes = Some(scopes.iter().map(|scope| machine::key::KeyScope::new(scope).unwrap()).collect());
+        let label = Some("renamed".to_owned());
+        self.command(Command::UpdateKey { id, label, scopes, precondition: Precondition::Any }).await;
+    }
+
     pub fn address(&self) -> SocketAddr {
         self.gateway.addresses().plain.unwrap()
     }

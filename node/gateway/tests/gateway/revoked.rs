@@ -136,6 +136,43 @@ async fn a_revoked_key_has_nothing_in_flight_once_that_is_enforced() {
 }
 
 #[tokio::test]
+async fn a_stream_ends_with_a_pause_a_lost_scope_or_a_forbidden_scope() {
+    // Without scopes, the edit is a pause.
+    for (scopes, has_ended, status) in [
+        (None, true, 401),
+        (Some(&["read", "write"][..]), false, 200),
+        (Some(&["more", "read", "write"]), false, 200),
+        (Some(&["read"]), true, 200),
+        (Some(&["write"]), true, 403),
+        (Some(&["banned", "read", "write"]), true, 403),
+    ] {
+        let mut feeding = Feeding::start().await;
+        let mut cluster = Cluster::start(&resources(&feeding.upstream.url())).await;
+        let test = r#"context.scopes.contains("banned") || !context.scopes.contains("read")"#;
+        let scope = r#"principal, action, resource == Route::"all""#;
+        cluster.apply(&format!("policies: {{ no: 'forbid({scope}) when {{ {test} }};' }}")).await;
+        let mut streams = Vec::new();
+        for _ in 0..2 {
+            let key = cluster.create_key("acme", None, &["read", "write"]).await;
+            let mut client = Client::connect(cluster.address()).await;
+            streams.push((feeding.stream(&mut client, "/a", &key).await, key, client));
+        }
+        let edited = streams[0].1.id();
+        match scopes {
+            None => cluster.pause_key(edited, true).await,
+            Some(scopes) => cluster.set_scopes(edited, scopes).await,
+        }
+        for (((mut body, feed), key, _client), expected) in streams.into_iter().zip([(has_ended, status), (false, 200)])
+        {
+            let _ = feed.send(data("more")).await;
+            let mut client = Client::connect(cluster.address()).await;
+            let next_status = client.send(get("/a", &key.text())).await.unwrap().status().as_u16();
+            assert_eq!((next(&mut body).await.is_none(), next_status), expected, "{scopes:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_stream_ends_when_the_policies_deny_it() {
     let forbid = |test: &str| format!("policies: {{ no: 'forbid(principal, action, resource) when {{ {test} }};' }}");
     let moved = "routes: { all: { paths: [/moved], upstream: u }, new: { paths: ['/{*rest}'], upstream: u } }";

@@ -40,6 +40,9 @@ enum Wait {
 enum Loss {
     Nothing,
     KeyRevoked,
+    KeyPaused,
+    ScopeRemoved,
+    ScopeAdded,
     KeyExpired,
     ConsumerDisabled,
     RoleRemoved,
@@ -56,9 +59,12 @@ enum Loss {
     Lease,
 }
 
-const LOSSES: [(Loss, &str); 16] = [
+const LOSSES: [(Loss, &str); 19] = [
     (Loss::Nothing, "200"),
     (Loss::KeyRevoked, "401"),
+    (Loss::KeyPaused, "401"),
+    (Loss::ScopeRemoved, "401"),
+    (Loss::ScopeAdded, "200"),
     (Loss::KeyExpired, "401"),
     (Loss::ConsumerDisabled, "401"),
     (Loss::RoleRemoved, "403"),
@@ -115,7 +121,7 @@ async fn credential(cluster: &mut Cluster, loss: Loss) -> (String, KeyId) {
             ("authorization: Bearer good-1".to_owned(), KeyId([0; 10]))
         }
         _ => {
-            let key = cluster.create_key("acme", Some(Wall(LATER_MS)), &[]).await;
+            let key = cluster.create_key("acme", Some(Wall(LATER_MS)), &["read"]).await;
             (format!("x-api-key: {}", *key.text()), key.id())
         }
     }
@@ -127,6 +133,9 @@ async fn lose(cluster: &mut Cluster, loss: Loss, key: KeyId, issuer: &Issuer, le
     match loss {
         Loss::Nothing => cluster.apply("consumers: { other: {} }").await,
         Loss::KeyRevoked | Loss::PasswordRevoked => cluster.revoke_key(key).await,
+        Loss::KeyPaused => cluster.pause_key(key, true).await,
+        Loss::ScopeRemoved => cluster.set_scopes(key, &[]).await,
+        Loss::ScopeAdded => cluster.set_scopes(key, &["read", "write"]).await,
         Loss::KeyExpired => pass_time(),
         Loss::ConsumerDisabled => {
             let (name, precondition) = (Name::new("acme").unwrap(), Precondition::Any);
@@ -280,7 +289,7 @@ async fn assert_decided_again(wait: Wait) {
     for (loss, expected) in LOSSES {
         // The first attempt may have been applied.
         let expected = if wait == Wait::SecondAttempt && expected.starts_with('4') { "502" } else { expected };
-        assert_eq!(outcome(wait, loss).await, (expected.to_owned(), loss == Loss::Nothing), "{wait:?}, {loss:?}");
+        assert_eq!(outcome(wait, loss).await, (expected.to_owned(), expected == "200"), "{wait:?}, {loss:?}");
     }
 }
 

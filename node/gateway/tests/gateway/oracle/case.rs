@@ -82,7 +82,7 @@ choices!(
 choices!(
     /// A change of access. It concerns the step's consumer or its route.
     Edit: Unrelated, RevokeKey, Disable, DropRoles, ChangePlan, Recreate, OnlyAcme, Block, MoveLogin, KeepFirstLogin, AddMask, AddService,
-    DropFinish, DropShop, AddSecretRule
+    DropFinish, DropShop, AddSecretRule, PauseKey
 );
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

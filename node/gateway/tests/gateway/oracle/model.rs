@@ -115,7 +115,7 @@ impl ModelState {
         let mut after = self.clone();
         let consumer = after.consumers.get_mut(who).unwrap();
         match (edit, after.routes.iter_mut().find(|route| route.name == *name)) {
-            (Edit::RevokeKey, _) => consumer.has_key = false,
+            (Edit::RevokeKey | Edit::PauseKey, _) => consumer.has_key = false,
             (Edit::Disable, _) => consumer.is_enabled = false,
             (Edit::DropRoles, _) => consumer.roles.clear(),
             (Edit::ChangePlan, _) => consumer.plan = "trial",

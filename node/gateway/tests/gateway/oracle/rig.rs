@@ -178,6 +178,9 @@ impl OracleRig {
         match kind {
             Edit::Unrelated => self.cluster.apply(&format!("consumers: {{ other{}: {{}} }}", self.cluster.index)).await,
             Edit::RevokeKey => self.cluster.revoke_key(Credential::parse(&self.texts[&key]).unwrap().id()).await,
+            // A key that is revoked or deleted takes no pause.
+            Edit::PauseKey if !self.state.consumers[who].has_key => {}
+            Edit::PauseKey => self.cluster.pause_key(Credential::parse(&self.texts[&key]).unwrap().id(), true).await,
             Edit::Disable => {
                 self.cluster.command(Command::SetConsumerEnabled { name, enabled: false, precondition }).await
             }

@@ -116,6 +116,44 @@ async fn an_exchange_neither_widens_the_audience_nor_drops_a_forbidden_claim() {
 }
 
 #[tokio::test]
+async fn tokens_follow_the_pause_and_the_scopes_of_their_key() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = exchanging(&upstream).await;
+    let key = cluster.create_key("acme", None, &["read", "write"]).await;
+    let wide = exchange(&cluster, &key.text(), "").await.unwrap();
+    let second = exchange(&cluster, &wide, "").await.unwrap();
+    let narrow = exchange(&cluster, &wide, "scope=read").await.unwrap();
+    let credentials = [key.text().to_string(), wide, second, narrow];
+    let statuses = async |cluster: &Cluster| {
+        futures::future::join_all(credentials.iter().map(|credential| status(cluster, "/any", credential))).await
+    };
+    assert_eq!(statuses(&cluster).await, [200; 4]);
+    cluster.pause_key(key.id(), true).await;
+    assert_eq!(statuses(&cluster).await, [401; 4]);
+    assert!(exchange(&cluster, &key.text(), "").await.is_err());
+    cluster.pause_key(key.id(), false).await;
+    cluster.set_scopes(key.id(), &["more", "read", "write"]).await;
+    assert_eq!(statuses(&cluster).await, [200; 4]);
+    cluster.set_scopes(key.id(), &["read"]).await;
+    assert_eq!(statuses(&cluster).await, [200, 401, 401, 200]);
+}
+
+#[tokio::test]
+async fn no_cached_response_outlasts_the_scopes_that_its_upstream_was_told() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = exchanging(&upstream).await;
+    cluster.apply("routes: { cached: { paths: [/cached], upstream: u, cache: { ttl: 1h } } }").await;
+    let key = cluster.create_key("acme", None, &["read", "write"]).await;
+    let told = async |cluster: &Cluster| {
+        let reply = ask(cluster.address(), call("/cached", &key.text())).await;
+        claims_of(&reply.received("x-quorate-identity").unwrap())["scope"].clone()
+    };
+    assert_eq!(told(&cluster).await, "read write");
+    cluster.set_scopes(key.id(), &["read"]).await;
+    assert_eq!(told(&cluster).await, "read");
+}
+
+#[tokio::test]
 async fn derived_tokens_end_with_their_source() {
     let upstream = Upstream::echo().await;
     let mut cluster = exchanging(&upstream).await;
