@@ -45,17 +45,6 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, 
     }
 }
 
-/// Checks that the cluster has a feature level. Below it, a node may ignore the fields of that level.
-pub async fn check_level(session: &Session, level: u32) -> Result<(), Failure> {
-    let call = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
-    if session.client.read(call).await?.feature_level < level {
-        let message = format!("this needs feature level {level}");
-        let hint = "upgrade every node, then run `quoratectl cluster finalize-upgrade`";
-        return Err(Failure::new(Exit::Refused, "feature_level", message, hint));
-    }
-    Ok(())
-}
-
 #[derive(Serialize)]
 struct TrustData {
     voters: usize,

@@ -111,11 +111,6 @@ pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> 
     let requests = cases.iter().map(Case::request).collect();
     let request = TestPoliciesRequest { files, variables, fill_variables, cases: requests, prune, owner, take_over };
     let reply = session.client.read(async |channel| resources(channel).test_policies(request.clone()).await).await?;
-    if needs_owner && !reply.knows_owner {
-        let message = "the node's release ignores --prune, --owner and --take-over for this command";
-        let hint = "ask a node of a newer release with --endpoint";
-        return Err(Failure::new(Exit::Refused, "unimplemented", message, hint));
-    }
     if reply.results.len() != cases.len() {
         return Err(Failure::malformed("result for each case"));
     }

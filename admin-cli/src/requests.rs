@@ -10,7 +10,6 @@ use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
 use proto::admin::requests_client::RequestsClient;
 use proto::admin::{FailedRequest, FailuresReply, ListFailuresRequest, NodeFailureRecord, ShowFailureRequest};
-use proto::failures::{LISTED_MAX, times};
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal};
 use tonic::transport::Channel;
@@ -38,7 +37,8 @@ pub async fn run(session: &Session, verb: RequestsVerb) -> Result<CommandOutput,
             let summarize = summary || (is_read && !slow);
             let (since_ms, until_ms, status) = (since.unwrap_or(0), until.unwrap_or(0), status.join(","));
             let request = ListFailuresRequest { route, consumer, limit, slow, status, summarize, since_ms, until_ms };
-            let (reply, mut notices) = list(session, request).await?;
+            let (reply, notice) = search(session, async |channel| client(channel).list(request.clone()).await).await?;
+            let mut notices = Vec::from_iter(notice);
             // A restart or a flood shortens a record, and an empty list must not be taken for an absence of failures.
             let short = reply.nodes.iter().filter(|node| node.problem.is_empty() && node.complete_since_ms > since_ms);
             notices.extend(short.map(|node| format!("note: {} {}", node.name, node.summary)));
@@ -56,31 +56,6 @@ pub async fn run(session: &Session, verb: RequestsVerb) -> Result<CommandOutput,
 
 fn client(channel: Channel) -> RequestsClient<Channel> {
     RequestsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
-}
-
-/// Gets a list and its warnings. Selects the requests by time here if the node runs 0.14.0, which cannot.
-async fn list(session: &Session, request: ListFailuresRequest) -> Result<(FailuresReply, Vec<String>), Failure> {
-    let ask = async |limit| {
-        let request = ListFailuresRequest { limit, ..request.clone() };
-        search(session, async |channel| client(channel).list(request.clone()).await).await
-    };
-    let (mut reply, notice) = ask(request.limit).await?;
-    let mut notices = Vec::from_iter(notice);
-    let begun = times(request.since_ms, request.until_ms);
-    if reply.is_selected(&begun) {
-        return Ok((reply, notices));
-    }
-    if reply.omitted > 0 && request.limit < LISTED_MAX {
-        session.client.restart();
-        reply = ask(LISTED_MAX).await?.0;
-    }
-    if !reply.select(&begun, request.summarize) {
-        notices.push(format!(
-            "warning: the node that was asked runs an earlier release, so only the latest {LISTED_MAX} entries were searched"
-        ));
-    }
-    reply.limit(request.limit);
-    Ok((reply, notices))
 }
 
 /// Makes the call. Without a majority, it accepts a node that cannot prove its membership, and returns a warning.

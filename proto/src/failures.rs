@@ -1,5 +1,4 @@
-//! Selects failed requests by status and time, and groups them. Nodes do this in their own records. 0.14.0 ignores the
-//! time, so the node or `quoratectl` that gets its reply applies the time afterwards, with [`FailuresReply::select`].
+//! Selects failed requests by status and time, and groups them. Nodes do this in their own records.
 
 use crate::admin::{FailedRequest, FailureGroup, FailuresReply};
 use std::{
@@ -69,25 +68,6 @@ pub fn in_turns<T, C: Ord, A: Ord>(requests: &mut [T], caller: impl Fn(&T) -> (O
 }
 
 impl FailuresReply {
-    /// Whether the node that replied has applied these times.
-    #[must_use]
-    pub fn is_selected(&self, begun: &Range<u64>) -> bool {
-        self.has_times || *begun == times(0, 0)
-    }
-
-    /// Applies the times to a reply of 0.14.0. Returns whether that reply had all of its matches. If not, the result
-    /// lacks the older ones, and their number is unknown.
-    pub fn select(&mut self, begun: &Range<u64>, summarize: bool) -> bool {
-        self.requests.retain(|one| begun.contains(&one.time_ms));
-        if summarize {
-            let group =
-                |one: &FailedRequest| FailureGroup { count: 1, first_ms: one.time_ms, latest: Some(one.clone()) };
-            (self.groups, self.ungrouped) = (self.requests.iter().map(group).collect(), 0);
-            self.merge_groups();
-        }
-        std::mem::take(&mut self.omitted) == 0
-    }
-
     /// Keeps `count_max` requests, the newest of each caller [`in_turns`], and counts the others as omitted.
     pub fn limit(&mut self, count_max: u32) {
         let further = self.requests.len().saturating_sub(count_max as usize);
@@ -125,9 +105,14 @@ impl FailuresReply {
 mod tests {
     use super::*;
 
-    fn reply(requests: impl IntoIterator<Item = (String, u32)>, omitted: u64) -> FailuresReply {
-        let request = |(time_ms, (route, status))| FailedRequest { time_ms, route, status, ..FailedRequest::default() };
-        FailuresReply { requests: (1..).zip(requests).map(request).collect(), omitted, ..FailuresReply::default() }
+    /// A reply with a group for each request, of which each is later than the one before.
+    fn reply(requests: impl IntoIterator<Item = (String, u32)>) -> FailuresReply {
+        let group = |(time_ms, (route, status))| FailureGroup {
+            count: 1,
+            first_ms: time_ms,
+            latest: Some(FailedRequest { time_ms, route, status, ..FailedRequest::default() }),
+        };
+        FailuresReply { groups: (1..).zip(requests).map(group).collect(), ..FailuresReply::default() }
     }
 
     #[test]
@@ -139,21 +124,22 @@ mod tests {
     }
 
     #[test]
-    fn the_reply_of_an_earlier_release_is_filtered_and_grouped() {
+    fn groups_of_one_kind_are_joined() {
         let requests = [401, 504, 401, 429, 504, 401].map(|status| ("a".to_owned(), status));
-        let mut all = reply(requests.clone(), 0);
-        assert!(all.select(&times(0, 0), true));
+        let mut all = reply(requests);
+        all.merge_groups();
         let described =
             |it: &FailureGroup| it.latest.as_ref().map(|one| (one.status, it.count, it.first_ms, one.time_ms));
         let groups: Vec<_> = all.groups.iter().filter_map(described).collect();
         assert_eq!(groups, [(504, 2, 2, 5), (401, 3, 1, 6), (429, 1, 4, 4)]);
+    }
 
-        let mut part = reply(requests, 70);
-        assert!(part.is_selected(&times(0, 0)) && !part.is_selected(&times(2, 4)));
-        assert!(!part.select(&times(2, 4), false));
-        assert_eq!(Vec::from_iter(part.requests.iter().map(|one| one.time_ms)), [2, 3]);
-        part.limit(1);
-        assert_eq!((part.requests.len(), part.omitted), (1, 1));
+    #[test]
+    fn a_limit_counts_the_omitted_requests() {
+        let mut reply =
+            FailuresReply { requests: vec![FailedRequest::default(); 3], omitted: 70, ..FailuresReply::default() };
+        reply.limit(1);
+        assert_eq!((reply.requests.len(), reply.omitted), (1, 72));
     }
 
     #[test]
@@ -167,8 +153,8 @@ mod tests {
     #[test]
     fn a_full_summary_keeps_server_errors_and_counts_the_rest() {
         let rejected = (0..GROUPS_MAX).flat_map(|route| [(route.to_string(), 401), (route.to_string(), 401)]);
-        let mut all = reply(rejected.chain([("z".to_owned(), 504)]), 0);
-        all.select(&times(0, 0), true);
+        let mut all = reply(rejected.chain([("z".to_owned(), 504)]));
+        all.merge_groups();
         assert_eq!((all.groups.len(), all.groups[0].count, all.ungrouped), (GROUPS_MAX, 1, 2));
     }
 }

@@ -135,6 +135,17 @@ fn protocol(text: &str) -> BTreeSet<String> {
 const RETIRED: [&str; 4] =
     ["service Targets:", "message LookRequest:", "message LookReply:", "message Fenced: FENCE_STATE_UNREACHABLE"];
 
+/// The fields of the admin API that only 0.14.0 reads.
+const RETIRED_FIELDS: [&str; 7] = [
+    "message AuditPolicyReply: bool knows_variables = 10",
+    "message FailuresReply: bool has_selection = 97",
+    "message FailuresReply: bool has_slow = 4",
+    "message ImportKeysReply: bool reads_ids = 5",
+    "message ListHistoryReply: bool without_sign_ups = 95",
+    "message NodeOutcomes: bool counts_all = 4",
+    "message TestPoliciesReply: bool knows_variables = 3",
+];
+
 #[test]
 #[ignore = "tools"]
 fn protocols_and_formats_stay_compatible_with_every_release() {
@@ -151,8 +162,10 @@ fn protocols_and_formats_stay_compatible_with_every_release() {
             match name.extension().and_then(|extension| extension.to_str()) {
                 Some("proto") => {
                     let [then, now] = [then, now].map(|text| protocol(std::str::from_utf8(&text).unwrap()));
-                    let is_retired =
-                        |item: &str| name.starts_with("proto/peer") && RETIRED.iter().any(|it| item.starts_with(it));
+                    let is_retired = |item: &str| {
+                        RETIRED_FIELDS.contains(&item)
+                            || (name.starts_with("proto/peer") && RETIRED.iter().any(|it| item.starts_with(it)))
+                    };
                     assert!(!now.iter().any(|item| is_retired(item)), "{RETIRED:?} must not get a new meaning");
                     let gone: Vec<&String> = then.difference(&now).filter(|item| !is_retired(item)).collect();
                     assert!(gone.is_empty(), "{} of {}: {gone:#?}", name.display(), archive.display());

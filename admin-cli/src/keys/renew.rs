@@ -30,7 +30,7 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
     let is_good = |state: &str| matches!(state, "active" | "rotating" | "paused");
     let ending = found.into_iter().filter(|key| is_good(&key.state) && (1..=until).contains(&key.expires_at_ms));
     let (mut renewed, mut extended) = (0, 0);
-    let (mut imported, mut skipped) = (Vec::new(), None);
+    let mut imported = Vec::new();
     for key in ending {
         if key.imported {
             imported.push(key.id);
@@ -38,12 +38,6 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
         }
         session.client.restart();
         let extend = key.state == "rotating" || key.previous_expires_at_ms != 0;
-        // A node of an older release would rotate the key instead.
-        if extend && let Err(failure) = crate::cluster::check_level(session, proto::EXTENDED_SECRETS_LEVEL).await {
-            session.printer.notice(&format!("warning: key {} has two secrets, and was not extended", key.id));
-            skipped = Some(failure);
-            continue;
-        }
         let request = RotateKeyRequest {
             write: None,
             id: key.id.clone(),
@@ -91,7 +85,6 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
             "create a new key for each, then revoke the imported one",
         ));
     }
-    skipped.map_or(Ok(()), Err)?;
     let told = match renewed {
         0 if extended > 0 => "no key has a new secret".to_owned(),
         0 => "no key expires within that time".to_owned(),

@@ -579,7 +579,6 @@ impl Resources for Node {
             ..ExplainReply::default()
         };
         Ok(Response::new(TestPoliciesReply {
-            knows_variables: true,
             knows_owner: true,
             results: request.cases.iter().map(decide).collect(),
             warnings: Vec::new(),

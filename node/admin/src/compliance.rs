@@ -98,7 +98,6 @@ fn judge(
         findings,
         findings_count: count,
         warnings: Vec::new(),
-        knows_variables: true,
     })
 }
 

@@ -57,8 +57,7 @@ impl History for Admin {
             let last = revisions.last().filter(|_| revisions.len() < found.len());
             let next_before = last.map_or(0, |last| last.revision);
             let (oldest_revision, oldest_at_ms) = timeline.begins().map_or((0, 0), |(revision, at)| (revision, at.0));
-            let without_sign_ups = filter.without_sign_ups;
-            Ok(ListHistoryReply { revisions, next_before, oldest_revision, oldest_at_ms, without_sign_ups })
+            Ok(ListHistoryReply { revisions, next_before, oldest_revision, oldest_at_ms })
         };
         Ok(Response::new(self.with_timeline(&caller, view, list).await?))
     }

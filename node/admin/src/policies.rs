@@ -59,7 +59,7 @@ impl Admin {
             .take(PLACES_MAX)
             .map(|(result, number)| at_case(number, format!("tests no authentication or policy: {}", result.reason)));
         let warnings = warnings.chain(remarks).collect();
-        Ok(TestPoliciesReply { results, warnings, knows_variables: true, knows_owner: true })
+        Ok(TestPoliciesReply { results, warnings, knows_owner: true })
     }
 
     /// Computes which consumers gain or lose access to which routes through a change.

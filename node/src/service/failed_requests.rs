@@ -137,8 +137,7 @@ impl LocalGateway {
     }
 
     async fn search_all(&self, search: &FailureSearch) -> FailuresReply {
-        let mut all =
-            FailuresReply { has_slow: true, has_selection: true, has_times: true, ..FailuresReply::default() };
+        let mut all = FailuresReply { has_times: true, ..FailuresReply::default() };
         for (member, reply) in ask_members(&self.registrar, PATIENCE, |channel| self.search_one(channel, search)).await
         {
             let reply = reply.unwrap_or_else(|| not_searched("no-response", "did not respond"));
@@ -157,27 +156,13 @@ impl LocalGateway {
 
     async fn search_one(&self, channel: Option<Channel>, search: &FailureSearch) -> Result<FailuresReply, Status> {
         let Some(channel) = channel else { return Ok(self.own_failures(search)) };
-        let mut reply = ask_for_failures(channel.clone(), search.clone()).await?;
-        let begun = times(search.since_ms, search.until_ms);
-        if reply.is_selected(&begun) {
-            return Ok(reply);
-        }
-        // 0.14.0 has applied the limit without the times.
-        if reply.omitted > 0 && search.count_max < LISTED_MAX {
-            reply = ask_for_failures(channel, FailureSearch { count_max: LISTED_MAX, ..search.clone() }).await?;
-        }
-        if !reply.select(&begun, search.summarize) {
-            let summary = format!("runs an earlier release, so only its latest {LISTED_MAX} entries were searched");
-            reply.nodes = not_searched("earlier-release", &summary).nodes;
-        }
-        Ok(reply)
+        ask_for_failures(channel, search.clone()).await
     }
 
     /// This node's part of a reply, without its id and name.
     pub(super) fn own_failures(&self, search: &FailureSearch) -> FailuresReply {
         let Some(gateway) = self.running() else {
-            let starting = not_searched("starting", "is starting, and has lost its earlier record");
-            return FailuresReply { has_slow: true, ..starting };
+            return not_searched("starting", "is starting, and has lost its earlier record");
         };
         let FailureSearch { request_id, route, consumer, count_max, team, slow, status, summarize, since_ms, until_ms } =
             search;
@@ -216,10 +201,8 @@ impl LocalGateway {
             requests: listed.map(|failure| described(failure, &report, &state.registry)).collect(),
             omitted: (report.omitted + report.failures.len().saturating_sub(count_max)) as u64,
             nodes: vec![NodeFailureRecord { summary, complete_since_ms, oldest_ms, ..NodeFailureRecord::default() }],
-            has_slow: true,
             groups,
             ungrouped,
-            has_selection: true,
             has_times: true,
         }
     }

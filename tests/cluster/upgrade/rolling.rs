@@ -2,7 +2,6 @@
 //!
 //!     cargo test -p tests --test cluster upgrade::rolling -- --ignored
 
-mod failed_requests;
 mod unfinalized;
 
 use std::{net::Ipv4Addr, path::Path, process::Command};

@@ -103,7 +103,6 @@ impl Admin {
             ids,
             existing,
             revoked,
-            reads_ids: true,
             with_other_secret: differing.secret.iter().map(ToString::to_string).collect(),
             with_more_access: differing.more_access.iter().map(ToString::to_string).collect(),
         })

@@ -97,7 +97,6 @@ impl OutcomeWatch {
             node: String::new(),
             process: self.process,
             routes: outcomes.collect(),
-            counts_all: true,
             closed_listeners: closed.map(|port| port.name.to_string()).collect(),
         }
     }
