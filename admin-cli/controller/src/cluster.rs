@@ -8,7 +8,7 @@ mod blame;
 mod evidence;
 
 use blame::SectionAndName;
-use kubernetes::{Enforcement, GatewayTranslation, ObjectKey, SECRET_PREFIX, TranslationSettings};
+use kubernetes::{Enforcement, GatewayTranslation, OWNER, ObjectKey, SECRET_PREFIX, TranslationSettings};
 use proto::admin::cluster_client::ClusterClient;
 use proto::admin::listeners_client::ListenersClient;
 use proto::admin::resources_client::ResourcesClient;
@@ -25,8 +25,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-/// The owner of the controller's resources.
-const OWNER: &str = "kubernetes";
 /// The limit of one call: enough for the whole file, or for a fence with the timing `wan`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(45);
 /// The whole file is applied this often even if nothing indicates a difference.

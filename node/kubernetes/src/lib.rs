@@ -43,7 +43,9 @@ pub const CONTROLLER_NAME: &str = "quorate.dev/gateway-controller";
 /// The label of every Service that leads to a Gateway's listeners.
 pub const GATEWAY_LABEL: &str = "quorate.dev/gateway";
 /// The beginning of the name of every secret of a translation, and of the resources of its objects.
-pub const SECRET_PREFIX: &str = "k8s_";
+pub const SECRET_PREFIX: &str = machine::owner::KUBERNETES_PREFIX;
+/// The owner of the controller's resources.
+pub const OWNER: &str = machine::owner::KUBERNETES;
 
 /// The `supportedFeatures` of a GatewayClass, in the alphabetical order that the standard requires.
 pub const SUPPORTED_FEATURES: [&str; 37] = [

@@ -7,11 +7,13 @@
 //! - `choice`: which of them is continued.
 //! - `survivor`: what the others know beyond it.
 //! - `revocations`, `operators`, `erasures`, `quotas` and `ledger`: what is taken over from them.
+//! - `controller_routes`: what a backup must not serve again.
 //! - `losses`: what they show to be lost.
 //! - `same_cluster`: how a member continues alone.
 //! - `report`: what the operator is told.
 
 mod choice;
+mod controller_routes;
 mod erasures;
 mod keys;
 mod ledger;
@@ -143,6 +145,10 @@ pub fn restore(
                 let first = Initialize { settings: old.settings.clone(), feature_level: old.feature_level, ..first };
                 let restore = Restore { first, quotas_are_spent: quotas == QuotaRestore::Exhaust };
                 apply(&mut restored, clock, Actor::Bootstrap, Command::Restore(Box::new(restore)))?;
+                for deletion in controller_routes::deletions(old) {
+                    let deletion = rebased(deletion, &restored.state.registry);
+                    apply(&mut restored, clock, Actor::Operator(plan.admin.clone()), deletion)?;
+                }
                 fork = Some(carry_over(&mut restored)?);
                 Ok(restored.become_only_member(&directory.folders(), old.next_member, &settings.cluster.advertise)?)
             })?;
@@ -177,6 +183,7 @@ fn plan(
         RestoreTarget::SameCluster { .. } => (same_cluster::acting_admin()?, Vec::new(), RestoredLedger::default()),
         RestoreTarget::NewCluster { quotas, new, .. } => {
             warnings.extend(survivor::warnings(&survivors, &backup));
+            warnings.extend(controller_routes::warning(&backup.registry));
             let quotas = quotas::plan(quotas, (&file, &backup), &survivors, now);
             warnings.extend(quotas::warnings(&quotas, &backup, &survivors));
             let ledger = ledger::take_over(&mut restored.state, &survivors);

@@ -16,6 +16,10 @@ use std::fmt;
 
 /// The owner of the consumers that are created one at a time, without a resource file.
 pub const API: &str = "api";
+/// The owner of the Gateway API controller's resources.
+pub const KUBERNETES: &str = "kubernetes";
+/// The beginning of the names of that controller's routes and policies.
+pub const KUBERNETES_PREFIX: &str = "k8s_";
 
 /// A resource that can have an owner.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -312,6 +312,7 @@ fn created_and_rotated_keys_are_lost_unless_they_were_revoked() {
 }
 
 mod key_edits;
+mod kubernetes_routes;
 mod namesakes;
 mod narrowed;
 mod quota_counts;
