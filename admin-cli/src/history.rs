@@ -52,7 +52,7 @@ pub async fn show(session: &Session, query: HistoryQuery) -> Result<CommandOutpu
     }
     let (kind, name) = (kind.unwrap_or_default(), name.unwrap_or_default());
     let (before, without_sign_ups) = (before.unwrap_or(0), no_sign_ups);
-    let request = ListHistoryRequest { kind, name, before, limit, brief, without_consumers: false, without_sign_ups };
+    let request = ListHistoryRequest { kind, name, before, limit, brief, without_sign_ups, ..Default::default() };
     let reply = session.client.read(async |channel| history(channel).list(request.clone()).await).await?;
     let data = HistoryData {
         revisions: reply.revisions.into_iter().map(RevisionData::from).collect(),
@@ -80,7 +80,7 @@ pub async fn show(session: &Session, query: HistoryQuery) -> Result<CommandOutpu
 async fn whole(session: &Session, revision: u64) -> Result<RevisionInfo, Failure> {
     let mut changes = Vec::new();
     loop {
-        let request = GetRevisionRequest { revision, skip: count(changes.len()) };
+        let request = GetRevisionRequest { revision, skip: count(changes.len()), compare_access: false };
         session.client.restart();
         let mut page = session.client.read(async |channel| history(channel).get(request).await).await?;
         let is_empty = page.changes.is_empty();
@@ -166,7 +166,7 @@ impl RevisionData {
 
 impl From<RevisionInfo> for RevisionData {
     fn from(info: RevisionInfo) -> Self {
-        let RevisionInfo { revision, at_ms, actor, action, rollback_of, changes, changes_count, message } = info;
+        let RevisionInfo { revision, at_ms, actor, action, rollback_of, changes, changes_count, message, .. } = info;
         let [actor, action] = [actor, action].map(|text| Some(text).filter(|text| !text.is_empty()));
         let (at, rollback_of) = (moment::text(at_ms), present(rollback_of));
         Self { revision, at, actor, action, rollback_of, message, changes, changes_count }

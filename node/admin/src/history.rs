@@ -7,9 +7,10 @@ use super::{
     caller,
     consent::RiskyWrite,
     name, owners,
-    resource_files::{check_revision, description, object, place, reply, resource_change},
+    resource_files::{check_revision, description, object, place, rendered_access, reply, resource_change},
     write::Write,
 };
+use access::{AccessImpact, affects_route};
 use machine::{Name, View, audit::AuditEntry, resource::Change};
 use pki::problem::Problem;
 use proto::admin::{
@@ -18,9 +19,11 @@ use proto::admin::{
 };
 use resources::{
     ChangePlan, Diagnostic,
+    compile::Compiled,
     history::{HistoryFilter, RevisionChanges, RollbackDraft, RollbackError, Timeline, UnknownRevision},
 };
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status};
 
 /// Revisions on a page, unless the request names a number.
@@ -31,6 +34,8 @@ const REVISIONS_MAX: u32 = 200;
 const LISTED_CHANGES_MAX: usize = 20;
 /// Maximum changes in the response for one revision.
 const CHANGES_MAX: usize = 1_000;
+/// Maximum revisions that one page compares to find those of a route.
+const SEARCHED_MAX: usize = 2_000;
 /// A response ends once it has compared versions of this size. Bounds its size and the time that its diffs take.
 const COMPARED_BYTES_MAX: usize = 1024 * 1024;
 
@@ -48,14 +53,23 @@ impl History for Admin {
         let before = if request.before == 0 { u64::MAX } else { request.before };
         let view = self.read().await?;
         let trail = self.audit_trail(&caller);
+        let route = (!request.route.is_empty()).then(|| name(&request.route)).transpose()?;
+        let latest = caller.team.is_none().then(|| Arc::clone(&self.latest));
         let list = move |timeline: Timeline<'_>| {
             // One more than the page holds tells whether another page follows.
-            let found = timeline.list(&filter, before, limit + 1, LISTED_CHANGES_MAX);
+            let (found, unsearched_before) = match &route {
+                Some(route) => {
+                    // A team's part of the registry is compiled on its own.
+                    let compiled = latest.map(|latest| latest.compiled(timeline.registry)).unwrap_or_default();
+                    of_route(timeline, compiled, (route, &filter), before, limit + 1)
+                }
+                None => (timeline.list(&filter, before, limit + 1, LISTED_CHANGES_MAX), 0),
+            };
             let mut writer = RevisionWriter { trail, is_brief: request.brief, bytes_left: COMPARED_BYTES_MAX };
             let page = found.iter().take(limit).map_while(|one| (writer.bytes_left > 0).then(|| writer.info(one)));
             let revisions: Vec<RevisionInfo> = page.collect();
             let last = revisions.last().filter(|_| revisions.len() < found.len());
-            let next_before = last.map_or(0, |last| last.revision);
+            let next_before = last.map_or(unsearched_before, |last| last.revision);
             let (oldest_revision, oldest_at_ms) = timeline.begins().map_or((0, 0), |(revision, at)| (revision, at.0));
             Ok(ListHistoryReply { revisions, next_before, oldest_revision, oldest_at_ms })
         };
@@ -64,7 +78,7 @@ impl History for Admin {
 
     async fn get(&self, request: Request<GetRevisionRequest>) -> Result<Response<RevisionInfo>, Status> {
         let caller = caller(&request)?;
-        let GetRevisionRequest { revision, skip } = request.into_inner();
+        let GetRevisionRequest { revision, skip, compare_access } = request.into_inner();
         let view = self.read().await?;
         let trail = self.audit_trail(&caller);
         let get = move |timeline: Timeline<'_>| {
@@ -72,7 +86,21 @@ impl History for Admin {
             let found = found.map_err(|why| unknown(&trail, timeline, revision, why))?;
             Ok(RevisionWriter { trail, is_brief: false, bytes_left: COMPARED_BYTES_MAX }.info(&found))
         };
-        Ok(Response::new(self.with_timeline(&caller, view, get).await?))
+        let info = self.with_timeline(&caller, Arc::clone(&view), get).await?;
+        if !compare_access {
+            return Ok(Response::new(info));
+        }
+        let history = self.raft().history();
+        let latest = Arc::clone(&self.latest);
+        let team = caller.team.clone();
+        let compare = move |abandoned: &CancellationToken| {
+            let timeline = Timeline { registry: &view.registry, history: &history };
+            let [before, after] = [revision, revision.saturating_add(1)].map(|first| timeline.without(first..));
+            let old = Compiled::new(&before, &latest.compiled(&view.registry));
+            AccessImpact::for_team(team.as_ref(), &old, &before, &after, || abandoned.is_cancelled())
+        };
+        let (access, access_notes) = rendered_access(self.jobs.run(&caller, compare).await?);
+        Ok(Response::new(RevisionInfo { access, access_notes, ..info }))
     }
 
     async fn export(&self, request: Request<ExportRevisionRequest>) -> Result<Response<ExportReply>, Status> {
@@ -181,6 +209,33 @@ impl Admin {
     }
 }
 
+/// The newest `most` revisions below `before` that affect a route. Also returns the revision below which the search has
+/// to continue, or 0.
+fn of_route(
+    timeline: Timeline<'_>,
+    mut compiled: Compiled,
+    (route, filter): (&Name, &HistoryFilter),
+    before: u64,
+    most: usize,
+) -> (Vec<RevisionChanges>, u64) {
+    let mut found = Vec::new();
+    for (count, (revision, [was, is])) in timeline.edits().filter(|(revision, _)| *revision < before).enumerate() {
+        if count == SEARCHED_MAX || found.len() == most {
+            return (found, revision + 1);
+        }
+        let new = Compiled::new(&is, &compiled);
+        compiled = Compiled::new(&was, &new);
+        if affects_route(route, (&was, &compiled), (&is, &new)) {
+            let listed = timeline.list(filter, revision + 1, 1, LISTED_CHANGES_MAX).into_iter();
+            found.extend(listed.filter(|one| one.revision == revision));
+            if compiled.route_named(route).is_none() {
+                break;
+            }
+        }
+    }
+    (found, 0)
+}
+
 fn filter(request: &ListHistoryRequest) -> Result<HistoryFilter, Problem> {
     let resource_kind = (!request.kind.is_empty()).then(|| object(&request.kind)).transpose()?;
     let name = (!request.name.is_empty()).then(|| name(&request.name)).transpose()?;
@@ -219,6 +274,7 @@ impl RevisionWriter {
             rollback_of: undone.unwrap_or(0),
             changes,
             changes_count: u64::try_from(found.count).unwrap_or(u64::MAX),
+            ..RevisionInfo::default()
         }
     }
 }

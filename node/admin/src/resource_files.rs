@@ -8,7 +8,7 @@ mod preview;
 mod watch;
 
 pub(super) use deletion::gains_of_deleted_consumer;
-pub(super) use preview::check_revision;
+pub(super) use preview::{check_revision, rendered_access};
 
 use super::{
     Admin, CallingOperator, NodeCapabilities, caller,

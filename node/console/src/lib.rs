@@ -142,17 +142,6 @@ pub struct ApplicablePolicy {
     pub team: Option<String>,
 }
 
-/// A change of a route, or of a resource that applied to it before or afterwards.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RouteChange {
-    /// The revision that made it.
-    pub revision: u64,
-    /// The resource's kind.
-    pub kind: String,
-    /// The resource's name.
-    pub name: String,
-}
-
 /// The interface that the console needs from the node that serves it.
 pub trait ConsoleHost: Send + Sync + 'static {
     /// The node's local status. Contacts no other node.
@@ -176,8 +165,6 @@ pub trait ConsoleHost: Send + Sync + 'static {
     fn is_sign_up(&self, consumer: &str) -> bool;
     /// The policies whose scope includes the route. May block.
     fn policies(&self, route: &str) -> Vec<ApplicablePolicy>;
-    /// The newest changes that bear on the route. Unless it `needs_permit`, a `permit` does not. May block.
-    fn route_changes(&self, route: &str, needs_permit: bool) -> Vec<RouteChange>;
     /// Checks the amount of an override without setting it.
     ///
     /// # Errors

@@ -7,14 +7,13 @@ use crate::{
     config::ListenerSettings,
     service::{
         local_gateway::LocalGateway,
-        route_changes,
         route_policies::PolicyScopes,
         traffic::{self, reports::ReportCollector},
     },
 };
 use console::{
     ApplicablePolicy, Browser, BrowserAction, Console, ConsoleHost, EndOfRequest, GatedServices, LocalNode, NodeReport,
-    OperatorProof, ReportCursor, RouteChange, SignedInOperator,
+    OperatorProof, ReportCursor, SignedInOperator,
 };
 use futures::future::BoxFuture;
 use machine::{Name, operator::Role, resource::Kind};
@@ -134,12 +133,6 @@ impl ConsoleHost for Host {
 
     fn policies(&self, route: &str) -> Vec<ApplicablePolicy> {
         Name::new(route).map(|route| self.policies.of_route(&self.raft.view().registry, &route)).unwrap_or_default()
-    }
-
-    fn route_changes(&self, route: &str, needs_permit: bool) -> Vec<RouteChange> {
-        let (view, history) = (self.raft.view(), self.raft.history());
-        let of = |route| route_changes::find(&view.registry, &history, &self.policies, &route, needs_permit);
-        Name::new(route).map(of).unwrap_or_default()
     }
 
     fn check_override(&self, request: &OverrideLimitRequest) -> Result<(), Status> {

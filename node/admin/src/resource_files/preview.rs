@@ -96,8 +96,7 @@ impl Admin {
         let needs_confirmation =
             !losses.is_empty() || !lost.is_empty() || (compare_access && self.warns_of_busy_route(&plan).await);
         first.extend(lost);
-        let access = impact.differences.into_iter().map(access_change).collect();
-        let access_notes = [impact.notes, impact.rejections].concat();
+        let (access, access_notes) = rendered_access(impact);
         let mut preview =
             ApplyReply { access, access_notes, violations, needs_confirmation, ..reply(Some(plan), result) };
         preview.warnings.splice(..0, first);
@@ -165,6 +164,11 @@ pub(super) fn violation(file: Option<&Arc<ResourceFile>>, violation: AddedViolat
             Diagnostic { file: String::new(), line: 0, column: 0, field: format!("{}.{name}", kind.section()), message }
         }
     }
+}
+
+/// The changes of access and the notes, as the admin API has them.
+pub(crate) fn rendered_access(impact: AccessImpact) -> (Vec<AccessChange>, Vec<String>) {
+    (impact.differences.into_iter().map(access_change).collect(), [impact.notes, impact.rejections].concat())
 }
 
 fn access_change(difference: AccessDifference) -> AccessChange {

@@ -83,7 +83,10 @@ pub(super) async fn recent(visit: &Visit, kind: &str, name: &str) -> Html {
 
 /// What a revision changed in its first resource, such as `from plan: free to plan: pro`.
 pub(super) async fn changed_lines(visit: &Visit, revision: u64) -> Option<String> {
-    let info = read(visit.admin.history(ReadAt::Here).get(GetRevisionRequest { revision, skip: 0 })).await.ok()?;
+    let info =
+        read(visit.admin.history(ReadAt::Here).get(GetRevisionRequest { revision, skip: 0, compare_access: false }))
+            .await
+            .ok()?;
     let lines = &info.changes.first()?.diff;
     // Fields are indented, unlike the headers of the diff.
     let [old, new] = ["- ", "+ "].map(|sign| {
@@ -101,6 +104,12 @@ pub(super) async fn newest(visit: &Visit, kind: &str, name: &str, most: u32) -> 
 /// The newest revisions that changed more than consumers, whose sign-ups would crowd out the others.
 pub(super) async fn newest_of_documents(visit: &Visit, most: u32) -> Result<Vec<RevisionInfo>, ApiFailure> {
     let request = ListHistoryRequest { without_consumers: true, ..listing("", "", most) };
+    Ok(read(visit.admin.history(ReadAt::Here).list(request)).await?.revisions)
+}
+
+/// The newest revisions that changed what the requests of a route get.
+pub(super) async fn newest_of_route(visit: &Visit, route: &str, most: u32) -> Result<Vec<RevisionInfo>, ApiFailure> {
+    let request = ListHistoryRequest { route: route.to_owned(), ..listing("", "", most) };
     Ok(read(visit.admin.history(ReadAt::Here).list(request)).await?.revisions)
 }
 
@@ -157,7 +166,9 @@ fn did(info: &RevisionInfo) -> String {
 /// `/history/REVISION`: the diff of each resource that the revision changed.
 pub(super) async fn revision(visit: &Visit, revision: &str) -> Result<PageContent, ApiFailure> {
     let (revision, skip) = (number(revision)?, visit.fields.number("skip").unwrap_or(0));
-    let info = read(visit.admin.history(ReadAt::Here).get(GetRevisionRequest { revision, skip })).await?;
+    let info =
+        read(visit.admin.history(ReadAt::Here).get(GetRevisionRequest { revision, skip, compare_access: false }))
+            .await?;
     let about = facts(&[
         ("Time", html!("{}<br>{}", ago(info.at_ms, visit.here.now_ms), moment(info.at_ms))),
         ("Actor", html!("{}", actor(&info))),

@@ -41,7 +41,7 @@ pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFa
         upstreams::targets(visit, |upstream, _| names.contains(&upstream)),
         applicable_policies(visit, name, &route),
         requests::recent(visit, name, ""),
-        revisions(visit, name, route.has_policies()),
+        traffic::revisions_of(visit, name),
     );
     let (changes, policies) = (changes(visit, &revisions), policy_table(visit, &route, &policies).await);
     let targets = if names.is_empty() { Html::default() } else { section("health", "Targets", &targets) };
@@ -222,13 +222,6 @@ fn measured(visit: &Visit, name: &str, revisions: &[RevisionInfo]) -> Html {
         section("traffic", "Traffic", &traffic::graphs(visit, GraphOf::Route(name), revisions)),
         section("errors", &format!("Errors by reason, last {since}"), &errors)
     )
-}
-
-/// The revisions that changed the route, or what applied to it before or after them, newest first.
-async fn revisions(visit: &Visit, name: &str, needs_permit: bool) -> Vec<RevisionInfo> {
-    let (console, name) = (Arc::clone(&visit.console), name.to_owned());
-    let changes = tokio::task::spawn_blocking(move || console.host.route_changes(&name, needs_permit)).await;
-    traffic::revisions_of(visit, &changes.unwrap_or_default()).await
 }
 
 fn changes(visit: &Visit, revisions: &[RevisionInfo]) -> Html {

@@ -3,7 +3,6 @@
 
 use super::{PageContent, Visit, history, slow};
 use crate::{
-    RouteChange,
     api::ApiFailure,
     graph::{GraphAxis, clock, latency, latency_graph, percent, rate_graph},
     history::{ClusterTraffic, INTERVAL, LONG_RANGES, PERCENTILES},
@@ -15,15 +14,13 @@ use proto::admin::RevisionInfo;
 use reasons::Reason;
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
 };
 
 /// Maximum rows in a table. The rest is available in the metrics.
 const ROWS_MAX: usize = 50;
 /// Maximum revisions that are marked in a graph: the newest.
 const MARKS_MAX: u32 = 50;
-/// Maximum resources whose revisions are read for a route: those that were changed last.
-const RESOURCES_MAX: usize = 12;
 /// Maximum revisions that are described below the graphs.
 const DESCRIBED_MAX: usize = 3;
 
@@ -67,26 +64,9 @@ pub(super) async fn revisions(visit: &Visit) -> Vec<RevisionInfo> {
     history::newest_of_documents(visit, MARKS_MAX).await.unwrap_or_default()
 }
 
-/// The revisions of these changes that the operator may see, newest first. Each has only those of its changes.
-pub(super) async fn revisions_of(visit: &Visit, changes: &[RouteChange]) -> Vec<RevisionInfo> {
-    let (mut found, mut asked) = (Vec::new(), BTreeSet::new());
-    for RouteChange { kind, name, .. } in changes {
-        if asked.len() < RESOURCES_MAX && asked.insert((kind, name)) {
-            let applies = |info: &RevisionInfo| {
-                changes.iter().any(|one| (one.revision, &one.kind, &one.name) == (info.revision, kind, name))
-            };
-            found.extend(history::newest(visit, kind, name, MARKS_MAX).await.into_iter().flatten().filter(applies));
-        }
-    }
-    let mut merged: BTreeMap<u64, RevisionInfo> = BTreeMap::new();
-    for mut info in found {
-        if let Some(known) = merged.remove(&info.revision) {
-            info.changes.splice(..0, known.changes);
-            info.changes_count += known.changes_count;
-        }
-        merged.insert(info.revision, info);
-    }
-    merged.into_values().rev().take(MARKS_MAX as usize).collect()
+/// The same for one route.
+pub(super) async fn revisions_of(visit: &Visit, route: &str) -> Vec<RevisionInfo> {
+    history::newest_of_route(visit, route, MARKS_MAX).await.unwrap_or_default()
 }
 
 /// The graphs, the revisions that they mark, and which nodes they cover. `revisions` are newest first.
