@@ -15,6 +15,7 @@ pub mod peer {
 pub mod describe;
 pub mod failures;
 pub mod health;
+pub mod judge;
 pub mod slowness;
 mod usage;
 

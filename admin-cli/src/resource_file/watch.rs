@@ -1,8 +1,7 @@
 //! `apply --watch`: counts the requests that a change touches, before and after it, and rolls the change back if
-//! `judgement` finds that it broke them. All state is here, so any node can serve each call, and the watch ends with
+//! `proto::judge` finds that it broke them. All state is here, so any node can serve each call, and the watch ends with
 //! this process.
 
-mod judgement;
 mod ledger;
 mod progress;
 mod volume;
@@ -14,13 +13,13 @@ use crate::render::Block;
 use crate::resources::resources;
 use crate::session::Session;
 use crate::written::Written;
-use judgement::{Regression, SPELLING, TrafficVerdict, WatchedRoute, judge};
 use ledger::{CountsByRoute, OutcomeLedger, counts, pooled, since};
 use progress::WatchProgress;
 use proto::admin::{
     ApplyReply, BrokenRoute, Place, ResourceChange, RollbackRequest, TouchedRoute, WatchReply, WatchRequest,
     WriteOptions,
 };
+use proto::judge::{Regression, SPELLING, TrafficVerdict, WatchedRoute, judge};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

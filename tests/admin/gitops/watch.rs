@@ -117,6 +117,26 @@ fn an_outage_or_a_revocation_is_not_blamed_on_the_change() {
 }
 
 #[test]
+#[ignore = "nodes"]
+fn a_watch_does_not_pass_while_a_rare_method_has_lost_its_route() {
+    let cluster = Cluster::start(1);
+    let file = |methods: &str| {
+        let route = format!("paths: [/shop], methods: [{methods}], respond: {{ status: 200 }}, authenticate: [none]");
+        format!("routes: {{ shop: {{ {route} }} }}")
+    };
+    let ctl = cluster.ctl();
+    ctl.apply(&file("GET, POST"));
+    let mut calls = vec![get("/shop"); 30];
+    calls.push(call("POST", "/shop"));
+    let _load = traffic(cluster.node(1), &calls);
+
+    assert_says(&typed(&ctl, "apply --watch 2s", &file("GET, POST, PUT")), 0, "did not make more of them fail");
+    let ran = typed(&ctl, "apply --watch 8s", &file("GET, PUT"));
+    assert_says(&ran, 0, "cannot confirm that traffic is unharmed");
+    assert_says(&ran, 0, "requests to shop found no route");
+}
+
+#[test]
 fn a_role_that_leads_to_a_broken_route_does_not_pass_beside_another_edit() {
     let (cluster, closed) = (Cluster::start(1), free_port());
     let file = |roles: &str, body: &str| {

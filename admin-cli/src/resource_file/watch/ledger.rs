@@ -1,7 +1,7 @@
 //! Adds up what the nodes report during a watch, and knows whose requests are missing from the sums.
 
-use super::judgement::WatchedCounts;
 use proto::admin::{CauseCount, WatchReply};
+use proto::judge::WatchedCounts;
 use std::collections::BTreeMap;
 
 /// Counts by route.

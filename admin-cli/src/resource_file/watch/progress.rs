@@ -1,9 +1,9 @@
 //! Tells people on standard error that a watch is running, and how far it is. A program that parses errors from there gets
 //! nothing.
 
-use super::judgement::WatchedCounts;
 use crate::duration;
 use crate::render::Printer;
+use proto::judge::WatchedCounts;
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -4,9 +4,9 @@
 //! end up, if it deletes a certificate, or if traffic that was steady for five minutes stays away for one. Any other
 //! silence is a doubt.
 
-use super::judgement::{BASELINE_MIN, DEVIATIONS, FAILED_MIN, MARGIN, Regression, VANISHED, real};
 use super::ledger::{CountsByRoute, pooled};
 use proto::admin::TouchedRoute;
+use proto::judge::{BASELINE_MIN, DEVIATIONS, FAILED_MIN, MARGIN, Regression, VANISHED, real};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -147,7 +147,14 @@ fn whole(requests: f64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::judgement::tests::counts, *};
+    use super::*;
+    use proto::judge::WatchedCounts;
+
+    /// `served=90 upstream=10`.
+    fn counts(text: &str) -> WatchedCounts {
+        let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
+        WatchedCounts(pairs.map(|(cause, requests)| (cause.to_owned(), requests.parse().unwrap())).collect())
+    }
 
     /// `a: served=9, : no-route=1`.
     fn by_route(text: &str) -> CountsByRoute {

@@ -1,11 +1,16 @@
-//! Decides whether a change broke traffic. Counts go in, and a verdict comes out.
+//! The one judge of whether a change broke traffic, for `apply --watch`, health and the console. Counts go in, and a
+//! verdict comes out.
 //!
 //! A route is compared with the worst of several times before the change. Suppose that 2 of 100 requests failed before,
 //! and 30 of 40 fail now. Then about 1 failure is expected, and 29 more are many standard deviations and more than a
-//! tenth of the requests: the route is broken.
+//! tenth of the requests: the route is broken. That margin keeps one attacker from undoing a new protection. Five failures
+//! of a kind that did not occur before need no margin, but only raise a doubt.
 //!
 //! INVARIANT: every failure counts, except those in `WatchedRoute::counted`. The causes that the change can have decide
 //! only between a rollback and a doubt. Watched by `only_excused_failures_can_pass`.
+
+#[cfg(test)]
+mod tests;
 
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -16,7 +21,7 @@ pub const BASELINE_MIN: u64 = 5;
 const WINDOW_MIN: u64 = 2;
 /// Fewer requests after the change do not show that it is harmless.
 const REQUESTS_MIN: u64 = 10;
-/// Fewer failures are never blamed on a change.
+/// Fewer failures are never blamed on a change. This many of a new kind never pass.
 pub const FAILED_MIN: u64 = 5;
 /// The share of failures must grow by this much.
 pub const MARGIN: f64 = 0.1;
@@ -35,7 +40,7 @@ const WITHDRAWN: [&str; 2] = ["revoked", "excluded"];
 /// An unknown or wrong credential.
 const CREDENTIAL: &str = "credential";
 /// The causes that an upstream's outage has on all its routes.
-const OF_UPSTREAM: [&str; 2] = ["upstream", "unreachable"];
+pub const OF_UPSTREAM: [&str; 2] = ["upstream", "unreachable"];
 
 /// Requests by `served` or their cause of failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,6 +49,7 @@ pub struct WatchedCounts(pub BTreeMap<String, u64>);
 /// What is known about a route.
 #[derive(Clone, Debug, Default)]
 pub struct WatchedRoute {
+    /// The route's name.
     pub name: String,
     /// The causes of failure that a rollback may end here.
     pub causes: Vec<String>,
@@ -51,6 +57,7 @@ pub struct WatchedRoute {
     pub before: [WatchedCounts; 3],
     /// The time since the change, as a multiple of the lead-in.
     pub lead_ins: f64,
+    /// Its requests since the change.
     pub after: WatchedCounts,
     /// The requests of untouched routes with the same upstream: in those five minutes, and since the change.
     pub controls: [WatchedCounts; 2],
@@ -65,15 +72,23 @@ pub enum TrafficVerdict {
     Broken(Vec<Regression>),
     /// Traffic may be harmed, but the evidence does not justify a rollback.
     Doubtful {
+        /// The requests that were compared.
         requests: u64,
+        /// A sentence for each sign of harm.
         doubts: Vec<String>,
     },
+    /// Nothing got worse.
     Unharmed {
+        /// The requests that were compared.
         requests: u64,
     },
+    /// There were too few requests, before or after the change.
     TooLittle {
+        /// All requests since the change.
         requests: u64,
+        /// Those that failed.
         failed: u64,
+        /// A sentence for each sign of harm.
         doubts: Vec<String>,
     },
 }
@@ -81,12 +96,17 @@ pub enum TrafficVerdict {
 /// A route's failures.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Regression {
+    /// The route's name.
     pub route: String,
-    /// The most frequent one.
+    /// The most frequent cause.
     pub cause: String,
+    /// The requests since the change.
     pub requests: u64,
+    /// Those that failed.
     pub failed: u64,
+    /// The requests that they were compared with.
     pub requests_before: u64,
+    /// Those that failed.
     pub failed_before: u64,
 }
 
@@ -102,10 +122,11 @@ struct FailureEvidence {
 }
 
 /// Judges each route, and all of them together: many routes can each lose too few requests to tell.
+#[must_use]
 pub fn judge(routes: &[WatchedRoute]) -> TrafficVerdict {
     let routes: Vec<WatchedRoute> = routes.iter().map(WatchedRoute::counted).collect();
     let blamed = routes.iter().filter_map(|route| {
-        let found = route.clearest(|cause| route.causes.iter().any(|one| one == cause))?;
+        let found = route.clearest(|cause| route.may_have(cause))?;
         (!route.has_only_added_failures(&found) && !route.has_inherited(&found.1.cause)).then_some(found)
     });
     let broken = clear_among(blamed.collect());
@@ -116,7 +137,7 @@ pub fn judge(routes: &[WatchedRoute]) -> TrafficVerdict {
     let requests = compared.iter().map(|(one, _)| one.requests).sum();
     let mut worse = clear_among(compared);
     if worse.is_empty() {
-        worse.extend(routes.iter().filter_map(WatchedRoute::worse_than_lately));
+        worse.extend(routes.iter().filter_map(|route| route.worse_than_lately().or_else(|| route.new_kind(|_| true))));
     }
     let sum = |count: fn(&WatchedCounts) -> u64| routes.iter().map(|route| count(&route.after)).sum();
     let verdict = if requests >= REQUESTS_MIN {
@@ -139,6 +160,7 @@ fn clear_among(mut judged: Vec<(FailureEvidence, Regression)>) -> Vec<Regression
 
 impl TrafficVerdict {
     /// Adds reasons why the traffic may be harmed.
+    #[must_use]
     pub fn doubting(mut self, more: impl Iterator<Item = String>) -> Self {
         let more: Vec<String> = more.collect();
         match &mut self {
@@ -154,16 +176,34 @@ impl TrafficVerdict {
 
 impl WatchedRoute {
     /// For a route that the change is not known to touch: a sentence if the gateway now rejects what it served.
+    #[must_use]
     pub fn side_effect(&self) -> Option<String> {
         let route = self.counted();
-        let found = route.clearest(|cause| !OF_UPSTREAM.contains(&cause))?;
-        (found.0.is_clear() && !route.has_only_added_failures(&found)).then(|| found.1.sentence())
+        let is_rejection = |cause: &str| !OF_UPSTREAM.contains(&cause);
+        let clear = route.clearest(is_rejection).filter(|it| it.0.is_clear() && !route.has_only_added_failures(it));
+        let new = || route.new_kind(|cause| is_rejection(cause) && route.may_have(cause));
+        clear.map(|(_, regression)| regression).or_else(new).as_ref().map(Regression::sentence)
+    }
+
+    /// Whether the change can have this cause of failure here.
+    fn may_have(&self, cause: &str) -> bool {
+        self.causes.iter().any(|one| one == cause)
+    }
+
+    /// The most frequent cause that did not occur before, however small its share. One request in 13 may be every order.
+    fn new_kind(&self, counts: impl Fn(&str) -> bool) -> Option<Regression> {
+        let is_new = |cause: &str| cause != SERVED && self.before.iter().all(|earlier| earlier.of(cause) == 0);
+        let new =
+            self.after.0.iter().filter(|(cause, failed)| **failed >= FAILED_MIN && is_new(cause) && counts(cause));
+        let (cause, _) = new.max_by_key(|(_, failed)| **failed)?;
+        let [longest, ..] = &self.before;
+        Some(self.compared_with(longest, |one| one == cause))
     }
 
     /// This route without the failures that docs/gitops.md excuses.
     fn counted(&self) -> Self {
         let mut route = self.clone();
-        let reads_other_credentials = self.causes.iter().any(|cause| cause == CREDENTIAL);
+        let reads_other_credentials = self.may_have(CREDENTIAL);
         for counts in route.before.iter_mut().chain(&mut route.controls).chain([&mut route.after, &mut route.relatives])
         {
             counts.0.retain(|cause, _| !WITHDRAWN.contains(&cause.as_str()));
@@ -288,6 +328,7 @@ impl FailureEvidence {
 
 impl Regression {
     /// `38 of 40 requests to orders found no route (before: 0 of 120)`.
+    #[must_use]
     pub fn sentence(&self) -> String {
         let Self { route, cause, requests, failed, requests_before, failed_before } = self;
         let what = match cause.as_str() {
@@ -309,6 +350,7 @@ impl Regression {
     }
 
     /// The cause as the nodes know it. For them, a request that vanished has found no route.
+    #[must_use]
     pub fn cause_for_rollback(&self) -> &str {
         if self.cause == VANISHED { "no-route" } else { &self.cause }
     }
@@ -323,6 +365,7 @@ impl WatchedCounts {
     }
 
     /// The requests with this cause.
+    #[must_use]
     pub fn of(&self, cause: &str) -> u64 {
         self.0.get(cause).copied().unwrap_or(0)
     }
@@ -332,11 +375,13 @@ impl WatchedCounts {
     }
 
     /// All requests.
+    #[must_use]
     pub fn requests(&self) -> u64 {
         self.0.values().sum()
     }
 
     /// Those that were not served.
+    #[must_use]
     pub fn failed(&self) -> u64 {
         self.requests() - self.of(SERVED)
     }
@@ -348,145 +393,7 @@ impl WatchedCounts {
 
 /// A count, for arithmetic with shares and rates.
 #[expect(clippy::cast_precision_loss, reason = "counts of requests stay far below 2^53")]
+#[must_use]
 pub const fn real(count: u64) -> f64 {
     count as f64
-}
-
-#[cfg(test)]
-pub mod tests {
-    use super::*;
-
-    /// `served=90 upstream=10`.
-    pub fn counts(text: &str) -> WatchedCounts {
-        let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
-        WatchedCounts(pairs.map(|(cause, requests)| (cause.to_owned(), requests.parse().unwrap())).collect())
-    }
-
-    /// `before` has the five minutes, and maybe the lead-in. `controls` is `before > after`, or only the second.
-    fn route(before: &[&str], after: &str, controls: &str) -> WatchedRoute {
-        WatchedRoute {
-            name: "orders".to_owned(),
-            causes: ["no-route", "upstream", "limited"].map(str::to_owned).into(),
-            before: [0, 0, 1].map(|window| counts(before.get(window).unwrap_or(&""))),
-            lead_ins: 5.0,
-            after: counts(after),
-            controls: <[&str; 2]>::from(controls.split_once('>').unwrap_or(("", controls))).map(counts),
-            relatives: WatchedCounts::default(),
-        }
-    }
-
-    fn verdict(routes: &[WatchedRoute]) -> &'static str {
-        match judge(routes) {
-            TrafficVerdict::Broken(_) => "broken",
-            TrafficVerdict::Doubtful { .. } => "doubtful",
-            TrafficVerdict::Unharmed { .. } => "unharmed",
-            TrafficVerdict::TooLittle { .. } => "too little",
-        }
-    }
-
-    #[test]
-    fn only_a_clear_increase_that_the_change_can_cause_is_blamed_on_it() {
-        for (why, before, after, controls, expected) in [
-            ("a mistyped path", &["served=100"][..], "no-route=20", "", "broken"),
-            ("little traffic, all lost", &["served=5"], "no-route=8", "", "broken"),
-            ("a fifth fails", &["served=990 upstream=10"], "served=80 upstream=20", "served=50", "broken"),
-            ("worse than a bad baseline", &["served=50 upstream=50"], "upstream=100", "", "broken"),
-            ("noise", &["served=95 upstream=5"], "served=17 upstream=3", "", "unharmed"),
-            ("a small increase", &["served=100000"], "served=95000 upstream=5000", "", "unharmed"),
-            ("failing before", &["upstream=100"], "upstream=100", "", "unharmed"),
-            ("failing since a moment", &["served=900 upstream=9", "upstream=9"], "upstream=100", "", "unharmed"),
-            ("another cause before", &["unreachable=100"], "served=60 upstream=40", "", "unharmed"),
-            ("a cause that it cannot have", &["served=100"], "unreachable=100", "", "doubtful"),
-            (
-                "routine errors are no outage",
-                &["served=100"],
-                "upstream=100",
-                "served=4 upstream=6 > served=4 upstream=6",
-                "broken",
-            ),
-            ("a scanner beside the clients", &["served=900", "served=20"], "served=97 upstream=400", "", "doubtful"),
-            ("a fifth fails and is retried", &["served=900", "served=20"], "served=80 upstream=60", "", "broken"),
-            ("a quiet route's usual burst", &["served=60 limited=20"], "served=1 limited=20", "", "doubtful"),
-            ("far more than its burst", &["served=60 limited=20"], "limited=60", "", "broken"),
-            (
-                "routine rejections",
-                &["served=600 limited=400", "served=12 limited=8"],
-                "served=55 limited=45",
-                "",
-                "unharmed",
-            ),
-            (
-                "a new kind beside routine ones",
-                &["served=12 limited=12", "served=2 limited=4"],
-                "limited=30 no-route=30",
-                "",
-                "broken",
-            ),
-            (
-                "only routine ones are left",
-                &["served=12 limited=12", "served=2 limited=4"],
-                "limited=60",
-                "",
-                "doubtful",
-            ),
-            ("repaired, and broken again", &["served=20 upstream=900", "served=20"], "upstream=100", "", "doubtful"),
-            ("untouched routes fail too", &["served=100"], "upstream=100", "served=2 upstream=8", "doubtful"),
-            ("a stray error there is no outage", &["served=100"], "upstream=100", "upstream=1", "broken"),
-            ("an outage excuses no typo", &["served=100"], "no-route=100", "upstream=10", "broken"),
-            ("too few failures", &["served=100"], "no-route=4", "", "too little"),
-            ("no baseline", &["served=4"], "upstream=100", "", "too little"),
-            ("no traffic", &[""], "", "", "too little"),
-        ] {
-            assert_eq!(verdict(&[route(before, after, controls)]), expected, "{why}");
-        }
-    }
-
-    #[test]
-    fn only_excused_failures_can_pass() {
-        let busy = route(&["served=9000"], "served=5000", "");
-        for (cause, expected) in [
-            ("revoked", "unharmed"),
-            ("excluded", "unharmed"),
-            ("credential", "unharmed"),
-            ("cluster", "doubtful"),
-            ("of-a-newer-release", "doubtful"),
-        ] {
-            assert_eq!(
-                verdict(&[busy.clone(), route(&["served=50"], &format!("{cause}=50"), "")]),
-                expected,
-                "{cause}"
-            );
-        }
-        let other_header =
-            WatchedRoute { causes: vec![CREDENTIAL.to_owned()], ..route(&["served=50"], "credential=9", "") };
-        assert_eq!(verdict(&[other_header]), "broken");
-        for (before, after) in [("served=50", "no-route=4"), ("served=2", "no-route=50")] {
-            assert_eq!(verdict(&[busy.clone(), route(&[before], after, "")]), "doubtful", "{before}");
-        }
-    }
-
-    #[test]
-    fn an_untouched_route_speaks_against_a_change_only_with_rejections_in_place_of_responses() {
-        for (after, is_told) in [("forbidden=100", true), ("served=100 forbidden=100", false), ("upstream=100", false)]
-        {
-            assert_eq!(route(&["served=900", "served=20"], after, "").side_effect().is_some(), is_told, "{after}");
-        }
-    }
-
-    #[test]
-    fn a_route_that_takes_over_routine_failures_is_not_blamed() {
-        for (relatives, expected) in [("served=40", "doubtful"), ("served=20 upstream=20", "broken")] {
-            let heir = route(&["served=200 upstream=100", "served=8 upstream=4"], "upstream=20", "");
-            assert_eq!(verdict(&[WatchedRoute { relatives: counts(relatives), ..heir }]), expected, "{relatives}");
-        }
-    }
-
-    #[test]
-    fn a_busy_route_does_not_hide_a_small_one_and_small_ones_add_up() {
-        let (busy, small) = (route(&["served=9000"], "served=5000", ""), route(&["served=50"], "no-route=9", ""));
-        let TrafficVerdict::Broken(found) = judge(&[busy, small]) else { panic!() };
-        let told: Vec<String> = found.iter().map(Regression::sentence).collect();
-        assert_eq!(told, ["9 of 9 requests to orders found no route (before: 0 of 50)"]);
-        assert_eq!(verdict(&vec![route(&["served=20"], "no-route=2", ""); 4]), "broken");
-    }
 }
