@@ -1,6 +1,8 @@
 //! The subcommands common to all resources: `list`, `get NAME`, `delete NAME`. Changes go through `apply`
 //! (`resource_file.rs`). Subcommands specific to consumers are in `consumers.rs`, those for limits in `limits.rs`.
 
+mod effective;
+
 use crate::client;
 use crate::command_line::{ResourceVerb, RoutesVerb};
 use crate::consumers::ConsumerView;
@@ -9,6 +11,7 @@ use crate::moment;
 use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
+use effective::EffectiveData;
 use proto::admin::resources_client::ResourcesClient;
 use proto::admin::{CertificateState, DeleteResourceRequest, GetResourceRequest, ListResourcesRequest, ResourceInfo};
 use serde::Serialize;
@@ -218,6 +221,9 @@ struct ResourceData {
     #[serde(skip_serializing_if = "Option::is_none")]
     certificate: Option<CertificateData>,
     spec: Value,
+    /// A node of the previous release returns none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    effective: Option<EffectiveData>,
     #[serde(flatten)]
     view: Option<ConsumerView>,
 }
@@ -254,6 +260,11 @@ impl CertificateData {
 }
 
 impl ResourceData {
+    /// The fields that people are shown: for a route, also those that it inherits.
+    fn shown_spec(&self) -> &Value {
+        self.effective.as_ref().map_or(&self.spec, |effective| &effective.spec)
+    }
+
     fn new(kind: KindArg, info: ResourceInfo) -> Result<Self, Failure> {
         let consumer = kind == KindArg::Consumer;
         let spec = if info.json.is_empty() {
@@ -270,6 +281,7 @@ impl ResourceData {
             keys: consumer.then_some(info.keys),
             certificate: info.certificate.map(CertificateData::of),
             spec,
+            effective: info.effective.map(EffectiveData::new).transpose()?,
             view: None,
         })
     }
@@ -277,7 +289,7 @@ impl ResourceData {
 
 /// Lists all resources of a kind.
 pub async fn list(session: &Session, kind: KindArg, wide: bool) -> Result<CommandOutput, Failure> {
-    let request = ListResourcesRequest { kind: kind.name().into() };
+    let request = ListResourcesRequest { kind: kind.name().into(), effective: kind == KindArg::Route };
     let reply = session.client.read(async |channel| resources(channel).list(request.clone()).await).await?;
     listed(session, kind, reply.resources, wide)
 }
@@ -294,7 +306,7 @@ pub fn listed(
         .map(|info| ResourceData::new(kind, info))
         .collect::<Result<Vec<ResourceData>, Failure>>()?;
     let has_owners = found.iter().any(|resource| resource.owner.is_some());
-    let added = added_columns(kind, found.iter().map(|resource| &resource.spec), wide);
+    let added = added_columns(kind, found.iter().map(ResourceData::shown_spec), wide);
     let is_for_terminal = session.printer.is_for_terminal();
     let rows = found.iter().map(|resource| row(kind, resource, has_owners, &added, is_for_terminal)).collect();
     let mut columns = vec!["NAME"];
@@ -340,15 +352,17 @@ fn row(
     is_for_terminal: bool,
 ) -> Vec<String> {
     let short = |text| shortened(text, is_for_terminal);
+    let marked = resource.effective.as_ref().map(EffectiveData::marked);
+    let spec = marked.as_ref().unwrap_or(&resource.spec);
     let mut row = vec![resource.name.clone()];
     row.extend(resource.enabled.map(|enabled| if enabled { "yes".to_owned() } else { "no".to_owned() }));
     row.extend(resource.keys.map(|keys| keys.to_string()));
     let state = resource.certificate.iter().flat_map(|certificate| certificate.pairs(is_for_terminal));
     row.extend(state.map(|(_, text)| short(text)));
-    row.extend(kind.columns().iter().map(|(_, field, default)| short(cell(resource.spec.get(field), default))));
+    row.extend(kind.columns().iter().map(|(_, field, default)| short(cell(spec.get(field), default))));
     row.push(resource.revision.to_string());
     row.extend(has_owners.then(|| resource.owner.as_deref().unwrap_or("-").to_owned()));
-    row.extend(added.iter().map(|(_, cell)| short(cell(&resource.spec))));
+    row.extend(added.iter().map(|(_, cell)| short(cell(spec))));
     row
 }
 
@@ -426,7 +440,7 @@ pub async fn spec(session: &Session, kind: KindArg, name: &str) -> Result<Value,
 }
 
 async fn find(session: &Session, kind: KindArg, name: String) -> Result<ResourceData, Failure> {
-    let request = GetResourceRequest { kind: kind.name().into(), name };
+    let request = GetResourceRequest { kind: kind.name().into(), name, effective: kind == KindArg::Route };
     let info = session.client.read(async |channel| resources(channel).get(request.clone()).await).await?;
     ResourceData::new(kind, info)
 }
@@ -447,12 +461,13 @@ async fn get(session: &Session, kind: KindArg, name: String) -> Result<CommandOu
     pairs.extend(resource.certificate.iter().flat_map(|one| one.pairs(session.printer.is_for_terminal())));
     let retry_at = resource.certificate.as_ref().and_then(|certificate| certificate.retry_at.clone());
     pairs.extend(retry_at.map(|at| ("retried", at)));
-    let spec = match &resource.spec {
+    let spec = match resource.shown_spec() {
         Value::String(text) => text.clone(),
         spec => serde_saphyr::to_string(spec).map_err(|error| Failure::local(error.to_string()))?,
     };
     pairs.extend(resource.view.as_ref().map(ConsumerView::verdict));
     let mut blocks = vec![Block::Pairs(pairs), Block::Text(spec)];
+    blocks.extend(resource.effective.as_ref().and_then(EffectiveData::origins));
     blocks.extend(resource.view.iter().flat_map(ConsumerView::blocks));
     Ok(CommandOutput::new(resource, blocks).with_notices(notices))
 }

@@ -234,7 +234,9 @@ impl ClusterWriter {
     async fn unwanted(&self, translation: &GatewayTranslation) -> Result<BTreeSet<SectionAndName>, Failure> {
         let mut unwanted = BTreeSet::new();
         for (section, kind) in SECTIONS {
-            let list = async |channel| resources(channel).list(ListResourcesRequest { kind: kind.to_owned() }).await;
+            let list = async |channel| {
+                resources(channel).list(ListResourcesRequest { kind: kind.to_owned(), effective: false }).await
+            };
             let own = self.session.read(list).await?.resources.into_iter().filter(|one| one.owner == OWNER);
             unwanted.extend(own.map(|one| (section, one.name)).filter(|id| !translation.resources.contains_key(id)));
         }

@@ -100,7 +100,8 @@ async fn ask(channel: Channel, source: NameSource, prefix: &str) -> Result<Vec<D
             bare(client.list(request).await?.into_inner().consumers.into_iter().map(|one| one.name))
         }
         NameSource::Resources(kind) => {
-            let reply = resources(channel).list(ListResourcesRequest { kind: kind.name().into() }).await?;
+            let reply =
+                resources(channel).list(ListResourcesRequest { kind: kind.name().into(), effective: false }).await?;
             bare(reply.into_inner().resources.into_iter().map(|one| one.name))
         }
         NameSource::Keys => {

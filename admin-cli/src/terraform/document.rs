@@ -168,7 +168,7 @@ pub async fn ask(session: &Session, request: &ApplyRequest) -> Result<ApplyReply
 }
 
 async fn find(session: &Session, kind: &DocumentKind, name: &str) -> Result<Option<ResourceInfo>, Failure> {
-    let request = GetResourceRequest { kind: kind.kind.to_owned(), name: name.to_owned() };
+    let request = GetResourceRequest { kind: kind.kind.to_owned(), name: name.to_owned(), effective: false };
     match session.client.read(async |channel| resources(channel).get(request.clone()).await).await {
         Err(failure) if failure.kind == "not_found" => Ok(None),
         found => found.map(Some),

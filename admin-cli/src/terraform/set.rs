@@ -106,7 +106,9 @@ async fn write(session: &Session, request: ApplyRequest) -> Result<ApplyReply, F
 async fn listed(session: &Session, held: &ResourcesByName) -> Result<BTreeMap<String, ResourceInfo>, Failure> {
     let mut there = BTreeMap::new();
     for kind in BTreeSet::from_iter(names(held).into_iter().map(|one| one.kind)) {
-        let call = async |channel| resources(channel).list(ListResourcesRequest { kind: kind.clone() }).await;
+        let call = async |channel| {
+            resources(channel).list(ListResourcesRequest { kind: kind.clone(), effective: false }).await
+        };
         let listed = session.client.read(call).await?.resources;
         there.extend(listed.into_iter().map(|one| (format!("{}.{}", one.kind, one.name), one)));
     }
@@ -158,7 +160,7 @@ pub async fn import(session: &Session) -> Result<ProviderResponse, Failure> {
     let export = session.client.read(async |channel| resources(channel).export(ExportRequest {}).await).await?;
     let mut held = ResourcesByName::new();
     for kind in KINDS {
-        let request = ListResourcesRequest { kind: kind.kind.to_owned() };
+        let request = ListResourcesRequest { kind: kind.kind.to_owned(), effective: false };
         let listed = session.client.read(async |channel| resources(channel).list(request.clone()).await).await?;
         let own = listed.resources.into_iter().filter(|one| one.owner.is_empty() || one.owner == OWNER);
         held.extend(own.map(|one| (format!("{}.{}", one.kind, one.name), one.json)));

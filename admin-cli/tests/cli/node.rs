@@ -682,5 +682,5 @@ fn resource(kind: &str, name: &str) -> ResourceInfo {
         _ => "{\"targets\":[\"http://10.0.0.5\"]}",
     };
     let (kind, name, json) = (kind.into(), name.into(), json.into());
-    ResourceInfo { kind, name, revision: 9, json, enabled: true, keys: 2, certificate: None, owner: String::new() }
+    ResourceInfo { kind, name, revision: 9, json, enabled: true, keys: 2, ..ResourceInfo::default() }
 }

@@ -301,7 +301,7 @@ fn admin_messages() {
         limit: 2,
         unused_ms: 0,
     };
-    let get = admin::GetResourceRequest { kind: "route".to_owned(), name: "orders".to_owned() };
+    let get = admin::GetResourceRequest { kind: "route".to_owned(), name: "orders".to_owned(), effective: false };
     let explain = admin::ExplainRequest {
         method: "GET".to_owned(),
         url: "http://shop.example/orders/1?q=%41".to_owned(),

@@ -4,6 +4,7 @@
 
 mod books;
 mod deletion;
+mod effective;
 mod preview;
 mod watch;
 
@@ -17,6 +18,7 @@ use super::{
     name, owners, teams,
     write::{CompletedWrite, Write},
 };
+use effective::EffectiveRoutes;
 use machine::{
     Command, Name, ProposalRejection, Registry, View, cap,
     operator::Role,
@@ -117,15 +119,22 @@ impl Resources for Admin {
 
     async fn list(&self, request: Request<ListResourcesRequest>) -> Result<Response<ListResourcesReply>, Status> {
         let caller = caller(&request)?;
-        let object = object(&request.into_inner().kind)?;
+        let request = request.into_inner();
+        let object = object(&request.kind)?;
         caller.check_kind(object)?;
         let whole = self.read().await?;
         let view = self.seen_by(&caller, Arc::clone(&whole)).await?;
         let (admin, is_provisioner) = (self.clone(), caller.is_provisioner());
+        let team = caller.team.clone();
         let listing = move |_: &_| {
             let mut resources = list(&view.registry, object);
             resources.retain(|resource| !is_provisioner || resource.owner == machine::owner::API);
             admin.add_certificate_state(&whole.registry, &mut resources);
+            if request.effective && object == ResourceKind::Document(Kind::Route) {
+                let compiled = admin.latest.compiled(&whole.registry);
+                let routes = EffectiveRoutes { registry: &whole.registry, compiled, team: team.as_ref() };
+                resources.iter_mut().for_each(|route| route.effective = routes.of(&route.name, false));
+            }
             resources
         };
         let mut resources = self.jobs.run(&caller, listing).await?;
@@ -152,6 +161,15 @@ impl Resources for Admin {
             .ok_or_else(|| Problem::not_found(subject(object), &request.name))?;
         self.add_certificate_state(&view.registry, std::slice::from_mut(&mut info));
         self.add_unserved(std::slice::from_mut(&mut info)).await;
+        if request.effective && object == ResourceKind::Document(Kind::Route) {
+            let latest = Arc::clone(&self.latest);
+            let team = caller.team.clone();
+            let describe = move |_: &_| {
+                let compiled = latest.compiled(&view.registry);
+                EffectiveRoutes { registry: &view.registry, compiled, team: team.as_ref() }.of(&request.name, true)
+            };
+            info.effective = self.jobs.run(&caller, describe).await?;
+        }
         Ok(Response::new(info))
     }
 
@@ -632,6 +650,6 @@ pub(super) fn info(registry: &Registry, object: ResourceKind, name: &str) -> Opt
         enabled: consumer.is_some_and(|consumer| consumer.enabled),
         keys: consumer
             .map_or(0, |consumer| u64::try_from(registry.keys_of(&consumer.name).count()).unwrap_or(u64::MAX)),
-        certificate: None,
+        ..ResourceInfo::default()
     })
 }

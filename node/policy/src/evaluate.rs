@@ -269,6 +269,11 @@ impl RoutePolicies {
         })
     }
 
+    /// The name of each statement's document, and whether the statement is a `permit`.
+    pub fn effects(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.statements().map(|it| (crate::document_of(it.id().as_ref()), it.effect() == Effect::Permit))
+    }
+
     /// All statements.
     pub(crate) fn statements(&self) -> impl Iterator<Item = &cedar_policy::Policy> {
         self.sets.iter().flat_map(|set| set.cedar.policies())

@@ -10,6 +10,7 @@
 
 mod certificate;
 mod client_identity;
+mod description;
 mod errors;
 mod handshake_failure;
 mod introspection;
@@ -26,6 +27,7 @@ mod token_cookies;
 mod upstream;
 pub use crate::route::{CompiledRoute, CorsPolicy, DeprecationHeaders, mirror::MIRRORED_ALL};
 pub use client_identity::ClientIdentity;
+pub use description::{DescribedPart, RouteDescription};
 pub use handshake_failure::HandshakeFailure;
 pub use introspection::{ClaimSource, CompiledIntrospection, IntrospectionServer};
 pub use limit::{CallerAmount, CompiledLimit, CompiledPlans};

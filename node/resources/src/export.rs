@@ -78,9 +78,17 @@ pub fn one(resource_kind: ResourceKind, name: &Name, resource: &Resource) -> Str
     match (resource_kind, text.split_once('\n')) {
         (ResourceKind::Document(Kind::Defaults), _) | (_, None) => text,
         (_, Some((_, rest))) => {
-            rest.lines().fold(String::new(), |text, line| text + line.strip_prefix("  ").unwrap_or(line) + "\n")
+            let lines = rest.lines().map(|line| line.strip_prefix("  ").unwrap_or(line));
+            let is_route = resource_kind == ResourceKind::Document(Kind::Route);
+            lines.map(|line| taught(line).filter(|_| is_route).unwrap_or_else(|| line.to_owned()) + "\n").collect()
         }
     }
+}
+
+/// A line of a route that begins a field, with the name that the manual teaches. `None` for other lines.
+fn taught(line: &str) -> Option<String> {
+    let (stored, rest) = line.strip_prefix("  ")?.split_once(':')?;
+    Some(format!("  {}:{rest}", crate::route::ROUTE.find(stored)?.name))
 }
 
 /// The unified diff of two texts from [`one`].

@@ -522,6 +522,7 @@ impl PlannedCallers<'_> {
         after.check_secrets(self.registry, &mut findings);
         let all_inherit = self.is_offline() || self.registry.has(machine::Feature::InheritedGuards);
         after.check_inheritance(self.file, all_inherit, &mut findings);
+        ResourceSet::check_rollbacks(self.file, self.registry, &mut findings);
         after.check_consumer_plans(self.file, &mut findings);
         after.check_shared_claims(self.file, &mut findings);
         findings.errors.extend(self.shared_certificates(index));

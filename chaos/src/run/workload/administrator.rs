@@ -192,7 +192,7 @@ impl Asker<'_> {
 
     fn get(&mut self, kind: &str, name: &str, version: impl Fn(&ResourceInfo) -> Option<Version>) -> Option<Version> {
         self.read(&format!("{kind}/{name}"), version, async |channel| {
-            let message = GetResourceRequest { kind: kind.to_owned(), name: name.to_owned() };
+            let message = GetResourceRequest { kind: kind.to_owned(), name: name.to_owned(), effective: false };
             ResourcesClient::new(channel).get(timed(message)).await
         })
     }

@@ -162,7 +162,7 @@ pub(super) fn view(kind: &str) -> Result<&'static ResourceView, ApiFailure> {
 
 /// Reads one resource with the given consistency.
 pub(super) async fn get(visit: &Visit, at: ReadAt, kind: &str, name: &str) -> Result<ResourceInfo, ApiFailure> {
-    let request = GetResourceRequest { kind: kind.to_owned(), name: name.to_owned() };
+    let request = GetResourceRequest { kind: kind.to_owned(), name: name.to_owned(), effective: false };
     read(visit.admin.resources(at).get(request)).await
 }
 

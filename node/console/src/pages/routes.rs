@@ -84,6 +84,6 @@ pub(super) async fn using(visit: &Visit, uses: impl Fn(&RouteSpec) -> bool) -> H
 /// All resources of a kind, for pages that order or filter them by more than their documents. Not for consumers, of
 /// which there can be too many.
 pub(super) async fn all(visit: &Visit, kind: &str) -> Result<Vec<ResourceInfo>, ApiFailure> {
-    let request = ListResourcesRequest { kind: kind.to_owned() };
+    let request = ListResourcesRequest { kind: kind.to_owned(), effective: false };
     Ok(read(visit.admin.resources(ReadAt::Here).list(request)).await?.resources)
 }

@@ -4,6 +4,7 @@ use super::{Finding, Findings, ResourceSet, mcp::involving};
 use crate::{
     ResourceFile, ResourceKind,
     document::{Resource, Route},
+    lost_requests::stored_route,
     owner::owner_of,
     route::PartOrigin,
     table::RouteTable,
@@ -85,6 +86,22 @@ impl ResourceSet {
                     format!("a group inherits `{field}` only once the upgrade is finalized: copy it from {base:?}")
                 };
                 findings.errors.push(about(base, field, message));
+            }
+        }
+    }
+
+    /// Warns about the routes whose split stays rolled back, although the file has their weights.
+    pub(crate) fn check_rollbacks(file: &ResourceFile, registry: &Registry, findings: &mut Findings) {
+        for name in registry.split_returns.keys() {
+            if let Some(Resource::Route(route)) = file.resources.get(&(ROUTE, name.clone()))
+                && let Some(rollback) = &route.split_return
+                && registry.document(Kind::Route, name).and_then(|it| stored_route(name, it)).as_ref() == Some(&**route)
+            {
+                let message = format!(
+                    "it was rolled back, so all requests go to {:?}: to try again or to end the split, change the route",
+                    rollback.to
+                );
+                findings.warning(Kind::Route, name, "split", message);
             }
         }
     }

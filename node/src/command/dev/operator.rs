@@ -79,7 +79,7 @@ impl DevOperator {
     /// Whether any upstream has a target with this URL.
     pub(super) async fn has_target(&self, url: &str) -> Result<bool, DevError> {
         self.ask(async |channel| {
-            let request = ListResourcesRequest { kind: "upstream".to_owned() };
+            let request = ListResourcesRequest { kind: "upstream".to_owned(), effective: false };
             let upstreams = ResourcesClient::new(channel).list(request).await?.into_inner().resources;
             Ok(upstreams.iter().any(|upstream| upstream.json.contains(&format!("\"{url}\""))))
         })
@@ -100,7 +100,7 @@ impl DevOperator {
     pub(super) async fn create_example_key(&self) -> Result<String, DevError> {
         let consumers = self
             .ask(async |channel| {
-                let request = ListResourcesRequest { kind: "consumer".to_owned() };
+                let request = ListResourcesRequest { kind: "consumer".to_owned(), effective: false };
                 Ok(ResourcesClient::new(channel).list(request).await?.into_inner().resources)
             })
             .await?;
