@@ -1,21 +1,17 @@
 //! The billing job: it reads the usage records through a stored cursor, and compares them with what the upstream
-//! received. [`account`] has the bounds for one customer. Below feature level 17, `traffic` checks the report instead.
+//! received. [`account`] has the bounds for one customer.
 
 mod account;
 
 use super::{
     operator::{Life, list, output, string},
     probe::Promise,
-    programs::Need,
     site::COMMAND_LIMIT,
 };
 use ::tests::{client::get, process::Process};
 use account::{Account, Figures};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Met once no node can return to a release without the ledger, and so from feature level 17.
-pub const LEDGER: Need = Need::Help("usage", "records");
 /// The quota keeps 120 months. No record of a month expires within this many calendar years of its window's end.
 const KEPT_YEARS: i64 = 9;
 const YEAR_MS: i64 = 31_556_952_000;
@@ -181,8 +177,7 @@ fn resume_cursor(error: &str) -> Option<&str> {
 /// Sends a request that counts against a customer's quota. Returns its status; 0 without a response.
 pub fn send(life: &mut Life, place: usize, customer: &str, key: &str) -> u16 {
     let status = life.send(place, get(&paid_path(customer)).key(key)).map_or(0, |answer| answer.status);
-    let has_ledger = life.site.meets(LEDGER);
-    let process = life.site.machines[place].process.as_ref().filter(|_| has_ledger).map(Process::pid);
+    let process = life.site.machines[place].process.as_ref().map(Process::pid);
     let account = life.billing.account(customer);
     match status {
         401 | 429 => {}
@@ -190,7 +185,7 @@ pub fn send(life: &mut Life, place: usize, customer: &str, key: &str) -> u16 {
         _ => {
             account.admit(process);
             // The upstream never fails, so a 503 is the gateway's own. The ledger must not bill it.
-            account.doubtful += i64::from(status != 503 || !has_ledger);
+            account.doubtful += i64::from(status != 503);
         }
     }
     status
@@ -212,28 +207,15 @@ pub fn note_crashes(life: &mut Life) {
 
 /// Waits until every node knows that the calendar has moved, and so has closed its shares of the old window.
 pub fn follow_date(life: &mut Life) -> anyhow::Result<()> {
-    let (payer, has_ledger) = (life.bill.payer.clone(), life.site.meets(LEDGER));
-    if has_ledger {
-        // Any write does it, because it is fenced.
-        life.quietly(|life| life.write(&format!("limits grant monthly --subject {payer} --amount 1")))?;
-    }
+    let payer = life.bill.payer.clone();
+    // Any write does it, because it is fenced.
+    life.quietly(|life| life.write(&format!("limits grant monthly --subject {payer} --amount 1")))?;
     Ok(())
 }
 
 /// Allows for the unreported use that a recovery or a restore gives away.
 pub fn note_disaster(life: &mut Life) {
-    if life.site.meets(LEDGER) {
-        life.billing.accounts.values_mut().for_each(Account::lose_unreported);
-    } else {
-        life.billing.accounts.clear();
-    }
-}
-
-/// Stops following a deleted customer if there is no ledger yet: its last use may then be missing.
-pub fn note_deletion(life: &mut Life, customer: &str) {
-    if !life.site.meets(LEDGER) {
-        life.billing.accounts.remove(customer);
-    }
+    life.billing.accounts.values_mut().for_each(Account::lose_unreported);
 }
 
 impl Billing {

@@ -2,7 +2,6 @@
 //! the absence of surprises themselves, at the moment when a command returns.
 
 use super::{
-    billing::LEDGER,
     calendar::{ACCEPT_DATE, HOUR_MS},
     operator::{Life, list},
     programs::Need,
@@ -15,9 +14,7 @@ use std::{fmt, fs, os::unix::fs::MetadataExt as _, path::Path};
 
 pub(super) const HEALTH: Need = Need::Help("cluster", "health");
 /// What the probes leave out if the programs lack it.
-pub(super) const NEEDS: [(&str, Need); 5] = [
-    ("the invariant Boundary", teams::TEAMS),
-    ("comparing the usage records with the upstream", LEDGER),
+pub(super) const NEEDS: [(&str, Need); 3] = [
     ("the invariant Truthful health", HEALTH),
     ("confirming each new date", ACCEPT_DATE),
     ("`quorate join`, and restoring the probes' backups", Need::DatedCommands),

@@ -20,16 +20,13 @@ pub(super) use places::PlaceLimit;
 pub(super) use teams::Team;
 
 use super::{
-    billing::LEDGER,
     calendar::ACCEPT_DATE,
     catalog::TOKEN_SECRET,
     operator::{Life, output, string},
     probe::HEALTH,
     programs::Need::{self, DatedCommands, Disks, Encryption, Help, Namespaces, OlderRelease},
 };
-use places::IN_FLIGHT;
 use std::time::Duration;
-use teams::TEAMS;
 
 /// One kind of step.
 #[derive(Debug)]
@@ -64,22 +61,22 @@ pub const ALL: &[Step] = &[
     routine("delete-route", resources::delete_route),
     routine("purge-cache", resources::purge_cache),
     routine("adjust-quota", resources::adjust_quota),
-    lasting("mistype-quota", 3, invoices::mistype_quota).needs(LEDGER),
-    lasting("customer-leaves", 3, invoices::leave).needs(LEDGER),
-    lasting("correct-usage", 3, invoices::correct).needs(LEDGER),
-    lasting("sell-credit", 2, invoices::sell_credit).needs(LEDGER),
-    lasting("take-back", 2, invoices::take_back).needs(LEDGER),
-    lasting("long-call", 1, prepaid::outlast_a_window).mistake().needs(LEDGER),
-    routine("edit-places", places::edit).needs(IN_FLIGHT),
-    lasting("override-places", 3, places::adjust).needs(IN_FLIGHT),
-    lasting("rollback-places", 3, places::rollback).needs(IN_FLIGHT),
-    lasting("delete-places", 2, places::delete).needs(IN_FLIGHT),
-    lasting("lose-place-holder", 2, places::lose_holder).needs(IN_FLIGHT),
+    lasting("mistype-quota", 3, invoices::mistype_quota),
+    lasting("customer-leaves", 3, invoices::leave),
+    lasting("correct-usage", 3, invoices::correct),
+    lasting("sell-credit", 2, invoices::sell_credit),
+    lasting("take-back", 2, invoices::take_back),
+    lasting("long-call", 1, prepaid::outlast_a_window).mistake(),
+    routine("edit-places", places::edit),
+    lasting("override-places", 3, places::adjust),
+    lasting("rollback-places", 3, places::rollback),
+    lasting("delete-places", 2, places::delete),
+    lasting("lose-place-holder", 2, places::lose_holder),
     routine("lift-suspension", resources::lift_suspension),
-    lasting("team-apply", 3, teams::apply).needs(TEAMS),
-    lasting("team-sign-up", 3, teams::sign_up).needs(TEAMS),
-    lasting("suspend-customer", 3, teams::suspend).needs(TEAMS),
-    lasting("erase-customer", 3, teams::erase).needs(TEAMS),
+    lasting("team-apply", 3, teams::apply),
+    lasting("team-sign-up", 3, teams::sign_up),
+    lasting("suspend-customer", 3, teams::suspend),
+    lasting("erase-customer", 3, teams::erase),
     routine("renew-https", resources::renew_https),
     routine("reseal", resources::reseal),
     routine("check-files", resources::check_files),
@@ -104,7 +101,7 @@ pub const ALL: &[Step] = &[
     lasting("cluster-settings", 2, members::change_settings),
     lasting("move-vote", 1, members::move_vote).needs(Help("cluster settings set", "--voter-timeout")),
     lasting("restart", 2, rolling::restart),
-    lasting("stop-all", 2, maintenance::stop_all).needs(LEDGER),
+    lasting("stop-all", 2, maintenance::stop_all),
     lasting("setting", 3, rolling::change_setting),
     lasting("timing", 3, rolling::change_timing),
     lasting("renumber", 1, rolling::renumber),
@@ -186,6 +183,6 @@ pub(super) fn install(life: &mut Life) -> anyhow::Result<()> {
         life.write_with("secrets set tokens", TOKEN_SECRET)?;
         resources::renew_https(life)?;
         keys::open_accounts(life)?;
-        if life.site.meets(IN_FLIGHT) { places::edit(life) } else { Ok(()) }
+        places::edit(life)
     })
 }

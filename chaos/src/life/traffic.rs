@@ -1,8 +1,8 @@
 //! The clients and the upstream, and the two invariants that compare them with the cluster: the fence and the bill.
 
 use super::{
-    billing::{self, LEDGER},
-    operator::{Life, list, string},
+    billing,
+    operator::{Life, list},
     probe::Promise,
 };
 use serde_json::Value;
@@ -53,10 +53,6 @@ pub enum Credential {
 pub struct Bill {
     pub payer: String,
     pub key: String,
-    /// Requests that failed in a way that may have been charged.
-    doubtful: u64,
-    /// By the start of its window: the use that is confirmed, and the most that the cluster allows for.
-    windows: BTreeMap<String, (u64, u64)>,
 }
 
 impl Backend {
@@ -190,44 +186,11 @@ pub fn spend(life: &mut Life, requests: u64) {
     for _ in 0..requests {
         let Ok(place) = life.any_healthy() else { return };
         let (payer, key) = (life.bill.payer.clone(), life.bill.key.clone());
-        let status = billing::send(life, place, &payer, &key);
-        life.bill.doubtful += u64::from(!matches!(status, 200 | 401 | 429));
+        billing::send(life, place, &payer, &key);
     }
 }
 
-/// Checks the usage records, or the payer's report if the cluster has no ledger yet.
+/// Checks the usage records.
 pub fn check_bill(life: &mut Life) -> anyhow::Result<()> {
-    if life.site.meets(LEDGER) { billing::check(life, &[]) } else { check_report(life) }
-}
-
-/// Checks the payer's report over all windows: `used ≤ admitted ≤ used + held + unconfirmed + forgiven`.
-///
-/// Windows are added up, because a date that steps over a window's end blurs which side a request was on.
-fn check_report(life: &mut Life) -> anyhow::Result<()> {
-    let received = life.backend.received(&billing::paid_path(&life.bill.payer));
-    life.under(Promise::Bill, |life| {
-        life.until("the report agrees with the upstream", |life| {
-            let report = life.ask("limits report monthly --window all")?;
-            let bill = &mut life.bill;
-            for row in list(&report).iter().filter(|row| row["subject"] == bill.payer.as_str()) {
-                let [used, held, unconfirmed, forgiven] =
-                    ["used", "held", "unconfirmed", "forgiven"].map(|column| row[column].as_u64().unwrap_or(0));
-                bill.windows.insert(string(&row["window_start"]), (used, used + held + unconfirmed + forgiven));
-            }
-            let (used, most) = bill.windows.values().fold((0, 0), |sum, window| (sum.0 + window.0, sum.1 + window.1));
-            if used <= received + bill.doubtful && received <= most {
-                return Ok(());
-            }
-            Err(format!(
-                "it has {used} to {most} requests of {}; the upstream received {received}, and {} more failed: {:?}",
-                bill.payer, bill.doubtful, bill.windows
-            ))
-        })
-    })
-}
-
-impl Bill {
-    pub fn new(payer: String, key: String) -> Self {
-        Self { payer, key, ..Self::default() }
-    }
+    billing::check(life, &[])
 }

@@ -27,8 +27,6 @@ const RESTART_MAX: Duration = Duration::from_secs(60);
 pub(super) trait LeaderJob: Clone + Send + 'static {
     /// The name in logs and metrics.
     const NAME: &'static str;
-    /// The feature level that the job needs.
-    const LEVEL: u32 = 0;
 
     /// Does the job, and never returns. It may be cancelled at any `await`: see [`uncancelled`].
     fn lead(self) -> impl Future<Output = ()> + Send;
@@ -41,10 +39,7 @@ pub(super) trait LeaderJob: Clone + Send + 'static {
 
 /// A term in which this node leads, and has applied all writes of earlier leaders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct CaughtUpTerm {
-    term: u64,
-    feature_level: u32,
-}
+struct CaughtUpTerm(u64);
 
 /// Owns the tasks of all jobs.
 pub(crate) struct JobRunner {
@@ -88,8 +83,7 @@ async fn watch_leadership(raft: raft::Handle, publish: watch::Sender<Option<Caug
     loop {
         let (local, view) = (raft.local(), raft.view());
         let leads = local.role == RaftRole::Leader && view.registry.is_servable();
-        let term = CaughtUpTerm { term: local.term, feature_level: view.registry.feature_level };
-        let leading = (leads && caught_up_in == Some(local.term)).then_some(term);
+        let leading = (leads && caught_up_in == Some(local.term)).then_some(CaughtUpTerm(local.term));
         publish.send_if_modified(|before| std::mem::replace(before, leading) != leading);
         drop(view);
         if leads && leading.is_none() && raft.read().await.is_ok() {
@@ -104,14 +98,13 @@ async fn supervise<J: LeaderJob>(job: J, mut leading: watch::Receiver<Option<Cau
     // Start the counter at 0: Prometheus only detects an increase in a series that already exists.
     let failures = counter!(metric_names::LEADER_JOB_FAILURES_TOTAL, "job_name" => J::NAME);
     failures.increment(0);
-    let term_of = |now: &Option<CaughtUpTerm>| now.filter(|now| now.feature_level >= J::LEVEL).map(|now| now.term);
     let mut backoff = RESTART;
     loop {
-        let Ok(term) = leading.wait_for(|now| term_of(now).is_some()).await.map(|now| term_of(&now)) else { return };
+        let Ok(term) = leading.wait_for(Option::is_some).await.map(|now| *now) else { return };
         let (began, run) = (Instant::now(), AssertUnwindSafe(job.clone().lead()).catch_unwind());
         let has_panicked = tokio::select! {
             ended = run => ended.is_err(),
-            _ = leading.wait_for(|now| term_of(now) != term) => continue,
+            _ = leading.wait_for(|now| *now != term) => continue,
         };
         if began.elapsed() >= RESTART_MAX {
             backoff = RESTART;
@@ -134,7 +127,6 @@ mod tests {
 
     impl LeaderJob for ProbeJob {
         const NAME: &'static str = "probe";
-        const LEVEL: u32 = 8;
 
         async fn lead(self) {
             let (sender, receiver) = oneshot::channel();
@@ -144,21 +136,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_job_runs_once_per_term_at_its_level_and_restarts_after_a_panic() {
+    async fn a_job_runs_once_per_term_and_restarts_after_a_panic() {
         let ((publish, leading), (started, mut runs)) = (watch::channel(None), mpsc::channel(8));
         tokio::spawn(supervise(ProbeJob(started), leading));
-        let lead = async |term: Option<(u64, u32)>| {
-            publish.send_replace(term.map(|(term, feature_level)| CaughtUpTerm { term, feature_level }));
+        let lead = async |term: Option<u64>| {
+            publish.send_replace(term.map(CaughtUpTerm));
             tokio::task::yield_now().await;
         };
         lead(None).await;
-        lead(Some((1, 7))).await;
         assert!(runs.is_empty());
-        lead(Some((1, 8))).await;
+        lead(Some(1)).await;
         let mut first = runs.recv().await.unwrap();
-        lead(Some((1, 9))).await;
-        assert!(!first.is_closed(), "an upgrade does not interrupt the job");
-        lead(Some((2, 9))).await;
+        lead(Some(1)).await;
+        assert!(!first.is_closed(), "the same term does not interrupt the job");
+        lead(Some(2)).await;
         first.closed().await;
         runs.recv().await.unwrap().send(()).unwrap();
         let mut restarted = runs.recv().await.unwrap();

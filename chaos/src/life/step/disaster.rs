@@ -2,7 +2,7 @@
 
 use super::{faults, invoices, keys, members, places, teams};
 use crate::life::{
-    billing::{self, LEDGER},
+    billing,
     operator::{Life, output, string},
     probe::{self, Promise},
     programs::Need,
@@ -94,16 +94,13 @@ pub fn recover_spare(life: &mut Life) -> anyhow::Result<()> {
 
 /// A billing job that has read the lost record must be told, and must then get every later one.
 fn recover_behind(life: &mut Life, survivor: usize) -> anyhow::Result<()> {
-    let has_ledger = life.site.meets(LEDGER);
-    if has_ledger {
-        life.quietly(invoices::leave)?;
-    }
+    life.quietly(invoices::leave)?;
     // Every node has a fenced write on its disk, and so all earlier ones.
     probe::can_revoke(life)?;
     billing::note_disaster(life);
     life.journal.note(format!("{} stops", life.name(survivor)));
     life.stop(survivor)?;
-    let ahead = if has_ledger { billing::read_a_doomed_record(life)? } else { None };
+    let ahead = billing::read_a_doomed_record(life)?;
     continue_alone(life, survivor)?;
     if let Some(ahead) = ahead {
         let (before, context) = (std::mem::replace(&mut life.billing.cursor, ahead), life.context.clone());
@@ -137,11 +134,9 @@ pub fn restore(life: &mut Life) -> anyhow::Result<()> {
     faults::heal(life)?;
     traffic::check_bill(life)?;
     let revision = save(life)?;
-    if life.site.meets(LEDGER) {
-        // The backup lacks this customer's record. The surviving directory has it, so the cursor stays valid.
-        life.quietly(invoices::leave)?;
-        traffic::spend(life, 5);
-    }
+    // The backup lacks this customer's record. The surviving directory has it, so the cursor stays valid.
+    life.quietly(invoices::leave)?;
+    traffic::spend(life, 5);
     replace_all(life, &revision)
 }
 
@@ -186,8 +181,7 @@ pub fn rehearse(life: &mut Life) -> anyhow::Result<()> {
     if life.site.lacks(Need::DatedCommands).is_some() {
         return Ok(());
     }
-    let has_ledger = life.site.meets(LEDGER);
-    let loses_records = has_ledger && life.random.chance(500);
+    let loses_records = life.random.chance(500);
     if loses_records {
         invoices::correct(life)?;
     }
@@ -201,9 +195,7 @@ pub fn rehearse(life: &mut Life) -> anyhow::Result<()> {
         let line = format!("keys revoke {}", life.doomed.id);
         output(&life.site.quoratectl(&context, &[], &line, "", COMMAND_LIMIT).map_err(|error| format!("{error:#}"))?)
     })?;
-    if has_ledger {
-        billing::check_restored(life, &context, loses_records)?;
-    }
+    billing::check_restored(life, &context, loses_records)?;
     life.watch()?;
     life.site.vacate(place)
 }

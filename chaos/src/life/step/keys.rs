@@ -45,7 +45,7 @@ pub fn open_accounts(life: &mut Life) -> anyhow::Result<()> {
     let payer = life.fresh("payer");
     life.write(&format!("consumers create {payer}"))?;
     let key = issue(life, &payer, None)?;
-    life.bill = Bill::new(payer, key.secret);
+    life.bill = Bill { payer, key: key.secret };
     life.doomed = issue(life, "probe", None)?;
     Ok(())
 }
@@ -119,7 +119,6 @@ pub fn disable_customer(life: &mut Life) -> anyhow::Result<()> {
 pub fn delete_customer(life: &mut Life) -> anyhow::Result<()> {
     let Some(name) = life.random.pick(&life.customers).cloned() else { return Ok(()) };
     let reply = life.write(&format!("consumers delete {name}"))?;
-    billing::note_deletion(life, &name);
     life.customers.retain(|customer| *customer != name);
     let gone: Vec<Key> = life.keys.extract_if(.., |key| key.consumer == name).collect();
     gone.iter().try_for_each(|key| life.bury(&reply, &key.secret))

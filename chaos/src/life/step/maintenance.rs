@@ -7,15 +7,9 @@ use crate::life::{
 };
 use rustix::process::Signal;
 
-/// The level from which a node stores the use that no leader has confirmed.
-const STORED_CLOSES_LEVEL: u64 = 26;
-
 /// Stops all nodes, one after the other, while they have unreported use. Then starts them again.
 pub fn stop_all(life: &mut Life) -> anyhow::Result<()> {
     faults::heal(life)?;
-    if life.read("cluster status")?["feature_level"].as_u64() < Some(STORED_CLOSES_LEVEL) {
-        return Ok(());
-    }
     traffic::spend(life, 12);
     life.journal.note("all nodes are stopped");
     let members = life.site.members();

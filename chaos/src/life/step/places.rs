@@ -5,14 +5,12 @@ use super::faults;
 use crate::life::{
     operator::{Life, list},
     probe::{self, Promise},
-    programs::Need,
     traffic::is_pending,
 };
 use serde_json::{Value, json};
 use std::fs;
 use tests::occupancy::OpenRequest;
 
-pub const IN_FLIGHT: Need = Need::Help("limits override", "--in-flight");
 /// The name of the limit, its route, its upstream, and its group at that upstream.
 const NAME: &str = "parallel";
 const PLACES_MAX: u64 = 6;

@@ -3,7 +3,7 @@
 
 use super::{disaster, faults, keys};
 use crate::life::{
-    billing::{self, LEDGER},
+    billing,
     operator::{Life, list},
     probe::Promise,
     traffic::{self, CALL_COST, Credential},
@@ -30,10 +30,6 @@ struct PrepaidCustomer {
 /// A call reserves all of a customer's credit, and outlasts its window. The credit must not pay for a second call.
 pub fn outlast_a_window(life: &mut Life) -> anyhow::Result<()> {
     faults::heal(life)?;
-    // Below the newest level, credit is withheld for only 10 s.
-    if life.site.older.is_some() {
-        return Ok(());
-    }
     life.billing.short_window_day = Some(life.calendar.days);
     let customer = open(life, "min")?;
     order(life, &customer, "first", 1)?;
@@ -77,10 +73,6 @@ pub fn outlast_a_window(life: &mut Life) -> anyhow::Result<()> {
 /// mistake. After the restore all orders are repeated, and what was unspent must be left.
 pub fn restore_after_a_deletion(life: &mut Life) -> anyhow::Result<()> {
     faults::heal(life)?;
-    // Below the newest level, a deletion erases the orders.
-    if life.site.older.is_some() || !life.site.meets(LEDGER) {
-        return Ok(());
-    }
     let customer = open(life, "month")?;
     let orders = [("before", life.random.between(1, 3)), ("after", life.random.between(2, 5))];
     let bought = orders[0].1 + orders[1].1;

@@ -5,7 +5,6 @@ use super::keys;
 use crate::life::{
     operator::{Life, list},
     probe::Promise,
-    programs::Need,
     site::COMMAND_LIMIT,
     traffic::is_pending,
 };
@@ -13,7 +12,6 @@ use serde_json::{Value, json};
 use std::fs;
 use tests::client::{Call, get};
 
-pub const TEAMS: Need = Need::Help("operators create", "--team");
 const HOST: &str = "team.test";
 const OPERATOR: &str = "ci-team";
 /// The most customers of the team at a time.
@@ -76,9 +74,6 @@ pub fn erase(life: &mut Life) -> anyhow::Result<()> {
 
 /// The probe. It also replaces the operator's certificate, which `cluster health` would report near its end.
 pub fn check(life: &mut Life) -> anyhow::Result<()> {
-    if !life.site.meets(TEAMS) {
-        return Ok(());
-    }
     if life.team.customers.is_empty() {
         return sign_up(life);
     }
