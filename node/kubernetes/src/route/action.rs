@@ -312,8 +312,12 @@ fn find_guard(
     reference: Option<&ObjectReference>,
     terms: GatewayTerms<'_>,
 ) -> Result<Option<Rc<ValidGuard>>, StatusFault> {
-    if reference.is_some_and(|reference| !reference.is_to(KubeKind::RouteGuard) || reference.namespace.is_some()) {
-        let message = "an ExtensionRef must name a RouteGuard of quorate.dev in the route's namespace";
+    if let Some(other) = reference.filter(|it| !it.is_to(KubeKind::RouteGuard) || it.namespace.is_some()) {
+        let message = format!(
+            "an ExtensionRef must name a RouteGuard of quorate.dev in the route's namespace, not {} {:?}",
+            other.kind.as_deref().unwrap_or("the object"),
+            other.name
+        );
         return Err(fault("InvalidKind", message));
     }
     let named = reference.map(|reference| ObjectKey::new(KubeKind::RouteGuard, &route.namespace, &reference.name));
