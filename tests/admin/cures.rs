@@ -76,6 +76,39 @@ fn the_printed_line_cures_each_reason_and_opens_only_what_it_names() {
     assert_eq!(BTreeSet::from_iter(with_line.filter(|reason| !bench.tried.contains(reason))), BTreeSet::new());
 }
 
+#[test]
+#[ignore = "nodes"]
+fn a_429_by_address_behind_an_unlisted_balancer_names_trusted_proxies() {
+    let upstream = Upstream::echo();
+    let cluster = Cluster::start(1);
+    cluster.ctl().apply(&format!(
+        "upstreams: {{ it: {{ targets: ['{}'] }} }}
+limits:
+  ip: {{ rate: 1/min, burst: 1, per: ip, scope: node }}
+  all: {{ rate: 1/min, burst: 1, per: all, scope: node }}
+routes:
+  ip: {{ paths: [/ip], upstream: it, authenticate: [none], policies: off, limits: [ip] }}
+  all: {{ paths: [/all], upstream: it, authenticate: [none], policies: off, limits: [all] }}",
+        upstream.url()
+    ));
+    let client = Client::new(&cluster.node(1).gateway);
+    for (path, header, is_named) in
+        [("/ip", "x-forwarded-for", true), ("/ip", "x-other", false), ("/all", "x-forwarded-for", false)]
+    {
+        let id = eventually("the limit rejects a request", || {
+            let response = client.try_send(get(path).header(header, "192.0.2.1"))?;
+            assert!(!response.text().contains("trusted_proxies"), "{response}");
+            let id = response.header("x-request-id").filter(|_| response.status == 429);
+            id.map(str::to_owned).ok_or_else(|| response.to_string())
+        });
+        let shown = eventually("the node has recorded it", || {
+            let shown = cluster.ctl().run(["requests", "show", id.as_str()]).stdout;
+            if shown.contains("used-up") { Ok(shown) } else { Err(shown) }
+        });
+        assert_eq!(shown.contains("trusted_proxies"), is_named, "{shown}");
+    }
+}
+
 fn post(body: String) -> Call {
     call("POST", "/a").header("content-type", "application/json").body(body)
 }

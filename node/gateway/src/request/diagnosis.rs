@@ -1,7 +1,7 @@
 //! Finds the [`FailureClue`] of a request, while its headers and its route are at hand. The node puts it into words.
 
 use super::context::RequestContext;
-use crate::state::failures::FailureClue;
+use crate::{forward::headers::FORWARDED_FOR, state::failures::FailureClue};
 use access::{API_KEY, CredentialLocation, Stage, credential, problem::Rejection};
 use http::{HeaderMap, header};
 use reasons::Reason;
@@ -31,6 +31,10 @@ pub(crate) fn of_rejection(
             let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
             of_body(context, declared, false)
         }
+        Reason::UsedUp | Reason::NoPlace if context.record.limited.rejection.as_ref()?.is_by_address => {
+            of_address(context, headers)
+        }
+        Reason::SuspendedAddress => of_address(context, headers),
         _ => None,
     }
 }
@@ -49,6 +53,9 @@ pub(super) fn at_end(
         | Reason::OtherMethods
         | Reason::UnknownKey
         | Reason::DeclaredLengthOverLimit
+        | Reason::UsedUp
+        | Reason::NoPlace
+        | Reason::SuspendedAddress
         | Reason::SignedHeaderRemoved => record.clue,
         Reason::OverItsLimit => of_body(context, None, false),
         Reason::TooLongToCheck | Reason::TooLongToTranslate | Reason::AnswerTooLongToTranslate => {
@@ -112,6 +119,11 @@ fn is_preflight(context: &RequestContext, headers: &HeaderMap) -> bool {
         && facts.seen.origin
         && facts.asked.is_none()
         && headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
+}
+
+/// All clients of a load balancer have its address, unless the node trusts it.
+fn of_address(context: &RequestContext, headers: &HeaderMap) -> Option<FailureClue> {
+    (!context.facts.is_trusted && headers.contains_key(FORWARDED_FOR)).then_some(FailureClue::UnlistedProxy)
 }
 
 fn of_path(context: &RequestContext, error: PathError) -> FailureClue {

@@ -110,6 +110,8 @@ pub struct LimitRejection {
     pub name: Name,
     /// The parts of the subject, as operators write them.
     pub subject: Vec<String>,
+    /// Whether the client's address is a part of the subject.
+    pub is_by_address: bool,
     /// Whether the subject shared the overflow bucket.
     pub is_overflow: bool,
     /// The caller's quota or rate.

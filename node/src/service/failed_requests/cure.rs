@@ -44,6 +44,7 @@ fn cause(request: &FailedRequest, clue: FailureClue) -> Option<String> {
         }
         FailureClue::SignedHeader
         | FailureClue::NoHttp2
+        | FailureClue::UnlistedProxy
         | FailureClue::Mebibytes(_)
         | FailureClue::Seconds(_)
         | FailureClue::Incurable => return None,
@@ -98,6 +99,12 @@ fn exact(request: &FailedRequest, reason: Reason, clue: FailureClue) -> Option<S
         FailureClue::Mebibytes(count) => filled("Send less, or add", format!("{count}MiB")),
         FailureClue::Seconds(count) => filled("If such a wait is normal, add", format!("{count}s"))
             .map(|remedy| format!("{remedy} A load balancer in front of the gateway must wait longer than that.")),
+        // Any client can send that header, so only the operator knows whether this one is a proxy.
+        FailureClue::UnlistedProxy => Some(format!(
+            "The request had X-Forwarded-For. If {} is your load balancer, all its clients count as one: list it in \
+             `trusted_proxies` on each node. Otherwise: {}",
+            request.client, request.remedy
+        )),
         FailureClue::SignedHeader => None,
         FailureClue::Incurable => Some("Change the request or the upstream: no setting raises this bound.".to_owned()),
     }

@@ -107,6 +107,7 @@ pub(super) fn describe(
     Some(Box::new(LimitRejection {
         name: compiled.name.clone(),
         subject,
+        is_by_address: compiled.per.iter().any(|per| matches!(per, Per::Ip)),
         is_overflow,
         rule: attempt.amounts.at(place, compiled).rule,
         is_prepaid: attempt.amounts.at(place, compiled).is_prepaid,

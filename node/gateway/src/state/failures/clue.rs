@@ -26,6 +26,8 @@ pub enum FailureClue {
     GrpcOverHttp1,
     /// The target did not complete the HTTP/2 handshake.
     NoHttp2,
+    /// A 429 counted by the address of a peer that names another client, but is no trusted proxy.
+    UnlistedProxy,
     /// A `body_bytes_max` of this many MiB is likely to be enough.
     Mebibytes(u32),
     /// A timeout of this many seconds is likely to be enough.
