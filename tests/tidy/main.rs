@@ -8,6 +8,7 @@
 )]
 
 mod added_lines;
+mod levels;
 
 use std::{
     collections::BTreeMap,
