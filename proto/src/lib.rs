@@ -30,9 +30,6 @@ pub const PARTIAL_AUDIT: &str = "quorate-partial-audit";
 /// the node's timing, if the leader is lost meanwhile.
 pub const WRITE_TIMEOUT: &str = "quorate-write-timeout-ms";
 
-/// The feature level from which a key in its overlap can be extended.
-pub const EXTENDED_SECRETS_LEVEL: u32 = 27;
-
 /// The feature level from which a key can be paused or updated.
 pub const KEY_EDITS_LEVEL: u32 = 28;
 
