@@ -36,6 +36,9 @@ fn lists_take_filters_and_wide_columns_and_a_key_can_be_captured() {
         last_two("routes list --wide"),
         ["AUTHENTICATE SPLIT", "api_key -", "none new=5,old=95", "api_key+client_certificate,basic -"]
     );
+    ctl.apply("{ defaults: { limits: [flood] }, limits: { flood: { rate: 100/s, per: route } } }");
+    assert_eq!(run("routes list").stdout.matches("flood (default)").count(), 3);
+    assert_eq!(Vec::from_iter(run("routes get keyed").stdout.split_whitespace().rev().take(2)), ["flood", "defaults"]);
     let consumers = ["PLAN ATTRIBUTES", "free -", "pro region=eu", "- -", "pro region=us", "pro region=eu"];
     assert_eq!(last_two("consumers list --wide"), consumers);
     assert_eq!(last_two("consumers list --wide --limit 2"), consumers[..3]);

@@ -176,7 +176,7 @@ fn each_group_has_its_own_policies_and_quota(rig: &McpRig) {
     ] {
         let answer = rig.dev.client(node).http2().send(request.host("api.test").key(&rig.agent));
         assert_eq!(answer.status, status, "{answer}");
-        assert!(!answer.header("ratelimit").unwrap().contains("messages"), "{answer}");
+        assert!(status != 200 || answer.header("ratelimit-policy").unwrap().contains("messages"), "{answer}");
     }
     eventually("the report has the calls", || {
         let report = rig.dev.ctl().run(["limits", "report", "searches", "--csv"]).stdout;
@@ -263,21 +263,9 @@ fn apply_checks_the_routes_of_a_server(rig: &McpRig) {
         (route("second", "mcp: {}"), "ambiguous"),
         (route("mcp", "mcp: {}").replace("/mcp", "/moved"), "has no base route"),
         (route("alone", "mcp: { tools: [a] }").replace("api.test", "b.test"), "has no base route"),
-        (route("open", "mcp: { tools: [a] }").replace(r#"api_key, "token:corp""#, "none"), "copy `authenticate`"),
-        (route("mcp", "mcp: {}, key_headers: [X-Token]"), "copy `key_headers`"),
-        (format!("{TEAM}\n{}", route("wider", "mcp: { tools: [a] }, accept_teams: [web]")), "copy `accept_teams`"),
-        (route("mcp", "mcp: {}, forward_auth: { upstream: tools }"), "would skip the `forward_auth`"),
-        (
-            route("second", "mcp: {}, match: { scheme: https }, forward_auth: { upstream: tools }"),
-            "would skip the `forward_auth`",
-        ),
-        (
-            format!(
-                "routes: {{ mcp: {{ {ON}, mcp: {{}}, forward_auth: {{ upstream: tools }} }}, \
-                 beta: {{ {ON}, mcp: {{}}, match: {{ scheme: https }} }} }}"
-            ),
-            "would skip the `forward_auth`",
-        ),
+        (route("open", "mcp: { tools: [a] }").replace(r#"api_key, "token:corp""#, "none"), "leave out `authenticate`"),
+        (route("keyed", "mcp: { tools: [a] }, key_headers: [X-Token]"), "leave out `key_headers`"),
+        (format!("{TEAM}\n{}", route("wider", "mcp: { tools: [a] }, accept_teams: [web]")), "leave out `accept_teams`"),
         (route("pattern", "mcp: { tools: ['get_*'] }"), "patterns are not supported"),
         (route("empty", "mcp: { tools: [] }"), "the list is empty"),
         (route("both", "mcp: { tools: [a], resource: 'https://api.test/mcp' }"), "belongs on the base route"),

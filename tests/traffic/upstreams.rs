@@ -110,6 +110,11 @@ routes:
     eventually("every node applies the rollback", || {
         if (0..20).map(|_| ask()).sum::<usize>() == 0 { Ok(()) } else { Err("500") }
     });
+    assert!(cluster.ctl().run(["routes", "list"]).stdout.contains("old (rolled back)"));
+    let shown = cluster.ctl().json(["routes", "get", "shop"]);
+    assert_eq!(shown["effective"]["spec"]["split"], serde_json::json!({ "new": 0, "old": 100 }));
+    assert_eq!(shown["effective"]["spec"]["rollback"]["to"], "old");
+    assert!(cluster.ctl().run_file("diff", &resources(50), &[]).to_string().contains("it was rolled back"));
     // Re-applying the same file must not send traffic to the failed upstream again.
     cluster.ctl().apply(&resources(50));
     assert_eq!((0..20).map(|_| ask()).sum::<usize>(), 0);

@@ -38,6 +38,27 @@ async fn send(cluster: &Cluster, key: &str, (method, name): (&str, &str), header
 }
 
 #[tokio::test]
+async fn a_tool_call_has_the_header_rules_and_the_quota_of_its_base_route() {
+    let upstream = Upstream::echo().await;
+    let text = format!(
+        "upstreams: {{ u: {{ targets: ['{}'] }} }}
+consumers: {{ acme: {{ tenant: acme }} }}
+limits: {{ plan: {{ quota: 2/month, per: consumer, scope: node }} }}
+routes:
+  base: {{ PLACE, mcp: {{}}, limits: [plan], headers: {{ request: {{ set: {{ X-Tenant: {{ from: 'attribute:tenant' }} }} }} }} }}
+  tools: {{ PLACE, mcp: {{ tools: ['*'] }} }}",
+        upstream.url()
+    );
+    let mut cluster = Cluster::start(&text.replace("PLACE", "paths: [/mcp], upstream: u, policies: off")).await;
+    let key = cluster.create_key("acme", None, &[]).await.text().to_string();
+    for method in ["ping", "tools/call"] {
+        let reply = send(&cluster, &key, (method, "search"), &[("x-tenant", "globex")]).await;
+        assert_eq!(reply.received("x-tenant").as_deref(), Some("acme"), "{method}");
+    }
+    assert_eq!(send(&cluster, &key, ("tools/call", "search"), &[]).await.status, 429);
+}
+
+#[tokio::test]
 async fn a_mirrored_argument_counts_only_if_the_server_checks_it() {
     let (cluster, _upstream, key) = start(
         "  base: { ON, mcp: {} }

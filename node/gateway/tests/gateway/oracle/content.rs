@@ -42,14 +42,33 @@ pub fn add_form(content: &mut Value) {
     content[FORM] = json!({ "schema": { "required": ["id"], "properties": { "id": { "type": "integer" } } } });
 }
 
-/// Gives each group the mask of its base route, unless it has the same.
+/// Gives each group the guards, header rules and quotas of its base route, and its mask unless it has the same.
 pub fn with_base_masks(mut routes: Vec<RouteSketch>) -> Vec<RouteSketch> {
-    let base = routes.iter().find(|route| route.is_mcp && !route.is_group);
-    let mask = base.and_then(|base| Some((base.mask()?, base.has(Opt::Reveal))));
+    use Opt::*;
+    let Some(base) = routes.iter().find(|route| route.is_mcp && !route.is_group).cloned() else { return routes };
+    let mask = base.mask().map(|mask| (mask, base.has(Reveal)));
+    let alone = [TenantQuota, CallerQuota, ClusterQuota, CopyKey, RemoveSpelledKey, Public, AlwaysPublic, SetVary];
+    let alone = alone.into_iter().chain([Service, Firewall, Cors, Harmless]).map(|option| vec![option]);
+    let rivals = [vec![SetUser, DefaultUser], vec![Schema, Api], vec![CostInHeader, CostInBody]];
     for group in routes.iter_mut().filter(|route| route.is_group) {
         group.base_mask = mask.filter(|(mask, _)| group.mask() != Some(*mask));
+        for options in alone.clone().chain(rivals.clone()).filter(|options| base.has_any(options)) {
+            group.options.retain(|option| !options.contains(option));
+            group.options.extend(options.into_iter().filter(|option| base.has(*option)));
+        }
     }
     routes
+}
+
+/// A route as its file has it. A group leaves out what the gateway must take from its base route.
+pub fn as_written(route: &RouteSketch, routes: &[RouteSketch]) -> RouteSketch {
+    use Opt::*;
+    let mut written = route.clone();
+    if let Some(base) = routes.iter().find(|base| route.is_group && base.is_mcp && !base.is_group) {
+        let left_out = [CallerQuota, ClusterQuota, SetUser, CopyKey, Public, Service, Schema, Api, Firewall, Cors];
+        written.options.retain(|option| !left_out.contains(option) || !base.has(*option));
+    }
+    written
 }
 
 impl Permitted<'_> {

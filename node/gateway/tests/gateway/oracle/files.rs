@@ -230,7 +230,7 @@ pub fn file(state: &ModelState, [upstream, second, elsewhere, mirror, service]: 
         if route.has(Opt::Sticky) {
             file["upstreams"][&route.name]["balance"] = "hash:cookie:auth".into();
         }
-        file["routes"][&route.name] = fields(route);
+        file["routes"][&route.name] = fields(&content::as_written(route, &state.routes));
         file["routes"][&route.name]["attributes"]["intended"] = "fallback client_header".into();
         file["policies"][&route.name] = policy(route).into();
         if route.has(Opt::Schema) {

@@ -123,6 +123,8 @@ impl ModelState {
                 (consumer.life, consumer.is_enabled, consumer.has_key) = (consumer.life + 1, true, true)
             }
             (Edit::Unrelated, _) | (_, None) => {}
+            // A group would keep the limits of its base route.
+            (Edit::Block, Some(route)) if route.is_group => {}
             (Edit::OnlyAcme, Some(route)) => route.permits = Permits::Acme,
             (Edit::Block, Some(route)) => {
                 (route.goal, route.options) = (Goal::Respond, &route.options & &[Opt::Finish, Opt::ShopForwards].into())
