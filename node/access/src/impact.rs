@@ -60,8 +60,6 @@ const NAMES_MAX: usize = 5;
 pub struct AccessImpact {
     /// Sorted by route, then consumer.
     pub differences: Vec<AccessDifference>,
-    /// The requests that reach another route, or none.
-    pub moves: Vec<RequestMove>,
     /// Notes on other gains, and on what was not compared.
     pub notes: Vec<String>,
     /// Notes on the requests that begin to be rejected, as far as no difference shows them.
@@ -170,7 +168,6 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
         .flat_map(|versions| weakened::of_route(scope, [old, &new], *versions, (&widened, has_moved)));
     let mut moves = moves::MoveSearch::new(scope, [old, &new], &routes);
     impact.notes.extend(moves.run(&stop));
-    impact.moves = moves.moves();
     let sampled = || &*sample;
     let of_content =
         routes.values().filter_map(|[old, new]| Some(content::notes((*old)?, (*new)?, &policies))).flatten();

@@ -7,7 +7,6 @@
 pub mod acme;
 mod budget;
 pub mod certificate_identity;
-mod common_path;
 pub mod compile;
 pub mod compliance;
 pub mod document;

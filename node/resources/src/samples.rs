@@ -6,7 +6,6 @@
 //! the spellings `/shop/ADMIN`, `/SHOP/admin` and `/shop/admin/`.
 
 use crate::{
-    common_path::{CATCH_ALL, PARAMETER},
     document::{ListenerName, Route},
     pattern::PathPattern,
     table::RouteHost,
@@ -14,6 +13,9 @@ use crate::{
 use http::Method;
 use std::{collections::BTreeSet, fmt};
 
+/// How the shape of a path writes a parameter and a catch-all. No literal segment equals either.
+pub(crate) const PARAMETER: &str = "{p}";
+pub(crate) const CATCH_ALL: &str = "{*r}";
 /// The methods that are tried whether or not a route or a policy names them.
 pub const COMMON_METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 /// Stands for every method that no route and no policy names.
@@ -148,6 +150,12 @@ impl SampleFiller {
             }
         }
     }
+}
+
+/// The least specific path that both patterns may match. It keeps their wildcards.
+pub(crate) fn common_path(one: &PathPattern, other: &PathPattern) -> Option<String> {
+    let filler = || SampleFiller { word: PARAMETER.to_owned(), rests: Vec::new() };
+    may_share_path(one.shape(), other.shape()).then(|| filler().merged(one.shape(), other.shape(), false))?
 }
 
 /// The common methods, the `listed` ones, and one for all others.

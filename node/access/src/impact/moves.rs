@@ -52,8 +52,8 @@ pub(super) struct MoveSearch<'c> {
     steps_left: usize,
     /// If set, only these routes are neighbours, and only `rerouted` is filled.
     only_from: Option<Vec<&'c Arc<CompiledRoute>>>,
-    /// An example and its path, by the routes of the requests before and after the change.
-    rerouted: BTreeMap<(&'c Name, Option<&'c Name>), (String, String)>,
+    /// By the routes of the requests before and after the change.
+    rerouted: BTreeMap<(&'c Name, &'c Name), RequestMove>,
     /// By the route that the requests reach now, and the one that had or guarded them.
     found: BTreeMap<(&'c Name, Option<&'c Name>), MovedRequests<'c>>,
     rejected: Rejections<'c>,
@@ -61,21 +61,21 @@ pub(super) struct MoveSearch<'c> {
     unknown_guards: BTreeSet<&'c Name>,
 }
 
-/// Requests that a route served before a change, and that it does not get afterwards.
+/// Requests that a change gives another route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestMove {
     /// The earlier route.
     pub from: Name,
-    /// The route that gets them now. Without one, they get 404 or 405.
-    pub to: Option<Name>,
+    /// The route that gets them now.
+    pub to: Name,
     /// One of them, such as `GET api.example.com/v1/x`.
     pub example: String,
     /// The path of the example.
     pub path: String,
 }
 
-/// Only the moves of [`super::AccessImpact`] in which the changed `routes` take requests from the unchanged
-/// `neighbours`, which costs less. Also returns the route at which the search reached its bound.
+/// The requests that the changed `routes` take from the unchanged `neighbours`. It costs less than the whole
+/// comparison. Also returns the route at which the search reached its bound.
 #[must_use]
 pub fn request_moves(
     (before, old): (&Registry, &Compiled),
@@ -88,10 +88,9 @@ pub fn request_moves(
     search.only_from = Some(neighbours.iter().filter_map(|name| old.route_named(name)).collect());
     search.steps_left = ROUTING_STEPS_MAX;
     let unsampled = search.sample_routes(&|| false).cloned();
-    let mut moves = search.moves();
     let neighbours = BTreeSet::from_iter(neighbours.iter().copied());
-    moves.retain(|one| neighbours.contains(&one.from));
-    (moves, unsampled)
+    let moves = search.rerouted.into_values().filter(|one| neighbours.contains(&one.from));
+    (moves.collect(), unsampled)
 }
 
 /// A sample, and what is assumed about it.
@@ -173,19 +172,6 @@ impl<'c> MoveSearch<'c> {
     pub(super) fn notes<'s>(&'s self, consumers: &'s dyn Fn() -> &'s Pairs<'s>) -> impl Iterator<Item = String> + 's {
         let mut evaluations_left = EVALUATIONS_MAX;
         self.found.values().map(move |moved| self.note(moved, consumers, &mut evaluations_left))
-    }
-
-    /// The moves between routes that the operator may see.
-    pub(super) fn moves(&self) -> Vec<RequestMove> {
-        let is_seen = |name: &Name| self.scope.has(Kind::Route, name);
-        let seen = self.rerouted.iter().filter(|((from, to), _)| is_seen(from) && to.is_none_or(is_seen));
-        let moves = seen.map(|(&(from, to), (example, path))| RequestMove {
-            from: from.clone(),
-            to: to.cloned(),
-            example: example.clone(),
-            path: path.clone(),
-        });
-        moves.collect()
     }
 
     /// Returns the route at which the search reached its bound.
@@ -274,11 +260,15 @@ impl<'c> MoveSearch<'c> {
     fn compare(&mut self, routed: RoutedSample<'_>, met: &[&CompiledRoute]) {
         let RoutedSample { request: sample, is_hidden, meets_conditions, is_of_other_path } = routed;
         let [from, to] = [self.states[0].0, self.states[1].0].map(|state| route_of(state, sample, met));
-        if let Some(from) = from.filter(|from| !is_hidden && to.is_none_or(|to| to.name != from.name)) {
-            let first = || (sample.to_string(), sample.path.to_owned());
-            self.rerouted.entry((&from.name, to.map(|to| &to.name))).or_insert_with(first);
-        }
         if self.only_from.is_some() {
+            if let Some((from, to)) = from.zip(to).filter(|(from, to)| from.name != to.name) {
+                self.rerouted.entry((&from.name, &to.name)).or_insert_with(|| RequestMove {
+                    from: from.name.clone(),
+                    to: to.name.clone(),
+                    example: sample.to_string(),
+                    path: sample.path.to_owned(),
+                });
+            }
             return;
         }
         let to = to.filter(|to| to.upstream.is_ok());

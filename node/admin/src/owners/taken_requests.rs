@@ -50,7 +50,7 @@ impl Admin {
                 access::request_moves((&view.registry, &old), (&after, &new), &written, &neighbours);
             let warnings = moves.into_iter().filter_map(|RequestMove { from, to, example, path }| {
                 let owner = owner_of(&after, ROUTE, &from);
-                let to = to.filter(|to| names.contains(to) && owner_of(&after, ROUTE, to) != owner)?;
+                let to = Some(to).filter(|to| names.contains(to) && owner_of(&after, ROUTE, to) != owner)?;
                 let field = format!("paths[{}]", new.route_named(&to)?.written().pattern_of(&path)?);
                 let whose = owner.map_or("has no owner".to_owned(), |owner| format!("belongs to {owner}"));
                 let message = format!("takes requests such as {example} from the route {from:?}, which {whose}");

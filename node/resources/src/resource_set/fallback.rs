@@ -8,7 +8,6 @@ use super::{
 };
 use crate::{
     ResourceFile, ResourceKind,
-    common_path::{CATCH_ALL, PARAMETER, common_path},
     document::{Resource, Route, Upstream},
     lost_requests::stored_route,
     pattern::PathPattern,
@@ -16,6 +15,7 @@ use crate::{
         RouteIntent,
         conditions::{ConditionOutcome, ConditionalPath, RouteConditions},
     },
+    samples::{CATCH_ALL, PARAMETER, common_path},
     table::{RouteHost, RouteMatch, RouteTable, is_more_specific},
 };
 use http::Method;
