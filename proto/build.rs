@@ -94,8 +94,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".quorate.admin.v1.ResourceChange.keys",
         r#"#[serde(skip_serializing_if = "crate::is_zero")]"#,
     );
-    for field in ["plan", "source"] {
-        let path = format!(".quorate.admin.v1.LimitUse.{field}");
+    builder = builder.field_attribute(
+        ".quorate.admin.v1.HealthProblem.revision",
+        r#"#[serde(skip_serializing_if = "crate::is_zero")]"#,
+    );
+    for field in ["LimitUse.plan", "LimitUse.source", "HealthProblem.route"] {
+        let path = format!(".quorate.admin.v1.{field}");
         builder = builder.field_attribute(path, r#"#[serde(skip_serializing_if = "String::is_empty")]"#);
     }
     builder = builder.field_attribute(

@@ -40,7 +40,7 @@ groups:
           summary: "the cluster is failing with {{ $labels.code }}: run quoratectl cluster health"
           runbook: docs/alerts.md#quoratehealthfailing
       - alert: QuorateHealthDegraded
-        expr: max by (cluster, code) (quorate_health_problems{severity="warning", code!="vote_moved"}) > 0
+        expr: max by (cluster, code) (quorate_health_problems{severity="warning", code!~"vote_moved|split_rolled_back"}) > 0
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -96,6 +96,12 @@ problems! {
     RouteLost: "route_lost", Critical, "Traffic has lost its route",
         "[Requests find no route](#lost-routes), and had one before a revision.",
         "undo the revision with `quoratectl rollback`, or move the callers to the new route";
+    RouteHarmed: "route_harmed", Warning, "A change harms a route",
+        "Since a revision, the gateway [rejects clearly more](#harmed-routes) of a route's requests.",
+        "undo the revision with `quoratectl rollback`; if the rejections are meant, the warning ends an hour after the revision";
+    SplitRolledBack: "split_rolled_back", Warning, "A split was rolled back",
+        "A new upstream of a [split](routes.md#canary-releases) failed, so the route no longer follows its weights.",
+        "remove the route's `split`, or repair the upstream and change the weights to try again; then run `quoratectl apply`";
     CertificateExpired: "certificate_expired", Critical, "A certificate has expired",
         "An HTTPS listener presents an expired certificate.",
         "apply a new certificate, or replace the node's files and reload the node";
@@ -197,7 +203,7 @@ problems! {
         "check the leader's log and its backup location; until then, take backups with `quoratectl snapshot save`";
     NoticesUndelivered: "notices_undelivered", Warning, "Notices are not delivered",
         "The webhook did not accept the last notice, or a notice of a quota or a suspension has waited for a minute.",
-        "repair the webhook, or configure it under `[key_notices]` on every node that may vote";
+        "repair the webhook, or configure it under `[key_notices]` on every node that may vote; to do without one, remove `notify_at` and `notify` from the resources and run `quoratectl apply`";
     RecordsCrowded: "records_crowded", Warning, "Usage records are near a maximum",
         "Usage records take 90 % of [a maximum](rules/limits.md#retention-of-records). At it, the oldest are dropped before they expire.",
         "read the records more often, and lower `keep_windows` on the quotas that you do not bill";
@@ -255,6 +261,7 @@ impl HealthCode {
             node: node.to_owned(),
             message,
             remedy: remedy.to_owned(),
+            ..HealthProblem::default()
         }
     }
 }

@@ -94,7 +94,7 @@ pub enum TrafficVerdict {
 }
 
 /// A route's failures.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Regression {
     /// The route's name.
     pub route: String,

@@ -77,6 +77,8 @@ remedies! {
         IssuerWithoutKeys => services::issuer_without_keys,
         CollectorFailing => services::collector_failing,
         RouteLost => jobs::route_lost,
+        RouteHarmed => jobs::route_harmed,
+        SplitRolledBack => jobs::split_rolled_back,
         BackupFailing => jobs::backup_failing,
         NoticesUndelivered => jobs::notices_undelivered,
         SuspensionsCapped => jobs::suspensions_capped,

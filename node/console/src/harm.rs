@@ -1,5 +1,7 @@
 //! Decides which routes harm their clients, and ranks them. Rejected requests are the clients' own fault, so they count
 //! neither as failures nor as successes: a flood of bad keys must neither raise an alarm nor hide one.
+//!
+//! This describes the present. Whether a change is to blame is not decided here: the cluster's health says so.
 
 use crate::history::{INTERVAL, Sample, TrafficSeries};
 use std::collections::BTreeMap;
@@ -16,7 +18,7 @@ const DEGRADED_SHARE: f32 = 0.01;
 const NOTABLE_RATE: f32 = 1.0;
 /// The share of requests whose clients disconnect if the upstream hangs.
 const ABANDONED_SHARE: f32 = 0.5;
-/// Fewer disconnects or denials a second are single clients.
+/// Fewer disconnects a second are single clients.
 const CLIENTS_RATE_MIN: f32 = 0.3;
 /// So many rejections in a row show that no caller is served, however slowly they come.
 const REJECTIONS_MIN: f32 = 5.0;
@@ -32,8 +34,6 @@ pub(crate) enum HarmKind {
     Degraded,
     /// Most clients disconnect before the response.
     Stalling,
-    /// The route has served callers, and now accepts no credential or denies all of them.
-    Closed,
     /// Nearly all requests are rejected. This is no outage.
     Rejecting,
 }
@@ -56,7 +56,6 @@ impl HarmKind {
             Self::Failing => ("bad", "Failing"),
             Self::Degraded => ("warn", "Degraded"),
             Self::Stalling => ("warn", "Stalling"),
-            Self::Closed => ("warn", "Closed"),
             Self::Rejecting => ("idle", "Rejecting"),
         }
     }
@@ -104,25 +103,12 @@ fn judge(series: &TrafficSeries, tick: u64) -> Option<(HarmKind, f32, f32)> {
     if share(abandoned, served) >= ABANDONED_SHARE && abandoned / NOW_TICKS as f32 >= CLIENTS_RATE_MIN {
         return Some((HarmKind::Stalling, rate(|one| one.abandoned), share(abandoned, served)));
     }
-    let denied = sum(|one| one.denied);
-    let is_unusual = |usual: f32| denied / NOW_TICKS as f32 >= 2.0 * usual + CLIENTS_RATE_MIN;
-    if series.usual_denials.is_some_and(is_unusual) && !within(NOW_TICKS).any(has_successes) {
-        return Some((HarmKind::Closed, rate(|one| one.denied), share(denied, served + rejected)));
-    }
     let (rejected_rate, rejected_share) = (rate(|one| one.rejected), share(rejected, served + rejected));
     (rejected_share >= REJECTED_SHARE && rejected_rate >= NOTABLE_RATE).then_some((
         HarmKind::Rejecting,
         rejected_rate,
         rejected_share,
     ))
-}
-
-/// The lowest recent rate of denials, if the sample `tick` has successes. A steady flood without keys is no outage.
-pub(crate) fn usual_denials(series: &TrafficSeries, tick: u64) -> Option<f32> {
-    series.samples.back().filter(|sample| has_successes(sample))?;
-    let recent = series.samples.iter().rev().take_while(|sample| sample.tick + NOW_TICKS >= tick);
-    let rates = Vec::from_iter(recent.map(|sample| sample.denied));
-    Some(if rates.len() as u64 > NOW_TICKS { rates.into_iter().fold(f32::MAX, f32::min) } else { 0.0 })
 }
 
 /// The age of the last sample in which a request succeeded, in samples.
@@ -214,25 +200,6 @@ mod tests {
     #[test]
     fn a_response_that_breaks_off_is_a_failure() {
         assert_eq!(states(vec![counts(0, &[("200", "answer-broke-off", 9)])]), [Some(HarmKind::Failing)]);
-    }
-
-    #[test]
-    fn a_route_is_closed_if_its_policies_deny_the_callers_that_it_served() {
-        let denied = |good| counts(good, &[("403", "not-permitted", 9)]);
-        let last = |samples| states(samples).pop().unwrap();
-        assert_eq!(last(vec![counts(9, &[]), denied(0), denied(0), denied(0)]), Some(HarmKind::Closed));
-        assert_eq!(last(vec![counts(9, &[]), denied(0), denied(0), denied(0), denied(9)]), None);
-        assert_eq!(last(vec![denied(0); 4]), Some(HarmKind::Rejecting));
-    }
-
-    #[test]
-    fn a_route_that_finds_no_credential_any_more_stays_closed_but_a_steady_flood_closes_none() {
-        let keyless = |good| counts(good, &[("401", "no-credential", 9)]);
-        let last = |first, then, count| states([first, vec![then; count]].concat()).pop().unwrap();
-        assert_eq!(last(vec![counts(9, &[])], keyless(0), 3), Some(HarmKind::Closed));
-        assert_eq!(last(vec![counts(9, &[])], keyless(0), 400), Some(HarmKind::Closed));
-        assert_eq!(last(vec![keyless(9); 4], keyless(0), 9), Some(HarmKind::Rejecting));
-        assert_eq!(last(vec![counts(9, &[])], counts(0, &[("401", "unknown-key", 9)]), 9), Some(HarmKind::Rejecting));
     }
 
     #[test]

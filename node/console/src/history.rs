@@ -47,8 +47,6 @@ pub(crate) struct Sample {
     pub rejected: f32,
     pub failed: f32,
     pub abandoned: f32,
-    /// The part of `rejected` that the configuration locks out.
-    pub denied: f32,
     /// The `PERCENTILES` in seconds. Meaningless without requests.
     pub latency: [f32; 3],
 }
@@ -58,8 +56,6 @@ pub(crate) struct Sample {
 pub(crate) struct TrafficSeries {
     /// Oldest first. Intervals without requests are left out.
     pub samples: VecDeque<Sample>,
-    /// The rate of denials that the route usually had while it served callers. `None` if it has served none.
-    pub usual_denials: Option<f32>,
     /// The counts of each minute, by its number.
     minutes: VecDeque<(u64, RequestCounts)>,
     /// The most frequent status and reason of each class, in the last sample that had that class.
@@ -190,7 +186,6 @@ impl IntervalSum {
         self.rates.rejected += rate(counts.count(ErrorClass::Rejected));
         self.rates.failed += rate(counts.failed());
         self.rates.abandoned += rate(counts.count(ErrorClass::Abandoned));
-        self.rates.denied += rate(counts.denied());
         self.counts.add(counts);
     }
 }
@@ -257,7 +252,6 @@ impl TrafficSeries {
         }
         let latency = PERCENTILES.map(|(_, share)| sum.counts.percentile(share).unwrap_or(0.0) as f32);
         self.samples.push_back(Sample { tick, latency, ..sum.rates });
-        self.usual_denials = harm::usual_denials(self, tick).or(self.usual_denials);
         let mut errors: Vec<CountedError<'_>> = sum.counts.each_error().collect();
         errors.sort_by_key(|error| error.count);
         self.causes.extend(errors.iter().map(|error| (error.class(), (error.status.into(), error.reason.into()))));

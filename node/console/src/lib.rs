@@ -157,6 +157,8 @@ pub trait ConsoleHost: Send + Sync + 'static {
     fn traffic(&self, cursors: BTreeMap<u64, ReportCursor>) -> BoxFuture<'_, Vec<NodeReport>>;
     /// Whether the route exists in the state that this node has applied.
     fn has_route(&self, route: &str) -> bool;
+    /// The health problems of a team's routes. Queries all nodes.
+    fn team_health(&self, team: &str) -> BoxFuture<'static, proto::admin::HealthReply>;
     /// The team of each route that has one, by the route's name. May block.
     fn route_teams(&self) -> BTreeMap<String, String>;
     /// Whether the team owns the route and the upstream that the finding names.

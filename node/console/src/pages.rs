@@ -331,8 +331,11 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
             ("Not found", "", Box::pin(std::future::ready(Err(missing))) as PageFuture<'_>)
         }
     };
-    let (health, stranded, content) =
-        futures::join!(visit.console.recent.health(&visit.admin), upstreams::stranded(&visit), content);
+    let (health, stranded, content) = futures::join!(
+        visit.console.recent.health(&visit.admin, &*visit.console.host),
+        upstreams::stranded(&visit),
+        content
+    );
     let content = match content {
         Err(denied) if denied.status == StatusCode::FORBIDDEN && !is_form => {
             resource::shared(&visit, path).await.ok_or(denied)

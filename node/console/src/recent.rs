@@ -5,7 +5,10 @@
 //! INVARIANT: an operator of a team neither reads nor fills a cache that others use. Watched by
 //! `no_page_shows_a_team_the_data_of_others`.
 
-use crate::api::{Api, ReadAt};
+use crate::{
+    ConsoleHost,
+    api::{Api, ReadAt},
+};
 use parking_lot::Mutex;
 use proto::admin::{
     HealthReply, HealthRequest, StatusReply, StatusRequest, UpstreamHealthReply, UpstreamHealthRequest,
@@ -42,12 +45,13 @@ const OWN_AGE_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct RecentResponses {
     status: Arc<RecentResponse<StatusReply>>,
     health: Arc<RecentResponse<HealthReply>>,
-    targets: RecentTargets,
-    /// By the team and the name of an operator.
-    team_targets: Mutex<BTreeMap<(String, String), RecentTargets>>,
+    targets: Arc<RecentResponse<UpstreamHealthReply>>,
+    team_health: OwnResponses<HealthReply>,
+    team_targets: OwnResponses<UpstreamHealthReply>,
 }
 
-type RecentTargets = Arc<RecentResponse<UpstreamHealthReply>>;
+/// A cache for each operator of a team, by the team and the operator's name.
+type OwnResponses<T> = Mutex<BTreeMap<(String, String), Arc<RecentResponse<T>>>>;
 
 /// A response and its age.
 #[derive(Clone, Debug)]
@@ -79,32 +83,36 @@ impl RecentResponses {
         self.status.get(async move { client.status(StatusRequest {}).await.ok().map(Response::into_inner) }).await
     }
 
-    /// The verdict on the cluster's health, unless it is outdated. `None` for a team.
-    pub(crate) async fn health(&self, admin: &Api) -> Option<Arc<HealthReply>> {
-        if admin.confined.is_some() {
-            return None;
-        }
+    /// The verdict on the cluster's health, unless it is outdated. A team gets only the problems of its routes.
+    pub(crate) async fn health(&self, admin: &Api, host: &dyn ConsoleHost) -> Option<Arc<HealthReply>> {
         let mut client = admin.cluster(ReadAt::Here);
-        let health =
-            self.health.get(async move { client.health(HealthRequest {}).await.ok().map(Response::into_inner) });
+        let cache = admin.confined.as_ref().map_or_else(|| Arc::clone(&self.health), |who| own(&self.team_health, who));
+        let of_team = admin.confined.as_ref().map(|(team, _)| host.team_health(team));
+        let health = cache.get(async move {
+            match of_team {
+                Some(health) => Some(health.await),
+                None => client.health(HealthRequest {}).await.ok().map(Response::into_inner),
+            }
+        });
         health.await.filter(|health| health.age < HEALTH_AGE_MAX).map(|health| health.answer)
     }
 
     /// The health of upstream targets, as each node sees it.
     pub(crate) async fn targets(&self, admin: &Api) -> Option<Dated<UpstreamHealthReply>> {
         let mut client = admin.upstreams(ReadAt::Here);
-        let cache = admin.confined.as_ref().map_or_else(|| Arc::clone(&self.targets), |who| self.targets_of(who));
+        let cache =
+            admin.confined.as_ref().map_or_else(|| Arc::clone(&self.targets), |who| own(&self.team_targets, who));
         cache.get(async move { client.health(UpstreamHealthRequest {}).await.ok().map(Response::into_inner) }).await
     }
+}
 
-    fn targets_of(&self, operator: &(String, String)) -> RecentTargets {
-        let mut all = self.team_targets.lock();
-        all.retain(|_, cache| {
-            let is_recent = cache.last.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < OWN_AGE_MAX);
-            is_recent || Arc::strong_count(cache) > 1
-        });
-        Arc::clone(all.entry(operator.clone()).or_default())
-    }
+fn own<T>(caches: &OwnResponses<T>, operator: &(String, String)) -> Arc<RecentResponse<T>> {
+    let mut all = caches.lock();
+    all.retain(|_, cache| {
+        let is_recent = cache.last.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < OWN_AGE_MAX);
+        is_recent || Arc::strong_count(cache) > 1
+    });
+    Arc::clone(all.entry(operator.clone()).or_default())
 }
 
 impl<T: Send + Sync + 'static> RecentResponse<T> {

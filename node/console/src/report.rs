@@ -206,18 +206,6 @@ impl RequestCounts {
         self.count(ErrorClass::Failed)
     }
 
-    /// Requests that the configuration locks out: by a policy, or because it does not find or accept their credential.
-    /// A key or token that is invalid in any configuration does not count.
-    pub(crate) fn denied(&self) -> u64 {
-        use reasons::Reason as R;
-        let is_denied = |error: &CountedError<'_>| match R::find(error.reason, error.status.parse().ok()) {
-            Some(R::UnknownKey | R::WrongSecret | R::UnknownUser | R::RevokedKey | R::ExpiredKey) => false,
-            Some(R::PausedKey | R::DisabledConsumer | R::RevokedToken | R::ExpiredToken) | None => false,
-            Some(reason) => reason == R::NotPermitted || error.status == "401",
-        };
-        self.each_error().filter(is_denied).map(|error| error.count).sum()
-    }
-
     pub(crate) fn count(&self, class: ErrorClass) -> u64 {
         self.each_error().filter(|error| error.class() == class).map(|error| error.count).sum()
     }

@@ -1,8 +1,10 @@
 //! This node's report on its own health. It states facts: the crate `admin` judges them. `routes` finds the traffic of
-//! routes, `outcomes` how it ends, `capacity` the load of limits, and `job/health.rs` exports the verdict as metrics.
+//! routes, `outcomes` how it ends, `harm` what changes did to it, `capacity` the load of limits, and `job/health.rs`
+//! exports the verdict as metrics.
 
 pub(crate) mod capacity;
 mod deleted_series;
+mod harm;
 mod outcomes;
 mod routes;
 
@@ -20,13 +22,14 @@ use crate::{
 use admin::{HealthSource, UpgradeReviews};
 use futures::future::BoxFuture;
 use gateway::GatewayHandle;
+use harm::HarmWatch;
 use outcomes::OutcomeWatch;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::admin::NodeOutcomes;
 use proto::health::HealthCode;
 use proto::peer::{
-    ComparedSetting, JobsReport, NodeHealthReport, NodeHealthRequest, RouteUseReport, RouteUseRequest,
+    ComparedSetting, HarmedTraffic, JobsReport, NodeHealthReport, NodeHealthRequest, RouteUseReport, RouteUseRequest,
     ServedCertificate, UnservedCertificate, node_health_server::NodeHealth,
 };
 use resources::document::CertificateDocument;
@@ -56,6 +59,8 @@ pub(crate) struct LocalHealth {
     /// Locked only on blocking threads.
     routes: Mutex<RouteWatch>,
     outcomes: Mutex<OutcomeWatch>,
+    /// Locked after `outcomes`.
+    harm: Mutex<HarmWatch>,
     capacity_warnings: Mutex<Vec<String>>,
     upgrade_reviews: UpgradeReviews,
 }
@@ -128,8 +133,21 @@ impl LocalGateway {
             // First, so that the samples miss the removed series before a route of the same name can count again.
             deleted_series::follow(gateway);
             self.health.routes.lock().sample(gateway);
-            self.health.outcomes.lock().sample();
+            let mut outcomes = self.health.outcomes.lock();
+            outcomes.sample();
+            self.health.harm.lock().follow(gateway, &self.registrar.raft().history(), &mut outcomes);
         }
+    }
+
+    /// Blocks.
+    fn harmed_routes(&self, gateway: &GatewayHandle) -> Vec<HarmedTraffic> {
+        if self.health.harm.lock().is_empty() {
+            return Vec::new();
+        }
+        // A rollback must end the problem at once.
+        self.sample_routes();
+        let outcomes = self.health.outcomes.lock();
+        self.health.harm.lock().harmed(gateway, &self.registrar.raft().history(), &outcomes)
     }
 
     /// Blocks.
@@ -162,6 +180,7 @@ impl LocalGateway {
         report.settings.push(setting("gateway.firewall_rules", if rules.is_empty() { "off" } else { &rules }, false));
         report.resources_unreadable = gateway.status().unreadable.len() as u64;
         report.unrouted = self.health.routes.lock().unrouted(gateway, raft);
+        report.harmed = self.harmed_routes(gateway);
         if gateway.uses_tls() {
             add_certificates(gateway, &mut report);
         }

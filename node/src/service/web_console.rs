@@ -19,7 +19,8 @@ use futures::future::BoxFuture;
 use machine::{Name, operator::Role, resource::Kind};
 use pki::problem::Problem;
 use proto::admin::{
-    ConsoleSignInReply, ConsoleSignInRequest, GrantLimitRequest, OverrideLimitRequest, Slowness, WriteOptions,
+    ConsoleSignInReply, ConsoleSignInRequest, GrantLimitRequest, HealthReply, OverrideLimitRequest, Slowness,
+    WriteOptions,
     console_server::{self, ConsoleServer},
 };
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ struct Host {
     reports: ReportCollector,
     policies: PolicyScopes,
     raft: raft::Handle,
+    gateway: LocalGateway,
     gate: Gate,
 }
 
@@ -49,6 +51,7 @@ pub(crate) fn start(
         reports: ReportCollector::new(gateway.clone()),
         policies: PolicyScopes::default(),
         raft: gateway.registrar.raft().clone(),
+        gateway: gateway.clone(),
         gate: gate.clone(),
     };
     let scheme = if listener.bind.ip().is_loopback() { "http" } else { "https" };
@@ -107,6 +110,21 @@ impl ConsoleHost for Host {
 
     fn has_route(&self, route: &str) -> bool {
         Name::new(route).is_ok_and(|route| self.raft.view().registry.document(Kind::Route, &route).is_some())
+    }
+
+    fn team_health(&self, team: &str) -> BoxFuture<'static, HealthReply> {
+        let local = self.gateway.clone();
+        let team = team.to_owned();
+        Box::pin(async move {
+            let raft = local.registrar.raft();
+            let has_lease = raft.local().authority_ms > 0;
+            let mut problems = admin::cluster_health(&local.registrar, &local, has_lease).await.reply.problems;
+            let view = raft.view();
+            let is_own =
+                |route: Name| view.registry.team_of_document(Kind::Route, &route).is_some_and(|it| it.as_str() == team);
+            problems.retain(|problem| Name::new(&problem.route).is_ok_and(is_own));
+            HealthReply::of(problems)
+        })
     }
 
     fn route_teams(&self) -> BTreeMap<String, String> {

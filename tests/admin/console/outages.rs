@@ -49,7 +49,7 @@ fn an_outage_is_never_green() {
         }),
         ("no credential", &|| {
             desk.ctl.apply("defaults: { key_headers: [X-Key] }");
-            badge(&desk, "2 routes closed");
+            badge(&desk, "2 routes harmed by a change");
         }),
         ("the watch of a repair", &|| {
             let file = desk.cluster.node(1).config().with_file_name("repair.yaml");

@@ -1,6 +1,7 @@
-//! The remedies for the leader's jobs, for lost routes and for capped suspensions.
+//! The remedies for the leader's jobs, for lost and harmed routes, for splits and for capped suspensions.
 
 use super::{Cured, Row};
+use proto::health::HealthCode;
 use std::{
     fs,
     sync::{
@@ -9,7 +10,15 @@ use std::{
     },
     time::Duration,
 };
-use tests::{Cluster, Upstream, client::get, json::number, partition::Links, upstream::Reply};
+use tests::{
+    Cluster, Upstream,
+    client::{Call, get},
+    eventually,
+    json::{Value, find, list, number},
+    load::Load,
+    partition::Links,
+    upstream::Reply,
+};
 
 const SLOW: Duration = Duration::from_secs(15 * 60);
 
@@ -22,6 +31,79 @@ pub(super) fn route_lost(row: Row) -> Option<Cured> {
         number(&applied, "revision")
     });
     row.cure_by(&cluster.ctl(), "rollback", &[&revision.to_string()])
+}
+
+/// Repeats a request to the first node, and returns once it has been sent 50 times.
+fn traffic(cluster: &Cluster, call: &Call) -> Load {
+    let load = Load::start(1, |_| {
+        let client = cluster.node(1).client();
+        let call = call.clone();
+        move || {
+            std::thread::sleep(Duration::from_millis(10));
+            client.try_send(call.clone()).map(drop)
+        }
+    });
+    load.wait_for_more(50);
+    load
+}
+
+fn problem(cluster: &Cluster, code: &str) -> Option<Value> {
+    let health: Value = serde_json::from_str(&cluster.ctl().run_json(["cluster", "health"]).stdout).unwrap();
+    find(list(&health, "problems"), "code", code).cloned()
+}
+
+const ORDERS: &str = "consumers: { acme: {} }
+limits: { plan: { quota: 1000000/day, per: consumer } }
+policies: { orders: 'permit(principal, action, resource == Route::\"orders\");' }
+routes:
+  orders: { paths: ['/orders/{*rest}'], respond: { status: 200 }, limits: [plan] }
+";
+
+pub(super) fn route_harmed(row: Row) -> Option<Cured> {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply(ORDERS);
+    let load = traffic(&cluster, &get("/orders/7").key(&ctl.key("acme")));
+    let unpermitted = "routes: { order: { paths: ['/orders/{id}'], respond: { status: 200 } } }";
+    let lowered = "limits: { plan: { quota: 1/day, per: consumer } }";
+    let cure = |(route, change): (&str, &str)| {
+        load.wait_for_more(200);
+        let revision = number(&ctl.run_file("apply", change, &["--yes"]).done(), "revision");
+        let harmed = eventually("the warning", || problem(&cluster, "route_harmed").ok_or("none"));
+        assert_eq!(harmed["route"], route);
+        assert_eq!(harmed["revision"], revision);
+        row.cure_by(&ctl, "rollback", &[&revision.to_string(), "--yes"])
+    };
+    cure(("order", unpermitted)).and(cure(("orders", lowered)))
+}
+
+#[test]
+#[ignore = "nodes"]
+fn a_caller_that_a_change_shuts_out_by_name_harms_no_route() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply(ORDERS);
+    let load = traffic(&cluster, &get("/orders/7").key(&ctl.key("acme")));
+    ctl.apply("policies: { barred: 'forbid(principal == Consumer::\"acme\", action, resource);' }");
+    load.wait_for_more(200);
+    assert_eq!(problem(&cluster, "route_harmed"), None);
+}
+
+pub(super) fn split_rolled_back(row: Row) -> Option<Cured> {
+    let cluster = Cluster::start(1);
+    let old = Upstream::echo();
+    let new = Upstream::with(|_| Reply { status: 500, ..Reply::default() });
+    let apply = |destination: &str| {
+        cluster.ctl().apply(&format!(
+            "upstreams: {{ old: {{ targets: ['{}'] }}, new: {{ targets: ['{}'] }} }}
+routes: {{ shop: {{ paths: [/shop], authenticate: [none], {destination} }} }}",
+            old.url(),
+            new.url()
+        ))
+    };
+    apply("split: { old: 50, new: 50 }, rollback: { to: old, errors: 10% }");
+    let _load = traffic(&cluster, &get("/shop"));
+    row.cure(&cluster.ctl(), "remove the route's `split`", || apply("upstream: old"))
 }
 
 pub(super) fn suspensions_capped(row: Row) -> Option<Cured> {
@@ -69,6 +151,17 @@ pub(super) fn notices_undelivered(row: Row) -> Option<Cured> {
     cluster.ctl().json(["consumers", "create", "acme"]);
     cluster.ctl().json(["keys", "create", "--consumer", "acme", "--expires", "1h"]);
     row.cure(&cluster.ctl(), "repair the webhook", || status.store(204, Ordering::Relaxed))
+}
+
+#[test]
+#[ignore = "nodes"]
+fn a_notice_without_a_webhook_is_no_problem_once_its_quota_asks_for_none() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply(&ORDERS.replace("quota: 1000000/day", "quota: 10/day, notify_at: [50%]"));
+    drop(traffic(&cluster, &get("/orders/7").key(&ctl.key("acme"))));
+    let row = Row { code: HealthCode::NoticesUndelivered, patience: Duration::from_secs(180) };
+    row.cure(&ctl, "remove `notify_at`", || ctl.apply("limits: { plan: { quota: 10/day, per: consumer } }"));
 }
 
 pub(super) fn states_not_compared(row: Row) -> Option<Cured> {

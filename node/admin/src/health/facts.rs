@@ -54,6 +54,8 @@ pub(super) struct HealthFacts {
     pub oldest_notice_ms: Option<u64>,
     /// The suspension rules that have reached their `suspended_max`, each with that number.
     pub capped_rules: Vec<(String, u32)>,
+    /// The routes whose split was rolled back, each with the revision of its last change.
+    pub rolled_back_splits: Vec<(String, u64)>,
     /// The stored protections that do not apply as they are written, each with its field.
     pub unprotected: Vec<String>,
     /// The size of a forward step of the date that the cluster has not accepted yet.
@@ -194,6 +196,7 @@ impl HealthFacts {
                 .iter()
                 .map(|(name, most)| (name.to_string(), *most))
                 .collect(),
+            rolled_back_splits: registry.split_returns.iter().map(|(route, at)| (route.to_string(), *at)).collect(),
             unprotected: Vec::new(),
             date_step_ms: raft.pending_date().map(|step| step.ahead_ms),
             date_needs_admin: raft.pending_date().is_some_and(|step| step.accepted_at().is_none()),

@@ -13,6 +13,7 @@ use pki::{certificate::Validity, outside::time};
 use proto::{
     admin::HealthProblem,
     health::HealthCode as Code,
+    judge::{FAILED_MIN, Regression},
     peer::{NodeHealthReport, UnroutedTraffic},
 };
 use std::collections::BTreeMap;
@@ -28,8 +29,6 @@ const ROOM_PERCENT_MAX: u64 = 50;
 const JOIN_MS: u64 = MINUTE_MS;
 /// How long a CA rotation may take until it can be finished. Nodes renew within a minute.
 const ROTATION_MS: u64 = 2 * MINUTE_MS;
-/// Fewer requests a minute without a route are stray ones.
-const UNROUTED_MIN: u64 = 3;
 /// Maximum problems with one code: one for each member.
 const PER_CODE_MAX: usize = MEMBERS_MAX;
 
@@ -52,7 +51,21 @@ pub(super) fn lost_routes(facts: &HealthFacts) -> Vec<UnroutedTraffic> {
         let sum = sums.entry((one.revision, &one.route)).or_insert(UnroutedTraffic { requests: 0, ..one.clone() });
         sum.requests = sum.requests.saturating_add(one.requests);
     }
-    sums.into_values().rev().filter(|sum| sum.requests >= UNROUTED_MIN).collect()
+    sums.into_values().rev().filter(|sum| sum.requests >= FAILED_MIN).collect()
+}
+
+/// What the nodes have found harmed, summed for each revision and route. The newest revision comes first.
+fn harmed_routes(facts: &HealthFacts) -> Vec<(u64, Regression)> {
+    let mut sums: BTreeMap<(u64, &str), Regression> = BTreeMap::new();
+    for one in facts.reports().flat_map(|(_, report)| &report.harmed) {
+        let none = Regression { route: one.route.clone(), cause: one.cause.clone(), ..Regression::default() };
+        let sum = sums.entry((one.revision, &one.route)).or_insert(none);
+        sum.requests = sum.requests.saturating_add(one.requests);
+        sum.failed = sum.failed.saturating_add(one.failed);
+        sum.requests_before = sum.requests_before.saturating_add(one.requests_before);
+        sum.failed_before = sum.failed_before.saturating_add(one.failed_before);
+    }
+    sums.into_iter().rev().map(|((revision, _), sum)| (revision, sum)).collect()
 }
 
 #[derive(Default)]
@@ -60,9 +73,18 @@ struct FoundProblems(BTreeMap<Code, Vec<HealthProblem>>);
 
 impl FoundProblems {
     fn add(&mut self, code: Code, node: &str, message: impl AsRef<str>) {
+        self.push(code, code.problem(node, redacted(message.as_ref())));
+    }
+
+    /// Adds a problem that a revision has caused on a route.
+    fn add_of_route(&mut self, code: Code, route: &str, revision: u64, message: &str) {
+        self.push(code, HealthProblem { route: route.to_owned(), revision, ..code.problem("", redacted(message)) });
+    }
+
+    fn push(&mut self, code: Code, problem: HealthProblem) {
         let same = self.0.entry(code).or_default();
         if same.len() < PER_CODE_MAX {
-            same.push(code.problem(node, redacted(message.as_ref())));
+            same.push(problem);
         }
     }
 }
@@ -396,7 +418,15 @@ fn traffic(facts: &HealthFacts, found: &mut FoundProblems) {
             "revision {revision} took {example} from the route {route}: at least {requests} such requests found no \
              route in the last minute"
         );
-        found.add(Code::RouteLost, "", message);
+        found.add_of_route(Code::RouteLost, &route, revision, &message);
+    }
+    for (revision, harm) in harmed_routes(facts) {
+        let message = format!("since revision {revision}, {}", harm.sentence());
+        found.add_of_route(Code::RouteHarmed, &harm.route, revision, &message);
+    }
+    for (route, revision) in &facts.rolled_back_splits {
+        let message = format!("the split of the route {route} was rolled back: all its requests go to `rollback.to`");
+        found.add_of_route(Code::SplitRolledBack, route, *revision, &message);
     }
     for finding in &facts.unprotected {
         found.add(Code::ProtectionIneffective, "", finding);

@@ -67,6 +67,10 @@ pub(super) fn state(
     }
     let harmed = harmed(visit);
     let Some(worst) = harmed.iter().map(|harm| harm.kind).min().filter(|kind| *kind != HarmKind::Rejecting) else {
+        let problems = health.iter().flat_map(|health| &health.problems);
+        if let routes @ 1.. = problems.filter(|it| it.kind() == Some(HealthCode::RouteHarmed)).count() {
+            return ("warn", format!("{} harmed by a change", count(routes as u64, "route")));
+        }
         if !stranded.is_empty() {
             return ("bad", format!("{} down", count(stranded.len() as u64, "upstream")));
         }
@@ -166,9 +170,6 @@ async fn route_concerns(visit: &Visit) -> Vec<Concern> {
                 links.push(&link("/upstreams", &[("name", upstream)], &format!("Upstream {upstream}")));
             }
         }
-        if harm.kind == HarmKind::Closed {
-            links.push(&link("/history", &[], "What was changed"));
-        }
         links.push(&link("/requests", &[("route", &harm.route)], "Recent errors"));
         let urgency = if harm.kind == HarmKind::Rejecting { Urgency::Harmless } else { Urgency::Requests };
         concerns.push(Concern { urgency, notice: harm_notice(visit, harm, &links) });
@@ -189,9 +190,6 @@ pub(super) fn harm_notice(visit: &Visit, harm: &RouteHarm, links: &Html) -> Html
         HarmKind::Stalling => {
             (ErrorClass::Abandoned, format!("{subject} loses {share} of {whose} to disconnects: {rate} a second"))
         }
-        HarmKind::Closed => {
-            (ErrorClass::Rejected, format!("{subject} now denies all its callers: {rate} requests a second"))
-        }
         HarmKind::Rejecting => (ErrorClass::Rejected, format!("{subject} rejects {share} of {whose}: {rate} a second")),
     };
     let counted = visit.traffic();
@@ -205,12 +203,18 @@ pub(super) fn harm_notice(visit: &Visit, harm: &RouteHarm, links: &Html) -> Html
 pub(super) fn cluster_concern(visit: &Visit, problem: &HealthProblem) -> Concern {
     let more = match problem.kind() {
         Some(HealthCode::NoLeader) => cut_off(visit),
-        Some(HealthCode::RouteLost) => html!("<p class=\"links\">{}</p>", link("/history", &[], "What was changed")),
+        _ if problem.revision > 0 => {
+            html!("<p class=\"links\">{}</p>", link(&format!("/history/{}", problem.revision), &[], "What was changed"))
+        }
         _ => Html::default(),
     };
     // The message may begin with a node's name, which must keep its case.
     let text = html!("{}. {}{}", with_code(&problem.message), with_code(&sentence(&problem.remedy)), more);
-    let (urgency, kind) = if problem.is_critical() { (Urgency::Cluster, "bad") } else { (Urgency::Soon, "warn") };
+    let (urgency, kind) = match problem.kind() {
+        _ if problem.is_critical() => (Urgency::Cluster, "bad"),
+        Some(HealthCode::RouteHarmed) => (Urgency::Requests, "warn"),
+        _ => (Urgency::Soon, "warn"),
+    };
     Concern::new(urgency, kind, title(problem), &text)
 }
 

@@ -29,7 +29,8 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let request = TrafficRequest { metrics: METRICS.map(str::to_owned).into(), buckets: 0 };
     // This service needs no majority.
     let mut client = visit.admin.traffic(ReadAt::Cluster);
-    let (reply, health) = futures::join!(read(client.count(request)), visit.console.recent.health(&visit.admin));
+    let (reply, health) =
+        futures::join!(read(client.count(request)), visit.console.recent.health(&visit.admin, &*visit.console.host));
     let nodes = reply?.nodes;
     let problems = health.iter().flat_map(|health| &health.problems);
     let problems = problems.filter(|problem| problem.kind().is_some_and(|kind| PROBLEMS.contains(&kind)));

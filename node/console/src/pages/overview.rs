@@ -31,7 +31,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         ..audit::AuditFilter::default()
     };
     let (health, status, targets, changes, revisions) = futures::join!(
-        recent.health(&visit.admin),
+        recent.health(&visit.admin, &*visit.console.host),
         recent.status(&visit.admin),
         recent.targets(&visit.admin),
         audit::newest(visit, &wanted, CHANGES),

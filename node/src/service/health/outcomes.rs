@@ -1,4 +1,4 @@
-//! How the requests of each route end on this node, for `apply --watch`. Requests pay nothing for this: it reads the
+//! How the requests of each route end on this node, for `apply --watch` and `harm`. Requests pay nothing for this: it reads the
 //! metrics and the record of failed requests.
 
 use crate::ops::{
@@ -9,6 +9,7 @@ use gateway::{FailureFilter, GatewayHandle, RequestFailure};
 use machine::{Name, history::ResourceHistory, resource::Kind};
 use policy::NamedCaller;
 use proto::admin::{CauseCount, NodeOutcomes, RouteOutcomes};
+use proto::judge::{SERVED, WatchedCounts};
 use reasons::Reason;
 use resources::{
     history::Timeline,
@@ -23,8 +24,8 @@ use std::{
 use tokio::time::Instant;
 
 /// The two times before a change with which its traffic is compared.
-const RECENT: Duration = Duration::from_secs(5 * 60);
-const LATEST: Duration = Duration::from_secs(60);
+pub(super) const RECENT: Duration = Duration::from_secs(5 * 60);
+pub(super) const LATEST: Duration = Duration::from_secs(60);
 /// Samples that are closer than this share an entry, which bounds the entries of a route.
 const STEP: Duration = Duration::from_secs(20);
 /// Maximum former routes, and requests without a route, that are compared with each other in one report.
@@ -35,7 +36,7 @@ const UNROUTED_MAX: usize = 2_000;
 const BACKGROUND_MS_MIN: u64 = 1_000;
 
 /// Requests by their cause of failure; `None` for those that were served.
-type CauseCounts = BTreeMap<Option<FailureCause>, u64>;
+pub(super) type CauseCounts = BTreeMap<Option<FailureCause>, u64>;
 
 /// The outcomes of this node's routes.
 pub(super) struct OutcomeWatch {
@@ -50,6 +51,8 @@ struct CountedRoute {
     total: CauseCounts,
     /// The requests of the last `RECENT`, oldest first.
     steps: VecDeque<(Instant, CauseCounts)>,
+    /// `total` at the last change that affected the route.
+    at_change: CauseCounts,
 }
 
 impl Default for OutcomeWatch {
@@ -65,6 +68,35 @@ impl OutcomeWatch {
         // The series of a deleted route are gone, and a new route of its name counts from 0.
         self.routes.retain(|route, _| totals.contains_key(route));
         totals.into_iter().for_each(|(route, total)| self.routes.entry(route).or_default().count(total, now));
+    }
+
+    /// Whether no route has had a request.
+    pub(super) fn is_empty(&self) -> bool {
+        self.routes.is_empty()
+    }
+
+    /// Notes that a change has affected this route, as of the last sample.
+    pub(super) fn mark_change(&mut self, route: &Name) {
+        if let Some(counted) = self.routes.get_mut(route.as_str()) {
+            counted.at_change = counted.total.clone();
+        }
+    }
+
+    /// The requests of these routes within `length`, and since the last change of each.
+    pub(super) fn since_change<'r>(
+        &self,
+        routes: impl IntoIterator<Item = &'r Name>,
+        length: Duration,
+    ) -> WatchedCounts {
+        let mut sums = WatchedCounts::default();
+        for route in routes.into_iter().filter_map(|route| self.routes.get(route.as_str())) {
+            for (cause, within) in route.within(length) {
+                let of = |counts: &CauseCounts| counts.get(&cause).copied().unwrap_or(0);
+                let since = of(&route.total).saturating_sub(of(&route.at_change));
+                *sums.0.entry(name_of(cause)).or_default() += within.min(since);
+            }
+        }
+        sums
     }
 
     /// The counts of `routes`. Without a watched revision, no routes means all.
@@ -129,8 +161,11 @@ impl CountedRoute {
 }
 
 fn listed(counts: &CauseCounts) -> Vec<CauseCount> {
-    let name = |cause: Option<FailureCause>| cause.map_or("served", FailureCause::as_str).to_owned();
-    counts.iter().map(|(cause, requests)| CauseCount { cause: name(*cause), requests: *requests }).collect()
+    counts.iter().map(|(cause, requests)| CauseCount { cause: name_of(*cause), requests: *requests }).collect()
+}
+
+fn name_of(cause: Option<FailureCause>) -> String {
+    cause.map_or(SERVED, FailureCause::as_str).to_owned()
 }
 
 /// The requests of each route since the process started. The empty name has the failures before routing.
@@ -191,7 +226,11 @@ fn cause_of(reason: Reason) -> FailureCause {
 
 /// What only the record of failed requests can tell about the time since a revision: the requests that lost a route,
 /// and the rejections that remain without those of callers whose access was withdrawn.
-fn since_revision(gateway: &GatewayHandle, history: &ResourceHistory, revision: u64) -> BTreeMap<String, CauseCounts> {
+pub(super) fn since_revision(
+    gateway: &GatewayHandle,
+    history: &ResourceHistory,
+    revision: u64,
+) -> BTreeMap<String, CauseCounts> {
     let mut counts: BTreeMap<String, CauseCounts> = BTreeMap::new();
     let (view, compiled) = gateway.published();
     let Some(change) = history.changes.get(&revision).filter(|_| revision <= view.registry.revision) else {

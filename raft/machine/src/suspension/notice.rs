@@ -118,11 +118,17 @@ impl SuspensionNotices {
 }
 
 impl State {
-    /// When the oldest undelivered notice, of a quota or of a suspension, became due.
+    /// When the oldest undelivered notice became due, among those whose quota or rule still asks for notices.
     #[must_use]
     pub fn oldest_notice(&self) -> Option<Wall> {
-        let of_quota = self.buckets.usage.notices.get_min().map(|(_, notice)| notice.at);
-        of_quota.into_iter().chain(self.suspension_notices.queued.get_min().map(|(_, notice)| notice.at())).min()
+        let has_thresholds = |limit: &Name| self.registry.limit_plans.get(limit).is_some_and(|it| it.thresholds != 0);
+        let of_quota = self.buckets.usage.notices.values().find(|notice| has_thresholds(&notice.bucket.limit));
+        let notifies = |rule: &Name| self.registry.suspension_rules.get(rule).is_some_and(|it| it.options.notifies);
+        let of_rule = self.suspension_notices.queued.values().find(|notice| match &***notice {
+            SuspensionNotice::Begun { suspension, .. } => notifies(&suspension.rule),
+            SuspensionNotice::Summary(window) => window.omitted_by_rule.keys().any(notifies),
+        });
+        of_quota.map(|notice| notice.at).into_iter().chain(of_rule.map(|notice| notice.at())).min()
     }
 
     /// Queues the notice of a new suspension, or counts it for the summary.

@@ -1,7 +1,7 @@
 //! One change to a healthy cluster for each code, and the situations that must not count as problems.
 
 use super::*;
-use proto::peer::{ComparedSetting, JobsReport, ServedCertificate, UnservedCertificate};
+use proto::peer::{ComparedSetting, HarmedTraffic, JobsReport, ServedCertificate, UnservedCertificate};
 
 const NOW_MS: u64 = 10_000 * DAY_MS;
 
@@ -63,6 +63,18 @@ fn unrouted(facts: &mut HealthFacts, place: usize, requests: u64) {
     report(facts, place).unrouted.push(UnroutedTraffic { revision: 7, requests, ..Default::default() });
 }
 
+fn harmed(facts: &mut HealthFacts, place: usize) {
+    report(facts, place).harmed.push(HarmedTraffic {
+        revision: 7,
+        route: "orders".into(),
+        cause: "limited".into(),
+        requests: 20,
+        failed: 19,
+        requests_before: 50,
+        failed_before: 0,
+    });
+}
+
 fn period(days_ago: u64, days_left: u64) -> Validity {
     Validity { not_before_ms: NOW_MS - days_ago * DAY_MS, not_after_ms: NOW_MS + days_left * DAY_MS }
 }
@@ -89,7 +101,9 @@ fn every_code_has_facts_that_cause_it() {
                 (1..=2).for_each(|place| report(it, place).lacks_authority_key = true);
             }),
             Code::ClusterFull => ("", |it| *it = healthy(MEMBERS_MAX)),
-            Code::RouteLost => ("", |it| (1..=3).for_each(|place| unrouted(it, place, 1))),
+            Code::RouteLost => ("", |it| (1..=3).for_each(|place| unrouted(it, place, 2))),
+            Code::RouteHarmed => ("", |it| harmed(it, 2)),
+            Code::SplitRolledBack => ("", |it| it.rolled_back_splits.push(("shop".into(), 7))),
             Code::CertificateExpired => ("n2", |it| serve(it, NOW_MS, 90, false)),
             Code::ResourcesUnreadable => ("n2", |it| report(it, 2).resources_unreadable = 1),
             Code::NodeDown | Code::NoFailureTolerance => ("n3", |it| stop(it, 3)),
@@ -158,7 +172,7 @@ fn small_clusters_and_changes_in_progress_are_ok() {
         |it| it.authority.retiring_since_ms = Some(NOW_MS - DAY_MS),
         |it| serve(it, NOW_MS + 5 * DAY_MS, 6, false),
         |it| it.operators.push(("contractor".into(), period(0, 1))),
-        |it| unrouted(it, 1, 2),
+        |it| unrouted(it, 1, 4),
         // A node of an older release, and the findings of a former leader.
         |it| *report(it, 1) = NodeHealthReport::default(),
         |it| *job(it, 2) = JobsReport { backup_late_ms: DAY_MS, notice_error: "x".into(), ..Default::default() },
@@ -166,6 +180,15 @@ fn small_clusters_and_changes_in_progress_are_ok() {
     for (place, change) in harmless.into_iter().enumerate() {
         assert_eq!(after(3, change), [""; 0], "change {place}");
     }
+}
+
+#[test]
+fn a_harmed_route_is_one_problem_for_all_nodes_and_names_its_revision() {
+    let mut facts = healthy(3);
+    (1..=2).for_each(|place| harmed(&mut facts, place));
+    let found = Vec::from_iter(problems(&facts).into_iter().map(|it| (it.route, it.revision, it.message)));
+    let message = "since revision 7, 38 of 40 requests to orders were rejected by a limit (before: 0 of 100)";
+    assert_eq!(found, [("orders".to_owned(), 7, message.to_owned())]);
 }
 
 #[test]
