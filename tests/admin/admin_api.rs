@@ -227,3 +227,30 @@ fn a_long_list_is_rejected_before_it_is_decoded() {
     let reply = api.curl("/v1/resources/test-policies", &["--json", &format!("@{}", file.display())]);
     assert!(text(&refused(reply, 413, "too_large"), "detail").starts_with("cases: "));
 }
+
+#[test]
+#[ignore = "tools"]
+fn the_history_tells_what_a_revision_did_to_a_route() {
+    let Some(_) = programs::installed("curl") else { return };
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    let folder = tempfile::tempdir().unwrap();
+    let api = Api { node: cluster.node(1).cluster.clone(), identity: Identity::of(&ctl, folder.path()) };
+    let [created, taken, _, mistyped] = [
+        r#"consumers: { ann: { roles: [buyer] } }
+routes: { orders: { paths: ['/orders/{*rest}'], methods: [GET], respond: {} } }
+policies: { buyers: 'permit(principal in Role::"buyer", action, resource == Route::"orders");' }"#,
+        "routes: { one: { paths: ['/orders/{id}'], respond: {} } }",
+        "routes: { far: { paths: [/far], respond: {} } }",
+        "consumers: { ann: { roles: [byer] } }",
+    ]
+    .map(|file| number(&ctl.apply(file), "revision"));
+
+    let listed = api.get("/v1/history/list?route=orders&brief=true");
+    let revisions = Vec::from_iter(list(&listed, "revisions").iter().map(|one| number(one, "revision")));
+    assert_eq!(revisions, [mistyped, taken, created]);
+    for (revision, field) in [(created, "gains"), (mistyped, "loses")] {
+        let compared = api.get(&format!("/v1/history/get?revision={revision}&compare_access=true"));
+        assert_eq!(compared["access"][0][field][0], "GET", "{compared}");
+    }
+}
