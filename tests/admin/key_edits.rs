@@ -1,6 +1,6 @@
 //! Pauses, names and scopes of keys, through `quoratectl` and the JSON API.
 
-use crate::sign_ups::{curl, provisioner};
+use super::sign_ups::{curl, provisioner};
 use serde_json::json;
 use tests::{
     Cluster, Ctl,

@@ -9,7 +9,7 @@ use crate::moment;
 use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
-use proto::admin::{ImportKey, ImportKeysRequest, Place};
+use proto::admin::{ImportKey, ImportKeysRequest, Place, StatusRequest, cluster_client::ClusterClient};
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -50,8 +50,7 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
     }
     let rows = parse(&text, &name)?;
     if rows.iter().any(|row| !row.key.paused_by.is_empty()) {
-        // A node of an older release would ignore the pause.
-        crate::cluster::check_level(session, proto::KEY_EDITS_LEVEL).await?;
+        check_pauses_are_known(session).await?;
     }
     if rows.len() > BATCH_KEYS {
         // The import may take several writes, so validate all batches before writing the first.
@@ -110,6 +109,17 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
         notices.push(format!("warning: {revoked} of the keys are revoked and remain revoked"));
     }
     Ok(CommandOutput::new(Data { imported, existing, ids, written }, people).with_notices(notices))
+}
+
+/// A node of an older release would ignore a pause, and import the key as a valid one.
+async fn check_pauses_are_known(session: &Session) -> Result<(), Failure> {
+    let call = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
+    if session.client.read(call).await?.feature_level < proto::KEY_EDITS_LEVEL {
+        let message = format!("importing a paused key needs feature level {}", proto::KEY_EDITS_LEVEL);
+        let hint = "upgrade every node, then run `quoratectl cluster finalize-upgrade`";
+        return Err(Failure::new(Exit::Refused, "feature_level", message, hint));
+    }
+    Ok(())
 }
 
 /// The failure for keys that keep their own secret. A key that was rotated after a leak would otherwise stay open here.
