@@ -3,6 +3,7 @@
 mod admin_api;
 mod admin_flow;
 pub mod admin_log;
+mod advice;
 mod audit;
 mod bad_input;
 mod command_line;

@@ -10,6 +10,8 @@ mod nodes;
 mod operators;
 mod requests;
 mod routes;
+#[cfg(test)]
+mod suggestions;
 mod suspensions;
 mod usage;
 mod verbs;

@@ -166,10 +166,7 @@ fn as_resource(consumer: ConsumerInfo) -> ResourceInfo {
 /// Names a bucket for a provisioner, which may not read the limit's `per`. A single `--subject` is split at every
 /// comma, and a key that the cluster issued is replaced by its id.
 pub fn bucket(asked: LimitUsage) -> LimitUsageRequest {
-    let mut subject = match asked.subject.as_slice() {
-        [only] => only.split(',').map(str::to_owned).collect(),
-        _ => asked.subject,
-    };
+    let mut subject = units::subject::WrittenSubject::typed(usize::MAX, asked.subject).parts;
     for part in subject.iter_mut().filter(|part| keys::is_id(keys::id_of(part))) {
         *part = keys::id_of(part).to_owned();
     }

@@ -21,6 +21,7 @@ use proto::admin::{
 };
 use serde::Serialize;
 use serde_json::Value;
+use units::subject::WrittenSubject;
 
 /// Runs a `limits` subcommand.
 pub async fn run(session: &Session, verb: LimitsVerb) -> Result<CommandOutput, Failure> {
@@ -323,11 +324,7 @@ fn per(spec: &Value) -> Option<Vec<String>> {
 /// Splits a subject into its parts. Error messages never echo the input, because it may be a key.
 fn parts(limit: &str, per: &[String], written: Vec<String>) -> Result<Vec<String>, Failure> {
     let wanted = per.len();
-    let parts: Vec<String> = match written.as_slice() {
-        // The last part may hold commas: it may be the value of a header.
-        [only] => only.splitn(wanted, ',').map(str::to_owned).collect(),
-        _ => written,
-    };
+    let parts = WrittenSubject::typed(wanted, written).parts;
     let counts = per.join(",");
     let hint = || format!("write --subject {}", example(per));
     if parts.is_empty() {

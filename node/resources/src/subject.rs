@@ -32,6 +32,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 use std::{fmt, io::Write as _, net::IpAddr};
 use tokens::VerifiedToken;
+use units::subject::WrittenSubject;
 
 /// Separates two parts.
 const SEPARATOR: u8 = machine::plan::SUBJECT_SEPARATOR;
@@ -40,7 +41,7 @@ pub const OVERFLOW: &[u8] = &[0x1e];
 /// Prefixes the hash of a subject that is too long.
 const HASHED: u8 = 0x1d;
 /// Bytes kept of a value's hash. Among a billion values, the probability of a collision is about 1 in 10^20.
-const HASH_BYTES: usize = 16;
+const HASH_BYTES: usize = units::subject::HASH_DIGITS / 2;
 
 /// The request attributes that limits can count by.
 #[derive(Clone, Copy, Debug)]
@@ -152,10 +153,18 @@ pub fn encode_parts<'a>(parts: impl Iterator<Item = SubjectPart<'a>>, buffer: &m
 /// An encoded subject as operators see it, with commas between its parts.
 pub fn text(encoded: &[u8]) -> String {
     match encoded {
-        OVERFLOW => "(overflow)".to_owned(),
+        OVERFLOW => units::subject::OVERFLOW.to_owned(),
         [HASHED, hash @ ..] => format!("sha256:{}", String::from_utf8_lossy(hash)),
         _ => String::from_utf8_lossy(encoded).replace(char::from(SEPARATOR), ","),
     }
+}
+
+/// An encoded subject as a command names it. `None` for the overflow bucket, and for a subject that is known only by its
+/// hash.
+pub fn written(per: &[Per], encoded: &[u8]) -> Option<WrittenSubject> {
+    let parts = per.iter().zip(encoded.split(|byte| *byte == SEPARATOR));
+    let parts = parts.map(|(per, part)| WrittenSubject::part(per, text(part)));
+    (encoded != OVERFLOW && encoded.first() != Some(&HASHED)).then(|| WrittenSubject { parts: parts.collect() })
 }
 
 /// The consumer or organisation against whose `max_subjects` a subject counts. All keys of a consumer count together.

@@ -9,6 +9,7 @@ pub mod credentials;
 pub mod export;
 pub mod folder;
 pub mod markdown;
+pub mod subject;
 pub mod text;
 pub mod text_file;
 pub mod variables;

@@ -2,7 +2,7 @@
 
 use crate::CallingOperator;
 use machine::{
-    Registry, State, Wall,
+    Name, Registry, State, Wall,
     adjustment::{AdjustmentAction, LimitAdjustment},
     allowance::BucketId,
     key::{KeyId, KeyState},
@@ -46,10 +46,9 @@ pub(super) fn stranded(state: &State, caller: &CallingOperator, key: KeyId) -> V
                 0 => {}
                 left if is_seen => notices.push(format!(
                     "{} has {left} of credit left in the limit {limit}, which no other key can spend: grant it to the \
-                     key that replaces this one, with `quoratectl limits grant {limit} --subject {} --amount {left} \
-                     --credit`",
+                     key that replaces this one, with `quoratectl limits grant {limit} {} --amount {left} --credit`",
                     subject::text(of),
-                    subject::text(of).replace(&key.to_string(), "KEY")
+                    options(registry, limit, of).unwrap_or_default().replace(&key.to_string(), "KEY")
                 )),
                 _ => notices.push("the key has credit left in a limit outside the team: ask an admin".to_owned()),
             }
@@ -58,4 +57,9 @@ pub(super) fn stranded(state: &State, caller: &CallingOperator, key: KeyId) -> V
     notices.dedup();
     notices.truncate(PLACES_MAX);
     notices
+}
+
+/// The options that name a subject of this limit.
+fn options(registry: &Registry, limit: &Name, encoded: &[u8]) -> Option<String> {
+    Some(subject::written(&crate::usage::find(registry, limit).ok()?.per, encoded)?.options())
 }

@@ -23,7 +23,6 @@ use resources::{
     document::{MeteredCost, Per, SuspendedBy},
 };
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc};
-use units::text::shell_word;
 
 /// Maximum routes that an obstacle names.
 const ROUTES_NAMED_MAX: usize = 100;
@@ -273,7 +272,7 @@ impl ConsumerSituation {
             self.caveats.extend(self.routes.iter().any(is_short).then_some(delays));
             return false;
         }
-        let is_added = self.add(shortage(&id.limit, usage), key, is_short);
+        let is_added = self.add(shortage(id, &limit.per, usage), key, is_short);
         if is_added {
             self.set_certain(limit.per.iter().all(is_known) && limit.exempt_networks.is_empty());
         }
@@ -358,14 +357,16 @@ fn suspension(reason: Reason, cause: String, id: Option<u64>, until: Wall) -> Co
     ConsumerObstacle { suspension: id.unwrap_or(0), until_ms: until.0, ..told(reason, 429, cause, &command) }
 }
 
-fn shortage(limit: &Name, usage: &LimitUsageReply) -> ConsumerObstacle {
+fn shortage(BucketId { limit, subject }: &BucketId, per: &[Per], usage: &LimitUsageReply) -> ConsumerObstacle {
     let (reason, verb, amount) = match usage.window_end_ms {
         _ if usage.in_use.is_some() => (Reason::NoPlace, "override", "--in-flight N"),
         _ if usage.prepaid => (Reason::UsedUp, "grant", "--amount N --credit"),
         Some(_) => (Reason::UsedUp, "grant", "--amount N"),
         None => (Reason::UsedUp, "override", "--rate RATE"),
     };
-    let command = format!("limits {verb} {limit} --subject {} {amount}", shell_word(&usage.subject));
+    let command = resources::subject::written(per, subject)
+        .map(|subject| format!("limits {verb} {limit} {} {amount}", subject.options()))
+        .unwrap_or_default();
     ConsumerObstacle {
         until_ms: usage.refills_ms().unwrap_or(0),
         limit: limit.to_string(),

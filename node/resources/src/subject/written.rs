@@ -1,6 +1,6 @@
 //! Parses a subject as operators write it, part by part.
 
-use super::{HASH_BYTES, SubjectPart, encode_parts};
+use super::{SubjectPart, encode_parts};
 use crate::document::{LimitDocument, Per};
 use machine::{
     Name, Registry,
@@ -10,6 +10,7 @@ use machine::{
     resource::Kind,
 };
 use std::{collections::BTreeSet, net::IpAddr};
+use units::subject::WrittenSubject;
 
 /// A parsed subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,8 +154,7 @@ impl SubjectReader<'_> {
                 text.strip_suffix("/64").unwrap_or(text).parse().map(ParsedPart::Ip).map_err(|_| wrong())
             }
             Per::Header(_) | Per::Service(_) | Per::Claim(_) | Per::Param(_) | Per::Query(_) => {
-                let is_hash = |hash: &&str| is_hex(hash, HASH_BYTES);
-                Ok(text.strip_prefix("hash:").filter(is_hash).map_or(ParsedPart::Header(text), ParsedPart::Subject))
+                Ok(WrittenSubject::hash_in(text).map_or(ParsedPart::Header(text), ParsedPart::Subject))
             }
         }
     }
@@ -269,6 +269,30 @@ mod tests {
         assert_eq!(named("x").text, "2d711642b726b04401627ca9fbac32f5");
         assert_eq!(named("hash:2d711642b726b04401627ca9fbac32f5"), named("x"));
         assert_ne!(named("2d711642b726b04401627ca9fbac32f5"), named("x"));
+    }
+
+    #[test]
+    fn a_printed_subject_of_every_kind_names_its_own_bucket() {
+        let header = || http::HeaderName::from_static("x-tenant");
+        for (per, value) in [
+            (Per::Consumer, "acme"),
+            (Per::Route, "orders"),
+            (Per::Ip, "2001:db8::7"),
+            (Per::Header(header()), "blue, and more"),
+            (Per::Header(header()), ""),
+            (Per::Service(header()), "blue"),
+        ]
+        .into_iter()
+        .chain(
+            ["claim:org", "param:id", "query:id", "attribute:org"]
+                .map(|per| (limit(&format!("{per:?}")).per.remove(0), "blue")),
+        ) {
+            let limit = LimitDocument { per: vec![per, Per::Route], ..limit(r#""route""#) };
+            let named = read_any(&limit, &[value.to_owned(), "orders".to_owned()], &registry()).unwrap();
+            let printed = crate::subject::written(&limit.per, &named.bytes).unwrap();
+            assert_eq!(read_any(&limit, &printed.parts, &registry()).unwrap(), named, "{printed}");
+            assert_eq!(WrittenSubject::listed(&limit.per_text(), &named.text), Some(printed));
+        }
     }
 
     fn registry() -> Registry {

@@ -5,7 +5,7 @@ use machine::{limit::Rule, plan::AmountSource};
 use proto::admin::{FailedRequest, RejectingLimit};
 use reasons::Reason;
 use resources::document::amount_text;
-use units::{markdown::plain, text::shell_word as quoted};
+use units::{markdown::plain, subject::WrittenSubject, text::shell_word as quoted};
 
 /// A recorded path of this length may have been cut, at a character boundary.
 const PATH_CUT_BYTES_MIN: usize = 253;
@@ -122,7 +122,7 @@ fn used_up(limit: &RejectingLimit, rule: Rule) -> (String, String, String) {
     if limit.overflow {
         return (cause, format!("{wait} raise max_subjects."), String::new());
     }
-    let command = format!("quoratectl limits {verb} {}{} {amount}", quoted(name), subject_options(&limit.subject));
+    let command = format!("quoratectl limits {verb} {} {} {amount}", quoted(name), subject_options(&limit.subject));
     (cause, format!("{wait} {other}."), command)
 }
 
@@ -135,7 +135,7 @@ fn no_place(limit: &RejectingLimit, rule: Rule) -> (String, String, String) {
         return (cause, format!("{wait}, or raise max_subjects."), String::new());
     }
     let command =
-        format!("quoratectl limits override {}{} --in-flight N", quoted(name), subject_options(&limit.subject));
+        format!("quoratectl limits override {} {} --in-flight N", quoted(name), subject_options(&limit.subject));
     (cause, format!("{wait}, or give the subject more places."), command)
 }
 
@@ -150,11 +150,7 @@ fn for_subject(limit: &RejectingLimit) -> String {
 
 /// The `--subject` options that name these parts.
 fn subject_options(parts: &[String]) -> String {
-    let option = |text: &String| format!(" --subject {}", quoted(text));
-    if parts.is_empty() || parts.iter().any(|part| part.contains(',')) {
-        return parts.iter().map(option).collect();
-    }
-    option(&parts.join(","))
+    WrittenSubject { parts: parts.to_vec() }.options()
 }
 
 /// A time in RFC 3339, rounded up to the second.

@@ -9,11 +9,8 @@ use crate::{
     parts::{ago, badge, link, moment, notice, table_with_caption},
 };
 use proto::admin::{LimitReportRequest, LimitUsageReply, LimitUsageRequest, ResourceInfo, SubjectUsage};
+use units::subject::{OVERFLOW, WrittenSubject};
 
-/// The text of the subject that all callers beyond `max_subjects` share.
-const OVERFLOW: &str = "(overflow)";
-/// The digits of the hash that stands for the value of a header or a claim.
-const HASH_DIGITS: usize = 32;
 /// Closed windows shown for one subject.
 const WINDOWS_MAX: usize = 13;
 
@@ -51,22 +48,15 @@ impl LimitSubject {
 
     /// A subject in the canonical form that the services return. `per` has commas between its parts.
     pub(in crate::pages) fn listed(limit: &str, per: &str, scope: &str, canonical: &str) -> Self {
-        let count = per.split(',').count();
-        let parts = per.split(',').zip(canonical.splitn(count, ',')).map(|(per, part)| {
-            let is_hashed = ["header:", "claim:", "param:", "query:"].iter().any(|kind| per.starts_with(kind));
-            let is_hash = is_hashed && part.len() == HASH_DIGITS;
-            if is_hash { format!("hash:{part}") } else { part.to_owned() }
-        });
-        // A long subject is known only by its hash, and `<ip>` stands for a part that only a real request has.
-        let is_hash = canonical.starts_with("sha256:") && (count > 1 || !per.starts_with("attribute:"));
-        let is_opaque = is_hash || canonical.split(',').any(|part| part.starts_with('<'));
-        Self::new(limit, count, scope, if is_opaque { String::new() } else { parts.collect::<Vec<_>>().join(",") })
+        let written = WrittenSubject::listed(per, canonical).map(|subject| subject.to_string());
+        let written = written.or_else(|| (canonical == OVERFLOW).then(|| OVERFLOW.to_owned())).unwrap_or_default();
+        Self::new(limit, per.split(',').count(), scope, written)
     }
 
     fn new(limit: &str, count: usize, scope: &str, written: String) -> Self {
         let overflow = written == OVERFLOW;
-        // The last part keeps any further commas, because it may be a header's value.
-        let parts = written.splitn(count, ',').filter(|_| !overflow).map(|part| part.trim().to_owned()).collect();
+        let typed = WrittenSubject::typed(count, vec![written.clone()]).parts;
+        let parts = typed.iter().filter(|_| !overflow).map(|part| part.trim().to_owned()).collect();
         Self { limit: limit.to_owned(), written, parts, overflow, is_local: scope == "node" }
     }
 

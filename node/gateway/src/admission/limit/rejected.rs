@@ -10,6 +10,7 @@ use machine::{bucket::ASK_LATE_US, limit::Rule};
 use reasons::Reason;
 use resources::{document::Per, subject};
 use std::slice;
+use units::subject::WrittenSubject;
 
 /// How long a step of the date is usually pending.
 const STEP_RETRY_US: u64 = 15 * 60 * 1_000_000;
@@ -92,12 +93,7 @@ pub(super) fn describe(
     let mut encoded = attempt.worker.scratch.lock();
     let written = |per: &Per| {
         subject::encode(slice::from_ref(per), attempt.traits, &mut encoded);
-        match per {
-            Per::Header(_) | Per::Service(_) | Per::Claim(_) | Per::Param(_) | Per::Query(_) if !encoded.is_empty() => {
-                format!("hash:{}", subject::text(&encoded))
-            }
-            _ => subject::text(&encoded),
-        }
+        WrittenSubject::part(per, subject::text(&encoded))
     };
     let subject = compiled.per.iter().map(written).collect();
     let is_overflow = is_global && is_full && compiled.subjects_max.is_some() && {
