@@ -178,7 +178,8 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
     let notes = notes.chain(weakened::of_callers(scope, has_moved));
     impact.notes.extend(bounded(notes.chain(of_routes).chain(of_content).chain(of_outsiders)));
     let rejections = moves.rejections(&sampled).take_while(|_| !stop());
-    impact.rejections = bounded(listeners::rejections(old, &new).into_iter().chain(rejections));
+    let of_credentials = routes.values().filter_map(|[old, new]| weakened::lost_credentials((*old)?, (*new)?));
+    impact.rejections = bounded(listeners::rejections(old, &new).into_iter().chain(rejections).chain(of_credentials));
     for (&name, &[old_route, new_route]) in &routes {
         if stop() {
             return impact;

@@ -151,6 +151,29 @@ routes:
 }
 
 #[test]
+fn a_credential_that_is_no_longer_enough_gets_a_note() {
+    let file = |methods: &str| {
+        format!(
+            "issuers: {{ corp: {{ issuer: 'https://id.example', audiences: [a] }} }}
+routes: {{ billing: {{ paths: [/billing], upstream: u, authenticate: [{methods}] }} }}"
+        )
+    };
+    for (from, to, lost) in [
+        ("api_key, client_certificate", "api_key", Some("client_certificate")),
+        ("api_key", "{ all: [api_key, token] }", Some("api_key")),
+        ("api_key", "api_key, client_certificate", None),
+        ("{ all: [api_key, token] }", "api_key", None),
+        ("'token:corp'", "token", None),
+        ("api_key", "none", None),
+    ] {
+        let before = changed(&changed(&Registry::default(), BEFORE), &file(from));
+        let impact = access_impact(&before, &changed(&before, &file(to)), || false);
+        let note = lost.map(|method| format!("callers that authenticate with `{method}` may lose the route billing"));
+        assert_eq!(impact.rejections, note.as_slice(), "{from} to {to}");
+    }
+}
+
+#[test]
 #[ignore = "in-process"]
 fn many_statements_for_many_consumers_are_not_compared() {
     let consumers = (0..900).map(|number| format!("c{number}: {{}}")).collect::<Vec<_>>().join(", ");

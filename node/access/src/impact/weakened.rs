@@ -1,10 +1,11 @@
 //! Notes on the gains of access that no consumer's decision shows: those of tokens, of other credentials and of other
-//! teams.
+//! teams. Also the note on credentials that a route no longer takes.
 
 use super::{ComparedScope, forward_auth, mcp};
 use machine::{Name, Registry, resource::Kind};
 use resources::{
     compile::{Compiled, CompiledRoute},
+    document::Method,
     lost_requests::{
         revocations::{StatementChange, issuers},
         touched::changed_keys,
@@ -128,4 +129,20 @@ fn credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
     let added = Vec::from_iter(added.iter().map(|method| format!("`{method}`"))).join(" or ");
     (!added.is_empty() && !old.authenticate.is_open())
         .then(|| format!("callers that authenticate with {added} may gain the route {}", new.name))
+}
+
+/// Tells of a credential that is no longer enough. A consumer that could use another one has no difference.
+pub(super) fn lost_credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
+    let meets = |had: &Method, needed: &Method| match (had, needed) {
+        (Method::Token(before), Method::Token(now)) => now.covers(before),
+        _ => had == needed,
+    };
+    let is_enough = |had: &Method| {
+        let has = |needed: &Method| had.each().iter().any(|one| meets(one, needed));
+        new.authenticate.methods().iter().any(|method| method.each().iter().all(has))
+    };
+    let lost = old.authenticate.methods().iter().filter(|method| !is_enough(method));
+    let lost = Vec::from_iter(lost.map(|method| format!("`{method}`"))).join(" or ");
+    (!lost.is_empty() && !new.authenticate.is_open())
+        .then(|| format!("callers that authenticate with {lost} may lose the route {}", new.name))
 }

@@ -35,7 +35,8 @@ impl IssuerChoice {
     }
 
     /// Whether every issuer that `other` can include is among them.
-    pub(crate) fn covers(&self, other: &Self) -> bool {
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Any, _) => true,
             (_, Self::Named(name)) | (Self::Prefixed(_), Self::Prefixed(name)) => self.includes(name),
