@@ -16,6 +16,7 @@ mod generate;
 mod mistakes;
 mod model;
 mod neighbours;
+mod predictions;
 mod reach;
 mod run;
 mod shrink;

@@ -10,6 +10,7 @@ mod client;
 mod content;
 mod draw;
 mod files;
+mod inherited;
 mod laws;
 mod model;
 mod reach;
@@ -115,6 +116,7 @@ fn simpler(case: &RequestCase) -> Vec<RequestCase> {
     };
     (0..case.steps.len()).rev().for_each(|at| add(&|case| drop(case.steps.remove(at))));
     (0..case.routes.len()).rev().for_each(|at| add(&|case| drop(case.routes.remove(at))));
+    add(&|case| case.inherits = false);
     for (at, route) in case.routes.iter().enumerate() {
         route.options.iter().for_each(|option| add(&|case| case.routes[at].options.retain(|other| other != option)));
         add(&|case| case.routes[at].permits = Permits::Off);

@@ -90,6 +90,9 @@ pub struct RequestCase {
     /// Whether the client is a trusted proxy.
     pub is_trusted: bool,
     pub has_traces: bool,
+    /// Whether routes take limits from `defaults`, and header rules from their upstreams.
+    #[serde(default)]
+    pub inherits: bool,
     pub routes: Vec<RouteSketch>,
     pub steps: Vec<RequestStep>,
 }

@@ -19,8 +19,13 @@ pub fn case(seed: u64) -> RequestCase {
     );
     let twists = Vec::from_iter(spelling::all().filter(|_| dice.chance(50)));
     let (decides, has_mcp) = dice.pick(&[(true, false), (false, true), (false, false), (false, false), (false, false)]);
-    let mut case =
-        RequestCase { is_trusted: dice.chance(40), has_traces: dice.chance(40), routes: Vec::new(), steps: Vec::new() };
+    let mut case = RequestCase {
+        is_trusted: dice.chance(40),
+        has_traces: dice.chance(40),
+        inherits: seed % 2 == 1,
+        routes: Vec::new(),
+        steps: Vec::new(),
+    };
     for _ in 0..2 + dice.below(3) {
         let route = dice.route(&case.routes, &options, decides, has_mcp);
         let clashes = |other: &RouteSketch| {

@@ -2,7 +2,7 @@
 
 use super::{
     case::*,
-    content,
+    content, inherited,
     model::{ModelState, SEE},
 };
 use crate::tokens::shared_secrets::SECRET;
@@ -239,6 +239,10 @@ pub fn file(state: &ModelState, [upstream, second, elsewhere, mirror, service]: 
         if route.has(Opt::Api) {
             file["apis"]["orders"] = api();
         }
+    }
+    if state.inherits {
+        inherited::move_limits_to_defaults(&mut file);
+        state.routes.iter().for_each(|route| inherited::move_rules_to_upstream(&mut file, route));
     }
     if state.routes.iter().any(|route| route.has(Opt::ShopForwards)) {
         let names = |kind: &str| {

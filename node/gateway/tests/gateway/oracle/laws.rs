@@ -36,6 +36,7 @@ macro_rules! require {
     };
 }
 
+mod explain;
 mod leaks;
 
 /// What the quotas have counted for certain, and what each may have counted besides.
@@ -103,6 +104,7 @@ impl<'j> Judged<'j> {
         if self.is_plain() {
             self.model(counts, reach)?;
         }
+        self.explained()?;
         self.odd_path(reach)?;
         self.accounts(counts)?;
         let Some(served) = &self.served else { return Ok(()) };

@@ -11,6 +11,8 @@ pub const SEE: &str = "SEE-PIN";
 #[derive(Clone, Debug)]
 pub struct ModelState {
     pub is_trusted: bool,
+    /// It changes how the file is written, and no decision.
+    pub inherits: bool,
     pub routes: Vec<RouteSketch>,
     pub consumers: BTreeMap<Who, ModelConsumer>,
 }
@@ -108,7 +110,8 @@ impl ModelState {
             (Who::Bolt, consumer(vec!["reader"], "free")),
             (Who::Cora, consumer(vec!["beta"], "pro")),
         ]);
-        Self { is_trusted: case.is_trusted, routes: with_base_masks(case.routes.clone()), consumers }
+        let routes = with_base_masks(case.routes.clone());
+        Self { is_trusted: case.is_trusted, inherits: case.inherits, routes, consumers }
     }
 
     pub fn edited(&self, (edit, who, name): &(Edit, Who, String)) -> Self {

@@ -13,7 +13,11 @@ use crate::{
     harness::*,
     tokens::shared_secrets::{SECRET, signed},
 };
-use access::credential::Credential;
+use access::{
+    Presented,
+    credential::Credential,
+    explain::{Explanation, HypotheticalRequest, explain_with},
+};
 use allowances::Allowances;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use bytes::Bytes;
@@ -27,12 +31,14 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use machine::{Command, Name, command::Precondition, consumer::ConsumerEdit};
+use machine::{Command, Name, Wall, command::Precondition, consumer::ConsumerEdit};
 use parking_lot::Mutex;
+use resources::compile::Compiled;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::net::TcpListener;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use zeroize::Zeroizing;
 
 /// The value that masks hide.
 pub const PIN: &str = "pin-marker";
@@ -52,6 +58,8 @@ pub struct Seen {
     pub released_into: Option<ModelState>,
     pub texts: BTreeMap<Proof, String>,
     pub sent: Letter,
+    /// What `explain` said before the request was sent.
+    pub explained: Explanation,
     pub heard: Heard,
     /// The response to the request's preflight, if the model says that it passes.
     pub preflight: Option<Heard>,
@@ -81,6 +89,8 @@ struct OracleRig {
     texts: BTreeMap<Proof, String>,
     allowances: Arc<Allowances>,
     bank: Bank,
+    /// The resources of the latest explanation.
+    compiled: Compiled,
 }
 
 /// Returns what was seen of each step, and the text of the log, the traces and the failure record. Fails if `apply`
@@ -107,6 +117,7 @@ pub async fn run(case: &RequestCase) -> Result<(Vec<Seen>, String), String> {
         servers,
         texts: BTreeMap::new(),
         bank: Bank::default(),
+        compiled: Compiled::default(),
     };
     let ran = rig.steps(case).await;
     let failures = rig.cluster.gateway.failures(FailureFilter { count_max: 100, ..FailureFilter::default() }).failures;
@@ -195,9 +206,34 @@ impl OracleRig {
         self.state = after;
     }
 
+    /// Asks as an operator does who has the request's URL and headers, and names its tool.
+    fn explain(&mut self, intent: &Intent, sent: &Letter, scheme: &str) -> Explanation {
+        let registry = &self.cluster.state.registry;
+        self.compiled = Compiled::new(registry, &self.compiled);
+        let unusable = self.compiled.load_shared_secrets(&|_| Ok(Zeroizing::new(SECRET.as_bytes().to_vec())));
+        assert!(unusable.is_empty(), "{unusable:?}");
+        let url = format!("{scheme}://{}{}?{}", intent.host, sent.path, sent.query);
+        let request = HypotheticalRequest {
+            credential: Presented::Several(&[]),
+            certificate: None,
+            method: &sent.method,
+            url: &url,
+            client: None,
+        };
+        let headers = Vec::from_iter(sent.headers.iter().map(|(name, value)| format!("{name}: {value}")));
+        let tool = match intent.content {
+            Content::Search if intent.has_body() => Some("search"),
+            Content::OtherTool if intent.has_body() => Some("erase"),
+            _ => None,
+        };
+        explain_with(&self.compiled, registry, Wall(NOW_MS), &request, &headers, (None, tool, None))
+    }
+
     async fn step(&mut self, number: usize, step: &RequestStep) -> Seen {
         let (state, texts, intent) = (self.state.clone(), self.texts.clone(), &step.intent);
-        let sent = Letter::of(step, number, &texts, if state.is_https(intent) { "https" } else { "http" });
+        let scheme = if state.is_https(intent) { "https" } else { "http" };
+        let sent = Letter::of(step, number, &texts, scheme);
+        let explained = self.explain(intent, &sent, scheme);
         let mut preflight = None;
         if step.twists.is_empty() && state.passes_preflight(intent) {
             preflight = Some(soon("a preflight", client::preflight(self.cluster.address(), intent, &sent)).await);
@@ -263,6 +299,7 @@ impl OracleRig {
             released_into,
             texts,
             sent,
+            explained,
             heard,
             preflight,
             has_left,
