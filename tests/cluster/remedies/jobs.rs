@@ -67,14 +67,15 @@ pub(super) fn route_harmed(row: Row) -> Option<Cured> {
     let unpermitted = "routes: { order: { paths: ['/orders/{id}'], respond: { status: 200 } } }";
     let lowered = "limits: { plan: { quota: 1/day, per: consumer } }";
     let cure = |(route, change): (&str, &str)| {
-        load.wait_for_more(200);
+        load.wait_for_more(400);
         let revision = number(&ctl.run_file("apply", change, &["--yes"]).done(), "revision");
         let harmed = eventually("the warning", || problem(&cluster, "route_harmed").ok_or("none"));
         assert_eq!(harmed["route"], route);
         assert_eq!(harmed["revision"], revision);
         row.cure_by(&ctl, "rollback", &[&revision.to_string(), "--yes"])
     };
-    cure(("order", unpermitted)).and(cure(("orders", lowered)))
+    // In the other order, the first rejections by the limit could be blamed on the rollback just before it.
+    cure(("orders", lowered)).and(cure(("order", unpermitted)))
 }
 
 #[test]
