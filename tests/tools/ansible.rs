@@ -24,6 +24,7 @@ const PLAYBOOK: &str = r#"
             burst: { rate: 10/s, per: consumer, scope: node }
     - quorate.gateway.override: "{{ item | combine({'context': context}) }}"
       loop: "{{ overrides }}"
+    - quorate.gateway.key: { context: "{{ context }}", consumer: acme, name: ci }
 "#;
 
 #[test]
@@ -63,7 +64,9 @@ fn ansible_declares_plans_owners_and_overrides_idempotently() {
     assert_eq!(ctl.json(["limits", "get", "monthly"])["owner"], "shop");
     assert_eq!(shown("burst")["rule"], "6000/min, burst 100");
 
-    // A grant is no difference.
+    // Neither a grant nor a pause is a difference. A new key would get around the pause.
+    let keys = ctl.json(["keys", "list"]);
+    ctl.json(["keys", "pause", keys[0]["id"].as_str().unwrap()]);
     ctl.json(["limits", "grant", "monthly", "--subject", "acme", "--amount", "5"]);
     let told = play(&overrides, &[], 0);
     assert!(told.contains("changed=0"), "{told}");

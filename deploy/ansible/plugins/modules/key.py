@@ -5,7 +5,7 @@ DOCUMENTATION = r"""
 module: key
 short_description: An API key of a Quorate cluster
 description:
-  - Ensures that a consumer has an active key of this name, or has none.
+  - Ensures that a consumer has an active key of this name, or has none. A paused key counts, and stays paused.
   - The key is returned only once, when it is created. Set C(no_log) on the task, and store the key for its client.
 options:
   consumer:
@@ -67,7 +67,7 @@ def main():
     )
     consumer, name = cluster.wants["consumer"], cluster.wants["name"]
     keys = [one for one in cluster.ask("keys", "list", "--consumer", consumer, missing=[])
-            if one["name"] == name and one["state"] in ("active", "rotating")]
+            if one["name"] == name and one["state"] in ("active", "rotating", "paused")]
     if cluster.wants["state"] == "absent":
         if not cluster.only_looks:
             for one in keys:
