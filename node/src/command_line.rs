@@ -34,7 +34,7 @@ pub enum NodeCommand {
     /// Print the JSON Schema of resource files, for editors.
     Schema,
     /// Convert another gateway's configuration to a resource file.
-    Import(import::command::ImportOptions),
+    Import(Box<import::command::ImportOptions>),
     /// Renew the node's certificate when certificates are signed externally.
     #[command(subcommand)]
     Certificate(CertificateVerb),

@@ -8,7 +8,7 @@
 use super::of_consumer::is_known;
 use crate::CallingOperator;
 use machine::{
-    Name, Registry, Wall,
+    Registry, Wall,
     allowance::BucketId,
     consumer::Consumer,
     key::{KeyId, KeyOrigin},
