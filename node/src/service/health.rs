@@ -1,6 +1,6 @@
-//! This node's report on its own health. It states facts: the crate `admin` judges them. `routes` finds the traffic of
-//! routes, `outcomes` how it ends, `harm` what changes did to it, `capacity` the load of limits, and `job/health.rs`
-//! exports the verdict as metrics.
+//! This node's report on its own health. It states facts: the crate `admin` judges them. `outcomes` counts the requests of
+//! routes, `routes` finds those that a change left without one, `harm` those that it rejects, and `capacity` the load of
+//! limits. `job/health.rs` exports the verdict as metrics.
 
 pub(crate) mod capacity;
 mod deleted_series;
@@ -23,16 +23,17 @@ use admin::{HealthSource, UpgradeReviews};
 use futures::future::BoxFuture;
 use gateway::GatewayHandle;
 use harm::HarmWatch;
+use machine::View;
 use outcomes::OutcomeWatch;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::admin::NodeOutcomes;
 use proto::health::HealthCode;
 use proto::peer::{
-    ComparedSetting, HarmedTraffic, JobsReport, NodeHealthReport, NodeHealthRequest, RouteUseReport, RouteUseRequest,
+    ComparedSetting, JobsReport, NodeHealthReport, NodeHealthRequest, RouteUseReport, RouteUseRequest,
     ServedCertificate, UnservedCertificate, node_health_server::NodeHealth,
 };
-use resources::document::CertificateDocument;
+use resources::{compile::Compiled, document::CertificateDocument};
 use routes::RouteWatch;
 use rustls_pki_types::CertificateDer;
 use std::{
@@ -57,12 +58,19 @@ pub(crate) struct LocalHealth {
     pub(crate) key_watch: OnceLock<Option<KeyWatch>>,
     settings: OnceLock<Vec<ComparedSetting>>,
     /// Locked only on blocking threads.
-    routes: Mutex<RouteWatch>,
-    outcomes: Mutex<OutcomeWatch>,
-    /// Locked after `outcomes`.
-    harm: Mutex<HarmWatch>,
+    traffic: Mutex<SampledTraffic>,
     capacity_warnings: Mutex<Vec<String>>,
     upgrade_reviews: UpgradeReviews,
+}
+
+/// The requests of this node's routes, and what changes have done to them.
+#[derive(Default)]
+struct SampledTraffic {
+    /// The state at the last sample.
+    known: Option<(Arc<View>, Arc<Compiled>)>,
+    outcomes: OutcomeWatch,
+    routes: RouteWatch,
+    harm: HarmWatch,
 }
 
 /// The findings, shared by the jobs and the reports.
@@ -126,28 +134,37 @@ impl JobFindings {
     }
 }
 
+impl SampledTraffic {
+    /// Counts the requests since the last sample, and follows the changes of resources.
+    fn sample(&mut self, gateway: &GatewayHandle, raft: &raft::Handle) {
+        // First, so that the sample misses the removed series before a route of the same name can count again.
+        deleted_series::follow(gateway);
+        self.outcomes.sample();
+        let (view, compiled) = gateway.published();
+        let present = || (Arc::clone(&view), Arc::clone(&compiled));
+        let (earlier, old) = self.known.replace(present()).unwrap_or_else(present);
+        self.routes.follow(&earlier.registry, &view, &mut self.outcomes);
+        let states = [(&earlier.registry, &*old), (&view.registry, &*compiled)];
+        self.harm.follow(gateway, &raft.history(), states, &mut self.outcomes);
+    }
+
+    fn add_to(&mut self, report: &mut NodeHealthReport, gateway: &GatewayHandle, raft: &raft::Handle) {
+        // A rollback must end a problem at once.
+        let sampled = self.known.as_ref().map(|(view, _)| view.registry.resources_revision);
+        if sampled != Some(gateway.published().0.registry.resources_revision) || !self.harm.is_empty() {
+            self.sample(gateway, raft);
+        }
+        report.unrouted = self.routes.unrouted(gateway, raft);
+        report.harmed = self.harm.harmed(gateway, &raft.history(), &self.outcomes);
+    }
+}
+
 impl LocalGateway {
     /// Counts the requests of each route since the last call. Blocks.
     pub(crate) fn sample_routes(&self) {
         if let Some(gateway) = self.running() {
-            // First, so that the samples miss the removed series before a route of the same name can count again.
-            deleted_series::follow(gateway);
-            self.health.routes.lock().sample(gateway);
-            let mut outcomes = self.health.outcomes.lock();
-            outcomes.sample();
-            self.health.harm.lock().follow(gateway, &self.registrar.raft().history(), &mut outcomes);
+            self.health.traffic.lock().sample(gateway, self.registrar.raft());
         }
-    }
-
-    /// Blocks.
-    fn harmed_routes(&self, gateway: &GatewayHandle) -> Vec<HarmedTraffic> {
-        if self.health.harm.lock().is_empty() {
-            return Vec::new();
-        }
-        // A rollback must end the problem at once.
-        self.sample_routes();
-        let outcomes = self.health.outcomes.lock();
-        self.health.harm.lock().harmed(gateway, &self.registrar.raft().history(), &outcomes)
     }
 
     /// Blocks.
@@ -179,8 +196,7 @@ impl LocalGateway {
         let rules = gateway.firewall().digest;
         report.settings.push(setting("gateway.firewall_rules", if rules.is_empty() { "off" } else { &rules }, false));
         report.resources_unreadable = gateway.status().unreadable.len() as u64;
-        report.unrouted = self.health.routes.lock().unrouted(gateway, raft);
-        report.harmed = self.harmed_routes(gateway);
+        self.health.traffic.lock().add_to(&mut report, gateway, raft);
         if gateway.uses_tls() {
             add_certificates(gateway, &mut report);
         }
@@ -283,8 +299,8 @@ impl HealthSource for LocalGateway {
         let this = self.clone();
         let count = move || {
             this.sample_routes();
-            let watch = this.health.routes.lock();
-            routes.iter().map(|route| watch.requests(route)).collect()
+            let traffic = this.health.traffic.lock();
+            routes.iter().map(|route| traffic.outcomes.current_requests(route)).collect()
         };
         Box::pin(async move { spawn_blocking(count).await.unwrap_or_default() })
     }
@@ -293,7 +309,7 @@ impl HealthSource for LocalGateway {
         let this = self.clone();
         let count = move || {
             let (gateway, history) = (this.running()?, this.registrar.raft().history());
-            Some(this.health.outcomes.lock().report(gateway, &history, &routes, watched_revision))
+            Some(this.health.traffic.lock().outcomes.report(gateway, &history, &routes, watched_revision))
         };
         Box::pin(async move { spawn_blocking(count).await.ok().flatten().unwrap_or_default() })
     }

@@ -16,7 +16,6 @@ use resources::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 use tokio::time::Instant;
@@ -29,8 +28,6 @@ const HARMED_MAX: usize = 100;
 /// The routes that recent changes have affected.
 #[derive(Default)]
 pub(super) struct HarmWatch {
-    /// The resources at the last sample.
-    known: Option<(Registry, Arc<Compiled>)>,
     routes: BTreeMap<Name, AffectedRoute>,
 }
 
@@ -46,14 +43,16 @@ struct AffectedRoute {
 }
 
 impl HarmWatch {
-    /// Follows the changes of resources. `outcomes` has just been sampled.
-    pub(super) fn follow(&mut self, gateway: &GatewayHandle, history: &ResourceHistory, outcomes: &mut OutcomeWatch) {
-        let (view, compiled) = gateway.published();
-        let known = self.known.replace((view.registry.clone(), Arc::clone(&compiled)));
-        let exposed = known
-            .filter(|(registry, _)| !outcomes.is_empty() && !registry.documents.ptr_eq(&view.registry.documents))
-            .map(|(registry, old)| exposed_routes((&registry, &*old), (&view.registry, &*compiled)))
-            .unwrap_or_default();
+    /// Follows the change from one state to the next. `outcomes` has just been sampled.
+    pub(super) fn follow(
+        &mut self,
+        gateway: &GatewayHandle,
+        history: &ResourceHistory,
+        [before, after]: [(&Registry, &Compiled); 2],
+        outcomes: &mut OutcomeWatch,
+    ) {
+        let is_idle = outcomes.is_empty() || before.0.documents.ptr_eq(&after.0.documents);
+        let exposed = if is_idle { BTreeMap::new() } else { exposed_routes(before, after) };
         if exposed.is_empty() && self.routes.values().all(|route| route.at.elapsed() < RECENT) {
             return;
         }
@@ -63,7 +62,7 @@ impl HarmWatch {
             let age = route.at.elapsed();
             if harmed.contains(name.as_str()) { age < BLAME } else { age < RECENT && !exposed.contains_key(name) }
         });
-        let mut changes = history.changes.range(..=view.registry.revision).rev();
+        let mut changes = history.changes.range(..=after.0.revision).rev();
         let revision = changes.find(|(_, change)| !change.documents.is_empty()).map_or(0, |(revision, _)| *revision);
         for (name, exposure) in &exposed {
             if let Some(affected) = AffectedRoute::new(name, revision, exposure, outcomes) {

@@ -1,5 +1,5 @@
-//! How the requests of each route end on this node, for `apply --watch` and `harm`. Requests pay nothing for this: it reads the
-//! metrics and the record of failed requests.
+//! How the requests of each route end on this node, for health, warnings and `apply --watch`. Requests pay nothing for
+//! this: it reads the metrics and the record of failed requests.
 
 use crate::ops::{
     samples::{MetricLine, MetricSample, read},
@@ -19,6 +19,7 @@ use std::{
     cell::LazyCell,
     collections::{BTreeMap, BTreeSet, VecDeque},
     hash::{BuildHasher as _, RandomState},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::Instant;
@@ -53,6 +54,8 @@ struct CountedRoute {
     steps: VecDeque<(Instant, CauseCounts)>,
     /// `total` at the last change that affected the route.
     at_change: CauseCounts,
+    /// The sum of `total` when the route last lost all its requests.
+    at_loss: u64,
 }
 
 impl Default for OutcomeWatch {
@@ -73,6 +76,18 @@ impl OutcomeWatch {
     /// Whether no route has had a request.
     pub(super) fn is_empty(&self) -> bool {
         self.routes.is_empty()
+    }
+
+    /// The route's requests within `RECENT`, as of the last sample.
+    pub(super) fn current_requests(&self, route: &str) -> u64 {
+        self.routes.get(route).map_or(0, CountedRoute::current)
+    }
+
+    /// Notes that the route no longer matches its requests, so that they are not current any more.
+    pub(super) fn mark_loss(&mut self, route: &Name) {
+        if let Some(counted) = self.routes.get_mut(route.as_str()) {
+            counted.at_loss = counted.total.values().sum();
+        }
     }
 
     /// Notes that a change has affected this route, as of the last sample.
@@ -150,6 +165,11 @@ impl CountedRoute {
             }
             *known = total;
         }
+    }
+
+    fn current(&self) -> u64 {
+        let since_loss = self.total.values().sum::<u64>().saturating_sub(self.at_loss);
+        since_loss.min(self.within(RECENT).values().sum())
     }
 
     fn within(&self, length: Duration) -> CauseCounts {
@@ -236,10 +256,7 @@ pub(super) fn since_revision(
     let Some(change) = history.changes.get(&revision).filter(|_| revision <= view.registry.revision) else {
         return counts;
     };
-    let record = gateway.failures(FailureFilter { count_max: usize::MAX, ..FailureFilter::default() });
-    let mut failures: Vec<(u64, &RequestFailure)> =
-        record.failures.iter().map(|one| (record.wall_ms(one.began_us), &**one)).collect();
-    failures.sort_by_key(|(at_ms, _)| std::cmp::Reverse(*at_ms));
+    let mut failures = failures_with_times(gateway);
 
     let before = LazyCell::new(|| Timeline { registry: &view.registry, history }.without(revision..=revision));
     let excluded =
@@ -267,7 +284,6 @@ pub(super) fn since_revision(
 
     // A team does not see the routes without a team, such as a default route. Requests that fail there are lost to it.
     let has_team = |route: &Name| view.registry.team_of_document(Kind::Route, route).is_some();
-    let is_unrouted = |one: &RequestFailure| matches!(one.reason, Reason::NoMatch | Reason::OtherMethods);
     failures.retain(|(_, one)| {
         is_unrouted(one) || (compiled.has_teams() && one.route.as_ref().is_some_and(|it| !has_team(it)))
     });
@@ -297,6 +313,19 @@ pub(super) fn since_revision(
     counts
 }
 
+/// The record of failed requests, each with the cluster's time at its start. Newest first.
+pub(super) fn failures_with_times(gateway: &GatewayHandle) -> Vec<(u64, Arc<RequestFailure>)> {
+    let record = gateway.failures(FailureFilter { count_max: usize::MAX, ..FailureFilter::default() });
+    let mut failures =
+        Vec::from_iter(record.failures.iter().map(|one| (record.wall_ms(one.began_us), Arc::clone(one))));
+    failures.sort_by_key(|(at_ms, _)| std::cmp::Reverse(*at_ms));
+    failures
+}
+
+pub(super) const fn is_unrouted(failure: &RequestFailure) -> bool {
+    matches!(failure.reason, Reason::NoMatch | Reason::OtherMethods)
+}
+
 /// The requests since a change, among `times`, which are newest first. The record has no hosts, so requests for another
 /// host can look like lost ones. They came before the change too, so twice their former rate is not counted.
 fn beyond_background(times: &[u64], change_ms: u64, is_ambiguous: bool) -> u64 {
@@ -314,6 +343,17 @@ fn beyond_background(times: &[u64], change_ms: u64, is_ambiguous: bool) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn requests_are_current_for_five_minutes() {
+        let mut route = CountedRoute::default();
+        let began = Instant::now();
+        let mut at = |seconds, total| {
+            route.count(CauseCounts::from([(None, total)]), began + Duration::from_secs(seconds));
+            route.current()
+        };
+        assert_eq!([at(0, 7), at(10, 9), at(200, 10), at(300, 10), at(500, 10)], [7, 9, 10, 1, 0]);
+    }
 
     #[test]
     fn only_reasons_about_the_caller_itself_are_excused() {
