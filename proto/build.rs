@@ -9,7 +9,8 @@ use protox::prost_reflect::prost_types::FileDescriptorProto;
 use std::{env, fs, path::Path};
 
 /// Messages that `quoratectl -o json` prints unchanged. Others contain timestamps, which it formats as dates.
-const PRINTED: [&str; 14] = [
+const PRINTED: [&str; 15] = [
+    "AcceptRejectionsReply",
     "AccessChange",
     "FenceNode",
     "HealthProblem",

@@ -27,6 +27,7 @@ pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, 
     match verb {
         ClusterVerb::Status => status(session).await,
         ClusterVerb::Health => health::run(session).await,
+        ClusterVerb::AcceptRejections { revision } => health::accept_rejections(session, revision).await,
         ClusterVerb::Whatif { lose } => whatif::run(session, lose).await,
         ClusterVerb::TransferLeader { to } => {
             let to = match to {

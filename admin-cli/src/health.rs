@@ -1,12 +1,12 @@
-//! `quoratectl cluster health`, and the problems in `cluster status`. A node judges the cluster. This file only adds the
-//! verdict for the case that no node does.
+//! `quoratectl cluster health` and `accept-rejections`, and the problems in `cluster status`. A node judges the cluster.
+//! This file only adds the verdict for the case that no node does.
 
 use crate::client::NOT_VOUCHED;
 use crate::exit::{Exit, Failure};
 use crate::render::{Block, CommandOutput, Tone};
 use crate::renewal;
 use crate::session::Session;
-use proto::admin::{HealthProblem, HealthReply, HealthRequest, cluster_client::ClusterClient};
+use proto::admin::{AcceptRejectionsRequest, HealthProblem, HealthReply, HealthRequest, cluster_client::ClusterClient};
 use proto::health::HealthCode;
 
 /// Prints the verdict, and fails unless it is `ok`.
@@ -35,6 +35,17 @@ pub async fn run(session: &Session) -> Result<CommandOutput, Failure> {
         renewal::renew_if_due(session).await;
     }
     Err(Failure::new(Exit::Refused, "unhealthy", format!("the cluster is {}", health.state), ""))
+}
+
+/// Ends the warning `route_harmed` of a revision. The call is idempotent, so it needs no request id.
+pub async fn accept_rejections(session: &Session, revision: u64) -> Result<CommandOutput, Failure> {
+    let call =
+        async |channel| ClusterClient::new(channel).accept_rejections(AcceptRejectionsRequest { revision }).await;
+    let reply = session.client.read(call).await?;
+    let notice = |node: &String| format!("note: {node} did not confirm this: repeat it if the warning stays");
+    let notices = Vec::from_iter(reply.unconfirmed_nodes.iter().map(notice));
+    let text = format!("Health does not warn of the rejections that revision {revision} causes.");
+    Ok(CommandOutput::new(reply, vec![Block::Text(text)]).with_notices(notices))
 }
 
 /// A node's verdict. With `is_unproved`, the node need not prove that it is a voter.

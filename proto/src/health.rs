@@ -98,7 +98,7 @@ problems! {
         "undo the revision with `quoratectl rollback`, or move the callers to the new route";
     RouteHarmed: "route_harmed", Warning, "A change harms a route",
         "Since a revision, the gateway [rejects clearly more](#harmed-routes) of a route's requests.",
-        "undo the revision with `quoratectl rollback`; if the rejections are meant, the warning ends an hour after the revision";
+        "undo the revision with `quoratectl rollback`; if the rejections are meant, run `quoratectl cluster accept-rejections REVISION`";
     SplitRolledBack: "split_rolled_back", Warning, "A split was rolled back",
         "A new upstream of a [split](routes.md#canary-releases) failed, so the route no longer follows its weights.",
         "remove the route's `split`, or repair the upstream and change the weights to try again; then run `quoratectl apply`";

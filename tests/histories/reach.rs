@@ -29,6 +29,7 @@ const OMITTED: &[(&str, &str)] = &[
     ("logins/begin logins/finish operators/release console/sign-in", "it needs an identity provider or a browser"),
     ("revocations/revoke-certificate", "the node has no HTTPS listener"),
     ("addresses/report", "it makes no revision, and `tests/traffic/addresses.rs` has its cases"),
+    ("cluster/accept-rejections", "it makes no revision, and `tests/cluster/remedies` has its case"),
     ("consumers/release", "it changes no resource, and `tests/admin/leaving` has its cases"),
     ("revocations/accept-undated-tokens", "every token has an iat, and the law of consent has its cases"),
     ("keys/pause keys/resume keys/update", "the gateway's oracle and `tests/admin/key_edits.rs` have their cases"),

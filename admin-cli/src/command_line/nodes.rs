@@ -12,6 +12,11 @@ pub enum ClusterVerb {
     Status,
     /// Judge the cluster as ok, degraded or failing, and list its problems. Exits with 1 unless it is ok.
     Health,
+    /// Confirm that a revision is meant to reject requests. This ends its health warning `route_harmed`.
+    AcceptRejections {
+        /// The revision that the warning names.
+        revision: u64,
+    },
     /// Show the impact of losing nodes, zones or links, based on the current state of the cluster.
     Whatif {
         /// Node (ID or name), `zone:NAME`, or `link:A/B` between two nodes or zones. Can be repeated.

@@ -93,6 +93,11 @@ impl Cluster for Node {
         Ok(Response::new(ProveMembershipReply { statement, signature, signer: signer.subject_public_key_info() }))
     }
 
+    async fn accept_rejections(&self, request: Request<AcceptRejectionsRequest>) -> Answer<AcceptRejectionsReply> {
+        self.gate("cluster.accept_rejections", None, &request.into_inner()).await?;
+        Ok(Response::new(AcceptRejectionsReply::default()))
+    }
+
     async fn write_progress(&self, _: Request<WriteProgressRequest>) -> Answer<WriteProgressReply> {
         Ok(Response::new(WriteProgressReply::default()))
     }

@@ -64,6 +64,7 @@ pub const fn method(method: Method) -> Option<Row> {
         Method::ClusterProveMembership => Row::Always("quoratectl calls it before a command"),
         Method::LoginsBegin | Method::LoginsFinish | Method::OperatorsRelease => Row::Omitted(NO_PROVIDER),
         Method::AddressesReport => Row::Omitted("only the Gateway API controller calls it"),
+        Method::ClusterAcceptRejections => Row::Omitted("it stores nothing, and `tests/cluster/remedies` has its case"),
         Method::ConsumersRelease => Row::Omitted("no token of the run names a deleted customer"),
 
         // Reads, and the protocol between nodes.
@@ -74,6 +75,7 @@ pub const fn method(method: Method) -> Option<Row> {
         | Method::LeaderConfirmDate
         | Method::NodeHealthReport
         | Method::NodeHealthRouteUse
+        | Method::NodeHealthEndHarm
         | Method::ClusterClock
         | Method::ClusterWhatIf
         | Method::ClusterListJoinTokens

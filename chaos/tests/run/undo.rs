@@ -112,6 +112,7 @@ fn treatment(method: Method) -> Option<Treatment> {
         Method::RevocationsAcceptUndatedTokens => NotRun("it undoes a part of each generated revocation"),
         Method::OperatorsRevoke | Method::ClusterRevokeJoinToken => Destroys("the access that it names"),
         Method::CachePurge => Destroys("cached responses"),
+        Method::ClusterAcceptRejections => Destroys("the warning about the revision that it names"),
         Method::AddressesReport => NotRun("only the Gateway API controller calls it"),
         Method::ResourcesResetLimit => Destroys("the count that it names; records keep the use"),
         Method::SecretsSet | Method::SecretsDelete => Destroys("the value of the secret that it names"),

@@ -21,11 +21,12 @@ use pki::{
     token::{JoinToken, POOL_TOKEN_LIFE_MAX_MS, TOKEN_LIFE_MAX_MS, TOKEN_LIFE_MS},
 };
 use proto::admin::{
-    ClockReply, ClockRequest, CreateJoinTokenReply, CreateJoinTokenRequest, FinalizeUpgradeReply,
-    FinalizeUpgradeRequest, GetSettingsRequest, HealthReply, HealthRequest, ListJoinTokensReply, ListJoinTokensRequest,
-    NodeClock, NodeStatus, ProveMembershipReply, ProveMembershipRequest, PutSettingsRequest, RevokeJoinTokenRequest,
-    Settings, StatusReply, StatusRequest, TransferLeaderReply, TransferLeaderRequest, WhatIfReply, WhatIfRequest,
-    WriteProgressReply, WriteProgressRequest, WriteResult, cluster_server::Cluster,
+    AcceptRejectionsReply, AcceptRejectionsRequest, ClockReply, ClockRequest, CreateJoinTokenReply,
+    CreateJoinTokenRequest, FinalizeUpgradeReply, FinalizeUpgradeRequest, GetSettingsRequest, HealthReply,
+    HealthRequest, ListJoinTokensReply, ListJoinTokensRequest, NodeClock, NodeStatus, ProveMembershipReply,
+    ProveMembershipRequest, PutSettingsRequest, RevokeJoinTokenRequest, Settings, StatusReply, StatusRequest,
+    TransferLeaderReply, TransferLeaderRequest, WhatIfReply, WhatIfRequest, WriteProgressReply, WriteProgressRequest,
+    WriteResult, cluster_server::Cluster,
 };
 use raft::{Observation, Observed};
 use std::{collections::BTreeSet, sync::Arc};
@@ -88,6 +89,13 @@ impl Cluster for Admin {
 
     async fn health(&self, _: Request<HealthRequest>) -> Result<Response<HealthReply>, Status> {
         Ok(Response::new(self.cluster_health().await))
+    }
+
+    async fn accept_rejections(
+        &self,
+        request: Request<AcceptRejectionsRequest>,
+    ) -> Result<Response<AcceptRejectionsReply>, Status> {
+        Ok(Response::new(self.end_harm(request.get_ref().revision).await?))
     }
 
     async fn what_if(&self, request: Request<WhatIfRequest>) -> Result<Response<WhatIfReply>, Status> {

@@ -10,10 +10,10 @@ use super::{Admin, ReadFrom, UpgradeReviews};
 use facts::HealthFacts;
 use futures::future::{BoxFuture, join_all};
 use machine::member::{Member, NodeId};
-use pki::{ask::ask_members, enrol::Registrar};
+use pki::{ask::ask_members, enrol::Registrar, problem::Problem};
 use proto::{
-    admin::{HealthReply, NodeEncryption, NodeOutcomes, ResourceInfo},
-    peer::{NodeHealthReport, NodeHealthRequest, node_health_client::NodeHealthClient},
+    admin::{AcceptRejectionsReply, HealthReply, NodeEncryption, NodeOutcomes, ResourceInfo},
+    peer::{EndHarmRequest, NodeHealthReport, NodeHealthRequest, node_health_client::NodeHealthClient},
 };
 use raft::Observation;
 use rustls_pki_types::CertificateDer;
@@ -35,6 +35,8 @@ pub trait HealthSource: Send + Sync + 'static {
     fn own_route_use(&self, routes: Vec<String>) -> BoxFuture<'static, Vec<u64>>;
     /// How the requests of these routes have ended on this node. Without a watched revision (0), no routes means all.
     fn own_outcomes(&self, routes: Vec<String>, watched_revision: u64) -> BoxFuture<'static, NodeOutcomes>;
+    /// Stops blaming rejections on this revision.
+    fn end_own_harm(&self, revision: u64) -> BoxFuture<'static, ()>;
     /// The identity of a client with this chain, or why its handshake fails. `own_ca` is the `client_ca` of
     /// its listener. `None` if no CA applies, or if the chain is empty and may be. May block.
     fn identify_client(
@@ -100,6 +102,25 @@ impl Admin {
     pub(super) async fn cluster_health(&self) -> HealthReply {
         let is_cut_off = self.reads == ReadFrom::ThisNode && self.raft().local().authority_ms == 0;
         cluster_health(&self.registrar, &*self.health, !is_cut_off).await.reply
+    }
+
+    /// Ends `route_harmed` for a revision. Each node keeps that finding in memory, so no write is needed.
+    pub(super) async fn end_harm(&self, revision: u64) -> Result<AcceptRejectionsReply, Problem> {
+        let newest = self.read().await?.registry.revision;
+        if !(1..=newest).contains(&revision) {
+            let message = format!("there is no revision {revision}: the newest is {newest}");
+            return Err(Problem::new(tonic::Code::NotFound, "not_found", message)
+                .hint("`quoratectl cluster health` names the revision"));
+        }
+        let replies = ask_members(&self.registrar, REPORT_TIMEOUT, |channel| async move {
+            match channel {
+                Some(channel) => drop(NodeHealthClient::new(channel).end_harm(EndHarmRequest { revision }).await?),
+                None => self.health.end_own_harm(revision).await,
+            }
+            Ok(())
+        });
+        let silent = replies.await.into_iter().filter(|(_, reply)| reply.is_none());
+        Ok(AcceptRejectionsReply { unconfirmed_nodes: silent.map(|(member, _)| member.name.to_string()).collect() })
     }
 
     /// Notes on each certificate in `resources` which nodes do not serve it. Only they can tell, if its key is in a file

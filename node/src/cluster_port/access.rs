@@ -58,6 +58,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::KeyUsesReport
         | Method::NodeHealthReport
         | Method::NodeHealthRouteUse
+        | Method::NodeHealthEndHarm
         | Method::NodesTargets
         | Method::NodesSplits
         | Method::NodesFirewall
@@ -162,6 +163,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::ConsumersRelease
         | Method::ResourcesResetLimit
         | Method::HistoryRollback
+        | Method::ClusterAcceptRejections
         | Method::ResourcesDelete
         | Method::ResourcesSetConsumerEnabled => MethodAccess::Write(Operator),
         Method::ClusterTransferLeader

@@ -30,8 +30,8 @@ use prost::Message;
 use proto::admin::NodeOutcomes;
 use proto::health::HealthCode;
 use proto::peer::{
-    ComparedSetting, JobsReport, NodeHealthReport, NodeHealthRequest, RouteUseReport, RouteUseRequest,
-    ServedCertificate, UnservedCertificate, node_health_server::NodeHealth,
+    ComparedSetting, EndHarmReply, EndHarmRequest, JobsReport, NodeHealthReport, NodeHealthRequest, RouteUseReport,
+    RouteUseRequest, ServedCertificate, UnservedCertificate, node_health_server::NodeHealth,
 };
 use resources::{compile::Compiled, document::CertificateDocument};
 use routes::RouteWatch;
@@ -305,6 +305,16 @@ impl HealthSource for LocalGateway {
         Box::pin(async move { spawn_blocking(count).await.unwrap_or_default() })
     }
 
+    fn end_own_harm(&self, revision: u64) -> BoxFuture<'static, ()> {
+        let this = self.clone();
+        let end = move || {
+            // A later sample would begin to watch a revision that was just applied.
+            this.sample_routes();
+            this.health.traffic.lock().harm.accept(revision);
+        };
+        Box::pin(async move { spawn_blocking(end).await.unwrap_or_default() })
+    }
+
     fn own_outcomes(&self, routes: Vec<String>, watched_revision: u64) -> BoxFuture<'static, NodeOutcomes> {
         let this = self.clone();
         let count = move || {
@@ -319,6 +329,11 @@ impl HealthSource for LocalGateway {
 impl NodeHealth for LocalGateway {
     async fn report(&self, _: Request<NodeHealthRequest>) -> Result<Response<NodeHealthReport>, Status> {
         Ok(Response::new(self.own_health().await))
+    }
+
+    async fn end_harm(&self, request: Request<EndHarmRequest>) -> Result<Response<EndHarmReply>, Status> {
+        self.end_own_harm(request.get_ref().revision).await;
+        Ok(Response::new(EndHarmReply {}))
     }
 
     async fn route_use(&self, request: Request<RouteUseRequest>) -> Result<Response<RouteUseReport>, Status> {

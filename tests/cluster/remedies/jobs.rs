@@ -33,10 +33,14 @@ pub(super) fn route_lost(row: Row) -> Option<Cured> {
     row.cure_by(&cluster.ctl(), "rollback", &[&revision.to_string()])
 }
 
-/// Repeats a request to the first node, and returns once it has been sent 50 times.
 fn traffic(cluster: &Cluster, call: &Call) -> Load {
+    traffic_to(cluster, 1, call)
+}
+
+/// Repeats a request to a node, and returns once it has been sent 50 times.
+fn traffic_to(cluster: &Cluster, node: usize, call: &Call) -> Load {
     let load = Load::start(1, |_| {
-        let client = cluster.node(1).client();
+        let client = cluster.node(node).client();
         let call = call.clone();
         move || {
             std::thread::sleep(Duration::from_millis(10));
@@ -76,6 +80,29 @@ pub(super) fn route_harmed(row: Row) -> Option<Cured> {
     };
     // In the other order, the first rejections by the limit could be blamed on the rollback just before it.
     cure(("orders", lowered)).and(cure(("order", unpermitted)))
+}
+
+#[test]
+#[ignore = "nodes"]
+fn accepted_rejections_end_the_warning_on_every_node() {
+    let cluster = Cluster::start(2);
+    let ctl = cluster.ctl();
+    ctl.apply(ORDERS);
+    let call = get("/orders/7").key(&ctl.key("acme"));
+    let loads = [1, 2].map(|node| traffic_to(&cluster, node, &call));
+    let wait = || loads.iter().for_each(|load| load.wait_for_more(200));
+    wait();
+    let lowered = "limits: { plan: { quota: 1/day, per: consumer } }";
+    let revision = number(&ctl.run_file("apply", lowered, &["--yes"]).done(), "revision");
+    wait();
+    let accept = |revision: u64| ctl.run_json(["cluster", "accept-rejections", &revision.to_string()]);
+    accept(1).done();
+    let unknown = accept(revision + 1_000).to_string();
+    assert!(unknown.contains("there is no revision"), "{unknown}");
+    let row = Row { code: HealthCode::RouteHarmed, patience: Duration::from_secs(120) };
+    row.cure_by(&ctl, "cluster accept-rejections", &[&revision.to_string()]);
+    wait();
+    assert_eq!(problem(&cluster, "route_harmed"), None);
 }
 
 #[test]

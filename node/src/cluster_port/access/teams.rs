@@ -98,6 +98,8 @@ pub const fn team_scope(method: Method) -> TeamScope {
         Method::RevocationsRevokeCertificate => TeamScope::Denied,
         // A revocation does not say whose it is, so a team could lift an admin's.
         Method::RevocationsAcceptUndatedTokens => TeamScope::Denied,
+        // A revision can affect the routes of several teams.
+        Method::ClusterAcceptRejections => TeamScope::Denied,
         // A name can have the marks of several teams.
         Method::ConsumersRelease => TeamScope::Denied,
         // A team's upstream cannot have `addresses`.
@@ -157,6 +159,7 @@ pub const fn team_scope(method: Method) -> TeamScope {
         | Method::KeyUsesReport
         | Method::NodeHealthReport
         | Method::NodeHealthRouteUse
+        | Method::NodeHealthEndHarm
         | Method::NodesTargets
         | Method::NodesSplits
         | Method::NodesFirewall

@@ -20,7 +20,7 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// How long after a change its rejections are reported. They may be meant, so the warning must end.
+/// How long after a change its rejections are reported, unless an operator accepts them.
 const BLAME: Duration = Duration::from_secs(60 * 60);
 /// Maximum routes in a report.
 const HARMED_MAX: usize = 100;
@@ -72,6 +72,11 @@ impl HarmWatch {
         for (name, exposure) in &exposed {
             exposure.predecessors.iter().chain([name]).for_each(|route| outcomes.mark_change(route));
         }
+    }
+
+    /// Stops watching the routes of a revision whose rejections are meant.
+    pub(super) fn accept(&mut self, revision: u64) {
+        self.routes.retain(|_, route| route.revision != revision);
     }
 
     /// Whether no change is being watched.
