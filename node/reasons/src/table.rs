@@ -521,13 +521,16 @@ reasons! {
             "The request has `Cache-Control: only-if-cached`, and the response is not cached.", "Omit the directive.";
         ServerError: "server-error", "502", NoSetting,
             "The request waited for another request's cache fetch, which got a 5xx.", "Check the upstream.";
+        ErrorResponses: "error-responses", "-", NoSetting,
+            "A target [responded only with errors](upstreams.md#targets-that-respond-with-errors) while others succeeded, and is ejected for a time.",
+            "Check that target's own log.";
         CheckTimeout: "check-timeout", "-", Judgement,
             "A health check timed out.", "Check the target and the check's timeout.";
         CheckNotAnswered: "check-not-answered", "-", NoSetting,
             "A health check got no complete response.", "Check the target and the check's timeout.";
         CheckStatus: "check-status", "-", NoSetting,
             "A health check got an unexpected status, or gRPC did not report `SERVING`.",
-            "Check the target and the check's path.";
+            "Check the target, and the check's `path` and `statuses`.";
         CheckRequest: "check-request", "-", NoSetting,
             "The health check request could not be built.", "Correct the upstream's `health`.";
     }

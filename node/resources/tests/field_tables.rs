@@ -174,6 +174,7 @@ fn new_names_are_stored_under_the_old_ones() {
 #[test]
 fn newer_fields_need_their_feature_level() {
     for (kind, document, level) in [
+        (Kind::Upstream, json!({ "health": { "statuses": [401] } }), Feature::HealthyStatuses.level()),
         (Kind::Upstream, json!({ "total_timeout": "1s" }), Feature::TotalTimeouts.level()),
         (Kind::Upstream, json!({ "subject_alt_names": ["*.a.test"] }), Feature::AnyHostPatterns.level()),
         (Kind::Route, json!({ "cors": { "origins": ["https://*"] } }), Feature::AnyHostPatterns.level()),

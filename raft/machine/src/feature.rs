@@ -269,6 +269,7 @@ features! {
         "It must repeat those of its base route.";
     TotalTimeouts: 28, "An upstream's [`total_timeout`](upstreams.md#ejection-and-retries)",
         "The Gateway API's `timeouts.request` limits only the wait for the beginning of each attempt's response.";
+    HealthyStatuses: 28, "The `statuses` of a [health check](upstreams.md#health-checks)";
     AnyHostPatterns: 28, "The origin `https://*` in [`cors`](fields.md#cors), and wildcards in `subject_alt_names`";
     AllowedRoles: 28, "An issuer's [`allowed_roles`](tokens.md#roles-of-several-issuers)";
     KeyEdits: 28, "[Pausing a key](keys.md#pausing-a-key), and changing its [name or scopes](keys.md#name-and-scopes)";

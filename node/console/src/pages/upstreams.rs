@@ -201,6 +201,7 @@ fn in_words(reason: &str) -> &str {
         Some(Reason::CheckTimeout | Reason::CheckNotAnswered | Reason::CheckStatus | Reason::CheckRequest) => {
             "its health check fails"
         }
+        Some(Reason::ErrorResponses) => "it responds with errors while others succeed",
         Some(Reason::NoAnswerInTime) => "no response in time",
         Some(Reason::TlsNotAccepted | Reason::NoTls) => "the TLS handshake fails",
         _ => "the request failed",

@@ -11,6 +11,7 @@ use crate::{
         body::UploadBody,
         buffer,
         connect::{self, ConnectError, ConnectOptions},
+        health::comparison::TargetResult,
         pool::{PoolCheckout, PoolRequest, PooledConnection, SendFailure, UpstreamPool},
         retry::{CLOSED_WITHOUT_ANSWER, RetryState},
         throttle::ThrottlePermit,
@@ -66,6 +67,9 @@ struct Forwarding<'f> {
     /// Whether the connection is tied to this client's identity, and so must serve no other client.
     logs_in: bool,
     may_share: bool,
+    /// Whether an affinity or the client's own connection chose the target. A caller can aim such requests, so their errors
+    /// eject no target.
+    is_placed: bool,
     /// See [`UpstreamRequest::may_stream`].
     may_stream: bool,
     /// When the current attempt began.
@@ -153,7 +157,8 @@ pub(crate) async fn forward(
                 forwarding.set_aside(context, pooled, response, request.response_timeout);
             }
             Ok(response) => {
-                record_answer(context, pool, &pooled, &mut forwarding.place, &response, forwarding.now_us);
+                let Forwarding { place, is_placed, now_us, .. } = &mut forwarding;
+                record_answer(context, pool, &pooled, place, &response, *is_placed, *now_us);
                 let idle_timeout = request.idle_timeout(pool.upstream(), is_call);
                 let mut body = UpstreamBody::new(pooled, forwarding.watch, idle_timeout, context.record.answered_us);
                 if let Some(open) = body.connection()
@@ -223,6 +228,7 @@ impl<'f> Forwarding<'f> {
             declined: None,
             logs_in,
             may_share: pool.can_share() && !logs_in && !request.head.headers.contains_key(header::UPGRADE),
+            is_placed: request.affinity != 0,
             may_stream,
             now_us,
         }
@@ -277,6 +283,7 @@ impl<'f> Forwarding<'f> {
             self.now_us = self.worker.shared.clock.boot_us();
         }
         if let Some(pinned) = context.connection.pinned.take(self.pool) {
+            self.is_placed = true;
             return (PoolCheckout::Idle(pinned), true);
         }
         let (client, fresh, tried) =
@@ -402,7 +409,7 @@ impl<'f> Forwarding<'f> {
         response: Response<FieldLines>,
         timeout: Duration,
     ) {
-        record_answer(context, self.pool, &pooled, &mut None, &response, self.now_us);
+        record_answer(context, self.pool, &pooled, &mut None, &response, self.is_placed, self.now_us);
         let (answered_us, idle_timeout) =
             (std::mem::take(&mut context.record.answered_us), self.pool.upstream().idle_timeout);
         let body = UpstreamBody::new(pooled, self.worker.deadlines.watch(idle_timeout), idle_timeout, answered_us);
@@ -455,6 +462,9 @@ impl<'f> Forwarding<'f> {
             SendFailure::TimedOut => self.timed_out(context, request, pooled, is_pinned),
             SendFailure::Malformed(reason) => {
                 pool.note_failure(target);
+                if !self.is_placed {
+                    pool.compare(target, TargetResult::Error, worker.shared.clock.boot_us());
+                }
                 Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason))
             }
             SendFailure::Broken => {
@@ -494,15 +504,15 @@ impl<'f> Forwarding<'f> {
         }
         pooled.condemn_idle(self.now_us);
         // Another target would start a new session, and replace the browser's cookie.
-        let is_placed = context.has_affinity_cookie && matches!(pool.upstream().balance, Balance::Cookie(_));
-        if pool.targets().has_answered_since(target, self.now_us) || (is_placed && pool.upstream().health.is_some()) {
+        let has_session = context.has_affinity_cookie && matches!(pool.upstream().balance, Balance::Cookie(_));
+        if pool.targets().has_answered_since(target, self.now_us) || (has_session && pool.upstream().health.is_some()) {
             // The target serves other requests, or its check decides about its sessions. A slow route must not eject it.
             pool.meter.unanswered();
             pool.note_failure(target);
         } else {
             no_answer(self.worker, pool, target, NO_ANSWER_IN_TIME);
         }
-        let may_move = !is_placed && self.may_move(context, is_pinned);
+        let may_move = !has_session && self.may_move(context, is_pinned);
         let was_forgotten = pooled.is_reused() && pooled.is_silent();
         if was_forgotten {
             // Targets usually share a firewall, so the retry would wait on the next target's forgotten connection.
@@ -566,6 +576,7 @@ fn record_answer(
     pooled: &PooledConnection,
     place: &mut Option<ThrottlePermit>,
     response: &Response<FieldLines>,
+    is_placed: bool,
     began_us: u64,
 ) {
     let status = response.status();
@@ -578,7 +589,7 @@ fn record_answer(
         place.answered(&*context.connection.worker.shared.clock);
     }
     pool.targets().answered(pooled.target(), context.record.answered_us);
-    pool.note_answer(pooled, response, began_us, context.record.answered_us);
+    pool.note_answer(pooled, response, is_placed, began_us, context.record.answered_us);
 }
 
 /// Rejects a request whose attempt broke because of the caller: its upload failed, or its own `deadline` passed.

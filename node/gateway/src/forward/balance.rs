@@ -9,8 +9,9 @@
 //! equally fast targets keep the shares of their weights under load.
 //!
 //! A target that fails fast has low latency and few requests in flight, so it would look cheapest. Errors therefore
-//! raise the cost. They eject no target, because a caller can provoke errors on all of them.
+//! raise the cost. `health/comparison.rs` decides whether they also eject the target.
 
+use super::health::comparison::TargetResult;
 use http::{HeaderName, Response};
 use resources::document::Balance;
 use std::hash::{DefaultHasher, Hasher};
@@ -111,6 +112,21 @@ impl TargetLoad {
 /// to everything. A gRPC call that fails at once has its status in the head.
 pub(super) fn is_error<B>(response: &Response<B>) -> bool {
     response.status().as_u16() >= 400 || response.headers().get(GRPC_STATUS).is_some_and(|status| status != "0")
+}
+
+/// What a response says about its target. `None` if it blames the request.
+pub(super) fn result_of<B>(response: &Response<B>) -> Option<TargetResult> {
+    let of_call = || response.headers().get(GRPC_STATUS)?.to_str().ok()?.parse().ok();
+    if response.status().is_server_error() || of_call().is_some_and(is_grpc_server_error) {
+        return Some(TargetResult::Error);
+    }
+    (!is_error(response)).then_some(TargetResult::Success)
+}
+
+/// Whether a gRPC status corresponds to a 5xx: `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`, `UNAVAILABLE`
+/// or `DATA_LOSS`.
+pub(crate) const fn is_grpc_server_error(status: u8) -> bool {
+    matches!(status, 2 | 4 | 12..=15)
 }
 
 /// A moving average over about the last eight responses. A fast failure does not lower it.
@@ -246,6 +262,25 @@ mod tests {
         assert_eq!(average_latency(8_000, 80, true), 8_000);
         assert_eq!(average_latency(8_000, 80, false), 7_010);
         assert_eq!(average_latency(0, 80, true), 80);
+    }
+
+    #[test]
+    fn only_errors_of_the_server_count_against_a_target() {
+        for (status, of_call, expected) in [
+            (200, None, Some(TargetResult::Success)),
+            (302, None, Some(TargetResult::Success)),
+            (429, None, None),
+            (500, None, Some(TargetResult::Error)),
+            (200, Some("0"), Some(TargetResult::Success)),
+            (200, Some("5"), None),
+            (200, Some("14"), Some(TargetResult::Error)),
+        ] {
+            let mut response = Response::builder().status(status);
+            if let Some(of_call) = of_call {
+                response = response.header(GRPC_STATUS, of_call);
+            }
+            assert_eq!(result_of(&response.body(()).unwrap()), expected, "{status} {of_call:?}");
+        }
     }
 
     #[test]

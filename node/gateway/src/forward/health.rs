@@ -6,7 +6,12 @@
 //!
 //! A target that joins a healthy one waits for its first check. Targets that begin together, as at a node's start, count as
 //! healthy until that check fails: otherwise the first to pass would get all requests.
+//!
+//! A target that responds with errors is a separate matter: [`comparison`] ejects it for a time, and client requests then
+//! try it again.
 
+pub(crate) mod comparison;
+mod error_ejection;
 mod probe;
 
 pub(crate) use probe::check;
@@ -19,6 +24,7 @@ use super::{
     throttle::{Throttle, UpstreamLoad},
 };
 use crate::io::secret::SecretSource;
+use error_ejection::ErrorEjections;
 use machine::Registry;
 use metrics::gauge;
 use parking_lot::Mutex;
@@ -77,6 +83,7 @@ pub(crate) struct UpstreamTargets {
     awaits_lookup: bool,
     /// Whether the targets that came with this change, or that its lookup finds, wait for their first check.
     holds_back_new: bool,
+    errors: ErrorEjections,
     /// In the order of `upstream.targets`.
     pub(crate) targets: Vec<Arc<TargetHealth>>,
 }
@@ -232,6 +239,7 @@ impl NodeTargets {
             for (index, (target, health)) in of.each().enumerate() {
                 let lasted = |since| Duration::from_micros(now_us.saturating_sub(since));
                 let away = health.away.lock().map(|(why, since)| (of.hosts.explain(index, why), lasted(since)));
+                let away = away.or_else(|| Some((Reason::ErrorResponses, lasted(of.errors.since(index)?))));
                 let cause = away.and_then(|(why, _)| of.cause(index, why));
                 let is_untried =
                     away.is_none() && health.verdict.load(Relaxed) == PRESUMED && health.answered_us.load(Relaxed) == 0;
@@ -291,6 +299,7 @@ impl UpstreamTargets {
         let hosts = discovery.hosts(&upstream);
         Self {
             hosts,
+            errors: ErrorEjections::new(&upstream, before),
             reported: ReportedServers::default(),
             awaits_lookup,
             holds_back_new,
@@ -473,7 +482,10 @@ impl UpstreamTargets {
     fn note_failure(&self, health: &TargetHealth, target: usize, reason: Reason, now_us: u64) {
         health.away.lock().get_or_insert((reason, now_us));
         self.count();
-        let reason = self.hosts.explain(target, reason);
+        self.log_ejection(target, self.hosts.explain(target, reason));
+    }
+
+    fn log_ejection(&self, target: usize, reason: Reason) {
         tracing::warn!(upstream = %self.upstream.name, target = self.text(target), reason = reason.code(), "a target is ejected");
     }
 
@@ -484,7 +496,9 @@ impl UpstreamTargets {
         health.back_since_us.store(now_us, Relaxed);
         *health.away.lock() = None;
         self.count();
-        tracing::info!(upstream = %self.upstream.name, target = self.text(target), "a target is back in service");
+        if !self.is_ejected_for_errors(target) {
+            tracing::info!(upstream = %self.upstream.name, target = self.text(target), "a target is back in service");
+        }
     }
 
     fn text(&self, target: usize) -> &str {
@@ -492,7 +506,8 @@ impl UpstreamTargets {
     }
 
     fn count(&self) {
-        let well = self.targets.iter().filter(|health| health.is_well()).count();
+        let targets = self.targets.iter().enumerate();
+        let well = targets.filter(|(index, health)| health.is_well() && !self.is_ejected_for_errors(*index)).count();
         self.set_gauges(well, self.targets.len() - well);
     }
 

@@ -7,7 +7,10 @@ pub(crate) use connection::{Permit, PooledConnection, SendFailure};
 
 use super::{
     balance::{self, ClassLoad, ErrorRate, TargetLoad},
-    health::{TargetRank, UpstreamTargets},
+    health::{
+        TargetRank, UpstreamTargets,
+        comparison::{self, TargetResult},
+    },
     http1::Http1Connection,
     http2::{Handshakes, SharedConnections, SharedSender},
     retry::RetryBudget,
@@ -236,7 +239,8 @@ impl UpstreamPool {
         state.retry_budget.earn();
         let mut full = None;
         let mut busy_tier = 0;
-        let mut passed = tried;
+        let avoids_errors = self.targets.has_ejected_for_errors() && wanted.affinity == 0;
+        let mut passed = if avoids_errors { self.with_ejected_for_errors(tried) } else { tried };
         for _ in 0..state.targets.len() {
             let Some(index) = self.next(&state, wanted.affinity, passed) else { break };
             passed.insert(index);
@@ -320,8 +324,21 @@ impl UpstreamPool {
         }
     }
 
+    /// Adds the targets that are ejected for their errors, unless the request has no healthy one left.
+    #[cold]
+    fn with_ejected_for_errors(&self, mut tried: TargetSet) -> TargetSet {
+        if self.has_healthy_besides(tried) {
+            let ejected = (0..self.upstream().targets.len()).filter(|index| self.targets.is_ejected_for_errors(*index));
+            ejected.for_each(|index| tried.insert(index));
+        }
+        tried
+    }
+
     /// Picks the next target that is not in `passed`, preferring healthy ones, and then primaries.
     fn next(&self, state: &PoolState, affinity: u64, passed: TargetSet) -> Option<usize> {
+        if state.targets.len() == 1 {
+            return (!passed.holds(0)).then_some(0);
+        }
         let upstream = self.upstream();
         let left = state.targets.iter().enumerate().filter(|(index, _)| !passed.holds(*index));
         if affinity == 0 && matches!(upstream.balance, Balance::LeastBusy | Balance::RoundRobin) {
@@ -373,8 +390,10 @@ impl UpstreamPool {
 
     /// Whether a healthy target is left for a request that has `tried` these.
     pub(crate) fn has_healthy_besides(&self, tried: TargetSet) -> bool {
-        (0..self.upstream().targets.len())
-            .any(|index| !tried.holds(index) && self.targets.rank(index) == TargetRank::Healthy)
+        let is_healthy = |index: usize| {
+            self.targets.rank(index) == TargetRank::Healthy && !self.targets.is_ejected_for_errors(index)
+        };
+        (0..self.upstream().targets.len()).any(|index| !tried.holds(index) && is_healthy(index))
     }
 
     /// Takes one retry from the [`RetryBudget`]. Returns `false` if it has none.
@@ -382,18 +401,50 @@ impl UpstreamPool {
         self.state.lock().retry_budget.spend()
     }
 
-    /// Records a response and the time to its head. Slow and failing targets get fewer requests.
-    pub(crate) fn note_answer<B>(&self, pooled: &PooledConnection, response: &Response<B>, began_us: u64, now_us: u64) {
+    /// Records a response and the time to its head. Slow and failing targets get fewer requests. `is_placed` says whether
+    /// something other than the balancer chose the target.
+    pub(crate) fn note_answer<B>(
+        &self,
+        pooled: &PooledConnection,
+        response: &Response<B>,
+        is_placed: bool,
+        began_us: u64,
+        now_us: u64,
+    ) {
         let latency_us = now_us.saturating_sub(began_us);
         self.meter.answered(response.status().as_u16(), latency_us);
         let has_proved_reuse = pooled.doubt_us().is_some();
-        if (self.upstream().targets.len() > 1 || has_proved_reuse)
-            && let Some(target) = self.state.lock().targets.get_mut(pooled.target())
-        {
-            let has_failed = balance::is_error(response);
+        if self.upstream().targets.len() == 1 && !has_proved_reuse {
+            return;
+        }
+        let has_failed = balance::is_error(response);
+        if let Some(target) = self.state.lock().targets.get_mut(pooled.target()) {
             target.latency_us = balance::average_latency(target.latency_us, latency_us, has_failed);
             target.errors.note(has_failed);
             target.keeps_connections |= has_proved_reuse;
+        }
+        if (has_failed || self.targets.wants_successes())
+            && !is_placed
+            && let Some(result) = balance::result_of(response)
+        {
+            self.compare(pooled.target(), result, now_us);
+        }
+    }
+
+    /// Records the result of a request that the balancer has placed, which may eject its target.
+    #[cold]
+    pub(crate) fn compare(&self, index: usize, result: TargetResult, now_us: u64) {
+        if self.upstream().targets.len() == 1 {
+            return;
+        }
+        self.targets.compare(index, result, now_us);
+        if result == TargetResult::Error {
+            let mut state = self.state.lock();
+            if let Some(cost) = self.cost(&state, index, now_us)
+                && let Some(target) = state.targets.get_mut(index)
+            {
+                target.turn = comparison::scattered(target.turn, cost, now_us);
+            }
         }
     }
 

@@ -3,7 +3,10 @@
 
 use super::{context::RequestContext, failure, log_line, traces};
 use crate::{
-    forward::meter::{CLIENT_CLOSED, seconds},
+    forward::{
+        balance::is_grpc_server_error,
+        meter::{CLIENT_CLOSED, seconds},
+    },
     state::meter::StageMeters,
 };
 use reasons::Reason;
@@ -47,12 +50,6 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
         failure::keep(context, now_us);
     }
     traces::finish(context, now_us);
-}
-
-/// Whether a gRPC status corresponds to a 5xx: `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`, `UNAVAILABLE`
-/// or `DATA_LOSS`.
-const fn is_grpc_server_error(status: u8) -> bool {
-    matches!(status, 2 | 4 | 12..=15)
 }
 
 impl StageMeters {

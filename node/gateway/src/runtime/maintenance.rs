@@ -116,6 +116,7 @@ fn let_go(worker: &Worker, count: u64) {
         gauge!(metric_names::REQUESTS_IN_FLIGHT).set(u32::try_from(in_flight).unwrap_or(u32::MAX));
         let published = worker.shared.published.load();
         published.limits.sweep(worker);
+        published.targets.iter().for_each(|targets| targets.review_errors(now_us));
         // Gets the current plan, building it if no request has needed it yet.
         let snapshot = worker.snapshot();
         if snapshot.plan.has_cache {

@@ -137,10 +137,26 @@ pub struct CompiledHealthCheck {
 pub enum CompiledProbe {
     /// Opens a TCP connection.
     Tcp,
-    /// A `GET` of this path.
-    Get(Uri),
+    /// A `GET` request.
+    Get {
+        /// The path, with its query.
+        path: Uri,
+        /// The healthy statuses, or none for the default.
+        statuses: Vec<u16>,
+    },
     /// The standard health service of gRPC.
     Grpc,
+}
+
+impl CompiledProbe {
+    /// Whether a response to the probe may have this status.
+    #[must_use]
+    pub fn accepts(&self, status: u16) -> bool {
+        match self {
+            Self::Get { statuses, .. } if !statuses.is_empty() => statuses.contains(&status),
+            _ => (200..400).contains(&status),
+        }
+    }
 }
 
 /// A DNS name that resolves to servers of an upstream.
@@ -256,9 +272,10 @@ impl CompiledUpstream {
             let probe = match &check.probe {
                 HealthProbe::Tcp => CompiledProbe::Tcp,
                 HealthProbe::Grpc => CompiledProbe::Grpc,
-                HealthProbe::Get(path) => {
-                    CompiledProbe::Get(path.parse().map_err(|_| "health: the path is not a valid request path")?)
-                }
+                HealthProbe::Get(path) => CompiledProbe::Get {
+                    path: path.parse().map_err(|_| "health: the path is not a valid request path")?,
+                    statuses: check.statuses.clone(),
+                },
             };
             let (interval, timeout) = (or(check.interval, CHECK_INTERVAL), or(check.timeout, CHECK_TIMEOUT));
             let host = check.host.as_deref().map(|host| HeaderValue::from_bytes(host.as_bytes())).transpose();

@@ -119,6 +119,7 @@ fn upstream() -> impl Strategy<Value = Upstream> {
     ];
     let path = option::of("/[a-z]{0,5}(\\?[a-z]=1)?");
     let health = option::of((path, option::of(100..10_000_u64)).prop_map(|(path, ms)| HealthCheck {
+        statuses: if path.is_some() && ms.is_some() { vec![200, 401] } else { Vec::new() },
         probe: match (path, ms) {
             (Some(path), _) => HealthProbe::Get(path),
             (None, Some(_)) => HealthProbe::Grpc,

@@ -32,7 +32,7 @@ classify! {
     }
     addresses { protecting: operator networks; }
     target { other: url weight; }
-    health { other: path tcp grpc host port interval timeout; }
+    health { other: path statuses tcp grpc host port interval timeout; }
     fixed_host { other: fixed; }
     credentials { other: bearer basic header; }
     basic { other: user password; }

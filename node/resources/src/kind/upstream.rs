@@ -193,6 +193,8 @@ pub enum ProxyProtocol {
 pub struct HealthCheck {
     /// The probe to send.
     pub probe: HealthProbe,
+    /// The healthy statuses of [`HealthProbe::Get`], in order. If empty, they are 200 to 399.
+    pub statuses: Vec<u16>,
     /// The `Host` of the probe. With `None`, it is the target's.
     pub host: Option<String>,
     /// The port that the probe goes to. With `None`, it is the target's.
@@ -338,6 +340,9 @@ impl Serialize for HealthCheck {
             HealthProbe::Tcp => map.serialize_entry("tcp", &true)?,
             HealthProbe::Get(path) => map.serialize_entry("path", path)?,
             HealthProbe::Grpc => map.serialize_entry("grpc", &true)?,
+        }
+        if !self.statuses.is_empty() {
+            map.serialize_entry("statuses", &FlowSeq(&self.statuses))?;
         }
         if let Some(host) = &self.host {
             map.serialize_entry("host", host)?;

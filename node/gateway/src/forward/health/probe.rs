@@ -45,7 +45,7 @@ pub(crate) async fn check(of: &UpstreamTargets, index: usize, node: &GatewayOpti
     let mut headers = HeaderMap::new();
     headers.insert(header::USER_AGENT, USER_AGENT);
     headers.insert(header::HOST, settings.and_then(|check| check.host.as_ref()).unwrap_or(&target.authority).clone());
-    if let (Some(credential), CompiledProbe::Get(_) | CompiledProbe::Grpc) = (&of.credential, probe) {
+    if let (Some(credential), CompiledProbe::Get { .. } | CompiledProbe::Grpc) = (&of.credential, probe) {
         credential.write(&mut headers).map_err(|_| Reason::NoUpstreamCredential)?;
     }
     discovery::resolve(addresses, &of.upstream).await?;
@@ -77,7 +77,7 @@ where
 {
     let request = match probe {
         CompiledProbe::Tcp => return Ok(()),
-        CompiledProbe::Get(path) => Request::get(path.clone()).body(Full::default()),
+        CompiledProbe::Get { path, .. } => Request::get(path.clone()).body(Full::default()),
         CompiledProbe::Grpc => Request::post(GRPC_HEALTH_METHOD)
             .header(header::CONTENT_TYPE, "application/grpc")
             .header(header::TE, "trailers")
@@ -108,7 +108,7 @@ async fn judge(
 ) -> Result<(), Reason> {
     let mut judging = pin!(async {
         let answer = answer.await.map_err(|_| Reason::CheckNotAnswered)?;
-        if !answer.status().is_success() && !answer.status().is_redirection() {
+        if !probe.accepts(answer.status().as_u16()) {
             return Err(Reason::CheckStatus);
         }
         if matches!(probe, CompiledProbe::Grpc) {

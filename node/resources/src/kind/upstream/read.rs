@@ -15,8 +15,8 @@ use units::Span;
 
 /// More retries would only keep a client waiting for a failing upstream.
 const RETRIES_MAX: u32 = 5;
-/// Each response is compared with every status in `retry_on`.
-const RETRIED_STATUSES_MAX: usize = 16;
+/// Each response is compared with every status of a list.
+const STATUSES_MAX: usize = 16;
 /// The gateway tracks the targets that a request has tried in a set of this size.
 const TARGETS_MAX: usize = 256;
 /// Enough to express shares in percent.
@@ -166,6 +166,9 @@ pub(crate) const HEALTH: FieldTable = FieldTable::new(
     "health",
     &[
         FieldSpec::new("path", Is::Text, "Requests this path. Set exactly one of `path`, `tcp` and `grpc`."),
+        FieldSpec::new("statuses", Is::List(&Is::Integer(200, 599)), "The healthy statuses of `path`, at most 16.")
+            .or("200 to 399")
+            .since(machine::Feature::HealthyStatuses),
         FieldSpec::new("tcp", Is::Switch, "Only opens a connection."),
         FieldSpec::new("grpc", Is::Switch, "Calls the standard gRPC health service."),
         FieldSpec::new("host", Is::Text, "The `Host` of the check's request."),
@@ -214,7 +217,9 @@ impl DocumentReader<'_> {
             }),
             retries: self
                 .field(&fields, path, "retries", |reader, node, path| reader.number(node, path, 0, RETRIES_MAX)),
-            retry_on: self.field(&fields, path, "retry_on", Self::retried_statuses).unwrap_or_default(),
+            retry_on: self
+                .field(&fields, path, "retry_on", |reader, node, path| reader.upstream_statuses(node, path, 400))
+                .unwrap_or_default(),
             health: self.field(&fields, path, "health", Self::health_check),
             ca: self.field(&fields, path, "ca", Self::certificates),
             server_name: self.field(&fields, path, "server_name", |reader, node, path| {
@@ -311,13 +316,14 @@ impl DocumentReader<'_> {
         Some(changes)
     }
 
-    fn retried_statuses(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<u16>> {
+    /// A list of statuses from `lowest` up.
+    fn upstream_statuses(&mut self, node: &YamlNode, path: &Path<'_>, lowest: u32) -> Option<Vec<u16>> {
         let mut statuses =
-            self.list(node, path, |reader, node, path| u16::try_from(reader.number(node, path, 400, 599)?).ok())?;
+            self.list(node, path, |reader, node, path| u16::try_from(reader.number(node, path, lowest, 599)?).ok())?;
         statuses.sort_unstable();
         statuses.dedup();
-        if statuses.len() > RETRIED_STATUSES_MAX {
-            let message = format!("too many statuses: {} (maximum {RETRIED_STATUSES_MAX})", statuses.len());
+        if statuses.len() > STATUSES_MAX {
+            let message = format!("too many statuses: {} (maximum {STATUSES_MAX})", statuses.len());
             self.wrong(node.position, path, message);
         }
         Some(statuses)
@@ -389,7 +395,18 @@ impl DocumentReader<'_> {
             let message = "has no effect: a TCP check sends no request. Use path or grpc, or leave out host";
             self.wrong(node.position, &Path::Key(path, "host"), message);
         }
+        let statuses = self.field(&fields, path, "statuses", |reader, node, path| {
+            let before = reader.places.len();
+            let statuses = reader.upstream_statuses(node, path, 200)?;
+            if is_tcp || is_grpc {
+                reader.wrong(node.position, path, "has no effect without `path`: leave it out");
+            } else if statuses.is_empty() && reader.places.len() == before {
+                reader.wrong(node.position, path, "no check could pass: list a status, or leave it out for 200 to 399");
+            }
+            Some(statuses)
+        });
         let check = HealthCheck {
+            statuses: statuses.unwrap_or_default(),
             host: self.field(&fields, path, "host", |reader, node, path| reader.parsed(node, path, host_and_port)),
             port: self.field(&fields, path, "port", |reader, node, path| {
                 u16::try_from(reader.number(node, path, 1, u16::MAX.into())?).ok()
