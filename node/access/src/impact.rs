@@ -29,7 +29,7 @@ use resources::{
     compile::{Compiled, CompiledRoute},
     lost_requests::{
         revocations::StatementChange,
-        touched::{changed_keys, moved, recompiled},
+        touched::{changed_documents, moved, recompiled},
     },
     samples::OTHER_METHOD,
 };
@@ -154,7 +154,9 @@ fn compare_routes(scope: ComparedScope<'_>, old: &Compiled, stop: impl Fn() -> b
     let new = Compiled::new(after, old);
     let mut impact = AccessImpact::default();
     let has_moved = scope.moves_boundary();
-    let policies = changed_policies(before, after, has_moved);
+    let documents = changed_documents(before, after).into_iter();
+    let policies =
+        BTreeSet::from_iter(documents.filter(|(kind, _)| *kind == Kind::Policy).map(|(_, name)| name.as_str()));
     let (changed, step) = changed_consumers(scope, &mut impact.notes);
     let statements = StatementChange::of_policies(before, after);
     let sample = LazyCell::new(|| sample(scope, step, &changed, &statements));
@@ -301,15 +303,6 @@ fn sample<'r>(scope: ComparedScope<'r>, step: usize, changed: &Pairs<'r>, statem
     let sampled = sampled.chain(chosen.filter(|(name, _)| scope.has_consumer(name)));
     let sampled = sampled.map(|(name, was)| (name, (Some(&**was), after.consumers.get(name).map(|is| &**is))));
     sampled.chain(changed.iter().map(|(name, pair)| (*name, *pair))).collect()
-}
-
-/// The policies that are edited, or that apply to other routes because they enter or leave a team.
-fn changed_policies<'r>(before: &'r Registry, after: &'r Registry, has_moved: bool) -> BTreeSet<&'r str> {
-    let edited = changed_keys(&before.documents, &after.documents).filter(|(kind, _)| *kind == Kind::Policy);
-    let all = before.documents_of(Kind::Policy).take_while(|_| has_moved).map(|(name, _)| name);
-    let moved =
-        all.filter(|name| before.team_of_document(Kind::Policy, name) != after.team_of_document(Kind::Policy, name));
-    edited.map(|(_, name)| name).chain(moved).map(Name::as_str).collect()
 }
 
 /// Whether a route's decision can change for a consumer that is itself unchanged.

@@ -5,7 +5,6 @@ use super::{ComparedScope, forward_auth, mcp};
 use machine::{Name, Registry, resource::Kind};
 use resources::{
     compile::{Compiled, CompiledRoute},
-    document::Method,
     lost_requests::{
         revocations::{StatementChange, issuers},
         touched::changed_keys,
@@ -133,16 +132,7 @@ fn credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
 
 /// Tells of a credential that is no longer enough. A consumer that could use another one has no difference.
 pub(super) fn lost_credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
-    let meets = |had: &Method, needed: &Method| match (had, needed) {
-        (Method::Token(before), Method::Token(now)) => now.covers(before),
-        _ => had == needed,
-    };
-    let is_enough = |had: &Method| {
-        let has = |needed: &Method| had.each().iter().any(|one| meets(one, needed));
-        new.authenticate.methods().iter().any(|method| method.each().iter().all(has))
-    };
-    let lost = old.authenticate.methods().iter().filter(|method| !is_enough(method));
-    let lost = Vec::from_iter(lost.map(|method| format!("`{method}`"))).join(" or ");
-    (!lost.is_empty() && !new.authenticate.is_open())
-        .then(|| format!("callers that authenticate with {lost} may lose the route {}", new.name))
+    let lost =
+        Vec::from_iter(old.authenticate.lost_in(&new.authenticate).map(|method| format!("`{method}`"))).join(" or ");
+    (!lost.is_empty()).then(|| format!("callers that authenticate with {lost} may lose the route {}", new.name))
 }

@@ -82,14 +82,7 @@ pub fn lost_admissions(
         if reads_key_headers(old) && reads_key_headers(new) && !lost_headers.is_empty() {
             lose(inherits.then_some("key_headers"), format!("requests with a key in {}", lost_headers.join(" or ")));
         }
-        let (old_methods, methods) = (old.authenticate.methods(), new.authenticate.methods());
-        let covers = |new: &Method, old: &Method| {
-            new == old || matches!((new, old), (Method::Token(new), Method::Token(old)) if new.covers(old))
-        };
-        let is_kept = |old: &&Method| {
-            methods.iter().any(|new| new.each().iter().all(|part| old.each().iter().any(|one| covers(part, one))))
-        };
-        for method in old_methods.iter().filter(|old| !is_kept(old) && !new.authenticate.is_open()) {
+        for method in old.authenticate.lost_in(&new.authenticate) {
             lose(None, format!("requests that authenticate with `{method}`"));
         }
         if document.body_bytes_max.is_none() && may_shrink(was.body_bytes_max, body_bytes_max) {

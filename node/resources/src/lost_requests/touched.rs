@@ -175,6 +175,23 @@ pub fn moved<'r>(before: &'r Registry, after: &'r Registry) -> impl Iterator<Ite
         .filter(|one| before.has_resource(one) && after.has_resource(one) && before.team_of(one) != after.team_of(one))
 }
 
+/// The documents that differ between two states, or that enter or leave a team.
+#[must_use]
+pub fn changed_documents<'r>(before: &'r Registry, after: &'r Registry) -> BTreeSet<(Kind, &'r Name)> {
+    let mut changed =
+        BTreeSet::from_iter(changed_keys(&before.documents, &after.documents).map(|(kind, name)| (*kind, name)));
+    // A team that is created or deleted moves the documents of its name, although they keep their owner.
+    let edits_team = changed.iter().any(|(kind, _)| *kind == Kind::Team);
+    for one in moved(before, after).chain(before.owners.keys().take_while(|_| edits_team)) {
+        if let Ownable::Document(kind, name) = one
+            && before.team_of(one) != after.team_of(one)
+        {
+            changed.insert((*kind, name));
+        }
+    }
+    changed
+}
+
 /// The routes that the change from `before` to `after` can affect, deleted ones included. One of the compiled forms is
 /// derived from the other.
 #[must_use]
@@ -288,10 +305,7 @@ struct DocumentChange<'r> {
 
 impl<'r> DocumentChange<'r> {
     fn between(before: &'r Registry, after: &'r Registry) -> Self {
-        let written = changed_keys(&before.documents, &after.documents).map(|(kind, name)| (*kind, name));
-        let moved = moved(before, after)
-            .filter_map(|one| if let Ownable::Document(kind, name) = one { Some((*kind, name)) } else { None });
-        let documents: BTreeSet<(Kind, &Name)> = written.chain(moved).collect();
+        let documents = changed_documents(before, after);
         let of_kind = |wanted: Kind| documents.iter().filter(move |(kind, _)| *kind == wanted).map(|(_, name)| *name);
         let has_effect = |name: &&Name| match read(after, Kind::Issuer, name) {
             Some(Resource::Issuer(new)) if before.document(Kind::Issuer, name).is_none() => {

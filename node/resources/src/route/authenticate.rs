@@ -40,11 +40,6 @@ impl Authenticate {
         Self { methods, admits_anonymous: false }
     }
 
-    /// Like [`Self::by`], and a request without any credential is anonymous.
-    pub const fn or_anonymous(methods: Vec<Method>) -> Self {
-        Self { methods, admits_anonymous: true }
-    }
-
     /// Whether the route has `none`: it identifies no caller, and evaluates no policy.
     pub const fn is_open(&self) -> bool {
         self.methods.is_empty() && !self.admits_anonymous
@@ -68,6 +63,11 @@ impl Authenticate {
     /// The methods, in the order in which they are tried.
     pub fn methods(&self) -> &[Method] {
         &self.methods
+    }
+
+    /// The methods whose credentials are not enough for `new`.
+    pub fn lost_in<'a>(&'a self, new: &'a Self) -> impl Iterator<Item = &'a Method> {
+        self.methods.iter().filter(|had| !new.is_open() && !new.methods.iter().any(|needed| had.is_enough_for(needed)))
     }
 
     /// Whether any method accepts a token.
@@ -224,6 +224,15 @@ impl Method {
             Self::All(methods) => methods,
             one => std::slice::from_ref(one),
         }
+    }
+
+    /// Whether a request with the credentials of this method also has those of `needed`.
+    fn is_enough_for(&self, needed: &Self) -> bool {
+        let meets = |had: &Self, wanted: &Self| match (had, wanted) {
+            (Self::Token(before), Self::Token(now)) => now.covers(before),
+            _ => had == wanted,
+        };
+        needed.each().iter().all(|wanted| self.each().iter().any(|had| meets(had, wanted)))
     }
 
     /// The issuers whose tokens the method accepts. `None` if it accepts no token.
