@@ -96,11 +96,8 @@ impl ExplainedCaller<'_> {
 
     /// Whether a suspension has not expired, and its rule does not exempt the route.
     fn is_bound_by(&self, suspension: &Suspension, compiled: &Compiled, now: Wall) -> bool {
-        let rule = compiled.suspensions.rules.iter().find(|rule| rule.name == suspension.rule);
-        let is_exempt = rule.zip(self.route).is_some_and(|(rule, route)| {
-            let except = &rule.document.except.routes;
-            except.contains(route) && self.base.is_none_or(|base| except.contains(base))
-        });
+        let exempts = |route: &Name| compiled.suspensions.exempts(&suspension.rule, route);
+        let is_exempt = self.route.is_some_and(exempts) && self.base.is_none_or(exempts);
         suspension.until > now && !is_exempt
     }
 

@@ -87,7 +87,7 @@ impl ConsumerSituation {
     /// Notes that the node whose state is shown has no lease.
     pub(super) fn lose_lease(&mut self) {
         let cause = "This node has lost contact with a majority".to_owned();
-        self.add(told(Reason::NoLease, 503, cause, ""), None, |to| !to.route.serves_isolated);
+        self.add(told(Reason::NoLease, cause, ""), None, |to| !to.route.serves_isolated);
         self.caveats.insert("The state is that of this node's last contact with a majority".to_owned());
     }
 
@@ -103,7 +103,7 @@ impl ConsumerSituation {
         self.check_keys(registry, now);
         if !self.consumer.enabled {
             let (cause, command) = (format!("The consumer {name} is disabled"), format!("consumers enable {name}"));
-            self.add(told(Reason::DisabledConsumer, 401, cause, &command), None, |_| true);
+            self.add(told(Reason::DisabledConsumer, cause, &command), None, |_| true);
         }
         let manual = registry.manual_suspensions.get(&SuspensionTarget::Consumer(name.clone()));
         if let Some(one) = manual.filter(|one| one.until > now) {
@@ -115,7 +115,9 @@ impl ConsumerSituation {
         for (who, key) in Vec::from_iter(keys.chain([(Suspended::Consumer(name.clone()), None)])) {
             let reason = if key.is_some() { Reason::SuspendedKey } else { Reason::SuspendedConsumer };
             for one in registry.suspensions_of(&who).filter(|one| one.until > now) {
-                self.add(by_rule(caller, reason, &who, one), key, |to| is_bound(compiled, one, to));
+                self.add(by_rule(caller, reason, &who, one), key, |to| {
+                    !compiled.suspensions.exempts(&one.rule, &to.route.name)
+                });
             }
         }
         if self.routes.iter().any(|to| to.takes_others) {
@@ -148,7 +150,7 @@ impl ConsumerSituation {
             Some(_) => ("a policy forbids it".to_owned(), String::new()),
             None => (format!("it is forbidden by {policies}"), String::new()),
         };
-        told(Reason::NotPermitted, 403, format!("This consumer can call no route: {cause}"), &command)
+        told(Reason::NotPermitted, format!("This consumer can call no route: {cause}"), &command)
     }
 
     /// Checks the subjects whose tokens stand for the consumer. A rule with `per: key` suspends those.
@@ -183,7 +185,9 @@ impl ConsumerSituation {
             for ((who, _), one) in own {
                 let told = by_rule(caller, Reason::SuspendedSubject, who, one);
                 let told = ConsumerObstacle { subject: who.to_string(), ..told };
-                if self.add(told, None, |to| takes_tokens(to) && is_bound(compiled, one, to)) {
+                if self
+                    .add(told, None, |to| takes_tokens(to) && !compiled.suspensions.exempts(&one.rule, &to.route.name))
+                {
                     self.set_certain(false);
                 }
             }
@@ -238,7 +242,7 @@ impl ConsumerSituation {
             Some((id, Reason::PausedKey)) => format!("keys resume {id}"),
             _ => format!("keys create --consumer {name}{}", if needs_user { " --basic-user USER" } else { "" }),
         };
-        if self.add(told(reason, 401, cause, &command), None, |to| to.takes_keys || to.takes_passwords) {
+        if self.add(told(reason, cause, &command), None, |to| to.takes_keys || to.takes_passwords) {
             self.set_certain(!self.routes.iter().any(|to| to.takes_others));
         }
     }
@@ -325,12 +329,6 @@ impl ConsumerSituation {
     }
 }
 
-/// Whether the suspension's rule does not exempt the route.
-fn is_bound(compiled: &Compiled, suspension: &Suspension, to: &CallableRoute) -> bool {
-    let rule = compiled.suspensions.rules.iter().find(|rule| rule.name == suspension.rule);
-    rule.is_none_or(|rule| !rule.document.except.routes.contains(&to.route.name))
-}
-
 fn by_rule(caller: &CallingOperator, reason: Reason, who: &Suspended, one: &Suspension) -> ConsumerObstacle {
     // Rules belong to no team.
     let id = caller.team.is_none().then_some(one.id);
@@ -347,14 +345,15 @@ fn key_cause(id: KeyId, reason: Reason) -> String {
 }
 
 /// `command` is without the program's name, and may be empty.
-fn told(reason: Reason, status: u32, cause: String, command: &str) -> ConsumerObstacle {
+fn told(reason: Reason, cause: String, command: &str) -> ConsumerObstacle {
+    let status = reason.description().status.parse().unwrap_or_default();
     let command = if command.is_empty() { String::new() } else { format!("quoratectl {command}") };
     ConsumerObstacle { reason: reason.to_string(), status, cause, command, ..ConsumerObstacle::default() }
 }
 
 fn suspension(reason: Reason, cause: String, id: Option<u64>, until: Wall) -> ConsumerObstacle {
     let command = id.map(|id| format!("suspensions lift {id}")).unwrap_or_default();
-    ConsumerObstacle { suspension: id.unwrap_or(0), until_ms: until.0, ..told(reason, 429, cause, &command) }
+    ConsumerObstacle { suspension: id.unwrap_or(0), until_ms: until.0, ..told(reason, cause, &command) }
 }
 
 fn shortage(BucketId { limit, subject }: &BucketId, per: &[Per], usage: &LimitUsageReply) -> ConsumerObstacle {
@@ -371,6 +370,6 @@ fn shortage(BucketId { limit, subject }: &BucketId, per: &[Per], usage: &LimitUs
         until_ms: usage.refills_ms().unwrap_or(0),
         limit: limit.to_string(),
         subject: usage.subject.clone(),
-        ..told(reason, 429, usage.shortage(), &command)
+        ..told(reason, usage.shortage(), &command)
     }
 }

@@ -68,6 +68,12 @@ impl Suspensions {
         self.rules.is_empty()
     }
 
+    /// Whether the suspensions of a rule do not apply on a route.
+    #[must_use]
+    pub fn exempts(&self, rule: &Name, route: &Name) -> bool {
+        self.rules.iter().any(|one| one.name == *rule && one.document.except.routes.contains(route))
+    }
+
     /// Whether any rule may count the statuses of a route's responses.
     #[must_use]
     pub fn counts_statuses(&self, route: &Name) -> bool {
