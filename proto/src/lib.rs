@@ -17,6 +17,7 @@ pub mod failures;
 pub mod health;
 pub mod judge;
 pub mod slowness;
+mod summary;
 mod usage;
 
 /// Domain separation prefix for signing a [`admin::MembershipStatement`]: the same keys also sign TLS handshakes and

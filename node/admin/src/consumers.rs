@@ -4,6 +4,8 @@
 mod erase;
 mod organisations;
 
+pub(super) use organisations::organisation_plans;
+
 use super::{
     Admin, CallingOperator, caller, name, owners, resource_files::gains_of_deleted_consumer, usage, write::Write,
 };

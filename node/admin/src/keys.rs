@@ -5,7 +5,7 @@ mod credit;
 mod edit;
 mod transfer;
 
-pub(super) use credit::check_grant;
+pub(super) use credit::{check_grant, ended_key};
 #[cfg(feature = "fuzzing")]
 pub(super) use transfer::imported;
 

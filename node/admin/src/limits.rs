@@ -30,7 +30,7 @@ use pki::problem::Problem;
 use proto::admin::{
     ConsumerLimitsReply, ConsumerLimitsRequest, GrantLimitRequest, LimitReportReply, LimitReportRequest,
     LimitUsageRequest, OverrideLimitRequest, RunningOutReply, RunningOutRequest, SubjectUsage, TakeBackGrantRequest,
-    WriteOptions, WriteResult, limits_server::Limits,
+    UsageRecordInfo, WriteOptions, WriteResult, limits_server::Limits,
 };
 use resources::{
     document::{LimitDocument, amount_text},
@@ -309,12 +309,39 @@ fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitRe
         estimated: usage.extra.estimated,
         overage: usage.extra.overage,
         credit_used: usage.extra.credit_used,
+        open: None,
     });
+    let rows = rows.map(|row| SubjectUsage { open: open_period(&row).filter(|_| request.with_records), ..row });
     Ok(LimitReportReply {
         rows: rows.collect(),
         next_page_token: page.next.map(|last| format!("{}.{}", began.0, hex::encode(last))).unwrap_or_default(),
         warnings: after.is_none().then(|| dropped_warning(state, window, wanted)).flatten().into_iter().collect(),
     })
+}
+
+/// The use of a window that none of its records has yet.
+fn open_period(usage: &SubjectUsage) -> Option<UsageRecordInfo> {
+    let rest = |whole: u64, part: fn(&UsageRecordInfo) -> i64| {
+        usage.records.iter().map(part).fold(i64::try_from(whole).unwrap_or(i64::MAX), i64::saturating_sub)
+    };
+    let open = UsageRecordInfo {
+        subject: usage.subject.clone(),
+        consumer: usage.consumer.clone(),
+        plan: usage.plan.clone(),
+        unit: usage.unit.clone(),
+        amount: usage.amount,
+        window_start_ms: usage.window_start_ms,
+        window_end_ms: usage.window_end_ms,
+        from_ms: usage.records.iter().map(|record| record.until_ms).fold(usage.window_start_ms, u64::max),
+        until_ms: usage.window_end_ms,
+        used: rest(usage.used, |record| record.used),
+        credit_used: rest(usage.credit_used, |record| record.credit_used),
+        overage: rest(usage.overage, |record| record.overage),
+        estimated: rest(usage.estimated, |record| record.estimated),
+        unconfirmed: rest(usage.unconfirmed, |record| record.unconfirmed - record.forgiven),
+        ..UsageRecordInfo::default()
+    };
+    (usage.records.is_empty() || open.used > 0 || open.unconfirmed > 0).then_some(open)
 }
 
 /// The report on one subject.

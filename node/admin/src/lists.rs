@@ -35,6 +35,9 @@ impl Lists for Admin {
         let SelectedRows { rows, info } = self.select(&caller, &view, query).await?;
         let mut resources: Vec<_> = rows.iter().filter_map(|row| resource_info(&view.registry, kind, row)).collect();
         self.add_certificate_state(&view.registry, &mut resources);
+        if request.effective {
+            resources = self.summarize_list(&caller, view, kind, resources).await?;
+        }
         Ok(Response::new(ResourcePage { resources, page: Some(info), plan_attribute: plan.to_string() }))
     }
 

@@ -6,6 +6,7 @@ mod books;
 mod deletion;
 mod effective;
 mod preview;
+mod summary;
 mod watch;
 
 pub(super) use deletion::gains_of_deleted_consumer;
@@ -18,7 +19,6 @@ use super::{
     name, owners, teams,
     write::{CompletedWrite, Write},
 };
-use effective::EffectiveRoutes;
 use machine::{
     Command, Name, ProposalRejection, Registry, View, cap,
     operator::Role,
@@ -125,20 +125,18 @@ impl Resources for Admin {
         let whole = self.read().await?;
         let view = self.seen_by(&caller, Arc::clone(&whole)).await?;
         let (admin, is_provisioner) = (self.clone(), caller.is_provisioner());
-        let team = caller.team.clone();
+        let state = Arc::clone(&whole);
         let listing = move |_: &_| {
             let mut resources = list(&view.registry, object);
             resources.retain(|resource| !is_provisioner || resource.owner == machine::owner::API);
-            admin.add_certificate_state(&whole.registry, &mut resources);
-            if request.effective && object == ResourceKind::Document(Kind::Route) {
-                let compiled = admin.latest.compiled(&whole.registry);
-                let routes = EffectiveRoutes { registry: &whole.registry, compiled, team: team.as_ref() };
-                resources.iter_mut().for_each(|route| route.effective = routes.of(&route.name, false));
-            }
+            admin.add_certificate_state(&state.registry, &mut resources);
             resources
         };
         let mut resources = self.jobs.run(&caller, listing).await?;
         self.add_unserved(&mut resources).await;
+        if request.effective {
+            resources = self.summarize_list(&caller, whole, object, resources).await?;
+        }
         Ok(Response::new(ListResourcesReply { resources }))
     }
 
@@ -157,18 +155,19 @@ impl Resources for Admin {
                 owners::check_team(&caller, &view.registry, object, &name)?;
             }
         }
-        let mut info = info(&view.registry, object, &request.name)
-            .ok_or_else(|| Problem::not_found(subject(object), &request.name))?;
+        let Some(mut info) = info(&view.registry, object, &request.name) else {
+            let mut problem = Problem::not_found(subject(object), &request.name);
+            if request.effective
+                && let Some(similar) = self.similar_name(&caller, view, object, request.name).await?
+            {
+                problem = problem.hint(format!("did you mean {similar}?"));
+            }
+            return Err(problem.into());
+        };
         self.add_certificate_state(&view.registry, std::slice::from_mut(&mut info));
         self.add_unserved(std::slice::from_mut(&mut info)).await;
-        if request.effective && object == ResourceKind::Document(Kind::Route) {
-            let latest = Arc::clone(&self.latest);
-            let team = caller.team.clone();
-            let describe = move |_: &_| {
-                let compiled = latest.compiled(&view.registry);
-                EffectiveRoutes { registry: &view.registry, compiled, team: team.as_ref() }.of(&request.name, true)
-            };
-            info.effective = self.jobs.run(&caller, describe).await?;
+        if request.effective {
+            info = self.summarize_one(&caller, view, object, info).await?;
         }
         Ok(Response::new(info))
     }

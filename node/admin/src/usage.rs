@@ -155,6 +155,7 @@ impl Admin {
             source: source_text(own.source),
             plan: own.plan.as_ref().map(Name::to_string).unwrap_or_default(),
             granted: own.granted,
+            unspendable: crate::keys::ended_key(&state.registry, now, id).map(|(_, why)| why).unwrap_or_default(),
             prepaid: included.window().is_some() && own.included == own.granted && own.overage == 0,
             override_rule: override_rule.map(|rule| amount_text(&rule, AmountSource::Override)).unwrap_or_default(),
             override_until_ms: adjustment.and_then(|it| it.rule_until).filter(|end| now < *end).map(|end| end.0),

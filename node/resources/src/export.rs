@@ -69,6 +69,18 @@ pub fn export(registry: &Registry) -> String {
     unreadable + &sections.yaml()
 }
 
+/// A resource file with only this resource. `None` if it does not exist, or this release cannot read it.
+#[must_use]
+pub fn document_file(registry: &Registry, resource_kind: ResourceKind, name: &Name) -> Option<String> {
+    let resource = match resource_kind {
+        ResourceKind::Consumer => Resource::Consumer(registry.consumers.get(name)?.spec()),
+        ResourceKind::Document(kind) => resource_set::stored(kind, name, registry.document(kind, name)?).ok()?,
+    };
+    let mut sections = Sections::default();
+    sections.add(name, &resource);
+    Some(sections.yaml())
+}
+
 /// One resource as YAML, as it appears in a file.
 pub fn one(resource_kind: ResourceKind, name: &Name, resource: &Resource) -> String {
     let mut sections = Sections::default();

@@ -38,7 +38,7 @@ pub mod upgrade;
 pub mod webhook;
 
 pub use budget::{MemoryClaim, NO_MEMORY};
-pub use export::{document_json, export};
+pub use export::{document_file, document_json, export};
 pub use field::{field_reference, json_schema};
 pub use kind::consumer::is_consumer_field;
 pub use owner::{OwnerClaim, owner_of};

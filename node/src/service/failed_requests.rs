@@ -267,8 +267,11 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
         ..FailedRequest::default()
     };
     advice::add(&mut request, failure.limit.as_ref().map(|limit| limit.rule), || origin(failure, registry));
-    if failure.reason == Reason::UsedUp && failure.limit.as_ref().is_some_and(|limit| limit.is_prepaid) {
-        advice::add_spent_credit(&mut request);
+    if let Some(limit) = failure.limit.as_ref().filter(|_| failure.reason == Reason::UsedUp) {
+        advice::add_parts_of_quota(&mut request, limit.rule, limit.credit, limit.overage);
+        if limit.is_prepaid {
+            advice::add_spent_credit(&mut request);
+        }
     }
     cure::add(&mut request, failure.reason, failure.clue);
     if let Some(policy) = &failure.failed_forbid {

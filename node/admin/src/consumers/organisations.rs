@@ -1,5 +1,5 @@
 //! Keeps a new member from changing the plan or the billing day of its organisation. Names are often opaque, so their
-//! order must not decide what others have paid for.
+//! order must not decide what others have paid for. Also says which plan a member has through its organisation.
 
 use super::may_read;
 use crate::CallingOperator;
@@ -10,6 +10,7 @@ use machine::{
     resource::{Change, Kind},
 };
 use pki::problem::Problem;
+use proto::admin::OrganisationPlan;
 
 /// Rejects an edit with which a consumer enters an organisation and changes its terms. A member can change them.
 pub(super) fn check_entry(
@@ -60,6 +61,30 @@ pub(super) fn check_entry(
         }
     }
     Ok(())
+}
+
+/// The limits with plans in which a consumer shares a bucket, each with the plan of its organisation.
+pub(crate) fn organisation_plans(caller: &CallingOperator, registry: &Registry, name: &Name) -> Vec<OrganisationPlan> {
+    let mut found = Vec::new();
+    let Some(consumer) = registry.consumers.get(name) else { return found };
+    for (limit, plans) in &registry.limit_plans {
+        let (Some(attribute), Some(term)) = (plans.shared_attribute(), &plans.plan_attribute) else { continue };
+        let Some(organisation) = consumer.attributes.get(attribute) else { continue };
+        if plans.rules.is_empty() || !may_read(caller, registry, Kind::Limit, limit) {
+            continue;
+        }
+        let part = attribute_part(consumer, attribute);
+        // The first member by name that has a plan decides.
+        let deciding = registry.deciding_sharer(limit, (attribute, &part), Some(term));
+        let (plan, _) = terms(registry, (limit, plans), (attribute, &part));
+        found.push(OrganisationPlan {
+            limit: limit.to_string(),
+            organisation: organisation.clone(),
+            plan: plan.map(ToString::to_string).unwrap_or_default(),
+            is_decided_by_another: deciding.is_some_and(|it| it.name < *name && it.attributes.get(term).is_some()),
+        });
+    }
+    found
 }
 
 /// The listed plan and the billing day of an organisation.

@@ -5,7 +5,7 @@ use machine::{
     Name, Registry, State, Wall,
     adjustment::{AdjustmentAction, LimitAdjustment},
     allowance::BucketId,
-    key::{KeyId, KeyState},
+    key::{Key, KeyId, KeyState},
     plan::ConsumerPart,
 };
 use pki::problem::{PLACES_MAX, Problem};
@@ -21,16 +21,24 @@ pub(crate) fn check_grant(registry: &Registry, now: Wall, wanted: &LimitAdjustme
     };
     let BucketId { limit, subject } = &wanted.bucket;
     let earlier = order.as_ref().and_then(|order| registry.adjustments.get(limit, subject)?.receipt(order, now));
-    let key = registry.terms_of(limit).consumer_part.as_ref().and_then(|part| registry.keys.get(&part.key(subject)?));
-    let Some(key) = key.filter(|_| earlier.is_none()) else { return Ok(()) };
+    let Some((key, why)) = ended_key(registry, now, &wanted.bucket).filter(|_| earlier.is_none()) else {
+        return Ok(());
+    };
+    let message = format!("nothing was granted: {why}, so no request could spend it");
+    let hint = format!("grant it to a valid key: `quoratectl keys list --consumer {}`", key.consumer());
+    Err(Problem::refused("key_revoked", message).hint(hint))
+}
+
+/// The subject's key if it has ended, and a phrase that says how.
+pub(crate) fn ended_key<'r>(registry: &'r Registry, now: Wall, bucket: &BucketId) -> Option<(&'r Key, String)> {
+    let id = registry.terms_of(&bucket.limit).consumer_part.as_ref()?.key(&bucket.subject)?;
+    let key: &Key = registry.keys.get(&id)?;
     let ended = match key.state(now) {
-        KeyState::Active | KeyState::Rotating | KeyState::Paused => return Ok(()),
+        KeyState::Active | KeyState::Rotating | KeyState::Paused => return None,
         KeyState::Expired => "has expired",
         KeyState::Revoked => "is revoked",
     };
-    let message = format!("nothing was granted: the key {} {ended}, so no request could spend it", key.id);
-    let hint = format!("grant it to a valid key: `quoratectl keys list --consumer {}`", key.consumer());
-    Err(Problem::refused("key_revoked", message).hint(hint))
+    Some((key, format!("the key {id} {ended}")))
 }
 
 /// A notice for each balance that only this key could spend.

@@ -89,6 +89,7 @@ impl Listings {
                     plan,
                     role,
                     state,
+                    effective: false,
                 };
                 resource_query(object(&request.kind).unwrap(), &named("plan"), &request)
             }

@@ -213,6 +213,7 @@ pub(super) async fn form_and_list(
         page_size: 0,
         sort,
         descending,
+        effective: true,
     };
     let reply = read(visit.admin.lists(ReadAt::Here).resources(request)).await?;
     let page = reply.page.unwrap_or_default();

@@ -116,6 +116,10 @@ pub struct LimitRejection {
     pub is_overflow: bool,
     /// The caller's quota or rate.
     pub rule: Rule,
+    /// The part of a quota that is credit.
+    pub credit: u64,
+    /// The part of a quota that is overage.
+    pub overage: u64,
     /// Whether the caller has only what it bought.
     pub is_prepaid: bool,
     /// Whether the cluster counts the limit, and not each node.

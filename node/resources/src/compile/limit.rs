@@ -84,6 +84,8 @@ pub struct CallerAmount {
     /// The position of the caller's plan, if the limit lists it: see [`CompiledLimit::plan_name`].
     pub plan: Option<u16>,
     has_unlimited_overage: bool,
+    /// The part of a quota that is credit.
+    pub credit: u64,
     /// Whether the caller has only grants and credit, so that a new window brings it nothing.
     pub is_prepaid: bool,
     /// When the caller's window ends, if that was read from its bucket in the cluster. `rule` lacks its billing day.
@@ -112,6 +114,7 @@ impl CompiledLimit {
             source: AmountSource::Default,
             plan: None,
             has_unlimited_overage: false,
+            credit: 0,
             is_prepaid: self.rule.burst() == 0,
             window_end: None,
         }
@@ -160,6 +163,7 @@ impl CompiledLimit {
             // Only the cluster deducts credit. A node's bucket would get it again in every window.
             let credit = if self.scope == Scope::Cluster { adjustment.credit } else { 0 };
             amount.rule = amount.rule.plus(adjustment.granted_at(now).saturating_add(credit));
+            amount.credit = credit;
         }
         if overage.tokens() > 0 {
             (amount.rule, amount.has_unlimited_overage) = (amount.rule.plus(overage.tokens()), overage.is_unlimited());
@@ -198,6 +202,13 @@ impl CompiledLimit {
         // Tokens are dated in seconds. Within a second the larger plan wins, or a caller with two tokens would switch
         // plans with every request, and each switch is a log entry.
         Some(TokenPlan { id, issued: token.issued_at.unwrap_or(token.expires).plus_ms(rank) })
+    }
+
+    /// The part of a caller's quota that is overage.
+    pub fn overage(&self, amount: &CallerAmount) -> u64 {
+        let Some(plans) = &self.plans else { return 0 };
+        let listed = amount.plan.and_then(|place| plans.listed.get(usize::from(place)));
+        listed.map_or(plans.overage, |plan| plan.overage).tokens()
     }
 
     /// The name of the listed plan that a caller has.

@@ -64,6 +64,19 @@ pub(super) fn add(request: &mut FailedRequest, rule: Option<Rule>, origin: impl 
     }
 }
 
+/// Names the credit and the overage apart from the quota. `rule` is the sum of all three.
+pub(super) fn add_parts_of_quota(request: &mut FailedRequest, rule: Rule, credit: u64, overage: u64) {
+    let (Some(limit), Rule::Quota(mut quota)) = (&request.limit, rule) else { return };
+    let parts = [(credit, "credit"), (overage, "overage")].into_iter().filter(|(tokens, _)| *tokens > 0);
+    let parts = Vec::from_iter(parts.map(|(tokens, kind)| format!("{tokens} of {kind}"))).join(" and ");
+    if !parts.is_empty() {
+        quota.amount = quota.amount.saturating_sub(credit).saturating_sub(overage);
+        let amount = amount_text(&Rule::Quota(quota), AmountSource::Default);
+        request.cause =
+            format!("The quota {} ({amount}) is used up{}, as well as {parts}.", limit.name, for_subject(limit));
+    }
+}
+
 /// Replaces the words of a quota that is used up, if the caller has only its credit.
 pub(super) fn add_spent_credit(request: &mut FailedRequest) {
     let Some(limit) = request.limit.as_ref().filter(|it| it.grantable && it.refills_ms == 0 && !it.overflow) else {

@@ -100,13 +100,16 @@ pub(super) fn describe(
         subject::encode(&compiled.per, attempt.traits, &mut encoded);
         limit.has_overflowed(&encoded)
     };
+    let amount = attempt.amounts.at(place, compiled);
     Some(Box::new(LimitRejection {
         name: compiled.name.clone(),
         subject,
         is_by_address: compiled.per.iter().any(|per| matches!(per, Per::Ip)),
         is_overflow,
-        rule: attempt.amounts.at(place, compiled).rule,
-        is_prepaid: attempt.amounts.at(place, compiled).is_prepaid,
+        rule: amount.rule,
+        credit: amount.credit,
+        overage: compiled.overage(&amount),
+        is_prepaid: amount.is_prepaid,
         is_global,
         refills_us: retry_us.map(|retry_us| attempt.worker.shared.clock.boot_us().saturating_add(retry_us)),
     }))

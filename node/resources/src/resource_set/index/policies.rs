@@ -40,6 +40,15 @@ pub(super) struct AffectedRoutes {
 /// The name of a policy, and the index of one of its statements.
 type StatementPlace = (Name, usize);
 
+impl super::ResourceIndex {
+    /// The roles that can help a caller in this policy.
+    #[must_use]
+    pub fn granting_roles(&self, policy: &Name) -> BTreeSet<String> {
+        let statements = self.policies.readable.get(policy).into_iter().flat_map(|policy| &policy.statements);
+        statements.flat_map(|statement| &statement.reads.granting_roles).cloned().collect()
+    }
+}
+
 impl PolicyIndex {
     /// The statements for only this route, or else those for every route, each with the name of its policy.
     /// Teams are ignored, as in the planner's warnings about policies that are not indexed.
