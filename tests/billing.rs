@@ -7,6 +7,7 @@ mod records;
 mod restore;
 mod stops;
 mod stripe;
+mod unbilled;
 mod who_pays;
 
 use crate::dated::{DatedCluster, HOUR_MS};
@@ -26,8 +27,8 @@ const METERED: &str = "cost: { reserve: 100, settle: 'header:x-cost' }";
 /// Three times the 10 s within which nodes report, and records are written.
 const REPORTED_WITHIN: Duration = Duration::from_secs(30);
 
-/// A cluster with customers. Each limit has a route of its name. The upstream returns the request's `x-cost`, after the
-/// milliseconds in its `x-wait`.
+/// A cluster with customers. Each limit has a route of its name. The upstream returns the request's `x-cost`, with the
+/// status in its `x-status`, after the milliseconds in its `x-wait`.
 struct Shop {
     dated: DatedCluster,
     upstream: Upstream,
@@ -39,7 +40,9 @@ impl Shop {
         let upstream = Upstream::with(|seen| {
             let header = |name| seen.headers.get(name).map(|value| value.to_str().unwrap().to_owned());
             let after = Duration::from_millis(header("x-wait").map_or(0, |ms| ms.parse().unwrap()));
-            Reply { headers: Vec::from_iter(header("x-cost").map(|cost| ("x-cost", cost))), after, ..Reply::default() }
+            let status = header("x-status").map_or(200, |status| status.parse().unwrap());
+            let headers = Vec::from_iter(header("x-cost").map(|cost| ("x-cost", cost)));
+            Reply { status, headers, after, ..Reply::default() }
         });
         let dated = DatedCluster::start(nodes);
         dated.ctl().apply(&format!("upstreams: {{ up: {{ targets: ['{}'] }} }}", upstream.url()));

@@ -9,6 +9,9 @@ defaults.isolated_max: node/gateway/tests/gateway/isolated.rs streams_that_opt_o
 limit.when_unavailable: node/gateway/tests/gateway/limits.rs without_the_cluster_a_limit_is_unavailable_and_not_ignored
 route.log: tests/cluster/required_log.rs every_request_at_a_required_upstream_has_a_line_through_kills_and_a_full_disk
 
+# What is billed.
+limit.unbilled_statuses: tests/billing/unbilled.rs a_quota_bills_the_requests_whose_status_it_does_not_list
+
 # Requests that last, or many at once.
 route.on_revoke: node/gateway/tests/gateway/revoked.rs a_revoked_key_has_nothing_in_flight_once_that_is_enforced
 defaults.on_revoke: node/gateway/tests/gateway/revoked.rs a_revoked_key_has_nothing_in_flight_once_that_is_enforced

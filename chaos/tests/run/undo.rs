@@ -208,7 +208,7 @@ fn applies(shop: &mut Shop) {
 fn limit_edits() -> Vec<Value> {
     let of_quota = json!({
         "quota": "1/month", "per": "key", "scope": "node", "unit": "cents", "mode": "shadow", "overage": 5,
-        "when_unavailable": "local", "plan_by": "tier",
+        "when_unavailable": "local", "plan_by": "tier", "unbilled_statuses": ["5xx"],
         "plans": { "top": "unlimited" }, "window_start": "day", "notify_at": ["50%"], "keep_windows": 0,
     });
     let edited = of_quota.as_object().into_iter().flatten().map(|(field, value)| {

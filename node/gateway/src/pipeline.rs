@@ -73,13 +73,15 @@ pub(crate) async fn handle(
     context.record.stop_timing(&context.connection.worker, context.upload.as_deref());
     let mut response = match passed {
         Ok(response) => {
+            if response.status().as_u16() >= 400 {
+                response::note_error(&mut context, &response);
+            }
             context.record.settle_quotas(&context.connection.worker, None);
-            response::count_failure(&context, &response);
             response
         }
         Err(mut rejection) => {
             if context.record.was_sent {
-                rejection = rejection.after_forwarding(&context.facts.method);
+                rejection = response::after_forwarding(&mut context, rejection);
             } else if rejection.reason == Reason::MethodParameter {
                 context.record.withhold_admission(Stage::Authorize);
             }

@@ -15,6 +15,7 @@ pub use crate::{
             LimitDocument, LimitMode, Per, Scope, WhenUnavailable,
             overage::Overage,
             plans::{PlanBy, PlanSettings, amount_text},
+            unbilled::UnbilledStatus,
         },
         listener::{LISTENERS_MAX, ListenerDocument, ListenerHost, ListenerList, ListenerName},
         suspension::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions, UnusualCallers},

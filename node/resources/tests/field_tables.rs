@@ -179,11 +179,31 @@ fn newer_fields_need_their_feature_level() {
         (Kind::Upstream, json!({ "subject_alt_names": ["*.a.test"] }), Feature::AnyHostPatterns.level()),
         (Kind::Route, json!({ "cors": { "origins": ["https://*"] } }), Feature::AnyHostPatterns.level()),
         (Kind::Route, json!({ "cors": { "origins": ["https://*.a.test"] } }), 0),
+        (Kind::Limit, json!({ "unbilled_statuses": ["5xx"] }), Feature::UnbilledStatuses.level()),
         (Kind::Issuer, json!({ "allowed_roles": ["a"] }), Feature::AllowedRoles.level()),
         (Kind::Issuer, json!({ "audiences": ["allowed_roles"] }), 0),
         (Kind::Route, json!({ "attributes": { "allowed_roles": "a" } }), 0),
         (Kind::Schema, json!({ "allowed_roles": 1 }), 0),
     ] {
         assert_eq!(resources::fields_level(kind, document.to_string().as_bytes()), level, "{document}");
+    }
+}
+
+#[test]
+fn only_a_quota_of_the_cluster_leaves_errors_unbilled() {
+    let limit = |fields: &str| format!("limits: {{ l: {{ per: key, {fields} }} }}");
+    let text = limit("quota: 9/day, mode: shadow, unbilled_statuses: [429, 5xx, 429]");
+    let stored = resources::parse("f", &text).unwrap().resources.values().next().unwrap().json();
+    assert!(stored.contains(r#""unbilled_statuses":["5xx",429]"#), "{stored}");
+    for (fields, expected) in [
+        ("rate: 9/s, unbilled_statuses: [5xx]", "applies only to a quota"),
+        ("in_flight: 9, unbilled_statuses: [5xx]", "applies only to a quota"),
+        ("quota: 9/day, scope: node, unbilled_statuses: [5xx]", "does not apply with scope: node"),
+        ("quota: 9/day, unbilled_statuses: [200]", "must be from 400 to 599"),
+        ("quota: 9/day, unbilled_statuses: [2xx]", "must be 4xx, 5xx, or a number"),
+        ("quota: 9/day, unbilled_statuses: 5xx", "must be a list"),
+    ] {
+        let errors = messages(&limit(fields));
+        assert!(matches!(errors.as_slice(), [only] if only.contains(expected)), "{fields}: {errors:?}");
     }
 }

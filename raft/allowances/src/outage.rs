@@ -3,7 +3,7 @@
 //! tokens. The node's own task writes the ledger to disk and books its use.
 
 use crate::{Clock, Lease, Slot};
-use machine::{State, Wall, member::NodeId};
+use machine::{Name, State, Wall, member::NodeId};
 use session::local_use::OutageTokens;
 pub use session::local_use::{LocalBooking, LocalDenial, LocalLedger, SavedLocalUse};
 use std::{
@@ -200,6 +200,12 @@ impl OutageState {
 }
 
 impl LocalReservation {
+    /// Whether the tokens were taken from this limit.
+    #[must_use]
+    pub fn is_of(&self, limit: &Name) -> bool {
+        self.tokens.as_ref().is_some_and(|tokens| tokens.bucket().limit == *limit)
+    }
+
     /// What is left of the node's part of the limit.
     #[must_use]
     pub fn left(&self) -> u64 {

@@ -273,6 +273,7 @@ features! {
     AnyHostPatterns: 28, "The origin `https://*` in [`cors`](fields.md#cors), and wildcards in `subject_alt_names`";
     AllowedRoles: 28, "An issuer's [`allowed_roles`](tokens.md#roles-of-several-issuers)";
     KeyEdits: 28, "[Pausing a key](keys.md#pausing-a-key), and changing its [name or scopes](keys.md#name-and-scopes)";
+    UnbilledStatuses: 28, "A quota's [`unbilled_statuses`](billing.md#unbilled-failures)";
 }
 
 impl Feature {

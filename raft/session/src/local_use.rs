@@ -83,6 +83,14 @@ pub struct OutageTokens {
     pub left: u64,
 }
 
+impl OutageTokens {
+    /// The bucket that they were taken from.
+    #[must_use]
+    pub const fn bucket(&self) -> &BucketId {
+        &self.bucket
+    }
+}
+
 /// Why a request gets no local tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LocalDenial {

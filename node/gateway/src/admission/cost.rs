@@ -16,7 +16,7 @@ use crate::{
         cache::CacheUse,
         limit::{
             costs::{CostKnown, LimitCost, RouteCosts},
-            kept::RouteLimits,
+            kept::{RouteLimits, WorkerLimit},
         },
         worker::Worker,
     },
@@ -295,6 +295,17 @@ impl MeteredCall {
         }
     }
 
+    /// Makes the call free under one quota, whatever cost its response reports.
+    pub(crate) fn leave_unbilled(&mut self, quota: &WorkerLimit, worker: &Worker, now_us: u64) {
+        for cost in &mut self.costs {
+            if let Some(held) = cost.held.take_if(|held| held.is_of(quota.name())) {
+                held.settle(0, worker, now_us);
+                cost.used = Some(0);
+                quota.cost_meter().count(cost.tokens, 0);
+            }
+        }
+    }
+
     /// Whether a cost depends on the body or the trailers of the response, which has begun.
     pub(crate) const fn follows_answer(&self) -> bool {
         self.answer.is_some()
@@ -414,8 +425,7 @@ impl SeenResponse {
         if let Some(scanner) = &mut self.scanner {
             scanner.finish();
         }
-        for (limit, cost) in route.costs.iter().zip(costs).filter(|(limit, _)| matches!(limit.known, CostKnown::AtEnd))
-        {
+        for (limit, cost) in route.costs.iter().zip(costs).filter(|(_, cost)| cost.used.is_none()) {
             if let (Some(_), Some(model), Some(scanner)) = (limit.told.preset, model, &self.scanner) {
                 cost.used = Some(model.used(limit, cost, self.status, scanner));
                 cost.is_estimate = !model.is_measured(self.status, scanner);

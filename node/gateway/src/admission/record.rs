@@ -58,6 +58,8 @@ pub(crate) struct AccessRecord {
     pub(crate) upstream: Option<Arc<str>>,
     /// Whether any part of the request may have been sent to the route's upstream.
     pub(crate) was_sent: bool,
+    /// Whether forwarding has failed under a timeout that the caller's own deadline had shortened.
+    pub(crate) had_own_deadline: bool,
     /// The response status, or 0 until there is a response.
     pub(crate) status: u16,
     /// The status with which the upstream ended a gRPC call, or 0.
@@ -140,6 +142,7 @@ impl AccessRecord {
             key_end: None,
             upstream: None,
             was_sent: false,
+            had_own_deadline: false,
             status: 0,
             grpc_status: 0,
             problem: None,
@@ -267,6 +270,21 @@ impl AccessRecord {
     /// Whether the gateway admitted the request.
     pub(crate) fn is_admitted(&self) -> bool {
         self.decision == RequestDecision::Admitted
+    }
+
+    /// Returns the request's tokens to the quotas that list the status of its response in `unbilled_statuses`.
+    #[cold]
+    pub(crate) fn leave_unbilled(&mut self, worker: &Worker, status: u16) {
+        let Some(limits) = self.snapshot.plan.selected_limits(self.route, self.selected_limits) else { return };
+        for limit in limits.enforced.iter().chain(&limits.shadow) {
+            if limit.node.compiled.unbilled_statuses.iter().any(|listed| listed.covers(status)) {
+                let now_us = worker.shared.clock.boot_us();
+                self.limited.quotas.leave_unbilled(limit.name(), now_us);
+                if let Some(call) = &mut self.call {
+                    call.leave_unbilled(limit, worker, now_us);
+                }
+            }
+        }
     }
 
     /// Makes the charges of quotas final, once the request has a response or the gateway's `rejection`.

@@ -102,6 +102,7 @@ pub(crate) fn of_upstream(
     let mut answer = match answered {
         Ok(answer) => answer,
         Err(rejection) => {
+            context.record.had_own_deadline = is_timeout_shortened;
             let mut replaced = fetch.and_then(|fetch| fetch.failed(context, &rejection)).ok_or(rejection)?;
             routed.map_urls(context, replaced.headers_mut());
             context.guard = routed.access.guard.take();
@@ -224,15 +225,35 @@ pub(crate) fn passed(
     response
 }
 
-/// Counts a client error from the upstream or the cache for the suspension rules. A request has one such response,
-/// however many attempts it took.
-#[inline]
-pub(crate) fn count_failure(context: &RequestContext, response: &Response<ResponseBody>) {
+/// Notes an error response that is no rejection. A quota may leave it unbilled, and a client error from the upstream or
+/// the cache counts for the suspension rules. A request has one such response, however many attempts it took.
+#[cold]
+pub(crate) fn note_error(context: &mut RequestContext, response: &Response<ResponseBody>) {
+    // The refusal of an authorization service stays billed, because limits protect that service.
+    if context.record.is_admitted() {
+        context.record.leave_unbilled(&context.connection.worker, response.status().as_u16());
+    }
     if response.status().is_client_error()
         && matches!(response.body().content.origin, ResponseOrigin::Upstream | ResponseOrigin::Cache)
     {
         suspension::count_status(&context.connection.worker, &context.facts, &context.record, response.status());
     }
+}
+
+/// The rejection of a request that the upstream may have received. A quota may leave it unbilled if the upstream has
+/// failed. A caller can choose a deadline that no upstream meets, so that timeout is always billed.
+#[cold]
+pub(crate) fn after_forwarding(context: &mut RequestContext, rejection: Rejection) -> Rejection {
+    let has_upstream_failed = match rejection.problem {
+        ProblemType::UpstreamUnavailable { .. } => true,
+        ProblemType::UpstreamTimeout => !context.record.had_own_deadline,
+        _ => false,
+    };
+    let rejection = rejection.after_forwarding(&context.facts.method);
+    if has_upstream_failed {
+        context.record.leave_unbilled(&context.connection.worker, rejection.problem.status().as_u16());
+    }
+    rejection
 }
 
 /// Builds the response to a request that was rejected or could not be forwarded.

@@ -61,6 +61,7 @@ const DIMENSIONS: &[(&str, usize, &str)] = &[
     ("consumer: attributes", 30, "{consumers: {c: {<<a#: b,>>}}}"),
     ("limit.per", 8, "{limits: {l: {rate: 9/s, max_subjects: 9, per: [<<'header:a#',>>]}}}"),
     ("limit.exempt_networks", 200, "{limits: {x: {rate: 9/s, per: key, exempt_networks: [<<'10.0.0.0/8',>>]}}}"),
+    ("limit.unbilled_statuses", 10, "{limits: {ub: {quota: 9/day, per: key, unbilled_statuses: [<<^,>>]}}}"),
     ("limit.plans", 30, "{limits: {n: {rate: 9/s, per: consumer, plans: {<<a#: unlimited,>>}}}}"),
     ("limit.notify_at", 4, "{limits: {q: {quota: 900/day, per: consumer, notify_at: [<<1#%,>>]}}}"),
     ("issuer.allowed_roles", 16, "{issuers: {i: {issuer: 'https://i', audiences: [a], allowed_roles: [<<a#,>>]}}}"),

@@ -2,7 +2,9 @@
 
 use super::{Compiled, Read};
 use crate::{
-    document::{LimitDocument, LimitMode, Overage, Per, Resource, Route, Scope, WhenUnavailable, amount_text},
+    document::{
+        LimitDocument, LimitMode, Overage, Per, Resource, Route, Scope, UnbilledStatus, WhenUnavailable, amount_text,
+    },
     kind::limit::{in_flight, plans::UNLIMITED},
     resource_set,
 };
@@ -41,6 +43,8 @@ pub struct CompiledLimit {
     pub exempt_networks: Vec<IpNet>,
     /// How long a rate may delay a request instead of rejecting it.
     pub delay_max: Option<Duration>,
+    /// The statuses whose requests return to a quota.
+    pub unbilled_statuses: Vec<UnbilledStatus>,
     /// The unit that is counted, or `None` for requests.
     pub unit: Option<Name>,
     /// Whether a node admits its part of the limit while it cannot reach the cluster.
@@ -245,6 +249,7 @@ impl CompiledLimit {
             subjects_max: limit.max_subjects,
             exempt_networks: limit.exempt_networks,
             delay_max: limit.delay_max.map(Span::duration),
+            unbilled_statuses: limit.unbilled_statuses,
             unit: if limit.rule.is_in_flight() { Name::new(in_flight::UNIT).ok() } else { limit.unit },
             admits_locally: limit.when_unavailable == WhenUnavailable::Local,
         }

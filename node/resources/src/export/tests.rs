@@ -425,6 +425,7 @@ fn limit() -> impl Strategy<Value = LimitDocument> {
                 max_subjects: if needed { Some(most.unwrap_or(1)) } else { most.filter(|_| unbounded) },
                 exempt_networks: Vec::new(),
                 delay_max: None,
+                unbilled_statuses: Vec::new(),
                 unit: bits[0].then(|| Name::new("tokens").unwrap()),
                 when_unavailable: if needed { WhenUnavailable::Local } else { WhenUnavailable::Deny },
                 plans: crate::document::PlanSettings::default(),

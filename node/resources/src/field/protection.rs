@@ -71,7 +71,7 @@ classify! {
     consumer { protecting: roles certificates; }
     limit {
         protecting: rate burst quota in_flight overage per scope mode max_subjects when_unavailable plans plan_by
-            exempt_networks;
+            exempt_networks unbilled_statuses;
         other: delay_max unit window_start notify_at keep_windows;
     }
     plan { protecting: rate burst quota in_flight overage; }

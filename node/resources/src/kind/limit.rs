@@ -4,6 +4,7 @@ pub(crate) mod in_flight;
 mod leniency;
 pub(crate) mod overage;
 pub(crate) mod plans;
+pub(crate) mod unbilled;
 
 use crate::{
     document::RequestVariable,
@@ -26,6 +27,7 @@ use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::fmt;
 use tokens::ClaimPath;
+use unbilled::UnbilledStatus;
 use units::Span;
 
 /// Maximum parts in a subject. More would be unreadable.
@@ -99,6 +101,7 @@ pub(crate) const LIMIT: FieldTable = FieldTable::new(
         ),
         leniency::EXEMPT_NETWORKS,
         leniency::DELAY_MAX,
+        unbilled::STATUSES,
         FieldSpec::new(
             "unit",
             Is::Name,
@@ -156,6 +159,8 @@ pub struct LimitDocument {
     pub exempt_networks: Vec<IpNet>,
     /// How long a rate may delay a request instead of rejecting it.
     pub delay_max: Option<Span>,
+    /// The statuses whose requests return to a quota.
+    pub unbilled_statuses: Vec<UnbilledStatus>,
     /// The unit that is counted, such as `tokens`. `None` means requests.
     pub unit: Option<Name>,
     /// What a node does when it cannot get tokens from the cluster.
@@ -252,6 +257,9 @@ impl Serialize for LimitDocument {
         }
         if let Some(delay_max) = &self.delay_max {
             map.serialize_entry("delay_max", delay_max)?;
+        }
+        if !self.unbilled_statuses.is_empty() {
+            map.serialize_entry("unbilled_statuses", &FlowSeq(&self.unbilled_statuses))?;
         }
         if let Some(unit) = &self.unit {
             map.serialize_entry("unit", unit)?;
@@ -363,6 +371,7 @@ impl DocumentReader<'_> {
         });
         let exempt_networks = self.exempt_networks(&fields, path, rule);
         let delay_max = self.delay_max(&fields, path, rule, mode);
+        let unbilled_statuses = self.unbilled_statuses(&fields, path, rule, scope);
         let unit = self.field(&fields, path, "unit", Self::name);
         let when_unavailable = self.field(&fields, path, "when_unavailable", |reader, node, path| {
             if scope == Some(Scope::Node) {
@@ -385,6 +394,7 @@ impl DocumentReader<'_> {
             max_subjects,
             exempt_networks,
             delay_max,
+            unbilled_statuses,
             unit,
             when_unavailable,
             plans,

@@ -146,6 +146,12 @@ impl Reservation {
         }
     }
 
+    /// Whether the tokens were taken from this limit.
+    #[must_use]
+    pub fn is_of(&self, limit: &machine::Name) -> bool {
+        self.slot().is_some_and(|slot| slot.id().limit == *limit)
+    }
+
     /// The slot of the tokens' bucket. `None` if the node's tokens no longer exist. A worker must drop it before the
     /// reservation, because a slot to which neither refers can become a row.
     #[must_use]

@@ -19,7 +19,7 @@ use crate::{
 };
 use access::problem::{ProblemType, Rejection};
 use allowances::{Reservation, Reservations, TokenResult, outage::LocalReservation};
-use machine::limit::Rule;
+use machine::{Name, limit::Rule};
 use reasons::Reason;
 use resources::subject::{self, SubjectInputs};
 use smallvec::SmallVec;
@@ -44,6 +44,16 @@ pub(crate) struct NodeReservation {
 }
 
 impl HeldCost {
+    /// Whether this is a reservation against that limit.
+    pub(crate) fn is_of(&self, limit: &Name) -> bool {
+        match self {
+            Self::Cluster(reservation) => reservation.is_of(limit),
+            Self::Local(reservation) => reservation.is_of(limit),
+            Self::Uncovered(uncovered) => uncovered.limit.name() == limit,
+            Self::Node(reservation) => reservation.limit.name() == limit,
+        }
+    }
+
     /// Settles the reservation with the actual `cost` of a call that ended before `now_us`.
     #[inline]
     pub(crate) fn settle(self, cost: u64, worker: &Worker, now_us: u64) {

@@ -1,5 +1,6 @@
 //! What a request owes to the cluster's quotas. Its tokens stay reserved until its response begins, because a request
-//! that the gateway itself fails before anything is sent upstream is free. Rates are charged at once, whatever follows.
+//! that the gateway itself fails before anything is sent upstream is free, and so is one with a status in the quota's
+//! `unbilled_statuses`. Rates are charged at once, whatever follows.
 //!
 //! On a route with `log: required`, rates and node limits stay reserved too, but only until its line is on disk:
 //! see [`HeldRates`].
@@ -10,6 +11,7 @@ use crate::state::{
     worker::Worker,
 };
 use allowances::Reservation;
+use machine::Name;
 use resources::subject;
 use smallvec::SmallVec;
 
@@ -61,6 +63,15 @@ impl QuotaCharges {
             (charges, **others) = others.drain(..).partition(|charge| charge.is_rate);
         }
         HeldRates { charges, worker }
+    }
+
+    /// Makes the request free under one quota. `now_us` is any earlier reading of the boot clock.
+    pub(crate) fn leave_unbilled(&mut self, quota: &Name, now_us: u64) {
+        if let Some(reservation) = self.first.take_if(|reservation| reservation.is_of(quota)) {
+            reservation.settle(0, now_us);
+        }
+        let others = self.others.iter_mut().flat_map(|others| others.iter_mut());
+        others.filter(|charge| charge.held.is_of(quota)).for_each(|charge| charge.tokens = 0);
     }
 
     /// Makes the charges final, or returns their tokens. `now_us` is any earlier reading of the boot clock.

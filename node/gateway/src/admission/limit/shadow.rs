@@ -34,7 +34,7 @@ pub(super) struct ShadowCharge<'a> {
 
 /// A charge for which the node held no tokens.
 pub(crate) struct UncoveredCost {
-    limit: Arc<WorkerLimit>,
+    pub(super) limit: Arc<WorkerLimit>,
     slot: Arc<Slot>,
     /// When the request was admitted.
     at: Wall,

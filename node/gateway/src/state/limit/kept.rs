@@ -404,6 +404,7 @@ mod tests {
             subjects_max: None,
             exempt_networks: Vec::new(),
             delay_max: None,
+            unbilled_statuses: Vec::new(),
             unit: None,
             admits_locally: false,
             plans: None,
