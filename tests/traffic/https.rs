@@ -141,7 +141,12 @@ fn a_replaced_client_ca_takes_effect_without_a_signal() {
         ("QUORATE_GATEWAY_TLS_CERTIFICATES", &format!("{}:{}", path("chain.pem").display(), path("key.pem").display())),
         ("QUORATE_GATEWAY_TLS_CLIENT_CA", &path("ca.pem").display().to_string()),
     ];
-    let _cluster = Cluster::start_with(1, &settings);
+    let cluster = Cluster::start_with(1, &settings);
+    assert!(Client::new(&address).tls(&path("chain.pem")).try_send(get("/")).is_err());
+    for (url, needs_certificate) in [("https://localhost/", true), ("http://localhost/", false), ("/", false)] {
+        let explained = cluster.ctl().run(["explain", "GET", url]).to_string();
+        assert_eq!(explained.contains("HTTPS port requires a client certificate"), needs_certificate, "{explained}");
+    }
     let [before, after] =
         ["old", "new"].map(|name| Client::new(&address).tls_with_certificate(&path("chain.pem"), &path(name)));
     assert!(before.try_send(get("/")).is_ok() && after.try_send(get("/")).is_err());

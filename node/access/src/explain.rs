@@ -261,16 +261,18 @@ fn explained(
 }
 
 impl Explanation {
-    /// The explanation of the same request on a listener that requires a client certificate, if it has none.
+    /// The explanation of the same request on a port that requires a client certificate, if it has none. Without
+    /// a listener, that is the node's HTTPS port.
     #[must_use]
-    pub fn without_handshake(self, listener: &Name) -> Self {
+    pub fn without_handshake(self, listener: Option<&Name>) -> Self {
         if self.basis == ExplanationBasis::NoRequest {
             return self;
         }
+        let port = listener.map_or("the node's HTTPS port".to_owned(), |name| format!("the listener {name}"));
         Self {
             basis: ExplanationBasis::NoDecision,
             stage: Stage::Identify.name(),
-            reason: format!("the TLS handshake fails: the listener {listener} requires a client certificate"),
+            reason: format!("the TLS handshake fails: {port} requires a client certificate"),
             route: self.route,
             credential_headers: self.credential_headers,
             ..Self::default()

@@ -71,12 +71,10 @@ impl Admin {
                     HypotheticalRequest { credential, certificate: certificate.as_ref(), method, url, client };
                 let explained =
                     explain_with(&compiled, registry, now, &imagined, &request.headers, (team, tool, listener));
-                Ok::<_, Problem>(
-                    match arrival.filter(|(_, document)| certificate.is_none() && needs_certificate(&*node, document)) {
-                        Some((name, _)) => explained.without_handshake(name),
-                        None => explained,
-                    },
-                )
+                if certificate.is_none() && needs_certificate(&*node, arrival.map(|(_, document)| document), url) {
+                    return Ok(explained.without_handshake(arrival.map(|(name, _)| name)));
+                }
+                Ok::<_, Problem>(explained)
             };
             let real = explain(latest.compiled(&view.registry), &view.registry, None);
             let Some(team) = &team else {
@@ -123,9 +121,11 @@ fn shown_certificate(
     })
 }
 
-/// Whether the handshake on a listener fails for a client without a certificate.
-fn needs_certificate(node: &dyn HealthSource, listener: &ListenerDocument) -> bool {
-    listener.client_ca.is_some() || (listener.tls && matches!(node.identify_client(None, &[]), Some(Err(_))))
+/// Whether the handshake fails for a client without a certificate. Without a listener, it uses the node's own ports.
+fn needs_certificate(node: &dyn HealthSource, listener: Option<&ListenerDocument>, url: &str) -> bool {
+    let has_tls = listener.map_or_else(|| node.serves_with_tls(url), |listener| listener.tls);
+    let own_ca = listener.and_then(|listener| listener.client_ca.as_deref());
+    own_ca.is_some() || (has_tls && matches!(node.identify_client(None, &[]), Some(Err(_))))
 }
 
 /// The error for a URL that a team may not ask about. It is the same whether or not another route serves the URL.

@@ -37,6 +37,8 @@ pub trait HealthSource: Send + Sync + 'static {
     fn own_outcomes(&self, routes: Vec<String>, watched_revision: u64) -> BoxFuture<'static, NodeOutcomes>;
     /// Stops blaming rejections on this revision.
     fn end_own_harm(&self, revision: u64) -> BoxFuture<'static, ()>;
+    /// Whether a request for this URL or path arrives on the HTTPS port of this node's settings.
+    fn serves_with_tls(&self, url: &str) -> bool;
     /// The identity of a client with this chain, or why its handshake fails. `own_ca` is the `client_ca` of
     /// its listener. `None` if no CA applies, or if the chain is empty and may be. May block.
     fn identify_client(

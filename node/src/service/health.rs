@@ -283,6 +283,12 @@ impl HealthSource for LocalGateway {
         })
     }
 
+    fn serves_with_tls(&self, url: &str) -> bool {
+        let Some(ports) = self.running().map(GatewayHandle::addresses) else { return false };
+        let uri = url.parse::<http::Uri>().unwrap_or_default();
+        ports.tls.is_some() && uri.scheme_str().map_or(ports.plain.is_none(), |scheme| scheme == "https")
+    }
+
     fn identify_client(
         &self,
         own_ca: Option<&str>,

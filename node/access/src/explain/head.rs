@@ -43,8 +43,8 @@ pub(super) fn written(request: &HypotheticalRequest<'_>, headers: &[String]) -> 
     Ok(parts)
 }
 
-/// The listener on which a request arrives: the named one, or else the one whose port the URL has. `None` stands for the
-/// ports of a node's settings.
+/// The listener on which a request arrives: the named one, or else the one whose port the URL has or implies. `None`
+/// stands for the ports of a node's settings.
 ///
 /// # Errors
 /// No listener has this name.
@@ -55,8 +55,12 @@ pub fn listener_of<'c>(
 ) -> Result<Option<(&'c Name, &'c ListenerDocument)>, String> {
     let mut listeners = compiled.listeners.iter().map(|(name, document)| (name, document));
     let Some(name) = name else {
-        let port = url.parse::<Uri>().ok().and_then(|uri| uri.port_u16());
-        return Ok(listeners.find(|(_, document)| Some(document.port) == port));
+        let uri = url.parse::<Uri>().unwrap_or_default();
+        return Ok(listeners.find(|(_, document)| match uri.port_u16() {
+            Some(port) => document.port == port,
+            None if document.tls => document.port == 443 && uri.scheme_str() == Some("https"),
+            None => document.port == 80 && uri.scheme_str() == Some("http"),
+        }));
     };
     let unknown = || format!("there is no listener {name:?}: `quoratectl listeners list` lists them");
     match ListenerName::new(Name::new(name).map_err(|_| unknown())?).document() {
@@ -87,4 +91,29 @@ pub(super) fn preflight_route<'c>(compiled: &'c Compiled, request: &AccessReques
     let announced = AccessRequest { method: &method, ..*request };
     let RouteMatch::Route(index) = announced.announced_route(compiled, origin) else { return None };
     compiled.routes.get(index).filter(|route| route.cors.is_some()).map(|route| &route.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::{Registry, Tick};
+
+    #[test]
+    fn a_scheme_implies_the_port_of_a_listener_that_speaks_it() {
+        for (listeners, url, expected) in [
+            ("{ a: { port: 80 }, b: { port: 443, tls: true } }", "http://x.test/", Some("a")),
+            ("{ a: { port: 80 }, b: { port: 443, tls: true } }", "https://x.test/", Some("b")),
+            ("{ a: { port: 80 }, b: { port: 443, tls: true } }", "https://x.test:8443/", None),
+            ("{ a: { port: 80 } }", "/", None),
+            ("{ a: { port: 443 } }", "https://x.test/", None),
+        ] {
+            let file = resources::parse("f", &format!("listeners: {listeners}")).unwrap();
+            let empty = Registry { feature_level: machine::FEATURE_LEVEL_MAX, ..Registry::default() };
+            let plan = resources::plan(&empty, &file, false).unwrap();
+            let compiled = Compiled::new(&empty.preview(&plan.changes, Tick(0)).unwrap(), &Compiled::default());
+            let found = |name| listener_of(&compiled, name, url).unwrap().map(|(name, _)| name.to_string());
+            assert_eq!(found(None).as_deref(), expected, "{url} on {listeners}");
+            assert_eq!(found(Some("default")), None);
+        }
+    }
 }
