@@ -332,7 +332,7 @@ pub struct RevokeTokens {
     #[arg(long)]
     pub subject: Option<String>,
     /// Revoke tokens issued before this time, or more than this duration ago. 0s means now. A future time needs --yes.
-    #[arg(long, value_parser = moment::parse_since, value_name = "DURATION|TIME")]
+    #[arg(long, value_parser = moment::parse_cutoff, value_name = "DURATION|TIME")]
     pub issued_before: Option<u64>,
     /// Expiry of the token given by --jti, if known. The revocation is discarded after that time.
     #[arg(long, requires = "jti", value_parser = moment::parse_expiry, value_name = "DURATION|TIME")]

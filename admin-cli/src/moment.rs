@@ -3,6 +3,7 @@
 
 use crate::duration;
 use jiff::Timestamp;
+use units::time;
 
 /// The local wall clock, in milliseconds since the Unix epoch.
 pub fn now_ms() -> u64 {
@@ -23,20 +24,22 @@ pub fn text_or(ms: u64, never: &str) -> String {
     text(ms).unwrap_or_else(|| never.to_owned())
 }
 
-/// Parses an RFC 3339 time, which must include an offset.
+/// Parses a time, which must include its date and its zone.
 pub fn parse(text: &str) -> Result<u64, String> {
-    let timestamp: Timestamp =
-        text.trim().parse().map_err(|_| format!("`{text}` is not a time; write one like 2026-01-31T12:00:00Z"))?;
-    u64::try_from(timestamp.as_millisecond()).map_err(|_| format!("`{text}` is before 1970"))
+    time::exact(text).map_err(|advice| format!("`{text}` is not a time; {advice}"))
 }
 
-/// Parses a past time: RFC 3339, or a duration before now.
+/// Parses the past time of a search, or a duration before now.
 pub fn parse_since(text: &str) -> Result<u64, String> {
-    match duration::parse(text) {
-        Ok(ago) => Ok(now_ms().saturating_sub(duration::millis(ago))),
-        Err(_) => parse(text)
-            .map_err(|_| format!("`{text}` is neither a duration like 2h nor a time like 2026-01-31T12:00:00Z")),
+    time::past(text, now_ms())
+}
+
+/// Like `parse_since`, for a change. A time needs its date and its zone, because a wrong guess would go unnoticed.
+pub fn parse_cutoff(text: &str) -> Result<u64, String> {
+    if duration::parse(text).is_ok() {
+        return parse_since(text);
     }
+    parse(text).map_err(|_| format!("`{text}` is neither a duration like 2h nor a time like 2026-01-31T12:00:00Z"))
 }
 
 /// Parses a future time: RFC 3339, or a duration from now. Returns 0 for `never` or an empty string.
@@ -75,5 +78,13 @@ mod tests {
         assert!(parse_since("1h").is_ok_and(|ms| ms > 1_700_000_000_000));
         assert_eq!(parse_since("2023-11-14T22:13:20Z"), Ok(1_700_000_000_000));
         assert!(parse_since("soon").is_err());
+        assert_eq!(parse_since("2023-11-14 22:13:20"), Ok(1_700_000_000_000));
+    }
+
+    #[test]
+    fn a_cutoff_needs_its_zone() {
+        assert_eq!(parse_cutoff("2023-11-14 22:13:20 UTC"), Ok(1_700_000_000_000));
+        assert!(parse_cutoff("0s").is_ok());
+        assert!(parse_cutoff("2023-11-14 22:13:20").is_err());
     }
 }

@@ -35,7 +35,10 @@ pub async fn run(session: &Session, verb: RequestsVerb) -> Result<CommandOutput,
             // People get the summary below the list, where it stays in view. Scripts get only what they ask for.
             let is_read = session.printer.format() == Format::Table && io::stdout().is_terminal();
             let summarize = summary || (is_read && !slow);
-            let (since_ms, until_ms, status) = (since.unwrap_or(0), until.unwrap_or(0), status.join(","));
+            let since_ms = since.unwrap_or(0);
+            let until = until.map(|text| units::time::end(&text, since_ms, moment::now_ms())).transpose();
+            let until_ms = until.map_err(|advice| Failure::usage("--until is not a time", advice))?.unwrap_or(0);
+            let status = status.join(",");
             let request = ListFailuresRequest { route, consumer, limit, slow, status, summarize, since_ms, until_ms };
             let (reply, notice) = search(session, async |channel| client(channel).list(request.clone()).await).await?;
             let mut notices = Vec::from_iter(notice);

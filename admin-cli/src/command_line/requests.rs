@@ -28,9 +28,9 @@ pub enum RequestsVerb {
         /// List only requests that began at or after this time, such as 2h or 2026-01-31T14:00:00Z.
         #[arg(long, value_name = "TIME", value_parser = moment::parse_since)]
         since: Option<u64>,
-        /// List only requests that began before this time.
-        #[arg(long, value_name = "TIME", value_parser = moment::parse_since)]
-        until: Option<u64>,
+        /// List only requests that began before this time, or up to the end of this minute or day, such as 14:30.
+        #[arg(long, value_name = "TIME")]
+        until: Option<String>,
         /// Count all recorded requests by route, status, reason and limit, in place of listing the latest.
         #[arg(long, conflicts_with = "limit")]
         summary: bool,

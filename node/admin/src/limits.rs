@@ -15,7 +15,6 @@ use super::{
     usage::{check_counted, find, missing, subject_of, subject_with},
     write::Write,
 };
-use jiff::{Timestamp, civil::Date, tz::TimeZone};
 use machine::{
     At, Command, Name, Registry, State, Wall,
     adjustment::{AdjustmentAction, GRANT_ID_BYTES_MAX, LimitAdjustment},
@@ -414,11 +413,8 @@ fn read_token(token: &str) -> Result<(Wall, Vec<u8>), Problem> {
 
 /// Parses an RFC 3339 time, or a date, which stands for its start in UTC.
 fn read_instant(text: &str) -> Result<Wall, Problem> {
-    let of_date = || {
-        Some(text.parse::<Date>().ok().filter(|_| text.len() == 10)?.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp())
-    };
-    let ms = text.parse::<Timestamp>().ok().or_else(of_date).and_then(|time| u64::try_from(time.as_millisecond()).ok());
-    ms.map(Wall).ok_or_else(|| {
+    let ms = units::time::exact(text).or_else(|_| units::time::exact(&format!("{text}T00:00:00Z")));
+    ms.map(Wall).map_err(|_| {
         Problem::invalid("window: must be current, previous, all, a date (2026-11-17) or a time (2026-11-17T09:30:00Z)")
     })
 }

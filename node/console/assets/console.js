@@ -1,4 +1,4 @@
-// Five things that pages do better with a script; all of them work without.
+// Six things that pages do better with a script; all of them work without.
 "use strict";
 
 // Signs in with the code behind the # of the address, and takes it out of the address and the history first.
@@ -16,20 +16,34 @@ addEventListener("hashchange", useCode);
 // A double click sends a form once. The browser would drop the first response, and with it a new key's secret.
 const RESEND_MS = 2000;
 let sentAt = -RESEND_MS;
-/** Whether the editor is being sent after the node has confirmed the session. */
+/** Whether a form is being sent after the node has confirmed the session. */
 let isConfirmed = false;
 document.addEventListener("submit", async (event) => {
-  const form = event.target;
-  if (form.getAttribute("method") !== "post" || isConfirmed) return;
-  if (event.timeStamp - sentAt < RESEND_MS) return event.preventDefault();
-  sentAt = event.timeStamp;
-  if (!form.querySelector("textarea")) return;
-  // Without a session, the sign-in page would replace the text.
+  if (isConfirmed || !event.target.closest(".inside main")) return;
+  // Without a session, or without the node, another page would replace what was typed.
   event.preventDefault();
-  isConfirmed = await update();
-  if (isConfirmed) setTimeout(() => (form.requestSubmit(event.submitter), (isConfirmed = false)));
+  if (event.timeStamp - sentAt < RESEND_MS) return;
+  sentAt = event.timeStamp;
+  hasWork = true;
+  isConfirmed = await update(async () => (await load("/policies")).status !== 401);
+  if (isConfirmed) setTimeout(() => (event.target.requestSubmit(event.submitter), (isConfirmed = false)));
   else sentAt = -RESEND_MS;
 });
+
+// Numbers the lines of the editor, to which its errors refer.
+const editor = document.querySelector("textarea");
+if (editor) {
+  const numbers = Object.assign(document.createElement("div"), { className: "numbers", ariaHidden: "true" });
+  const follow = () => {
+    numbers.textContent = editor.value.split("\n").map((_, index) => index + 1).join("\n");
+    numbers.style.height = `${editor.offsetHeight}px`;
+    numbers.scrollTop = editor.scrollTop;
+  };
+  editor.wrap = "off";
+  editor.parentElement.after(numbers);
+  for (const name of ["input", "scroll"]) editor.addEventListener(name, follow);
+  new ResizeObserver(follow).observe(editor);
+}
 
 // Copies a new key. If the browser refuses, the key is selected instead.
 const copy = document.getElementById("copy");
@@ -102,25 +116,27 @@ document.addEventListener("keydown", (event) => {
   choose(all[Math.max(0, Math.min(all.length - 1, (index < 0 ? all.length : index) + step))].tick);
 });
 
-// Keeps the parts marked data-live up to date. A part with the keyboard's focus or a selection is left alone, and the page says so.
+// Keeps the parts marked data-live up to date. A part with the keyboard's focus, a selection or typed text is left alone, and the page says so.
 const EVERY_MS = 3000;
 const lost = document.getElementById("lost");
 let seen = new Date();
 /** Whether the page has something that a reload would lose. */
-let hasWork = Boolean(document.querySelector("textarea, .secret"));
-document.addEventListener("input", ({ target }) => (hasWork ||= target.form?.getAttribute("method") === "post"));
+let hasWork = Boolean(document.querySelector("textarea, .secret, .danger, form .notice.bad"));
+document.addEventListener("input", () => (hasWork = true));
+const load = (address) => fetch(address, { signal: AbortSignal.timeout(8000), headers: { accept: "text/html", "quorate-refresh": "1" } });
 
 const isInUse = (part) => {
   const selection = getSelection();
   // A click or a tap on a graph or a link must not stop the updates.
   const hasFocus = part.matches(":focus-visible") || part.querySelector(":focus-visible");
-  return hasFocus || (!selection.isCollapsed && part.contains(selection.anchorNode));
+  const hasText = [...part.querySelectorAll("input")].some((input) => input.value !== input.defaultValue);
+  return hasFocus || hasText || (!selection.isCollapsed && part.contains(selection.anchorNode));
 };
 
 /** Returns whether the session is still valid. */
 async function refresh() {
   // A page that answers a form cannot be asked for again, and some cost too much: then only the state of the cluster is kept up to date.
-  const answer = await fetch(document.body.dataset.refresh || location.href, { signal: AbortSignal.timeout(8000), headers: { accept: "text/html", "quorate-refresh": "1" } });
+  const answer = await load(document.body.dataset.refresh || location.href);
   if (answer.status === 401) return false;
   let isPaused = false;
   const page = new DOMParser().parseFromString(await answer.text(), "text/html");
@@ -136,11 +152,11 @@ async function refresh() {
   return true;
 }
 
-/** Refreshes the page, or says why it cannot. Returns whether it could. */
-async function update() {
+/** Asks the node, or says why that fails. `ask` and this function return whether the session is still valid. */
+async function update(ask) {
   let problem = "";
   try {
-    if (!(await refresh())) {
+    if (!(await ask())) {
       if (!hasWork) location.reload();
       problem = "You are signed out. Run quoratectl console, open its address in another tab, and then continue here.";
     }
@@ -154,7 +170,7 @@ async function update() {
 }
 
 async function keep() {
-  if (!document.hidden) await update();
+  if (!document.hidden) await update(refresh);
   setTimeout(keep, EVERY_MS);
 }
 

@@ -1,7 +1,11 @@
 //! Calls the admin services as the signed-in operator. Every call has a deadline: a page that reports missing data is
 //! better than one that never loads.
 
-use crate::{GatedService, GatedServices, OperatorProof, SignedInOperator, html::Html, html::html, parts::notice};
+use crate::{
+    GatedService, GatedServices, OperatorProof, SignedInOperator,
+    html::{Html, html},
+    parts::{count, with_code},
+};
 use futures::future::BoxFuture;
 use http::StatusCode;
 use prost::Message as _;
@@ -155,11 +159,37 @@ pub(crate) struct ApiFailure {
     pub places: Vec<Place>,
     /// Whether the call conflicted with a concurrent change.
     pub is_conflict: bool,
+    /// The field of a form that is wrong, if the title does not begin with its name.
+    pub field: &'static str,
+    /// What to show in place of the bare notice. Empty for nothing else.
+    pub page: Html,
 }
 
 impl ApiFailure {
     pub(crate) fn new(status: StatusCode, title: &str, hint: &str) -> Self {
-        Self { status, title: title.to_owned(), hint: hint.to_owned(), places: Vec::new(), is_conflict: false }
+        let [title, hint] = [title, hint].map(str::to_owned);
+        Self { status, title, hint, places: Vec::new(), is_conflict: false, field: "", page: Html::default() }
+    }
+
+    /// The error for what was typed into a field.
+    pub(crate) fn invalid(field: &'static str, title: &str, hint: &str) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, title, hint).at(field)
+    }
+
+    /// Blames a field, unless the cluster has failed.
+    pub(crate) fn at(self, field: &'static str) -> Self {
+        if self.status.is_server_error() { self } else { Self { field, ..self } }
+    }
+
+    /// The services begin the error for a field with its name.
+    pub(crate) fn is_about(&self, field: &str) -> bool {
+        let named = self.title.split_once(": ").filter(|_| self.field.is_empty());
+        named.map_or(self.field, |(name, _)| name).eq_ignore_ascii_case(field)
+    }
+
+    /// Shows the failure as part of a page, such as in the form that caused it.
+    pub(crate) fn on_page(self, page: impl FnOnce(&Self) -> Html) -> Self {
+        Self { page: page(&self), ..self }
     }
 
     /// The error for an object that does not exist.
@@ -173,13 +203,21 @@ impl ApiFailure {
 
     /// Renders the failure as a notice on a page.
     pub(crate) fn to_html(&self) -> Html {
+        if !self.page.is_empty() {
+            return self.page.clone();
+        }
         let place = |place: &Place| {
             let at = if place.line > 0 { format!("line {}", place.line) } else { String::new() };
-            html!("<li><b>{}</b> <code>{}</code> {}</li>", at, place.field, place.message)
+            html!("<li><b>{}</b> <code>{}</code> {}</li>", at, place.field, with_code(&place.message))
         };
         let places: Html = self.places.iter().map(place).collect();
         let places = if places.is_empty() { places } else { html!("<ul class=\"places\">{}</ul>", places) };
-        notice("bad", &self.title, &html!("{}{}", sentence(&self.hint), places))
+        html!(
+            "<div class=\"notice bad\" role=\"alert\"><strong>{}</strong><div>{}{}</div></div>",
+            with_code(&self.title),
+            with_code(&sentence(&self.hint)),
+            places
+        )
     }
 }
 
@@ -203,8 +241,15 @@ impl From<Status> for ApiFailure {
             Code::Aborted | Code::AlreadyExists => StatusCode::CONFLICT,
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        let title = sentence(message).trim_end_matches('.').to_owned();
-        Self { status: code, title, hint, places, is_conflict: status.code() == Code::Aborted }
+        let title = match places.first() {
+            // The message only repeats the first of the places.
+            Some(first) if !first.file.is_empty() && message.starts_with(&first.file) => {
+                sentence(&format!("{} has {}", first.file, count(places.len() as u64, "error")))
+            }
+            _ => sentence(message),
+        };
+        let is_conflict = status.code() == Code::Aborted;
+        Self { places, is_conflict, ..Self::new(code, title.trim_end_matches('.'), &hint) }
     }
 }
 

@@ -9,10 +9,12 @@ mod change;
 mod consumers;
 mod edit;
 mod explain;
+mod form;
 mod history;
 mod issuers;
 mod keys;
 mod limits;
+mod list;
 mod listeners;
 mod operators;
 mod overview;
@@ -54,6 +56,7 @@ pub(crate) struct Visit {
     pub here: LocalNode,
     pub operator: SignedInOperator,
     pub admin: Api,
+    pub path: String,
     /// The fields of the query string or the submitted form.
     pub fields: FormFields,
     /// Whether the request is a form submission.

@@ -52,6 +52,12 @@ pub(crate) fn code(text: &str) -> Html {
     html!("<code>{}</code>", text)
 }
 
+/// A service's text, in which backticks enclose code.
+pub(crate) fn with_code(text: &str) -> Html {
+    let part = |(place, part): (usize, &str)| if place % 2 == 0 { html!("{}", part) } else { code(part) };
+    text.split('`').enumerate().map(part).collect()
+}
+
 /// An empty-state message, with advice on what to do.
 pub(crate) fn empty(title: &str, text: &dyn Show) -> Html {
     html!("<div class=\"empty\"><strong>{}</strong><p>{}</p></div>", title, text)
@@ -135,18 +141,6 @@ pub(crate) fn choice(label: &str, name: &'static str, chosen: &str, options: &[(
     html!("<label>{}<select name=\"{}\">{}</select></label>", label, name, options)
 }
 
-/// A search form. On a phone, the fields in `more` are folded, and `set` says how many of them have a value.
-pub(crate) fn search(path: &str, first: &Html, more: &Html, set: usize) -> Html {
-    html!(
-        "<form class=\"filter find\" role=\"search\" method=\"get\" action=\"{}\">{}\
-         <details><summary>More filters{}</summary><div class=\"filter\">{}</div></details><button>Search</button></form>",
-        path,
-        first,
-        (set > 0).then(|| html!(" <b>({} set)</b>", set)),
-        more
-    )
-}
-
 /// Links to the views of one page: the URL, the text, and whether it is the current one.
 pub(crate) fn tabs(views: &[(String, &str, bool)]) -> Html {
     let tab = |(url, text, is_current): &(String, &str, bool)| {
@@ -156,7 +150,7 @@ pub(crate) fn tabs(views: &[(String, &str, bool)]) -> Html {
 }
 
 /// A hidden form field.
-pub(crate) fn hidden(name: &'static str, value: &str) -> Html {
+pub(crate) fn hidden(name: &str, value: &str) -> Html {
     html!("<input type=\"hidden\" name=\"{}\" value=\"{}\">", name, value)
 }
 

@@ -121,9 +121,10 @@ impl FormFields {
         self.0.iter().filter(move |(of, _)| of == name).map(|(_, value)| value.as_str())
     }
 
-    /// How many of these fields have a value.
-    pub(crate) fn count(&self, names: &[&str]) -> usize {
-        names.iter().filter(|name| !self.get(name).is_empty()).count()
+    /// The names and values of all other fields.
+    pub(crate) fn without(&self, names: &[&str]) -> Vec<(&str, &str)> {
+        let all = self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        all.filter(|(name, _)| names.iter().all(|other| other != name)).collect()
     }
 
     /// A field's value, parsed as a number.

@@ -228,6 +228,7 @@ async fn answer(
         here: console.host.here(),
         admin: Api::new(console.services.clone(), proof, &operator),
         operator,
+        path: request.path.clone(),
         fields: request.fields,
         is_form: request.is_post,
     };

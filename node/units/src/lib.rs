@@ -1,5 +1,5 @@
 //! Human-readable durations and sizes: `250ms`, `1h30min`, `64KiB`. Node settings, resource files and both command
-//! lines parse them here, so that all accept the same syntax. Timestamps and rates are parsed elsewhere.
+//! lines parse them here, so that all accept the same syntax. `time` parses times. Rates are parsed elsewhere.
 //!
 //! The parser is our own because the syntax is narrower than that of `humantime` or `bytesize`: whole numbers only, a
 //! year of exactly 365 days as in Prometheus, and errors that say what to write.
@@ -12,6 +12,7 @@ pub mod markdown;
 pub mod subject;
 pub mod text;
 pub mod text_file;
+pub mod time;
 pub mod variables;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};

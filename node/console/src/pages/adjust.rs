@@ -4,13 +4,14 @@
 use super::{
     PageContent, Visit,
     change::Proposed,
+    form::PageForm,
     limits::{self, LimitSubject},
     resource,
 };
 use crate::{
     api::{ApiFailure, ReadAt, write},
     html::{Html, html},
-    parts::{button, choice, hidden, input, moment, span, still, url},
+    parts::{button, choice, input, moment, span, still, url},
 };
 use http::StatusCode;
 use proto::admin::{GrantLimitRequest, LimitUsageReply, OverrideLimitRequest, ResourceInfo, WriteOptions, WriteResult};
@@ -54,58 +55,46 @@ fn is_in_flight(limit: &ResourceInfo) -> bool {
 
 /// Renders the forms for the subject that `usage` describes. `subject` is as the operator wrote it.
 /// A form that was sent keeps what was typed into it.
-pub(super) fn forms(visit: &Visit, limit: &ResourceInfo, subject: &str, usage: &LimitUsageReply) -> Html {
-    let typed = |form, field| if visit.fields.get("do") == form { visit.fields.get(field) } else { "" };
-    let text = |form, label, field, hint: &str| input(label, field, typed(form, field), hint);
-    let form = |what: &str, inputs: Html, text: &str| {
-        html!(
-            "<form class=\"filter adjust\" method=\"get\" action=\"/change\">{}{}{}{}<button>{}</button></form>",
-            hidden("do", what),
-            hidden("name", &limit.name),
-            hidden("subject", subject),
-            inputs,
-            text
-        )
-    };
-    let example = |field| format!("such as {}, or unlimited", resource::field(limit, field));
-    let amount = match resource::field(limit, "quota").as_str() {
-        "" if is_in_flight(limit) => text("override", "Requests at once", "amount", &example("in_flight")),
-        "" => html!(
-            "{}{}",
-            text("override", "Rate", "amount", &example("rate")),
-            text("override", "Burst", "burst", "one second's worth")
-        ),
-        _ => text("override", "Quota", "amount", &example("quota")),
+pub(super) fn forms(
+    visit: &Visit,
+    limit: &ResourceInfo,
+    subject: &str,
+    usage: &LimitUsageReply,
+    failure: Option<&ApiFailure>,
+) -> Html {
+    let typed = |what: &str, field: &str| if visit.fields.get("do") == what { visit.fields.get(field) } else { "" };
+    // Each field has its label, its name and its hint.
+    let form = |what: &str, fields: &[(&str, &'static str, &str)], last: Html, button: &str| {
+        let mut form = PageForm::new(visit).hidden("do", what).hidden("name", &limit.name).hidden("subject", subject);
+        for &(label, name, hint) in fields {
+            form = form.field(name, input(label, name, typed(what, name), hint));
+        }
+        form.field("lasts", last).row("get", "/change", button, failure.filter(|_| visit.fields.get("do") == what))
     };
     let grant = usage.window_end_ms.filter(|_| takes_grants(usage)).map(|end| {
-        let inputs = html!(
-            "{}{}",
-            text("grant", "More in this window", "amount", "such as 1000"),
-            text("grant", "Order id", "id", "optional: one id counts once")
-        );
-        let about = html!("<p class=\"about\">Adds to the quota until this window ends, at {}.</p>", moment(end));
-        let credit = html!(
-            "{}{}",
-            text("credit", "Amount of credit", "amount", "such as 1000"),
-            text("credit", "Order id", "id", "optional: one id counts once")
+        let fields = |label| [(label, "amount", "such as 1000"), ("Order id", "id", "optional: one id counts once")];
+        let grant = html!(
+            "<p class=\"about\">Adds to the quota until this window ends, at {}.</p>{}",
+            moment(end),
+            form("grant", &fields("More in this window"), Html::default(), "Grant…")
         );
         let credit = html!(
             "<p class=\"about\">Credit is spent after the quota is used up, and does not end with the window.</p>{}",
-            form("credit", credit, "Grant credit…")
+            form("credit", &fields("Amount of credit"), Html::default(), "Grant credit…")
         );
-        html!(
-            "{}{}",
-            still("grant", "Grant more", &html!("{}{}", about, form("grant", inputs, "Grant…"))),
-            still("credit", "Grant credit", &credit)
-        )
+        html!("{}{}", still("grant", "Grant more", &grant), still("credit", "Grant credit", &credit))
     });
+    let (label, rule) = match resource::field(limit, "quota").as_str() {
+        "" if is_in_flight(limit) => ("Requests at once", "in_flight"),
+        "" => ("Rate", "rate"),
+        _ => ("Quota", "quota"),
+    };
+    let example = format!("such as {}, or unlimited", resource::field(limit, rule));
+    let mut fields = vec![(label, "amount", example.as_str())];
+    fields.extend((rule == "rate").then_some(("Burst", "burst", "one second's worth")));
     let mut replace = html!(
         "<p class=\"about\">Replaces the amount of the plan for this subject. What it has used still counts.</p>{}",
-        form(
-            "override",
-            html!("{}{}", amount, choice("Lasts", "lasts", typed("override", "lasts"), &DURATIONS)),
-            "Override…"
-        )
+        form("override", &fields, choice("Lasts", "lasts", typed("override", "lasts"), &DURATIONS), "Override…")
     );
     if !usage.override_rule.is_empty() {
         let query = [("do", "remove-override"), ("name", limit.name.as_str()), ("subject", subject)];
@@ -115,16 +104,19 @@ pub(super) fn forms(visit: &Visit, limit: &ResourceInfo, subject: &str, usage: &
     html!("<div id=\"adjust-title\">{}{}</div>", grant, still("override", "Override the amount", &replace))
 }
 
-/// Shows the forms again, below the failure of one of them. Passes on the failure of any other change.
+/// Shows the forms again, with the failure of one of them. Passes on the failure of any other change.
 pub(super) async fn correct(visit: &Visit, failure: ApiFailure) -> Result<PageContent, ApiFailure> {
     // After a server error, only the same confirmation is safe to repeat.
     if !["grant", "credit", "override"].contains(&visit.fields.get("do")) || failure.status.is_server_error() {
         return Err(failure);
     }
     let Ok((limit, usage)) = current(visit).await else { return Err(failure) };
-    let forms = visit.operator.may_write.then(|| forms(visit, &limit, visit.fields.get("subject"), &usage));
+    if visit.fields.get("do") != "override" && !takes_grants(&usage) {
+        return Err(failure);
+    }
+    let forms = forms(visit, &limit, visit.fields.get("subject"), &usage, Some(&failure));
     let title = format!("Limit {} for {}", limit.name, usage.subject);
-    Ok(PageContent::titled(title, html!("{}{}", failure.to_html(), forms)).failed(Some(&failure)).not_refreshed())
+    Ok(PageContent::titled(title, forms).failed(Some(&failure)).not_refreshed())
 }
 
 /// The limit that a form names, and the use of its subject.
@@ -144,6 +136,7 @@ pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
         "" => format!(" amount: {}\n", now.rule),
         rule => format!("-override: {rule}\n"),
     };
+    let order = Some(visit.fields.get("id")).filter(|id| !id.is_empty()).map(|id| format!(" order id: {id}\n"));
     let (title, lines, consequence) = match visit.fields.get("do") {
         "grant" => {
             let (amount, left) = (required_amount(visit)?, now.left());
@@ -184,7 +177,7 @@ pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
     };
     Ok(Proposed {
         title,
-        diff: format!(" limit: {name}\n subject: {who}\n{lines}"),
+        diff: format!(" limit: {name}\n subject: {who}\n{}{lines}", order.unwrap_or_default()),
         consequence,
         remaining: Html::default(),
         revision: None,
@@ -221,7 +214,7 @@ fn checked(visit: &Visit, limit: &ResourceInfo) -> Result<AdjustingCall, ApiFail
         let request = GrantLimitRequest { write: None, name, subject, overflow, amount, id, credit: what == "credit" };
         let Some(earlier) = host.earlier_grant(&request) else { return Ok(AdjustingCall::Grant(request)) };
         let hint = format!("The order {} added {earlier} earlier. It counts once, so nothing is added", request.id);
-        return Err(ApiFailure::new(StatusCode::CONFLICT, "Already granted", &hint));
+        return Err(ApiFailure::new(StatusCode::CONFLICT, "Already granted", &hint).at("id"));
     }
     let mut request = OverrideLimitRequest { name, subject, overflow, ..OverrideLimitRequest::default() };
     if fields.get("do") == "override" {
@@ -236,27 +229,31 @@ fn checked(visit: &Visit, limit: &ResourceInfo) -> Result<AdjustingCall, ApiFail
     } else {
         request.remove = true;
     }
-    host.check_override(&request)?;
+    host.check_override(&request)
+        .map_err(ApiFailure::from)
+        .map_err(|it| if it.is_about("burst") { it } else { it.at("amount") })?;
     Ok(AdjustingCall::Override(request))
 }
 
 fn amount(visit: &Visit) -> Result<&str, ApiFailure> {
-    Some(visit.fields.get("amount")).filter(|amount| !amount.is_empty()).ok_or_else(|| invalid("The amount is missing"))
+    Some(visit.fields.get("amount"))
+        .filter(|amount| !amount.is_empty())
+        .ok_or_else(|| invalid("amount", "The amount is missing"))
 }
 
 fn required_amount(visit: &Visit) -> Result<u64, ApiFailure> {
-    number(visit, "amount")?.ok_or_else(|| invalid("The amount is missing"))
+    number(visit, "amount")?.ok_or_else(|| invalid("amount", "The amount is missing"))
 }
 
 /// Reads an optional number. Other text is an error, so that a typing mistake does not become a default.
-fn number(visit: &Visit, field: &str) -> Result<Option<u64>, ApiFailure> {
+fn number(visit: &Visit, field: &'static str) -> Result<Option<u64>, ApiFailure> {
     match visit.fields.number(field) {
         Some(number @ 1..) => Ok(Some(number)),
         _ if visit.fields.get(field).is_empty() => Ok(None),
-        _ => Err(invalid(&format!("The field {field} must be a whole number from 1"))),
+        _ => Err(invalid(field, "This must be a whole number from 1")),
     }
 }
 
-fn invalid(title: &str) -> ApiFailure {
-    ApiFailure::new(StatusCode::BAD_REQUEST, title, "Nothing was changed. Correct the form.")
+fn invalid(field: &'static str, title: &str) -> ApiFailure {
+    ApiFailure::invalid(field, title, "Nothing was changed.")
 }

@@ -8,7 +8,7 @@ use crate::{
     graph::{percent, rate},
     harm::{HarmKind, RouteHarm, rejects_all},
     html::{Html, html},
-    parts::{count, link, notice, span},
+    parts::{count, link, notice, span, with_code},
     report::ErrorClass,
 };
 use proto::{
@@ -220,13 +220,6 @@ pub(super) fn cluster_concern(visit: &Visit, problem: &HealthProblem) -> Concern
 
 fn title(problem: &HealthProblem) -> &str {
     problem.kind().map_or(problem.code.as_str(), |code| code.description().title)
-}
-
-/// Shows the parts between backticks as code.
-pub(super) fn with_code(text: &str) -> Html {
-    let part =
-        |(place, part): (usize, &str)| if place % 2 == 0 { html!("{}", part) } else { html!("<code>{}</code>", part) };
-    text.split('`').enumerate().map(part).collect()
 }
 
 /// Explains how losing the leader affects this node, and how stale its pages are.

@@ -4,11 +4,11 @@ mod wording;
 
 pub(super) use wording::by;
 
-use super::{PageContent, Visit, history};
+use super::{PageContent, Visit, form::PageForm, history, list};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, choice, empty, input, link, moment, search, section, table},
+    parts::{ago, choice, empty, link, moment, section, table},
 };
 use futures::{Stream, StreamExt, TryStreamExt};
 use http::StatusCode;
@@ -17,8 +17,8 @@ use std::{collections::VecDeque, time::Duration};
 use tonic::Status;
 use wording::CONTINUED;
 
-/// Maximum entries on a page.
-const ENTRIES_MAX: usize = 200;
+/// Maximum entries that are read for a page without a search.
+const ENTRIES_MAX: u64 = 200;
 /// Maximum updates of consumers whose changes a list reads from the history: the newest.
 const DESCRIBED_MAX: usize = 10;
 /// Maximum time spent searching the log.
@@ -46,6 +46,8 @@ pub(super) struct AuditFilter {
     pub about: String,
     /// Whether to show only the first entry of a change that has several.
     pub is_brief: bool,
+    /// The number that the entry must be below; 0 for any.
+    pub before: u64,
 }
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -57,41 +59,40 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         consumer: String::new(),
         object: visit.fields.get("object").to_owned(),
         about: visit.fields.get("about").to_lowercase(),
-        is_brief: visit.fields.count(&["about", "object"]) == 0,
+        is_brief: visit.fields.get("about").is_empty() && visit.fields.get("object").is_empty(),
+        before: visit.fields.number("page").unwrap_or(0),
     };
-    let found = newest(visit, &wanted, ENTRIES_MAX).await;
-    let options = SINCE.map(|(name, text, _)| (name, text));
-    let form = search(
-        "/audit",
-        &input("What", "about", visit.fields.get("about"), "route, key, a name"),
-        &html!(
-            "{}{}{}",
-            choice("When", "since", name, &options),
-            input("Who", "actor", &wanted.actor, "an operator's name"),
-            input("Resource", "object", &wanted.object, "such as consumer/acme")
-        ),
-        visit.fields.count(&["since", "actor", "object"]),
-    );
-    let content = match found {
-        Ok(found) if found.is_empty() => empty("No change found", &format!("No entry of {text} matches.")),
-        Ok(found) => {
-            let bound = "Only the newest entries are listed, and a large change has many. Search for older ones.";
-            html!("{}<p class=\"quiet\">{}</p>", entries(&found, visit.here.now_ms), bound)
-        }
-        // Keep the form, so that the operator can narrow the search.
-        Err(late) if late.status == StatusCode::GATEWAY_TIMEOUT => late.to_html(),
-        Err(failure) => return Err(failure),
-    };
-    Ok(html!("{}{}", form, section("entries", "Changes, newest first", &content)).into())
+    let found = page(visit, &wanted, list::PAGE_ROWS).await.map(|(found, has_more)| {
+        let next = found.last().filter(|_| has_more).map(|entry| entry.number.to_string()).unwrap_or_default();
+        let none = empty("No change found", &format!("No entry of {text} matches."));
+        let content = if found.is_empty() { none } else { entries(&found, visit.here.now_ms) };
+        section("entries", "Changes, newest first", &list::continued(visit, &content, &next))
+    });
+    let form = PageForm::new(visit)
+        .text("What", "about", "route, key, a name")
+        .field("since", choice("When", "since", name, &SINCE.map(|(name, text, _)| (name, text))))
+        .text("Who", "actor", "an operator's name")
+        .text("Resource", "object", "such as consumer/acme");
+    Ok(form.search(found)?.into())
 }
 
 /// The newest matching entries, newest first.
 pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> Result<Vec<AuditEntry>, ApiFailure> {
+    Ok(page(visit, wanted, most).await?.0)
+}
+
+/// Like [`newest`], and whether older entries may match.
+async fn page(visit: &Visit, wanted: &AuditFilter, most: usize) -> Result<(Vec<AuditEntry>, bool), ApiFailure> {
     let mut client = visit.admin.audit(ReadAt::Here);
     // Without a search, older entries cannot be among the results. A change can have several entries, of which a brief
     // list shows one.
     let is_search = [&wanted.actor, &wanted.about, &wanted.consumer, &wanted.object].iter().any(|it| !it.is_empty());
-    let last = if is_search { 0 } else { ENTRIES_MAX as u64 };
+    let (last, after) = match wanted.before {
+        0 if !is_search => (ENTRIES_MAX, 0),
+        // The numbers of a team's entries have gaps.
+        before if !is_search && visit.team().is_none() => (0, before.saturating_sub(ENTRIES_MAX + 1)),
+        _ => (0, 0),
+    };
     let status = visit.console.recent.status(&visit.admin).await;
     let nodes = status.map(|status| status.answer.nodes.clone()).unwrap_or_default();
     let (stored, shown) = actor_filters(&wanted.actor, &nodes);
@@ -100,17 +101,23 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
         actor: stored,
         consumer: wanted.consumer.clone(),
         last,
+        after,
         ..ReadAuditRequest::default()
     };
     let stream = read(client.read(request)).await?.map_ok(move |entry| wording::with_node_names(entry, &nodes));
     let stream = stream.try_filter(move |entry| std::future::ready(shown.is_empty() || entry.actor == shown));
-    let mut found = newest_of(stream, wanted, most, SEARCH_TIMEOUT).await?;
+    let before = if wanted.before == 0 { u64::MAX } else { wanted.before };
+    let stream = stream.try_take_while(move |entry| std::future::ready(Ok(entry.number < before)));
+    let mut seen = 0_u64;
+    let mut found = newest_of(stream.inspect(|_| seen += 1), wanted, most + 1, SEARCH_TIMEOUT).await?;
+    let has_more = found.len() > most || (last + after > 0 && seen >= ENTRIES_MAX);
+    found.truncate(most);
     // The entry of an update names only the consumer.
     for entry in found.iter_mut().filter(|entry| entry.action == "consumer.update").take(DESCRIBED_MAX) {
         let lines = history::changed_lines(visit, entry.to_revision).await;
         entry.subject.extend(lines.map(|lines| format!(" {lines}")));
     }
-    Ok(found)
+    Ok((found, has_more))
 }
 
 /// The actor that an entry must have in the log, and on the page; empty for any. The log knows a member only by its id.

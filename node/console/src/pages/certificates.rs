@@ -1,18 +1,16 @@
 //! The certificates page: those that the cluster stores or orders, and those that the nodes serve, by their expiry.
 
-use super::{PageContent, Visit, resource, routes};
+use super::{PageContent, Visit, list, resource, routes};
 use crate::{
     api::{ApiFailure, ReadAt, sentence},
     html::{Html, html},
-    parts::{ago, badge, empty, facts, link, list, moment, section, table_with_caption},
+    parts::{ago, badge, empty, facts, link, list, moment, section},
 };
 use proto::admin::{CertificateState, ResourceInfo};
 use std::collections::BTreeMap;
 
 /// Warn this long before a certificate expires that the cluster does not renew.
 const EXPIRY_WARNING_MS: u64 = 14 * 24 * 60 * 60 * 1_000;
-/// Maximum rows in a table. Those that expire first are shown.
-const ROWS_MAX: usize = 200;
 /// Maximum host names in a row.
 const NAMES_MAX: usize = 4;
 
@@ -26,40 +24,33 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         let more = if state.names.len() > NAMES_MAX { ", …" } else { "" };
         let hosts: Vec<&str> = state.names.iter().take(NAMES_MAX).map(String::as_str).collect();
         vec![
-            link("/certificates", &[("name", name)], name),
-            label(state, now_ms),
-            ago(state.not_after_ms, now_ms),
-            html!("{}{}", hosts.join(", "), more),
-            html!("{}", renewal(state)),
+            ("Name", link("/certificates", &[("name", name)], name)),
+            ("State", label(state, now_ms)),
+            ("Expires", ago(state.not_after_ms, now_ms)),
+            ("Hosts", html!("{}{}", hosts.join(", "), more)),
+            ("Renewal", html!("{}", renewal(state))),
         ]
     };
-    let rows: Vec<Vec<Html>> = stored.iter().take(ROWS_MAX).map(row).collect();
     let none =
         empty("No certificates", &"A certificate in a resource file is uploaded, or ordered and renewed by ACME.");
-    let columns = ["Name", "State", "Expires", "Hosts", "Renewal"];
-    let cluster = table_with_caption(&caption(stored.len()), &columns, &rows, &none);
+    let cluster =
+        list::whole(visit, "search", &stored, |(name, state)| format!("{name} {}", state.names.join(" ")), row, &none);
+    let cluster = section("stored", "Stored in the cluster, by expiry", &cluster);
     if visit.team().is_some() {
-        return Ok(section("stored", "Stored in the cluster", &cluster).into());
+        return Ok(cluster.into());
     }
 
-    let files = from_files(visit, &stored);
     let row = |(state, nodes): &(CertificateState, Vec<String>)| {
-        let hosts = html!("{}", state.names.join(", "));
-        vec![hosts, label(state, now_ms), ago(state.not_after_ms, now_ms), html!("{}", list(nodes))]
+        vec![
+            ("First host", html!("{}", state.names.join(", "))),
+            ("State", label(state, now_ms)),
+            ("Expires", ago(state.not_after_ms, now_ms)),
+            ("Nodes", html!("{}", list(nodes))),
+        ]
     };
-    let rows: Vec<Vec<Html>> = files.iter().take(ROWS_MAX).map(row).collect();
     let none = html!("<p class=\"quiet\">No node reports a certificate file.</p>");
-    let files = table_with_caption(&caption(files.len()), &["First host", "State", "Expires", "Nodes"], &rows, &none);
-    Ok(html!(
-        "{}{}",
-        section("stored", "Stored in the cluster", &cluster),
-        section("files", "From the nodes' files", &files)
-    )
-    .into())
-}
-
-fn caption(all: usize) -> String {
-    format!("{} of {all}, by expiry", all.min(ROWS_MAX))
+    let files = list::whole(visit, "file", &from_files(visit, &stored), |(state, _)| state.names.join(" "), row, &none);
+    Ok(html!("{}{}", cluster, section("files", "From the nodes' files, by expiry", &files)).into())
 }
 
 async fn one(visit: &Visit, name: &str) -> Result<PageContent, ApiFailure> {

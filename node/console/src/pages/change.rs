@@ -2,11 +2,11 @@
 //! that has a revision is changed only if it is still at the previewed one. Rollbacks take the same two steps, in
 //! `history.rs`.
 
-use super::{PageContent, Visit, adjust, history, limits::CallerLimits, resource, support::items};
+use super::{PageContent, Visit, adjust, history, keys, limits::CallerLimits, resource, support::items};
 use crate::{
     api::{ApiFailure, ReadAt, read, write},
     html::{Html, html},
-    parts::{diff, hidden, link, list, moment, notice, still},
+    parts::{button, diff, hidden, link, list, moment, notice, still},
 };
 use http::StatusCode;
 use proto::admin::{
@@ -33,6 +33,7 @@ pub(super) struct Proposed {
 }
 
 pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    visit.check_role()?;
     if visit.fields.get("do") == "rollback" {
         return history::review(visit).await;
     }
@@ -161,7 +162,25 @@ async fn remaining(visit: &Visit, lifted: &Suspension, all: &[Suspension]) -> Ht
     CallerLimits::read(visit, &consumer, key).await.remaining(visit, |one| one.suspension == lifted.id)
 }
 
+/// Makes a confirmed change. If that fails, the page offers a way on.
 pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
+    visit.check_role()?;
+    match confirmed(visit).await {
+        Err(failure) if failure.is_conflict => {
+            let hint = "It has changed since you opened it, so nothing was done.".to_owned();
+            let again = button("/change", &visit.fields.without(&["revision", "request", "issued"]), "Review it again");
+            Err(ApiFailure { hint, ..failure }.on_page(|it| html!("{}<p>{}</p>", it.to_html(), again)))
+        }
+        Err(failure) if failure.status.is_client_error() && visit.fields.get("do") == "update-key" => {
+            let request = ShowKeyRequest { id: visit.fields.get("id").to_owned() };
+            let key = read(visit.admin.keys(ReadAt::Here).show(request)).await?;
+            Err(failure.on_page(|failure| keys::edit_form(visit, &key, Some(failure))))
+        }
+        other => other,
+    }
+}
+
+async fn confirmed(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let fields = &visit.fields;
     if fields.get("do") == "rollback" {
         return history::roll_back(visit).await;
@@ -212,19 +231,8 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
         }
         _ => return Err(ApiFailure::not_found("such change")),
     };
-    match made {
-        Ok(result) => Ok(PageContent::written(
-            &visit.here,
-            title,
-            &result,
-            html!("{}<p>{}</p>", done(visit, &result).await, back),
-        )),
-        Err(trouble) if trouble.is_conflict => Err(ApiFailure {
-            hint: "It has changed since you opened it, so nothing was done. Go back and review it again.".to_owned(),
-            ..trouble
-        }),
-        Err(trouble) => Err(trouble),
-    }
+    let result = made?;
+    Ok(PageContent::written(&visit.here, title, &result, html!("{}<p>{}</p>", done(visit, &result).await, back)))
 }
 
 /// Renders the result of a write.

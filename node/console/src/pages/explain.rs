@@ -3,18 +3,19 @@
 
 use super::{
     PageContent, Visit, attention,
+    form::PageForm,
     limits::{self, LimitSubject},
     resource,
 };
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{badge, choice, code, facts, input, link, notice, section, still, table_with_caption},
+    parts::{badge, code, facts, input, link, notice, section, still, table_with_caption},
 };
 use proto::admin::{ExplainReply, ExplainRequest, LimitUse};
 use units::credentials;
 
-const METHODS: [(&str, &str); 7] = [
+pub(super) const METHODS: [(&str, &str); 7] = [
     ("GET", "GET"),
     ("POST", "POST"),
     ("PUT", "PUT"),
@@ -26,18 +27,26 @@ const METHODS: [(&str, &str); 7] = [
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let url = visit.fields.get("url");
-    if url.is_empty() {
+    if url.is_empty() && !visit.is_form {
         let lead = "Nothing is sent. Name a key or a token and a request, and see what the cluster decides, and why.";
-        return Ok(html!("<p class=\"lead\">{}</p>{}", lead, still("request", "The request", &form(visit, &[]))).into());
+        return Ok(
+            html!("<p class=\"lead\">{}</p>{}", lead, still("request", "The request", &form(visit, &[], None))).into()
+        );
     }
-    let (answer, secret) = answer(visit, url).await.unwrap_or_else(|trouble| (trouble.to_html(), Vec::new()));
-    Ok(html!("{}{}", section("answer", "Result", &answer), still("request", "The request", &form(visit, &secret)))
-        .into())
+    let found = match url {
+        "" => Err(ApiFailure::invalid("url", "The URL is missing", "Enter a URL, or a path such as /orders/42.")),
+        _ => answer(visit, url).await,
+    };
+    let asked = |secret: &[String], failure: Option<&ApiFailure>| {
+        still("request", "The request", &form(visit, secret, failure))
+    };
+    let (answer, secret) = found.map_err(|failure| failure.on_page(|failure| asked(&[], Some(failure))))?;
+    Ok(html!("{}{}", section("answer", "Result", &answer), asked(&secret, None)).into())
 }
 
 /// The form, filled in with the previous input. Credentials are sent in the body, and only a key id is shown again.
 /// `secret` names the headers in which some route takes one.
-pub(super) fn form(visit: &Visit, secret: &[String]) -> Html {
+pub(super) fn form(visit: &Visit, secret: &[String], failure: Option<&ApiFailure>) -> Html {
     let (hidden, headers): (Vec<&str>, Vec<&str>) = headers(visit).partition(|header| is_secret(header, secret));
     let typed = visit.fields.get("credential");
     let whole = [typed].into_iter().chain(hidden.iter().copied()).flat_map(credentials::whole);
@@ -46,15 +55,15 @@ pub(super) fn form(visit: &Visit, secret: &[String]) -> Html {
         None if !typed.is_empty() || !hidden.is_empty() => ("", "paste it again: a secret is not kept"),
         id => (id.unwrap_or_default(), "the id of a key, a whole key, or a token"),
     };
-    html!(
-        "<form class=\"filter\" method=\"post\" action=\"/explain\">{}{}{}{}{}{}<button class=\"primary\">Explain</button></form>",
-        input("Key or token", "credential", id, hint),
-        choice("Method", "method", visit.fields.get("method"), &METHODS),
-        input("URL or path", "url", &credentials::without_secrets(visit.fields.get("url")), "/orders/42"),
-        input("Client address", "client", visit.fields.get("client"), "127.0.0.1"),
-        input("Headers", "headers", &headers.join(" | "), "X-Version: 2 | X-Env: test"),
-        input("Listener", "listener", visit.fields.get("listener"), "default"),
-    )
+    let url = credentials::without_secrets(visit.fields.get("url"));
+    PageForm::new(visit)
+        .field("credential", input("Key or token", "credential", id, hint))
+        .choice("Method", "method", &METHODS)
+        .field("url", input("URL or path", "url", &url, "/orders/42"))
+        .text("Client address", "client", "127.0.0.1")
+        .field("headers", input("Headers", "headers", &headers.join(" | "), "X-Version: 2 | X-Env: test"))
+        .text("Listener", "listener", "default")
+        .row("post", "/explain", "Explain", failure)
 }
 
 fn headers(visit: &Visit) -> impl Iterator<Item = &str> {

@@ -3,12 +3,14 @@
 use super::{
     PageContent, Visit, audit,
     change::{done, request_random},
-    edit, owned, resource,
+    edit,
+    form::PageForm,
+    list, owned, resource,
 };
 use crate::{
     api::{ApiFailure, ReadAt, read, write},
     html::{Html, html},
-    parts::{ago, button, choice, count, diff, empty, facts, hidden, input, link, moment, notice, section, still},
+    parts::{ago, button, count, diff, empty, facts, hidden, link, moment, notice, section, still},
 };
 use proto::admin::{GetRevisionRequest, ListHistoryRequest, ResourceChange, RevisionInfo, RollbackRequest};
 
@@ -39,33 +41,20 @@ const KINDS: [(&str, &str); 14] = [
 /// `/history`: the revisions that changed resources, newest first.
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let (kind, name) = (visit.fields.get("kind"), visit.fields.get("name"));
-    let form = html!(
-        "<form class=\"filter find pair\" method=\"get\" action=\"/history\">{}{}<button>Search</button></form>",
-        choice("Kind", "kind", kind, &KINDS),
-        input("Name", "name", name, "the exact name"),
-    );
-    let request =
-        ListHistoryRequest { before: visit.fields.number("before").unwrap_or(0), ..listing(kind, name, PAGE) };
-    let content = match read(visit.admin.history(ReadAt::Here).list(request)).await {
-        Ok(reply) => {
-            let end = match (reply.next_before, reply.oldest_revision) {
-                (0, 0) => html!("The cluster keeps a history once its upgrade is finalized."),
-                (0, oldest) => html!("The history begins at revision {}, {}.", oldest, moment(reply.oldest_at_ms)),
-                (before, _) => link(
-                    "/history",
-                    &[("kind", kind), ("name", name), ("before", &before.to_string())],
-                    "Older changes",
-                ),
-            };
-            let none = empty("No change found", &"Changes of keys, secrets and members are in the audit log.");
-            html!("{}<p class=\"quiet\">{}</p>", revisions(visit, &reply.revisions, &none), end)
-        }
-        // Keep the form, so that the operator can correct the search.
-        Err(failure) if failure.status == http::StatusCode::BAD_REQUEST => failure.to_html(),
-        Err(failure) => return Err(failure),
-    };
-    let list = section("revisions", "Changes, newest first", &content);
-    Ok(html!("{}{}", form, list).into())
+    let request = ListHistoryRequest { before: visit.fields.number("page").unwrap_or(0), ..listing(kind, name, PAGE) };
+    let found = read(visit.admin.history(ReadAt::Here).list(request)).await.map(|reply| {
+        let (next, end) = match (reply.next_before, reply.oldest_revision) {
+            (0, 0) => (String::new(), html!("The cluster keeps a history once its upgrade is finalized.")),
+            (0, oldest) => {
+                (String::new(), html!("The history begins at revision {}, {}.", oldest, moment(reply.oldest_at_ms)))
+            }
+            (before, _) => (before.to_string(), Html::default()),
+        };
+        let none = empty("No change found", &"Changes of keys, secrets and members are in the audit log.");
+        let content = html!("{}<p class=\"quiet\">{}</p>", revisions(visit, &reply.revisions, &none), end);
+        section("revisions", "Changes, newest first", &list::continued(visit, &content, &next))
+    });
+    Ok(PageForm::new(visit).text("Name", "name", "the exact name").choice("Kind", "kind", &KINDS).search(found)?.into())
 }
 
 /// The section "Recent changes" for the page of a resource. A failure is shown in the section, not in place of the page.
@@ -165,7 +154,7 @@ fn did(info: &RevisionInfo) -> String {
 
 /// `/history/REVISION`: the diff of each resource that the revision changed.
 pub(super) async fn revision(visit: &Visit, revision: &str) -> Result<PageContent, ApiFailure> {
-    let (revision, skip) = (number(revision)?, visit.fields.number("skip").unwrap_or(0));
+    let (revision, skip) = (number(revision)?, visit.fields.number("page").unwrap_or(0));
     let info =
         read(visit.admin.history(ReadAt::Here).get(GetRevisionRequest { revision, skip, compare_access: false }))
             .await?;
@@ -188,9 +177,8 @@ pub(super) async fn revision(visit: &Visit, revision: &str) -> Result<PageConten
         html!("<h3>{}: {} {}</h3>{}", edit::heading(one), one.kind, name, diff(&one.diff))
     };
     let shown = skip.saturating_add(u64::try_from(info.changes.len()).unwrap_or(u64::MAX));
-    let more = (shown < info.changes_count)
-        .then(|| html!("<p>{}</p>", link(&path(revision), &[("skip", &shown.to_string())], "More changes")));
-    let changes = html!("{}{}", info.changes.iter().map(change).collect::<Html>(), more);
+    let next = if shown < info.changes_count { shown.to_string() } else { String::new() };
+    let changes = list::continued(visit, &info.changes.iter().map(change).collect::<Html>(), &next);
     Ok(PageContent::titled(
         format!("Revision {revision}"),
         html!(
@@ -239,10 +227,7 @@ pub(super) async fn roll_back(visit: &Visit) -> Result<PageContent, ApiFailure> 
     let options = visit.write_options();
     let deletions_agreed = fields.number("deletions").unwrap_or(0);
     let request = RollbackRequest { write: Some(options), revision, deletions_agreed, ..RollbackRequest::default() };
-    let reply = write(visit.admin.history(ReadAt::Cluster).rollback(request)).await.map_err(|trouble| {
-        let hint = "Resources have changed since the preview, so nothing was done. Go back and review it again.";
-        if trouble.is_conflict { ApiFailure { hint: hint.to_owned(), ..trouble } } else { trouble }
-    })?;
+    let reply = write(visit.admin.history(ReadAt::Cluster).rollback(request)).await?;
     let result = reply.result.clone().unwrap_or_default();
     let links = html!("<p>See {}, or {}.</p>", to(result.revision), link("/", &[], "the overview"));
     let content = html!("{}{}{}", done(visit, &result).await, edit::warnings(&reply), links);

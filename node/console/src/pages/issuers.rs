@@ -4,13 +4,11 @@ use super::{PageContent, Visit, resource, routes};
 use crate::{
     api::{ApiFailure, ReadAt},
     html::{Html, html},
-    parts::{ago, badge, code, empty, facts, link, section, table_with_caption},
+    parts::{ago, badge, code, facts, link, section},
 };
 use proto::admin::ResourceInfo;
 use serde_json::Value;
 
-/// Maximum rows in the list.
-const ROWS_MAX: usize = 200;
 /// The fields that replace fetched keys, and how each verifies a token.
 const VERIFIERS: [(&str, &str); 4] = [
     ("introspection", "Introspection"),
@@ -24,16 +22,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     if !name.is_empty() {
         return one(visit, name).await;
     }
-    let all = routes::all(visit, "issuer").await?;
-    let row = |info: &ResourceInfo| {
-        let name = link("/issuers", &[("name", &info.name)], &info.name);
-        std::iter::once(name).chain(about(visit, info).map(|(_, value)| value)).collect()
-    };
-    let rows: Vec<Vec<Html>> = all.iter().take(ROWS_MAX).map(row).collect();
-    let none = empty("No issuers", &"An issuer is an identity provider whose tokens routes can accept.");
-    let (caption, columns) =
-        (format!("{} of {}", rows.len(), all.len()), ["Name", "Issuer", "Audiences", "Verified with"]);
-    Ok(section("list", "Token issuers", &table_with_caption(&caption, &columns, &rows, &none)).into())
+    Ok(resource::list_with(visit, "issuer", |info| about(visit, info).into()).await?.into())
 }
 
 async fn one(visit: &Visit, name: &str) -> Result<PageContent, ApiFailure> {

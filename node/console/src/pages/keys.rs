@@ -1,22 +1,17 @@
 //! The API keys page: each key's consumer, state and last use, and why a request with it is rejected.
 
-use super::{PageContent, Visit, limits::CallerLimits, resource::paging::Paged, support::new_key};
+use super::{PageContent, Visit, form::PageForm, limits::CallerLimits, list, support::new_key};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{
-        ago, badge, button, choice, code, day, empty, facts, hidden, input, link, search, section, span, still, table,
-        url,
-    },
+    parts::{ago, badge, button, code, day, empty, facts, input, link, section, span, still, table, url},
 };
 use futures::future::{join_all, try_join_all};
-use http::StatusCode;
 use proto::admin::{KeyInfo, KeyPageRequest, KeyUsesRequest, ListKeysRequest, NodeKeyUses, ShowKeyRequest};
+use units::credentials::KEY_PREFIX;
 
 /// Keys on a consumer's page. Every node is asked for the last use of each.
 const OF_CONSUMER_MAX: u32 = 20;
-/// The fields of the list's form.
-const FIELDS: [&str; 4] = ["search", "consumer", "state", "sort"];
 const SORTS: [(&str, &str); 5] = [
     ("", "Newest first"),
     ("id", "Id"),
@@ -35,27 +30,32 @@ const STATES: [(&str, &str); 6] = [
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match visit.fields.get("id") {
-        "" => Ok(list(visit).await?.into()),
+        "" => {
+            // The form must not repeat the secret of a key that was pasted.
+            let typed = visit.fields.get("search");
+            let id = typed.strip_prefix(KEY_PREFIX).and_then(|rest| rest.split('_').next());
+            let found = match id {
+                Some(_) => Err(ApiFailure::invalid("search", "Search for the id of a key", "This is the id alone.")),
+                None => listed(visit).await,
+            };
+            let hint = "the start of an id, a name or a consumer";
+            let form = PageForm::new(visit)
+                .field("search", input("Search", "search", id.unwrap_or(typed), hint))
+                .text("Consumer", "consumer", "any")
+                .choice("State", "state", &STATES)
+                .choice("Sort by", "sort", &SORTS);
+            Ok(html!("{}{}", create(visit), form.search(found)?).into())
+        }
         id => one(visit, id).await,
     }
 }
 
-async fn list(visit: &Visit) -> Result<Html, ApiFailure> {
+async fn listed(visit: &Visit) -> Result<Html, ApiFailure> {
     let asked = |field: &str| visit.fields.get(field).to_owned();
-    if asked("search").starts_with("qk_") {
-        // The form and the links would repeat the secret.
-        let hint = "Enter only the part between the two underscores.";
-        return Err(ApiFailure::new(
-            StatusCode::BAD_REQUEST,
-            "Search for the id of a key, not for the whole key",
-            hint,
-        ));
-    }
-    let paged = Paged { visit, path: "/keys", fields: &FIELDS, plural: "keys" };
     let (sort, descending) = match asked("sort").as_str() {
         "" => ("created".to_owned(), true),
         "id" => Default::default(),
-        _ => paged.sort(),
+        _ => list::sort(visit),
     };
     let request = KeyPageRequest {
         search: asked("search"),
@@ -69,7 +69,7 @@ async fn list(visit: &Visit) -> Result<Html, ApiFailure> {
     let reply = read(visit.admin.lists(ReadAt::Here).keys(request)).await?;
     let page = reply.page.unwrap_or_default();
     if page.total == 0 {
-        return Ok(html!("{}{}", create(visit), section("keys", "Keys", &none())));
+        return Ok(section("keys", "Keys", &none()));
     }
     let row = |key: &KeyInfo| {
         let mut row = row(visit, key);
@@ -78,19 +78,11 @@ async fn list(visit: &Visit) -> Result<Html, ApiFailure> {
     };
     let (valid, invalid): (Vec<_>, Vec<_>) = reply.keys.iter().partition(|key| is_valid(key));
     let [valid, invalid] = [valid, invalid].map(|keys| keys.into_iter().map(row).collect::<Vec<_>>());
-    let more = html!(
-        "{}{}{}",
-        input("Consumer", "consumer", &asked("consumer"), "any"),
-        choice("State", "state", &asked("state"), &STATES),
-        choice("Sort by", "sort", &asked("sort"), &SORTS),
-    );
-    let first = input("Search", "search", &asked("search"), "the start of an id, a name or a consumer");
-    let form = search("/keys", &first, &more, visit.fields.count(&["consumer", "state", "sort"]));
     let columns = ["Key", "Consumer", "Name", "State", "Created", "Expires"];
-    let keys = paged.around(&page, reply.keys.len(), |caption| {
+    let keys = list::served(visit, &page, reply.keys.len(), |caption| {
         html!("<p class=\"quiet note\">{}</p>{}", caption, tables(&columns, &valid, &invalid))
     });
-    Ok(html!("{}{}{}", create(visit), form, section("keys", "Keys", &keys)))
+    Ok(section("keys", "Keys", &keys))
 }
 
 /// Renders a consumer's keys with their last use.
@@ -225,21 +217,15 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
     let change = |(what, text): (&str, &str)| button("/change", &[("do", what), ("id", &key.id)], text);
     let pause = if key.paused_by.is_empty() { ("pause", "Pause…") } else { ("resume", "Resume…") };
     let changes = may_change.then(|| html!("{}{}", change(pause), change(("revoke", "Revoke…"))));
-    let edit = may_change.then(|| still("edit", "Name and scopes", &edit_form(&key)));
+    let edit = may_change.then(|| edit_form(visit, &key, None));
     let history = url("/audit", &[("since", "all"), ("about", &key.id)]);
     let actions =
         html!("<p class=\"actions\">{}<a class=\"button\" href=\"{}\">Who changed it</a></p>", changes, history);
-    let why = html!(
-        "<form class=\"filter\" method=\"post\" action=\"/explain\"><input type=\"hidden\" name=\"credential\" value=\"{}\">{}{}<button class=\"primary\">Explain</button></form>",
-        key.id,
-        choice(
-            "Method",
-            "method",
-            "GET",
-            &[("GET", "GET"), ("POST", "POST"), ("PUT", "PUT"), ("PATCH", "PATCH"), ("DELETE", "DELETE")]
-        ),
-        input("URL or path", "url", "", "/orders/42"),
-    );
+    let why = PageForm::new(visit)
+        .hidden("credential", &key.id)
+        .choice("Method", "method", &super::explain::METHODS)
+        .text("URL or path", "url", "/orders/42")
+        .row("post", "/explain", "Explain", None);
     Ok(PageContent::titled(
         format!("Key {}", key.id),
         html!(
@@ -254,14 +240,18 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
 }
 
 /// The name of a password is its user name, which cannot change.
-fn edit_form(key: &KeyInfo) -> Html {
-    html!(
-        "<form class=\"filter\" method=\"get\" action=\"/change\">{}{}{}{}<button>Review…</button></form>",
-        hidden("do", "update-key"),
-        hidden("id", &key.id),
-        if key.basic { hidden("name", &key.name) } else { input("Name", "name", &key.name, "") },
-        input("Scopes", "scopes", &key.scopes.join(", "), "such as read, write"),
-    )
+pub(super) fn edit_form(visit: &Visit, key: &KeyInfo, failure: Option<&ApiFailure>) -> Html {
+    let text = |label, field, stored: &str, hint| {
+        input(label, field, if failure.is_some() { visit.fields.get(field) } else { stored }, hint)
+    };
+    let form = PageForm::new(visit).hidden("do", "update-key").hidden("id", &key.id);
+    let form = if key.basic {
+        form.hidden("name", &key.name)
+    } else {
+        form.field("name", text("Name", "name", &key.name, ""))
+    };
+    let form = form.field("scopes", text("Scopes", "scopes", &key.scopes.join(", "), "such as read, write"));
+    still("edit", "Name and scopes", &form.row("get", "/change", "Review…", failure))
 }
 
 #[cfg(test)]

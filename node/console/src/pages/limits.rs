@@ -8,11 +8,11 @@ mod subject;
 pub(super) use of_caller::{CallerLimits, access_warning};
 pub(super) use subject::{LimitSubject, shortage};
 
-use super::{PageContent, Visit, adjust, resource};
+use super::{PageContent, Visit, adjust, form::PageForm, resource};
 use crate::{
     api::{ApiFailure, ReadAt},
     html::{Html, html},
-    parts::{button, code, facts, hidden, input, link, section, span, still, table, table_with_caption},
+    parts::{button, code, facts, input, link, section, span, still, table, table_with_caption},
 };
 use proto::admin::{LimitUsageReply, ResourceInfo};
 use serde_json::Value;
@@ -31,34 +31,26 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let written = visit.fields.get("subject");
     if written.is_empty() {
         let low = running_out::subjects(visit, &info).await;
-        let content = html!("{}{}{}{}", subject_form(&info), low, plans(&info), resource::file(visit, &info).await?);
+        let content =
+            html!("{}{}{}{}", subject_form(visit, &info, None), low, plans(&info), resource::file(visit, &info).await?);
         return Ok(PageContent::titled(format!("Limit {name}"), content));
     }
     let subject = LimitSubject::searched(visit, &info, written).await;
     let (usage, windows) = futures::join!(subject.usage(visit, ReadAt::Here), subject.closed_windows(visit));
-    let usage = match usage {
-        Ok(usage) => usage,
-        // The text is not shown again: it may be a whole key instead of its id.
-        Err(trouble) => {
-            return Ok(PageContent::titled(
-                format!("Limit {name}"),
-                html!("{}{}", trouble.to_html(), subject_form(&info)),
-            ));
-        }
-    };
+    let usage = usage.map_err(|failure| failure.at("subject").on_page(|it| subject_form(visit, &info, Some(it))))?;
     let history = usage.used.map(|_| subject::history(&windows, "Closed windows, newest first")).unwrap_or_default();
     let content = html!(
         "<div id=\"spent\" data-live>{}</div>{}{}{}{}",
         subject::alert(visit, &subject, &usage),
         section("left", "Usage", &details(visit, &info, &subject, &usage).await),
-        visit.operator.may_write.then(|| adjust::forms(visit, &info, &subject.written, &usage)),
+        visit.operator.may_write.then(|| adjust::forms(visit, &info, &subject.written, &usage, None)),
         (!history.is_empty()).then(|| section("history", "Usage history", &history)),
         plans(&info)
     );
     Ok(PageContent::titled(format!("Limit {name} for {}", usage.subject), content))
 }
 
-fn subject_form(limit: &ResourceInfo) -> Html {
+fn subject_form(visit: &Visit, limit: &ResourceInfo, failure: Option<&ApiFailure>) -> Html {
     let per = per(&limit.json);
     let hint = per.iter().map(|part| match part.as_str() {
         "key" => "the id of a key",
@@ -68,12 +60,12 @@ fn subject_form(limit: &ResourceInfo) -> Html {
         part if part.starts_with("attribute:") => "a value, or a consumer that has it",
         _ => "a value",
     });
-    let form = html!(
-        "<form class=\"filter\" method=\"get\" action=\"/limits\">{}{}<button>Show</button></form>",
-        hidden("name", &limit.name),
-        input(&format!("Counted by {}", per.join(", ")), "subject", "", &hint.collect::<Vec<_>>().join(", "))
-    );
-    still("whom", "Look up a subject", &form)
+    // A key's id is not shown again: the text may be a whole key instead.
+    let typed = if per.iter().any(|part| part == "key") { "" } else { visit.fields.get("subject") };
+    let field =
+        input(&format!("Counted by {}", per.join(", ")), "subject", typed, &hint.collect::<Vec<_>>().join(", "));
+    let form = PageForm::new(visit).hidden("name", &limit.name).field("subject", field);
+    still("whom", "Look up a subject", &form.row("get", "/limits", "Show", failure))
 }
 
 /// One subject's amount and use, and the part of it that each node holds.

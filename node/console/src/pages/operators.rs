@@ -1,16 +1,13 @@
 //! The operators page: who can administer the cluster, with which role, and until when. It changes nothing, because an
 //! operator's private key is generated on the operator's own machine.
 
-use super::{PageContent, Visit};
+use super::{PageContent, Visit, list};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, badge, count, empty, link, section, table_with_caption},
+    parts::{ago, badge, empty, link, section},
 };
 use proto::admin::{ListOperatorsRequest, OperatorInfo};
-
-/// Maximum rows. Active operators come first.
-const ROWS_MAX: usize = 500;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let content = html!(
@@ -20,19 +17,15 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     Ok(section("operators", "Who has access", &content).into())
 }
 
-/// The table of one team's operators, or of all that the visitor may see.
+/// The table of one team's operators, or of all that the visitor may see. Active ones come first.
 pub(super) async fn listed(visit: &Visit, team: Option<&str>) -> Result<Html, ApiFailure> {
     let mut operators = read(visit.admin.operators(ReadAt::Here).list(ListOperatorsRequest {})).await?.operators;
     operators.retain(|operator| team.is_none_or(|team| operator.team == team));
     operators.sort_by_key(|operator| operator.state != "active");
     let has_teams = team.is_none() && operators.iter().any(|operator| !operator.team.is_empty());
-    let rows = operators.iter().take(ROWS_MAX).map(|operator| row(visit, operator, has_teams));
-    let (columns, rows) = super::resource::paging::split_columns(rows.collect());
-    let active = operators.iter().filter(|operator| operator.state == "active").count();
-    let cut = if operators.len() > ROWS_MAX { format!("; the first {ROWS_MAX} are shown") } else { String::new() };
-    let caption = format!("{}, {active} active{cut}", count(operators.len() as u64, "operator"));
+    let text = |one: &OperatorInfo| format!("{} {} {} {}", one.name, one.role, one.team, one.state);
     let none = empty("No operators", &"An admin creates one with quoratectl operators create --team.");
-    Ok(table_with_caption(&caption, &columns, &rows, &none))
+    Ok(list::whole(visit, "search", &operators, text, |operator| row(visit, operator, has_teams), &none))
 }
 
 fn row(visit: &Visit, operator: &OperatorInfo, has_teams: bool) -> Vec<(&'static str, Html)> {

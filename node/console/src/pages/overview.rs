@@ -56,7 +56,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         section("traffic", "Traffic", &traffic::graphs(visit, GraphOf::Total, &revisions)),
         visit.team().is_none().then(|| section("nodes", "Nodes", &nodes(visit, status.as_ref()))),
         section("changes", "Recent changes", &changes),
-        still("why", "Why is a request rejected?", &explain::form(visit, &[])),
+        still("why", "Why is a request rejected?", &explain::form(visit, &[], None)),
     )
     .into())
 }

@@ -1,18 +1,18 @@
 //! The pages for rejected and failed requests: the look-up by id, and the latest failures of all nodes.
 
-use super::{PageContent, Visit};
+use super::{PageContent, Visit, form::PageForm, list};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{ago, badge, button, code, empty, facts, input, link, moment, notice, search, section, span, table, url},
+    parts::{ago, badge, button, code, empty, facts, link, moment, notice, section, span, table, url, with_code},
 };
-use jiff::{Timestamp, civil, tz::TimeZone};
 use percent_encoding::percent_decode_str;
 use proto::admin::{FailedRequest, FailuresReply, ListFailuresRequest, RejectingLimit, ShowFailureRequest};
+use proto::failures::LISTED_MAX;
 use reasons::Reason;
+use units::time;
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-/// The number of failures on the list's own page.
+/// The number of failures on a page of the list.
 const LISTED: u32 = 50;
 /// The number of failures on the page of a route or consumer.
 const RECENT: u32 = 5;
@@ -32,25 +32,14 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     if !id.is_empty() {
         return one(visit, id).await;
     }
-    let text = |label, field, hint| input(label, field, visit.fields.get(field), hint);
-    let more = [
-        text("Route", "route", "any"),
-        text("Status", "status", "such as 429 or 5xx"),
-        text("From (UTC)", "since", "14:00, or 2026-01-31 14:00"),
-        text("Until (UTC)", "until", "now"),
-    ];
-    let set = visit.fields.count(&["route", "status", "since", "until"]);
-    let filter = search("/requests", &text("Consumer", "consumer", "any"), &more.into_iter().collect(), set);
-    let found = match filtered(visit).await {
-        Ok(reply) => {
-            let more = (reply.omitted > 0)
-                .then(|| html!("<p class=\"quiet\">Failures that are not shown: {}. Each caller gets an equal share of the list.</p>", reply.omitted));
-            html!("{}{}{}", failures(visit, &reply), more, reach(&reply))
-        }
-        Err(trouble) => trouble.to_html(),
-    };
-    let found = section("failures", "Recent failures", &found);
-    Ok(html!("{}{}{}", look_up(), filter, found).into())
+    let form = PageForm::new(visit)
+        .text("Consumer", "consumer", "any")
+        .text("Route", "route", "any")
+        .text("Status", "status", "such as 429 or 5xx")
+        .text("From (UTC)", "since", "2h, 14:00, or 2026-01-31 14:00")
+        .text("Until (UTC)", "until", "now");
+    let found = filtered(visit).await;
+    Ok(html!("{}{}", look_up(visit, None), form.search(found)?).into())
 }
 
 /// `/requests/ID`.
@@ -66,7 +55,7 @@ pub(super) async fn recent(visit: &Visit, route: &str, consumer: &str) -> Html {
         limit: RECENT,
         ..ListFailuresRequest::default()
     };
-    let content = match list(visit, request).await {
+    let content = match search(visit, request).await {
         Ok(reply) => {
             let more = link("/requests", &[("route", route), ("consumer", consumer)], "Search by time and status");
             let reach = reply.requests.is_empty().then(|| reach(&reply));
@@ -77,58 +66,78 @@ pub(super) async fn recent(visit: &Visit, route: &str, consumer: &str) -> Html {
     section("failures", "Recent failures", &content)
 }
 
-/// The failures that the page's form selects.
-async fn filtered(visit: &Visit) -> Result<FailuresReply, ApiFailure> {
-    let hint = "Write 14:00, 2026-01-31 14:00, or a time with an offset such as 2026-01-31T15:00+01:00";
-    let wrong = || ApiFailure::new(http::StatusCode::BAD_REQUEST, "The time cannot be read", hint);
-    let [route, consumer, status] = ["route", "consumer", "status"].map(|field| visit.fields.get(field).to_owned());
-    let period = read_period(visit.fields.get("since"), visit.fields.get("until"), visit.here.now_ms);
-    let (since_ms, until_ms) = period.ok_or_else(wrong)?;
-    list(
-        visit,
-        ListFailuresRequest { route, consumer, status, since_ms, until_ms, limit: LISTED, ..Default::default() },
-    )
-    .await
-}
-
-/// Reads the start and the end of a period, which includes the day, minute or second that ends it. A time of
-/// day ends it at its first occurrence after the start.
-fn read_period(since: &str, until: &str, now_ms: u64) -> Option<(u64, u64)> {
-    let since_ms = read_time(since, now_ms)?;
-    let unit_ms = match until.split_once(':').map(|(_, minutes)| minutes.as_bytes().get(2)) {
-        None if until.is_empty() => return Some((since_ms, 0)),
-        None => DAY_MS,
-        Some(Some(b':')) => 1_000,
-        Some(_) => 60_000,
+/// A page of the failures that the form selects, and the summary of all of them.
+async fn filtered(visit: &Visit) -> Result<Html, ApiFailure> {
+    let wrong = |field, hint: String| ApiFailure::invalid(field, "The time cannot be read", &hint);
+    let since_ms = match visit.fields.get("since") {
+        "" => 0,
+        text => time::past(text, visit.here.now_ms).map_err(|hint| wrong("since", hint))?,
     };
-    let latest_ms = if since_ms == 0 { now_ms } else { since_ms + DAY_MS - unit_ms };
-    Some((since_ms, read_time(until, latest_ms)? + unit_ms))
+    let until_ms = match visit.fields.get("until") {
+        "" => 0,
+        text => time::end(text, since_ms, visit.here.now_ms).map_err(|hint| wrong("until", hint))?,
+    };
+    let [route, consumer, status] = ["route", "consumer", "status"].map(|field| visit.fields.get(field).to_owned());
+    // Callers take turns in the list, so a page is what a longer list has in addition to a shorter one.
+    let skipped = visit.fields.get("page").parse::<u32>().unwrap_or(0).min(LISTED_MAX - LISTED);
+    let limit = skipped + LISTED;
+    let request =
+        ListFailuresRequest { route, consumer, status, since_ms, until_ms, limit, summarize: true, slow: false };
+    let mut reply = search(visit, request).await?;
+    let mut earlier = reply.clone();
+    earlier.limit(skipped);
+    reply.requests.retain(|request| !earlier.requests.contains(request));
+    let next = if reply.omitted > 0 && limit < LISTED_MAX { limit.to_string() } else { String::new() };
+    let about = html!(
+        "<p class=\"about\">Requests that began from {} until {}.{}</p>",
+        if since_ms == 0 { html!("the start of the record") } else { moment(since_ms) },
+        if until_ms == 0 { html!("now") } else { moment(until_ms) },
+        (reply.omitted > 0).then(|| html!(" Callers take turns in the list, and {} more match.", reply.omitted))
+    );
+    let end =
+        (reply.omitted > 0 && next.is_empty()).then(|| notice("idle", "The list ends here", &"Narrow the search."));
+    let listed = list::continued(visit, &html!("{}{}", failures(visit, &reply), end), &next);
+    let listed = section("failures", "Recent failures", &html!("{}{}{}", about, listed, reach(&reply)));
+    Ok(html!("{}{}", section("summary", "Summary", &summary(visit, &reply)), listed))
 }
 
-/// Reads a time in UTC, unless it has an offset. A time of day means its last occurrence, and an empty text 0.
-fn read_time(text: &str, now_ms: u64) -> Option<u64> {
-    let dated = || Some(text.parse::<civil::DateTime>().ok()?.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp());
-    if let Some(time) = text.parse::<Timestamp>().ok().or_else(dated) {
-        return u64::try_from(time.as_millisecond()).ok();
-    }
-    let Ok(time) = text.parse::<civil::Time>() else { return text.is_empty().then_some(0) };
-    let of_day = u64::try_from(time.duration_since(civil::Time::midnight()).as_millis()).ok()?;
-    now_ms.checked_sub((now_ms + DAY_MS - of_day) % DAY_MS)
+/// All matches by route, status and cause, as `quoratectl requests list --summary` has them.
+fn summary(visit: &Visit, reply: &FailuresReply) -> Html {
+    let groups: Vec<(u64, u64, &FailedRequest)> =
+        reply.groups.iter().filter_map(|it| Some((it.count, it.first_ms, it.latest.as_ref()?))).collect();
+    let row = |&(count, first_ms, latest): &(u64, u64, &FailedRequest)| {
+        let limit = latest.limit.as_ref().map(|limit| named("/limits", "name", &limit.name));
+        vec![
+            (
+                "Reason",
+                link("/requests", &[("id", &latest.request_id)], &format!("{} {}", latest.status, latest.reason)),
+            ),
+            ("Route", named("/routes", "name", &latest.route)),
+            ("Limit", limit.unwrap_or_default()),
+            ("Requests", html!("{}", count)),
+            ("First", ago(first_ms.min(visit.here.now_ms), visit.here.now_ms)),
+            ("Last", ago(latest.time_ms.min(visit.here.now_ms), visit.here.now_ms)),
+        ]
+    };
+    let none = html!("<p class=\"quiet\">No failure matches.</p>");
+    let listed = list::whole(visit, "group", &groups, |(_, _, it)| format!("{} {}", it.route, it.reason), row, &none);
+    html!("{}{}", listed, (reply.ungrouped > 0).then(|| html!("<p>{} more are in no group.</p>", reply.ungrouped)))
 }
 
-async fn list(visit: &Visit, request: ListFailuresRequest) -> Result<FailuresReply, ApiFailure> {
+async fn search(visit: &Visit, request: ListFailuresRequest) -> Result<FailuresReply, ApiFailure> {
     // This service needs no majority.
     read(visit.admin.requests(ReadAt::Cluster).list(request)).await
 }
 
 async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
     let request = ShowFailureRequest { request_id: id.to_owned(), consumer: visit.fields.get("consumer").to_owned() };
-    let reply = read(visit.admin.requests(ReadAt::Cluster).show(request)).await?;
+    let reply = read(visit.admin.requests(ReadAt::Cluster).show(request)).await;
+    let reply = reply.map_err(|failure| failure.at("id").on_page(|failure| look_up(visit, Some(failure))))?;
     let Some(first) = reply.requests.first() else {
         let why = "It may have succeeded, got a 4xx from the upstream itself, or not have ended yet. It may also be \
                    older than its node's record.";
         let missing = notice("idle", "No failed request with this id was found", &why);
-        let content = html!("{}{}{}{}", missing, not_searched(&reply), reach(&reply), look_up());
+        let content = html!("{}{}{}{}", missing, not_searched(&reply), reach(&reply), look_up(visit, None));
         return Ok(PageContent::titled("Request not found", content));
     };
     let shared = (reply.requests.len() > 1).then(|| {
@@ -143,11 +152,8 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
     ))
 }
 
-fn look_up() -> Html {
-    html!(
-        "<form class=\"filter find\" method=\"get\" action=\"/requests\">{}<button class=\"primary\">Look up</button></form>",
-        input("Request id", "id", "", "the X-Request-Id header")
-    )
+fn look_up(visit: &Visit, failure: Option<&ApiFailure>) -> Html {
+    PageForm::new(visit).text("Request id", "id", "the X-Request-Id header").row("get", "/requests", "Look up", failure)
 }
 
 fn details(visit: &Visit, request: &FailedRequest) -> Html {
@@ -175,7 +181,7 @@ fn details(visit: &Visit, request: &FailedRequest) -> Html {
         shown.push(("Limit subject", text(&limit.subject.join(","))));
         shown.push(("Refills", ago(limit.refills_ms, visit.here.now_ms)));
     }
-    let advice = notice(severity(request), &request.cause, &super::attention::with_code(&request.remedy));
+    let advice = notice(severity(request), &request.cause, &with_code(&request.remedy));
     html!("<section>{}{}<p class=\"actions\">{}</p></section>", advice, facts(&shown), next_steps(visit, request))
 }
 
@@ -268,33 +274,4 @@ fn severity(request: &FailedRequest) -> &'static str {
 /// A link to a resource's page, or nothing for an empty name.
 fn named(path: &str, field: &str, name: &str) -> Html {
     if name.is_empty() { Html::default() } else { link(path, &[(field, name)], name) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_of_day_means_its_last_occurrence_in_utc() {
-        let hours = |text| read_time(text, 2 * DAY_MS + 7_200_000).map(|ms| ms / 3_600_000);
-        let read = ["", "01:00", "03:00", "1970-01-02 05:00", "1970-01-02T05:00+01:00", "soon"].map(hours);
-        assert_eq!(read, [Some(0), Some(49), Some(27), Some(29), Some(28), None]);
-    }
-
-    #[test]
-    fn a_period_includes_the_minute_or_day_that_ends_it() {
-        const MINUTE: u64 = 60_000;
-        for (since, until, minutes) in [
-            ("01:02", "01:02", (2942, 2943)),
-            ("01:00", "03:00", (2940, 3061)),
-            ("23:00", "01:00", (2820, 2941)),
-            ("1970-01-01 05:00", "05:10", (300, 311)),
-            ("", "1970-01-02", (0, 2880)),
-            ("", "01:00:59", (0, 2941)),
-            ("", "1970-01-02T05:00+01:00", (0, 1681)),
-        ] {
-            let read = read_period(since, until, 2 * DAY_MS + 120 * MINUTE);
-            assert_eq!(read, Some((minutes.0 * MINUTE, minutes.1 * MINUTE)), "{since} to {until}");
-        }
-    }
 }

@@ -1,20 +1,15 @@
 //! Rendering shared by all resource kinds: the list, and a single resource as resource file text. Anything specific to
 //! one kind is in that kind's page.
 
-pub(super) mod paging;
-
-use super::Visit;
+use super::{Visit, form::PageForm, list};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{badge, button, choice, empty, input, link, search, section, still, url},
+    parts::{badge, button, empty, link, section, still, url},
 };
-use paging::Paged;
 use proto::admin::{GetResourceRequest, ResourceInfo, ResourcePageRequest};
 use serde_json::{Value, json};
 
-/// The fields of a list's form.
-const FIELDS: [&str; 6] = ["search", "plan", "role", "owner", "state", "sort"];
 /// The orders of every list, followed by those that only consumers have.
 const SORTS: [(&str, &str); 7] = [
     ("", "Name"),
@@ -189,18 +184,8 @@ pub(super) async fn list_with(
     kind: &'static str,
     more: impl Fn(&ResourceInfo) -> Vec<(&'static str, Html)> + Send,
 ) -> Result<Html, ApiFailure> {
-    form_and_list(visit, kind, more).await.map(|(form, list)| html!("{}{}", form, list))
-}
-
-/// The two parts of [`list_with`], for a page that shows more results of the search between them.
-pub(super) async fn form_and_list(
-    visit: &Visit,
-    kind: &'static str,
-    more: impl Fn(&ResourceInfo) -> Vec<(&'static str, Html)> + Send,
-) -> Result<(Html, Html), ApiFailure> {
     let view = view(kind)?;
-    let paged = Paged { visit, path: view.path, fields: &FIELDS, plural: view.plural };
-    let (sort, descending) = paged.sort();
+    let (sort, descending) = list::sort(visit);
     let asked = |field: &str| visit.fields.get(field).to_owned();
     let request = ResourcePageRequest {
         kind: kind.to_owned(),
@@ -215,12 +200,15 @@ pub(super) async fn form_and_list(
         descending,
         effective: true,
     };
-    let reply = read(visit.admin.lists(ReadAt::Here).resources(request)).await?;
+    let reply = match read(visit.admin.lists(ReadAt::Here).resources(request)).await {
+        Ok(reply) => reply,
+        Err(failure) => return list_form(visit, view).search(Err(failure)),
+    };
     let page = reply.page.unwrap_or_default();
     if page.total == 0 {
         let title = format!("No {} yet", view.title.to_lowercase());
         let none = empty(&title, &html!("{} {}", view.none, write_more(visit, view)));
-        return Ok((Html::default(), section("list", view.title, &none)));
+        return Ok(section("list", view.title, &none));
     }
     let specs: Vec<Value> =
         reply.resources.iter().map(|info| serde_json::from_str(&info.json).unwrap_or_default()).collect();
@@ -240,24 +228,21 @@ pub(super) async fn form_and_list(
         row.push(("Owner", html!("{}", if info.owner.is_empty() { "–" } else { &info.owner })));
         row
     };
-    let (columns, rows) = paging::split_columns(reply.resources.iter().zip(&specs).map(row).collect());
-    let listed = html!("{}<p>{}</p>", paged.table(&page, &columns, &rows), write_more(visit, view));
-    Ok((list_form(visit, view), section("list", view.title, &listed)))
+    let rows: Vec<list::ListRow> = reply.resources.iter().zip(&specs).map(row).collect();
+    let listed =
+        list::served(visit, &page, reply.resources.len(), |caption| list::table(caption, rows, &Html::default()));
+    let listed = html!("{}<p>{}</p>", listed, write_more(visit, view));
+    list_form(visit, view).search(Ok(section("list", view.title, &listed)))
 }
 
-fn list_form(visit: &Visit, view: &ResourceView) -> Html {
-    let text = |label, field, hint| input(label, field, visit.fields.get(field), hint);
-    let (hint, inputs, sorts) = if view.kind == "consumer" {
-        let state = choice("State", "state", visit.fields.get("state"), &STATES);
-        let inputs = html!("{}{}{}", text("Plan", "plan", "any"), text("Role", "role", "any"), state);
-        ("name or attribute", inputs, SORTS.len())
+fn list_form<'v>(visit: &'v Visit, view: &ResourceView) -> PageForm<'v> {
+    let (form, sorts) = if view.kind == "consumer" {
+        let form = PageForm::new(visit).text("Search", "search", "name or attribute");
+        (form.text("Plan", "plan", "any").text("Role", "role", "any").choice("State", "state", &STATES), SORTS.len())
     } else {
-        ("a name, or any text in it", Html::default(), COMMON_SORTS)
+        (PageForm::new(visit).text("Search", "search", "a name, or any text in it"), COMMON_SORTS)
     };
-    let sort = choice("Sort by", "sort", visit.fields.get("sort"), SORTS.get(..sorts).unwrap_or_default());
-    let more = html!("{}{}{}", inputs, text("Owner", "owner", "any"), sort);
-    let [_, folded @ ..] = FIELDS;
-    search(view.path, &text("Search", "search", hint), &more, visit.fields.count(&folded))
+    form.text("Owner", "owner", "any").choice("Sort by", "sort", SORTS.get(..sorts).unwrap_or_default())
 }
 
 fn write_more(visit: &Visit, view: &ResourceView) -> Option<Html> {

@@ -1,7 +1,7 @@
 //! The list of routes, with their state and traffic. `route` shows a single one.
 
 use super::{
-    PageContent, Visit, resource,
+    PageContent, Visit, list, resource,
     route::{self, RouteSpec},
     traffic, upstreams,
 };
@@ -11,15 +11,13 @@ use crate::{
     harm::{NOW_TICKS, ticks_since_success},
     history::INTERVAL,
     html::{Html, html},
-    parts::{badge, link, span, table_with_caption},
+    parts::{badge, link, span},
 };
 use proto::admin::{ListResourcesRequest, ResourceInfo};
 use std::collections::BTreeSet;
 
 /// The columns that [`cells`] fills.
 const COLUMNS: [&str; 2] = ["State", "Traffic"];
-/// Maximum routes on the page of a resource that they use.
-const USING_MAX: usize = 50;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match visit.fields.get("name") {
@@ -68,17 +66,11 @@ pub(super) async fn using(visit: &Visit, uses: impl Fn(&RouteSpec) -> bool) -> H
     let harmed = visit.traffic().harmed.clone();
     routes.sort_by_cached_key(|info| harmed.iter().position(|harm| harm.route == info.name).unwrap_or(usize::MAX));
     let row = |info: &ResourceInfo| {
-        std::iter::once(link("/routes", &[("name", &info.name)], &info.name))
-            .chain(cells(visit, info, &stranded))
-            .collect()
-    };
-    let rows: Vec<Vec<Html>> = routes.iter().take(USING_MAX).map(row).collect();
-    let caption = match routes.len() {
-        all if all > USING_MAX => format!("{USING_MAX} of {all}"),
-        all => format!("{all} in total"),
+        let name = ("Route", link("/routes", &[("name", &info.name)], &info.name));
+        std::iter::once(name).chain(COLUMNS.into_iter().zip(cells(visit, info, &stranded))).collect()
     };
     let none = html!("<p class=\"quiet\">No route uses it.</p>");
-    table_with_caption(&caption, &[["Route"].as_slice(), &COLUMNS].concat(), &rows, &none)
+    list::whole(visit, "route", &routes, |info| info.name.clone(), row, &none)
 }
 
 /// All resources of a kind, for pages that order or filter them by more than their documents. Not for consumers, of

@@ -1,13 +1,13 @@
 //! The traffic page: the cluster's requests, failures and latency, as graphs and by route and reason. The overview and
 //! a route's page show the same graphs.
 
-use super::{PageContent, Visit, history, slow};
+use super::{PageContent, Visit, history, list, slow};
 use crate::{
     api::ApiFailure,
     graph::{GraphAxis, clock, latency, latency_graph, percent, rate_graph},
     history::{ClusterTraffic, INTERVAL, LONG_RANGES, PERCENTILES},
     html::{Html, html},
-    parts::{ago, badge, code, count, empty, link, list, section, span, table, table_with_caption, tabs, url},
+    parts::{ago, badge, code, count, empty, link, list, section, span, table, tabs, url},
     report::{CountedError, ErrorClass, RequestCounts},
 };
 use proto::admin::RevisionInfo;
@@ -205,23 +205,17 @@ fn routes(visit: &Visit, traffic: &ClusterTraffic) -> Html {
     let row = |(route, counts): &(&String, RequestCounts)| {
         let name = if route.is_empty() { html!("No route") } else { link("/routes", &[("name", route)], route) };
         let mut row = vec![
-            html!("{} {}", name, harm_badge(visit, traffic, route)),
-            html!("{}", counts.requests()),
-            html!("{}", counts.failed()),
-            html!("{}", counts.count(ErrorClass::Rejected)),
+            ("Route", html!("{} {}", name, harm_badge(visit, traffic, route))),
+            ("Requests", html!("{}", counts.requests())),
+            ("Failed", html!("{}", counts.failed())),
+            ("Rejected", html!("{}", counts.count(ErrorClass::Rejected))),
         ];
-        row.extend(PERCENTILES.map(|(_, share)| html!("{}", latency(counts.percentile(share)))));
+        row.extend(PERCENTILES.map(|(name, share)| (name, html!("{}", latency(counts.percentile(share))))));
         row
     };
-    let rows: Vec<Vec<Html>> = routes.iter().take(ROWS_MAX).map(row).collect();
-    let caption = match routes.len() {
-        found if found > ROWS_MAX => {
-            format!("{ROWS_MAX} of {found}: most failures first, then slow routes, then the busiest")
-        }
-        _ => "Most failures first, then slow routes, then the busiest".to_owned(),
-    };
     let none = empty("No requests", &"The busiest routes appear here.");
-    table_with_caption(&caption, &["Route", "Requests", "Failed", "Rejected", "p50", "p95", "p99"], &rows, &none)
+    let listed = list::whole(visit, "route", &routes, |(route, _)| (*route).clone(), row, &none);
+    html!("<p class=\"about\">Most failures first, then slow routes, then the busiest.</p>{}", listed)
 }
 
 /// The labels of a route that harms its clients now, or is slow. Empty for other routes.

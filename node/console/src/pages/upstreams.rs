@@ -3,19 +3,20 @@
 use super::{
     PageContent, Visit,
     attention::{Concern, Urgency},
-    resource, routes, slow,
+    list, resource, routes, slow,
 };
 use crate::{
     api::ApiFailure,
     html::{Html, html},
-    parts::{badge, code, empty, link, list, section, span, table, table_with_caption},
+    parts::{badge, code, empty, link, list, section, span, tabs, url, with_code},
 };
-use proto::{admin::UpstreamHealthReply, slowness::SharedSlowness};
+use proto::{
+    admin::{ResourceInfo, UpstreamHealthReply},
+    slowness::SharedSlowness,
+};
 use reasons::Reason;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum targets in a table. Ejected ones come first.
-const ROWS_MAX: usize = 100;
 /// More nodes with the same reason are counted, not named.
 const NODES_NAMED_MAX: usize = 3;
 
@@ -36,13 +37,15 @@ struct TargetReports {
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
     if name.is_empty() {
-        let search = visit.fields.get("search").to_lowercase();
-        let is_found =
-            |upstream: &str, target: &str| [upstream, target].iter().any(|it| it.to_lowercase().contains(&search));
-        let (health, all) =
-            futures::join!(targets(visit, is_found), resource::form_and_list(visit, "upstream", |_| Vec::new()));
-        let (form, all) = all?;
-        return Ok(html!("{}{}{}", form, section("health", "Targets", &health), all).into());
+        let is_targets = visit.fields.get("view") == "targets";
+        let views = [("", "Upstreams", !is_targets), ("targets", "Targets, ejected ones first", is_targets)];
+        let views = tabs(&views.map(|(view, text, is_shown)| (url("/upstreams", &[("view", view)]), text, is_shown)));
+        let listed = if is_targets {
+            section("health", "Targets", &targets(visit, |_, _| true).await)
+        } else {
+            all(visit).await?
+        };
+        return Ok(html!("{}{}", views, listed).into());
     }
     let (health, routes, text) = futures::join!(
         targets(visit, |upstream, _| upstream == name),
@@ -58,6 +61,21 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         text?
     );
     Ok(PageContent::titled(format!("Upstream {name}"), content))
+}
+
+/// The list of upstreams, each with the number of its targets that a node has ejected.
+async fn all(visit: &Visit) -> Result<Html, ApiFailure> {
+    let reply = visit.console.recent.targets(&visit.admin).await;
+    let targets = reply.as_ref().map(|reply| seen(&reply.answer)).unwrap_or_default();
+    let state = |info: &ResourceInfo| {
+        let own = Vec::from_iter(targets.iter().filter(|(key, _)| key.0 == info.name).map(|(_, seen)| seen));
+        let state = match own.iter().filter(|seen| !seen.away.is_empty()).count() {
+            0 => html!("{}", if own.is_empty() { "Not tracked" } else { "None ejected" }),
+            ejected => badge("warn", &format!("Ejected: {ejected} of {}", own.len())),
+        };
+        vec![("State", state)]
+    };
+    resource::list_with(visit, "upstream", state).await
 }
 
 /// The upstreams that have no healthy target on some node.
@@ -77,7 +95,9 @@ fn stranded_nodes(targets: &[((&str, &str), TargetReports)]) -> Vec<String> {
 /// The health of the targets that are wanted, by their upstream and their URL.
 pub(super) async fn targets(visit: &Visit, is_wanted: impl Fn(&str, &str) -> bool) -> Html {
     match visit.console.recent.targets(&visit.admin).await {
-        Some(targets) => health(&targets.answer, is_wanted, &slow::findings(visit, |found| !found.target.is_empty())),
+        Some(targets) => {
+            health(visit, &targets.answer, is_wanted, &slow::findings(visit, |found| !found.target.is_empty()))
+        }
         None => html!("<p class=\"quiet\">The nodes have not responded yet.</p>"),
     }
 }
@@ -127,7 +147,12 @@ fn seen(reply: &UpstreamHealthReply) -> BTreeMap<(&str, &str), TargetReports> {
     targets
 }
 
-fn health(reply: &UpstreamHealthReply, is_wanted: impl Fn(&str, &str) -> bool, slow: &[SharedSlowness]) -> Html {
+fn health(
+    visit: &Visit,
+    reply: &UpstreamHealthReply,
+    is_wanted: impl Fn(&str, &str) -> bool,
+    slow: &[SharedSlowness],
+) -> Html {
     // Reversed, so that a target's entry is that of its worst route.
     let slow: BTreeMap<_, _> =
         slow.iter().rev().map(|it| ((&*it.found.upstream, &*it.found.target), &it.found)).collect();
@@ -137,9 +162,12 @@ fn health(reply: &UpstreamHealthReply, is_wanted: impl Fn(&str, &str) -> bool, s
     targets.retain(|((upstream, target), _)| is_wanted(upstream, target));
     targets.sort_by_key(|(key, seen)| (serving.contains(key.0), seen.away.is_empty(), !slow.contains_key(key)));
     let row = |((upstream, target), seen): &((&str, &str), TargetReports)| {
+        let to = link("/upstreams", &[("name", upstream)], upstream);
+        let cells =
+            |state, reason| vec![("Target", code(target)), ("Upstream", to), ("State", state), ("Reason", reason)];
         if let Some(found) = slow.get(&(*upstream, *target)).filter(|_| seen.away.is_empty()) {
             let why = html!("{}, on route {}", slow::comparison(found), found.route);
-            return vec![code(target), link("/upstreams", &[("name", upstream)], upstream), badge("warn", "Slow"), why];
+            return cells(badge("warn", "Slow"), why);
         }
         let state = match (seen.well.len(), seen.away.len()) {
             (_, 0) if seen.is_unchecked => badge("idle", "Unchecked"),
@@ -149,9 +177,8 @@ fn health(reply: &UpstreamHealthReply, is_wanted: impl Fn(&str, &str) -> bool, s
             (well, away) => badge("warn", &format!("Ejected by {away} of {}", well + away)),
         };
         let reason = html!("{}{}{}", reasons(seen), if seen.causes.is_empty() { "" } else { "." }, causes(seen));
-        vec![code(target), link("/upstreams", &[("name", upstream)], upstream), state, reason]
+        cells(state, reason)
     };
-    let rows: Vec<Vec<Html>> = targets.iter().take(ROWS_MAX).map(row).collect();
     let none = empty(
         "No targets",
         &"An upstream names the servers that requests go to. Nodes track their health once a route uses the upstream.",
@@ -162,13 +189,8 @@ fn health(reply: &UpstreamHealthReply, is_wanted: impl Fn(&str, &str) -> bool, s
         true => Html::default(),
         false => html!("<p class=\"quiet\">No response from {}.</p>", list(&silent)),
     };
-    let columns = ["Target", "Upstream", "State", "Reason"];
-    let table = match targets.len() {
-        all if all > ROWS_MAX => {
-            table_with_caption(&format!("{ROWS_MAX} of {all}, ejected ones first"), &columns, &rows, &none)
-        }
-        _ => table("Target health", &columns, &rows, &none),
-    };
+    let table =
+        list::whole(visit, "target", &targets, |((upstream, target), _)| format!("{upstream} {target}"), row, &none);
     html!("{}{}", table, silent)
 }
 
@@ -189,7 +211,7 @@ fn reasons(seen: &TargetReports) -> String {
 
 /// The exact causes and their remedies, each after a space.
 fn causes(seen: &TargetReports) -> Html {
-    seen.causes.iter().map(|cause| html!(" {}", super::attention::with_code(cause))).collect()
+    seen.causes.iter().map(|cause| html!(" {}", with_code(cause))).collect()
 }
 
 /// Describes a reason in words. Logs and metrics use the reason code itself.

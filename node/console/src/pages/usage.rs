@@ -3,10 +3,9 @@
 
 use super::{
     PageContent, Visit,
+    form::PageForm,
     limits::{self, LimitSubject},
-    resource,
-    resource::paging::split_columns,
-    routes,
+    list, resource, routes,
 };
 use crate::{
     api::{ApiFailure, ReadAt, read, sentence},
@@ -69,20 +68,17 @@ pub(super) async fn report(visit: &Visit) -> Result<PageContent, ApiFailure> {
         }
         reply = query.page(visit, &reply.next_page_token, size, true).await?;
     }
-    let (columns, rows) = split_columns(reply.rows.iter().flat_map(period_rows).collect());
+    let rows = reply.rows.iter().flat_map(period_rows).collect();
     let caption = "The records as they are billed. An open period has none yet, and its confirmed use still grows.";
     let is_whole = token.is_empty() && reply.next_page_token.is_empty();
     let none = if is_whole { no_use() } else { empty("No use on this page", &"Other pages may have some.") };
-    let to = |token: &str, text| button(REPORT, &[query.fields().as_slice(), &[("page", token)]].concat(), text);
     let content = html!(
-        "{}{}<p class=\"actions\">{}{}{}</p>",
+        "{}{}<p class=\"actions\">{}</p>",
         warnings(&reply.warnings),
-        table_with_caption(caption, &columns, &rows, &none),
-        (!token.is_empty()).then(|| to("", "First page")),
-        (!reply.next_page_token.is_empty()).then(|| to(&reply.next_page_token, "Next page")),
+        list::continued(visit, &list::table(caption, rows, &none), &reply.next_page_token),
         button(FILE, &query.fields(), "Download as CSV")
     );
-    Ok(query.frame(REPORT, "Usage report", &content))
+    Ok(query.frame(visit, "Usage report", &content))
 }
 
 /// A row for each record of a subject's window, and one for the use that no record has yet.
@@ -206,7 +202,7 @@ pub(super) async fn top(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let rows: Vec<Vec<Html>> = callers.iter().take(TOP_ROWS).map(row).collect();
     let caption = format!("{} of {}, by their confirmed use", rows.len(), count(callers.len() as u64, "caller"));
     let table = table_with_caption(&caption, &["Consumer", "Plan", "Used", "Share of all use"], &rows, &no_use());
-    Ok(query.frame(TOP, "Top consumers", &html!("{}{}", warnings(&notes), table)))
+    Ok(query.frame(visit, "Top consumers", &html!("{}{}", warnings(&notes), table)))
 }
 
 impl UsageQuery {
@@ -257,7 +253,8 @@ impl UsageQuery {
             page_size,
             with_records,
         };
-        let mut reply = read(visit.admin.limits(ReadAt::Here).report(request)).await?;
+        let mut reply =
+            read(visit.admin.limits(ReadAt::Here).report(request)).await.map_err(|it| self.failed(visit, it))?;
         if !self.customer.is_empty() && self.subject.is_empty() {
             reply
                 .rows
@@ -266,23 +263,38 @@ impl UsageQuery {
         Ok(reply)
     }
 
-    /// The page at `path`: the links to both pages, their form, and its content.
-    fn frame(&self, path: &'static str, title: &str, content: &Html) -> PageContent {
-        let pages = [(REPORT, "Usage report"), (TOP, "Top consumers")]
-            .map(|(to, text)| (url(to, &self.fields()), text, to == path));
+    /// Shows a failure in the form. A wrong window can only be a day that was typed.
+    fn failed(&self, visit: &Visit, failure: ApiFailure) -> ApiFailure {
+        let failure = if failure.is_about("window") { failure.at("date") } else { failure };
+        failure.on_page(|failure| self.form(visit, Some(failure)))
+    }
+
+    /// A day that is shown moves to the list of windows, so that it does not overrule the next choice there.
+    fn form(&self, visit: &Visit, failure: Option<&ApiFailure>) -> Html {
         let quotas: Vec<(&str, &str)> = self.quotas.iter().map(|name| (name.as_str(), name.as_str())).collect();
-        let is_date = WINDOWS.iter().all(|(word, _)| *word != self.window);
-        let form = html!(
-            "<form class=\"filter\" method=\"get\" action=\"{}\">{}{}{}{}<button>Show</button></form>",
-            path,
-            choice("Quota", "quota", &self.quota, &quotas),
-            input("Customer", "customer", &self.customer, "all"),
-            choice("Window", "window", &self.window, &WINDOWS),
-            input("Or a day in it", "date", if is_date { &self.window } else { "" }, "such as 2026-01-31")
-        );
+        let mut windows: Vec<(&str, &str)> = WINDOWS.into();
+        windows.extend((self.is_date() && failure.is_none()).then_some((self.window.as_str(), self.window.as_str())));
+        let day = if self.is_date() && failure.is_some() { self.window.as_str() } else { "" };
+        PageForm::new(visit)
+            .field("quota", choice("Quota", "quota", &self.quota, &quotas))
+            .text("Customer", "customer", "all")
+            .field("window", choice("Window", "window", &self.window, &windows))
+            .field("date", input("Or a day in it", "date", day, "such as 2026-01-31"))
+            .row("get", if visit.path == TOP { TOP } else { REPORT }, "Show", failure)
+    }
+
+    fn is_date(&self) -> bool {
+        WINDOWS.iter().all(|(word, _)| *word != self.window)
+    }
+
+    /// The page: the links to both pages, their form, and its content.
+    fn frame(&self, visit: &Visit, title: &str, content: &Html) -> PageContent {
+        let pages = [(REPORT, "Usage report"), (TOP, "Top consumers")]
+            .map(|(to, text)| (url(to, &self.fields()), text, to == visit.path));
+        let form = self.form(visit, None);
         let heading = match self.window.as_str() {
             "all" => format!("{} in all windows", self.quota),
-            day if is_date => format!("{} in the window of {day}", self.quota),
+            day if self.is_date() => format!("{} in the window of {day}", self.quota),
             word => format!("{} in the {word} window", self.quota),
         };
         PageContent::titled(title, html!("{}{}{}", tabs(&pages), form, still("usage", &heading, content)))

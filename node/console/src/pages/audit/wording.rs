@@ -5,6 +5,7 @@ use crate::{
     parts::{code, link},
 };
 use proto::admin::{AuditEntry, NodeStatus};
+use units::Span;
 use units::audit::{self, AuditAdjustment, AuditItem};
 
 /// Ends the subject of a change whose further entries are left out.
@@ -183,6 +184,10 @@ fn adjustment(subject: &str) -> Html {
     let Some(AuditAdjustment { limit, subject: who, change: what }) = audit::adjustment(subject) else {
         return code(subject);
     };
+    // The log has the duration of an override in seconds.
+    let lasting = what.strip_suffix(" s").and_then(|start| start.rsplit_once(" for "));
+    let lasting = lasting.and_then(|(rule, seconds)| Some((rule, seconds.parse::<u64>().ok()?.saturating_mul(1_000))));
+    let what = lasting.map_or_else(|| what.to_owned(), |(rule, ms)| format!("{rule} for {}", Span::from_ms(ms)));
     html!("{} in the limit {}: {}", who, link("/limits", &[("name", limit)], limit), what)
 }
 

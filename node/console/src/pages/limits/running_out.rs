@@ -4,8 +4,8 @@ use super::{LimitSubject, per, subject::level};
 use crate::{
     api::{ApiFailure, ReadAt, read, sentence},
     html::{Html, html},
-    pages::{Visit, adjust, resource},
-    parts::{ago, button, empty, link, notice, section, table_with_caption},
+    pages::{Visit, adjust, list, resource},
+    parts::{ago, empty, link, notice, section},
 };
 use proto::admin::{LowSubject, ResourceInfo, RunningOutRequest};
 
@@ -28,17 +28,12 @@ async fn page(visit: &Visit, limit: &ResourceInfo) -> Result<Html, ApiFailure> {
     let reply = read(visit.admin.limits(ReadAt::Here).running_out(request)).await?;
     let warnings = reply.warnings.iter().map(|text| notice("warn", "This list may be incomplete", &sentence(text)));
     let warnings: Html = warnings.collect();
-    let (columns, rows) =
-        resource::paging::split_columns(reply.subjects.iter().map(|low| row(visit, limit, low)).collect());
+    let rows = reply.subjects.iter().map(|low| row(visit, limit, low)).collect();
     let none = (warnings.is_empty() && token.is_empty())
         .then(|| empty("No subject is running out", &"All have more than a fifth of their amount left."));
     let caption = "Subjects with a fifth of their amount or less left in the whole cluster, worst first";
-    let table = table_with_caption(caption, &columns, &rows, &none.unwrap_or_default());
-    let to = |token: &str, text| button("/limits", &[("name", &limit.name), ("page", token)], text);
-    let first = (!token.is_empty()).then(|| to("", "First page"));
-    let next = (!reply.next_page_token.is_empty()).then(|| to(&reply.next_page_token, "Next page"));
-    let links = (first.is_some() || next.is_some()).then(|| html!("<p class=\"actions\">{}{}</p>", first, next));
-    Ok(html!("{}{}{}", warnings, table, links))
+    let table = list::table(caption, rows, &none.unwrap_or_default());
+    Ok(html!("{}{}", warnings, list::continued(visit, &table, &reply.next_page_token)))
 }
 
 /// The cells of a subject's row, each with its column. All rows of a limit have the same columns.

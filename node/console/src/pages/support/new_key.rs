@@ -1,12 +1,12 @@
 //! The form that creates an API key. The secret appears only in the response to the form, which no cache may store. The
 //! console keeps no copy of it.
 
-use super::{WriteForm, helped, invalid, items};
+use super::items;
 use crate::{
     api::{ApiFailure, ReadAt, read, write},
     html::html,
-    pages::{PageContent, Visit, change::done, limits::access_warning},
-    parts::{button, choice, facts, input, link, moment, notice, still},
+    pages::{PageContent, Visit, change::done, form::PageForm, limits::access_warning},
+    parts::{button, facts, link, moment, notice, still},
 };
 use aws_lc_rs::digest::{SHA256, digest};
 use proto::admin::{CreateKeyReply, CreateKeyRequest, KeyInfo, ShowKeyRequest, WriteOptions};
@@ -30,28 +30,23 @@ pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFail
 }
 
 fn form(visit: &Visit, failure: Option<&ApiFailure>) -> Result<PageContent, ApiFailure> {
-    let text = |label, field, hint| input(label, field, visit.fields.get(field), hint);
-    let inputs = html!(
-        "{}{}{}{}",
-        text("Consumer", "consumer", "its exact name"),
-        helped(&text("Name of the key", "name", "such as production"), "Optional. It tells the consumer's keys apart."),
-        choice("Expires", "life", visit.fields.get("life"), &LIVES),
-        helped(
-            &text("Scopes", "scopes", "such as read, write"),
-            "Optional, separated by commas. Policies can require them."
-        ),
-    );
+    let form = PageForm::new(visit)
+        .text("Consumer", "consumer", "its exact name")
+        .text("Name of the key", "name", "such as production")
+        .help("Optional. It tells the consumer's keys apart.")
+        .choice("Expires", "life", &LIVES)
+        .text("Scopes", "scopes", "such as read, write")
+        .help("Optional, separated by commas. Policies can require them.");
     let cancel = link("/keys", &[("consumer", visit.fields.get("consumer"))], "Cancel");
-    let form = WriteForm { action: PATH, inputs, submit: "Create the key", cancel };
-    Ok(PageContent::from(form.render(visit, failure)?).failed(failure))
+    Ok(PageContent::from(form.write("Create the key", &cancel, failure)?).failed(failure))
 }
 
 async fn submit(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let (consumer, name) = (visit.fields.get("consumer"), visit.fields.get("name"));
     if consumer.is_empty() {
-        return Err(invalid("The consumer is missing", "Enter the name of the consumer that gets the key."));
+        return Err(ApiFailure::invalid("consumer", "The consumer is missing", "Enter its name."));
     }
-    let ttl_ms = visit.fields.number("life").ok_or_else(|| invalid("The expiry is missing", "Choose one."))?;
+    let ttl_ms = visit.fields.number("life").ok_or_else(|| ApiFailure::invalid("life", "Choose an expiry", ""))?;
     // A form that is sent again for another consumer or name must not be a retry, which would replace the first secret.
     let mut options = visit.write_options();
     let identity = [options.request_random.as_slice(), consumer.as_bytes(), b"/", name.as_bytes()].concat();
@@ -68,7 +63,8 @@ async fn submit(visit: &Visit) -> Result<PageContent, ApiFailure> {
         ttl_ms,
         ..CreateKeyRequest::default()
     };
-    let reply = write(visit.admin.keys(ReadAt::Cluster).create(request)).await?;
+    let reply = write(visit.admin.keys(ReadAt::Cluster).create(request)).await;
+    let reply = reply.map_err(|it| if it.status == http::StatusCode::NOT_FOUND { it.at("consumer") } else { it })?;
     Ok(created(visit, reply).await)
 }
 

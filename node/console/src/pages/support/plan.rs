@@ -1,10 +1,9 @@
 //! The form that changes a consumer's plan, and the plans that it offers: those that the limits list.
 
-use super::{WriteForm, helped};
 use crate::{
     api::{ApiFailure, ReadAt, read, write},
     html::{Html, html},
-    pages::{PageContent, Visit, change::done, edit, limits, owned, resource, routes},
+    pages::{PageContent, Visit, change::done, edit, form::PageForm, limits, owned, resource, routes},
     parts::{button, choice, hidden, link, notice, still, table},
 };
 use proto::admin::{ResourceInfo, ResourcePageRequest, UpdateConsumerRequest};
@@ -56,19 +55,17 @@ fn form(
     let spec = spec(info);
     let current = spec.get(&plans.attribute).and_then(Value::as_str).unwrap_or_default();
     let chosen = if visit.is_form { visit.fields.get("plan") } else { current };
-    let inputs = html!(
-        "{}{}<p>The current plan is <b>{}</b>. What {} has used in this window still counts.</p>{}",
-        hidden("name", &info.name),
-        hidden("revision", &info.revision.to_string()),
+    let about = html!(
+        "<p>The current plan is <b>{}</b>. What {} has used in this window still counts.</p>",
         if current.is_empty() { "none" } else { current },
-        info.name,
-        plans.choice(chosen, current)
+        info.name
     );
+    let form = PageForm::new(visit).hidden("name", &info.name).hidden("revision", &info.revision.to_string());
+    let form = form.field("about", about).field("plan", plans.choice(chosen, current));
     let warning = owned::warning(visit, std::slice::from_ref(info));
     let submit = if is_direct(visit, info) { "Change the plan" } else { "Review the change…" };
-    let form =
-        WriteForm { action: PATH, inputs, submit, cancel: link("/consumers", &[("name", &info.name)], "Cancel") };
-    let content = html!("{}{}{}", warning, form.render(visit, failure)?, plans.table());
+    let cancel = link("/consumers", &[("name", &info.name)], "Cancel");
+    let content = html!("{}{}{}", warning, form.write(submit, &cancel, failure)?, plans.table());
     Ok(PageContent::titled(format!("Change the plan of {}", info.name), content).failed(failure))
 }
 
@@ -141,7 +138,7 @@ impl OfferedPlans {
             true => "No limit lists a plan yet.",
             false => "A limit that does not list the plan gives its own amount.",
         };
-        helped(&choice("Plan", "plan", chosen, &options), help)
+        html!("{}<small>{}</small>", choice("Plan", "plan", chosen, &options), help)
     }
 
     /// What each plan gives. Empty if there are no plans.

@@ -1,11 +1,11 @@
 //! The form that signs up a customer: it creates a consumer that no resource file owns.
 
-use super::{WriteForm, helped, invalid, items, plan::OfferedPlans};
+use super::{items, plan::OfferedPlans};
 use crate::{
     api::{ApiFailure, ReadAt, write},
     html::{Html, html},
-    pages::{PageContent, Visit, change::done, limits::access_warning, routes},
-    parts::{button, input, link},
+    pages::{PageContent, Visit, change::done, form::PageForm, limits::access_warning, routes},
+    parts::{button, link},
 };
 use proto::admin::{ConsumerReply, CreateConsumerRequest};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,20 +38,18 @@ pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFail
 
 async fn form(visit: &Visit, plans: &OfferedPlans, failure: Option<&ApiFailure>) -> Result<PageContent, ApiFailure> {
     let offered = offered_roles(visit).await;
-    let text = |label, field, hint| input(label, field, visit.fields.get(field), hint);
-    let inputs = html!(
-        "{}{}{}{}{}",
-        helped(
-            &text("Name", "name", "such as customer-1042"),
-            "It stays in the audit log and in usage records, so prefer a number to a person's name."
-        ),
-        plans.choice(visit.fields.get("plan"), ""),
-        offered,
-        helped(&text(if offered.is_some() { "Other roles" } else { "Roles" }, "roles", ""), "Separated by commas."),
-        helped(&text("Attributes", "attributes", "such as company=Acme, country=NL"), "Optional, separated by commas."),
-    );
-    let form = WriteForm { action: PATH, inputs, submit: "Sign up", cancel: link("/consumers", &[], "Cancel") };
-    Ok(PageContent::from(html!("{}{}", form.render(visit, failure)?, plans.table())).failed(failure))
+    let roles = if offered.is_some() { "Other roles" } else { "Roles" };
+    let form = PageForm::new(visit)
+        .text("Name", "name", "such as customer-1042")
+        .help("It stays in the audit log and in usage records, so prefer a number to a person's name.")
+        .field("plan", plans.choice(visit.fields.get("plan"), ""))
+        .field("role", offered.unwrap_or_default())
+        .text(roles, "roles", "")
+        .help("Separated by commas.")
+        .text("Attributes", "attributes", "such as company=Acme, country=NL")
+        .help("Optional, separated by commas.")
+        .write("Sign up", &link("/consumers", &[], "Cancel"), failure)?;
+    Ok(PageContent::from(html!("{}{}", form, plans.table())).failed(failure))
 }
 
 /// A checkbox for each role that the operator's policies name. `None` if they name none.
@@ -66,7 +64,8 @@ async fn offered_roles(visit: &Visit) -> Option<Html> {
         html!("<label><input type=\"checkbox\" name=\"role\" value=\"{}\"{}>{}</label>", role, checked, role)
     });
     let list = html!("<fieldset class=\"roles\"><legend>Roles</legend>{}</fieldset>", boxes.collect::<Html>());
-    (!roles.is_empty()).then(|| helped(&list, "Policies name these roles. Without the right one, a key gets 403."))
+    (!roles.is_empty())
+        .then(|| html!("{}<small>Policies name these roles. Without the right one, a key gets 403.</small>", list))
 }
 
 /// A line of Cedar up to its comment. Two slashes inside a string, as in a URL, start none.
@@ -83,10 +82,18 @@ async fn create(visit: &Visit, plans: &OfferedPlans) -> Result<ConsumerReply, Ap
     attributes.extend(plan.map(|plan| (plans.attribute.clone(), plan.to_owned())));
     for item in items(visit, "attributes") {
         let (name, value) = item.split_once('=').ok_or_else(|| {
-            invalid("An attribute has no value", "Write each as name=value. A value cannot contain a comma.")
+            ApiFailure::invalid(
+                "attributes",
+                "An attribute has no value",
+                "Write each as name=value. A value cannot contain a comma.",
+            )
         })?;
         if attributes.insert(name.trim().to_owned(), value.trim().to_owned()).is_some() {
-            return Err(invalid("An attribute is given twice", "Remove one. The plan is an attribute too."));
+            return Err(ApiFailure::invalid(
+                "attributes",
+                "An attribute is given twice",
+                "Remove one. The plan is an attribute too.",
+            ));
         }
     }
     let roles: BTreeSet<String> = visit.fields.all("role").map(str::to_owned).chain(items(visit, "roles")).collect();
@@ -96,5 +103,6 @@ async fn create(visit: &Visit, plans: &OfferedPlans) -> Result<ConsumerReply, Ap
         roles: roles.into_iter().collect(),
         attributes,
     };
-    write(visit.admin.consumers(ReadAt::Cluster).create(request)).await
+    let reply = write(visit.admin.consumers(ReadAt::Cluster).create(request)).await;
+    reply.map_err(|it| if it.status == http::StatusCode::CONFLICT { it.at("name") } else { it })
 }
