@@ -2,7 +2,7 @@
 
 use tests::{
     Cluster,
-    client::get,
+    client::{Call, get},
     eventually,
     json::{list, text},
 };
@@ -23,12 +23,6 @@ fn a_suggested_grant_admits_the_caller_whatever_the_limit_counts_by() {
 routes: {{ {name}: {{ paths: ['/{name}/{{project}}'], respond: {{ status: 200 }}, policies: off, limits: [{name}] }} }}"
         ));
         let call = get(&format!("/{name}/reports?page=2")).key(&key).header("x-tenant", "blue");
-        let becomes = |status: u16| {
-            eventually(&format!("{per}: {status}"), || {
-                let response = cluster.node(1).client().send(call.clone());
-                if response.status == status { Ok(()) } else { Err(response.to_string()) }
-            });
-        };
         let grant = format!("quoratectl limits grant {name} ");
         let of_view = || {
             let shown = ctl.run(["consumers", "get", "acme"]).stdout;
@@ -39,12 +33,57 @@ routes: {{ {name}: {{ paths: ['/{name}/{{project}}'], respond: {{ status: 200 }}
             let command = list(&failures, "requests").first().map(|failure| text(failure, "command").to_owned());
             command.filter(|command| command.starts_with(&grant)).ok_or(failures.to_string())
         };
-        let sources: [&dyn Fn() -> Result<String, String>; 2] = [&of_view, &of_request];
+        let of_report = || {
+            let table = ctl.run(["limits", "report", &name]).stdout;
+            let subject = table.split_whitespace().find(|word| word.starts_with("acme,"));
+            subject.map(|subject| format!("{grant}--subject {subject} --amount N")).ok_or(table.clone())
+        };
+        let sources: [&dyn Fn() -> Result<String, String>; 3] = [&of_view, &of_request, &of_report];
         for source in sources {
-            becomes(429);
+            await_status(&cluster, &call, 429);
             let command = eventually(&format!("{per}: a suggestion"), source);
             ctl.json(command.split_whitespace().skip(1).map(|word| if word == "N" { "1" } else { word }));
-            becomes(200);
+            await_status(&cluster, &call, 200);
         }
     }
+}
+
+#[test]
+#[ignore = "nodes"]
+fn a_hash_that_is_pasted_without_its_prefix_gets_the_option_that_names_it() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply(
+        "consumers: { acme: {} }
+limits: { plan: { quota: 1/month, per: [consumer, 'header:x-tenant'], max_subjects: 10 } }
+routes: { api: { paths: [/api], respond: { status: 200 }, policies: off, limits: [plan] } }",
+    );
+    let call = get("/api").key(&ctl.key("acme"));
+    let grant = |subject: &str| ctl.run_json(["limits", "grant", "plan", "--subject", subject, "--amount", "1"]);
+    // This value looks like a hash too, and needs no prefix.
+    let tenant = "0123456789abcdef0123456789abcdef";
+    let call = call.header("x-tenant", tenant);
+    await_status(&cluster, &call, 429);
+    grant(&format!("acme,{tenant}")).done();
+    await_status(&cluster, &call, 200);
+    await_status(&cluster, &call, 429);
+
+    let rows = ctl.json(["limits", "report", "plan"]);
+    let pasted = text(&list(&rows, "")[0], "subject");
+    let prefixed = pasted.replace(',', ",hash:");
+    for verb in [&["grant", "--amount", "1"][..], &["override", "--quota", "9/month"], &["usage"], &["report"]] {
+        let rejected = ctl.run([&["limits"][..], verb, &["plan", "--subject", pasted]].concat());
+        assert_ne!(rejected.code, 0, "{rejected}");
+        assert!(rejected.stderr.contains(&format!("write `--subject {prefixed}`")), "{rejected}");
+    }
+    grant(&prefixed).done();
+    await_status(&cluster, &call, 200);
+}
+
+/// Sends a request until it gets this status.
+fn await_status(cluster: &Cluster, call: &Call, status: u16) {
+    eventually(&format!("the status {status}"), || {
+        let response = cluster.node(1).client().send(call.clone());
+        if response.status == status { Ok(()) } else { Err(response.to_string()) }
+    });
 }

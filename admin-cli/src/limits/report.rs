@@ -9,6 +9,7 @@ use crate::session::Session;
 use proto::admin::limits_client::LimitsClient;
 use proto::admin::{LimitReportRequest, SubjectUsage};
 use serde::Serialize;
+use units::subject::WrittenSubject;
 
 const CSV_HEADER: &str = "subject,plan,window_start,window_end,used,unconfirmed,final,held,granted,forgiven,\
                           consumer,unit,amount,estimated,overage,credit_used\n";
@@ -52,7 +53,9 @@ pub async fn run(session: &Session, asked: LimitReport) -> Result<CommandOutput,
                 text.push_str(std::mem::replace(&mut separator, ",\n"));
                 text.push_str(&serde_json::to_string(&row).map_err(|_| Failure::malformed("a row of the report"))?);
             } else {
-                kept.push(row);
+                // People paste a subject into `--subject`. Programs expect the stored form.
+                let written = WrittenSubject::listed(&page.per, &row.subject);
+                kept.push(PrintedUsage { subject: written.map_or(row.subject, |it| it.to_string()), ..row });
             }
         }
         session.printer.raw(&text)?;

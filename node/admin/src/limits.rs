@@ -12,7 +12,7 @@ use super::{
     Admin, caller,
     cluster::now,
     name,
-    usage::{check_counted, find, missing, subject_of, subject_with},
+    usage::{check_counted, check_no_bare_hash, find, missing, subject_of, subject_with},
     write::Write,
 };
 use machine::{
@@ -157,6 +157,7 @@ impl Admin {
         if !is_override || asked.overflow {
             check_counted(&name, &limit)?;
         }
+        check_no_bare_hash(&self.raft().state(), &name, &limit, &asked.subject)?;
         let subject = subject_of(&name, &limit, asked, registry)?;
         Ok(Command::AdjustLimit(Box::new(LimitAdjustment {
             // An organisation's adjustments must outlast each of its consumers.
@@ -312,6 +313,7 @@ fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitRe
     });
     let rows = rows.map(|row| SubjectUsage { open: open_period(&row).filter(|_| request.with_records), ..row });
     Ok(LimitReportReply {
+        per: find(&state.registry, &name).map(|limit| limit.per_text()).unwrap_or_default(),
         rows: rows.collect(),
         next_page_token: page.next.map(|last| format!("{}.{}", began.0, hex::encode(last))).unwrap_or_default(),
         warnings: after.is_none().then(|| dropped_warning(state, window, wanted)).flatten().into_iter().collect(),
@@ -366,6 +368,7 @@ fn only_subject(state: &State, name: &Name, request: &LimitReportRequest) -> Res
         ..LimitUsageRequest::default()
     };
     let limit = find(&state.registry, name)?;
+    check_no_bare_hash(state, name, &limit, &asked.subject)?;
     Ok(Some(subject_with(name, &limit, &asked, |parts| subject::read_any(&limit, parts, &state.registry))?.bytes))
 }
 

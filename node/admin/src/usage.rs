@@ -1,7 +1,10 @@
 //! Reports how much of a limit is left for one subject. Buckets are stored outside the registry, so this queries
 //! consensus and not a `View`.
 
+mod pasted_hash;
 mod reset_all;
+
+pub(super) use pasted_hash::check_no_bare_hash;
 
 use super::{
     Admin,
@@ -45,6 +48,7 @@ impl Admin {
         if !request.rule_only {
             check_counted(&name, &limit)?;
         }
+        check_no_bare_hash(&self.raft().state(), &name, &limit, &request.subject)?;
         let subject = subject_of(&name, &limit, &request, &view.registry)?;
         let id = BucketId { limit: name, subject: subject.bytes.into() };
         self.usage_of(&view, (id, subject.text), &limit, request.rule_only).await
@@ -186,6 +190,7 @@ impl Admin {
         if limit.rule.is_in_flight() {
             return Err(places::no_reset(&name));
         }
+        check_no_bare_hash(&self.raft().state(), &name, &limit, &asked.subject)?;
         let subject = bucket_of(&name, &limit, &asked, registry)?;
         if registry.limits.get(&name).is_some_and(|limit| matches!(limit.rule, Rule::Rate(_))) {
             return Err(not_a_quota(&name));
