@@ -1,9 +1,11 @@
-//! The commands that `quoratectl` suggests for a spent quota: each is run as it is printed, and must admit the caller.
+//! The commands that `quoratectl` suggests for a rejected caller: each is run as it is printed, and must have its effect.
+//! `cures.rs` runs those of the node's capacity, and `tests/cluster/remedies.rs` those of health.
 
 use tests::{
-    Cluster,
+    Client, Cluster,
     client::{Call, get},
     eventually,
+    free_port::free_port,
     json::{list, text},
 };
 
@@ -78,6 +80,74 @@ routes: { api: { paths: [/api], respond: { status: 200 }, policies: off, limits:
     }
     grant(&prefixed).done();
     await_status(&cluster, &call, 200);
+}
+
+#[test]
+#[ignore = "nodes"]
+fn the_command_of_each_obstacle_admits_the_consumer() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply(
+        r#"consumers: { acme: { roles: [customer] } }
+limits:
+  pace: { rate: 1000/s, per: consumer }
+  plan: { quota: 1000000/month, per: consumer }
+policies: { customers: 'permit(principal in Role::"customer", action, resource);' }
+routes: { api: { paths: [/api], respond: { status: 200 }, limits: [pace, plan] } }"#,
+    );
+    let mut key = ctl.json(["keys", "create", "--consumer", "acme"]);
+    for (cause, status, verb) in [
+        ("consumers disable acme", 401, "consumers enable"),
+        ("keys pause ID", 401, "keys resume"),
+        ("keys revoke ID", 401, "keys create"),
+        ("consumers update acme --remove-role customer", 403, "consumers update"),
+        ("suspensions add --consumer acme --for 1h", 429, "suspensions lift"),
+        ("limits override pace --subject acme --rate 1/hour", 429, "limits override"),
+        ("limits override plan --subject acme --quota 1/month", 429, "limits grant"),
+    ] {
+        ctl.json(cause.replace("ID", text(&key, "id")).split(' '));
+        await_status(&cluster, &get("/api").key(text(&key, "key")), status);
+        let command = eventually(&format!("a suggestion after {cause}"), || {
+            let view = ctl.json(["consumers", "get", "acme"]);
+            let first = list(&view, "obstacles").first().and_then(|obstacle| obstacle["command"].as_str());
+            let command = first.and_then(|command| command.strip_prefix("quoratectl "));
+            command.filter(|command| command.starts_with(verb)).map(str::to_owned).ok_or(view.to_string())
+        });
+        let output = ctl.json(command.split(' ').map(|word| match word {
+            "ROLE" => "customer",
+            "RATE" => "1000/s",
+            "N" => "1000",
+            word => word,
+        }));
+        if verb == "keys create" {
+            key = output;
+        }
+        await_status(&cluster, &get("/api").key(text(&key, "key")), 200);
+    }
+}
+
+#[test]
+#[ignore = "nodes"]
+fn the_suggested_explanation_is_that_of_the_listener_that_rejected_the_request() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    let port = free_port();
+    ctl.apply(&format!(
+        "consumers: {{ acme: {{}} }}
+listeners: {{ side: {{ port: {port} }} }}
+routes:
+  public: {{ paths: [/api], respond: {{ status: 200 }}, policies: off }}
+  inner: {{ listeners: [side], paths: [/api], respond: {{ status: 200 }} }}"
+    ));
+    let response = Client::new(&format!("127.0.0.1:{port}")).send(get("/api").key(&ctl.key("acme")));
+    assert_eq!(response.status, 403, "{response}");
+    let command = eventually("the node has recorded it", || {
+        let failures = ctl.json(["requests", "list", "--route", "inner"]);
+        let command = list(&failures, "requests").first().map(|failure| text(failure, "command").to_owned());
+        command.ok_or(failures.to_string())
+    });
+    let explained = ctl.run(command.split(' ').skip(1));
+    assert!(explained.stdout.contains("no policy permits it"), "{command}: {explained}");
 }
 
 /// Sends a request until it gets this status.

@@ -8,6 +8,7 @@ mod cure;
 use crate::service::{local_gateway::LocalGateway, unreachable_target};
 use access::credential::without_secrets;
 use admin::CallingOperator;
+use advice::RequestEntrance;
 use gateway::{ConnectCause, FailureFilter, FailureReport, LimitRejection, RequestFailure};
 use machine::{Name, Registry, outcome::ObjectKind, resource::Kind};
 use pki::{ask::ask_members, problem::Problem, question::ask};
@@ -21,7 +22,7 @@ use proto::{
     peer::FailureSearch,
 };
 use reasons::Reason;
-use resources::{document::Resource, resource_set};
+use resources::lost_requests::stored_route;
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
@@ -266,7 +267,7 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
         firewall_rules: failure.firewall_rules.to_vec(),
         ..FailedRequest::default()
     };
-    advice::add(&mut request, failure.limit.as_ref().map(|limit| limit.rule), || origin(failure, registry));
+    advice::add(&mut request, failure.limit.as_ref().map(|limit| limit.rule), || entrance(failure, registry));
     if let Some(limit) = failure.limit.as_ref().filter(|_| failure.reason == Reason::UsedUp) {
         advice::add_parts_of_quota(&mut request, limit.rule, limit.credit, limit.overage);
         if limit.is_prepaid {
@@ -287,19 +288,21 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
     request
 }
 
-/// The start of the request's URL, by the hosts that its route has now. Empty where a path alone means the same.
-fn origin(failure: &RequestFailure, registry: &Registry) -> String {
-    let stored = |name| resource_set::stored(Kind::Route, name, registry.document(Kind::Route, name)?).ok();
+/// Where the request arrived, by the listeners and hosts that its route has now.
+fn entrance(failure: &RequestFailure, registry: &Registry) -> RequestEntrance {
     let is_same = |name: &&Name| registry.team_of_document(Kind::Route, name) == failure.team.as_ref();
-    let hosts: Vec<String> = match failure.route.as_ref().filter(is_same).and_then(stored) {
-        Some(Resource::Route(route)) => route.hosts.iter().map(ToString::to_string).collect(),
-        _ => Vec::new(),
-    };
-    match (failure.scheme, hosts.as_slice()) {
+    let stored = |name| stored_route(name, registry.document(Kind::Route, name)?);
+    let route = failure.route.as_ref().filter(is_same).and_then(stored);
+    let hosts = Vec::from_iter(route.iter().flat_map(|route| &route.hosts).map(ToString::to_string));
+    let origin = match (failure.scheme, hosts.as_slice()) {
         ("http", []) => String::new(),
         (scheme, [host]) if !host.starts_with('*') => format!("{scheme}://{host}"),
         (scheme, _) => format!("{scheme}://HOST"),
-    }
+    };
+    // The route's own are named, because the URL could select another listener. A team may not learn of others.
+    let has_listeners = failure.team.is_none() && registry.documents_of(Kind::Listener).next().is_some();
+    let listeners = route.iter().map(|route| &route.listeners).find(|own| has_listeners || !own.is_default());
+    RequestEntrance { listener: listeners.and_then(|own| own.all().first()).map(ToString::to_string), origin }
 }
 
 fn rejecting_limit(limit: &LimitRejection, report: &FailureReport) -> RejectingLimit {

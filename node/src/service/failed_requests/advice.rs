@@ -31,9 +31,16 @@ const GRPC_STATUSES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
+/// Where a request arrived, as far as the command that explains it must say.
+#[derive(Default)]
+pub(super) struct RequestEntrance {
+    pub(super) listener: Option<String>,
+    /// The scheme and host of its URL. Empty where a path alone means the same.
+    pub(super) origin: String,
+}
+
 /// Sets the cause, the remedy and the command. `rule` is the caller's amount of the request's limit, if it has one.
-/// `origin` looks up the scheme and host of its URL.
-pub(super) fn add(request: &mut FailedRequest, rule: Option<Rule>, origin: impl FnOnce() -> String) {
+pub(super) fn add(request: &mut FailedRequest, rule: Option<Rule>, entrance: impl FnOnce() -> RequestEntrance) {
     let reason = Reason::find(&request.reason, Some(request.status));
     let words = reason.map(|reason| (reason.description().cause, reason.description().remedy));
     let (cause, remedy) = words.unwrap_or(("This reason has no description.", "Ask a node of the newest release."));
@@ -58,7 +65,7 @@ pub(super) fn add(request: &mut FailedRequest, rule: Option<Rule>, origin: impl 
         }
         // `explain` runs neither the firewall nor an authorization service.
         _ if request.problem == "forbidden" && ["route", "identify", "authorize"].contains(&request.stage.as_str()) => {
-            request.command = explain_command(request, &origin());
+            request.command = explain_command(request, entrance());
         }
         _ => {}
     }
@@ -102,7 +109,7 @@ pub(super) fn slow(request: &RequestFailure) -> String {
 }
 
 /// The command that repeats the decision about a request. Words in capitals stand for what the record lacks.
-fn explain_command(request: &FailedRequest, origin: &str) -> String {
+fn explain_command(request: &FailedRequest, RequestEntrance { listener, origin }: RequestEntrance) -> String {
     let FailedRequest { key_id, subject, consumer, client, method, path, .. } = request;
     let caller = match (key_id.is_empty(), subject.is_empty()) {
         (false, true) => format!(" --key-id {key_id}"),
@@ -115,7 +122,8 @@ fn explain_command(request: &FailedRequest, origin: &str) -> String {
     let url = format!("{origin}{}", if is_whole { path } else { "/PATH" });
     // A client chooses the method, which must not become an option.
     let method = if method.starts_with('-') { "METHOD" } else { method };
-    format!("quoratectl explain{caller} --client {client} {} {}", quoted(method), quoted(&url))
+    let listener = listener.map(|name| format!(" --listener {name}")).unwrap_or_default();
+    format!("quoratectl explain{caller}{listener} --client {client} {} {}", quoted(method), quoted(&url))
 }
 
 /// The cause, the remedy and the command for a limit that is used up.
@@ -198,7 +206,7 @@ mod tests {
         let limit = RejectingLimit { name: "l".to_owned(), subject: vec!["a".to_owned()], ..RejectingLimit::default() };
         let mut request =
             FailedRequest { status: 429, reason: "no-place".into(), limit: Some(limit), ..FailedRequest::default() };
-        add(&mut request, Some(Rule::InFlight(4)), String::new);
+        add(&mut request, Some(Rule::InFlight(4)), RequestEntrance::default);
         assert_eq!(request.cause, "The limit l (4 in flight) had no free place for a.");
         assert_eq!(request.remedy, "Retry when another request has ended, or give the subject more places.");
         assert_eq!(request.command, "quoratectl limits override l --subject a --in-flight N");
@@ -216,7 +224,7 @@ mod tests {
                 path: path.into(),
                 ..FailedRequest::default()
             };
-            add(&mut request, None, || origin.to_owned());
+            add(&mut request, None, || RequestEntrance { listener: None, origin: origin.to_owned() });
             request.command.replace("quoratectl explain --key-id k --client ::1", "…")
         };
         assert_eq!(command("authorize", "GET", "/a&b", ""), "… GET '/a&b'");
