@@ -32,6 +32,8 @@ pub(crate) struct RequestFacts<'a> {
     pub(crate) method: &'a Method,
     pub(crate) host: &'a str,
     pub(crate) path: &'a str,
+    /// The request's own path, if `path` may be another reading of it.
+    pub(crate) written_path: Option<&'a str>,
     pub(crate) scheme: &'a str,
     pub(crate) client: IpAddr,
 }
@@ -79,7 +81,7 @@ pub(crate) fn is_permitted(
     let client = (policies.context() == ContextUse::Client).then_some(facts.client);
     // Combined credentials are not cached: the cache key would have to include each of them.
     let is_single = !matches!(identity.credential, CredentialRef::All(_));
-    let cache = cache.filter(|_| is_single && policies.context() != ContextUse::Request);
+    let cache = cache.filter(|_| is_single && policies.context() < ContextUse::Request);
     let of_token = identity.token().map(|known| match known.origin {
         // The exchanged tokens of one consumer can come from different subjects.
         Some(_) if policies.singles_out_subjects() => known.read_by(ContextUse::Credential),
@@ -99,11 +101,13 @@ pub(crate) fn is_permitted(
         key_id: key_id.as_ref().map_or(&"", |id| id),
         host: facts.host,
         path: facts.path,
+        params: &[],
         scheme: facts.scheme,
         client: facts.client,
     };
-    let decision =
-        of_method(compiled, route, facts.method, &|action| evaluate(view, policies, identity, action, &request));
+    let decision = with_parameters(route, policies, &request, facts.written_path, &|request| {
+        of_method(compiled, route, facts.method, &|action| evaluate(view, policies, identity, action, request))
+    });
     // A method with a hyphen can become the action of a mask while the policies stay the same. A failed `forbid` is
     // reported with each request.
     if let Some(cache) = cache.filter(|_| !facts.method.as_str().contains('-') && decision.failed_forbid.is_none()) {
@@ -137,9 +141,10 @@ fn is_anonymous_permitted(
         return (known, None);
     }
     let RequestFacts { host, path, scheme, client, .. } = *facts;
-    let request = RequestAttributes { scopes: &[], claims: None, key_id: &"", host, path, scheme, client };
-    let decision =
-        of_method(compiled, route, facts.method, &|action| policies.evaluate(&Principal::ANONYMOUS, action, &request));
+    let request = RequestAttributes { scopes: &[], claims: None, key_id: &"", host, path, params: &[], scheme, client };
+    let decision = with_parameters(route, policies, &request, facts.written_path, &|request| {
+        of_method(compiled, route, facts.method, &|action| policies.evaluate(&Principal::ANONYMOUS, action, request))
+    });
     if let Some(mut cache) = cache.filter(|_| decision.failed_forbid.is_none()).map(Mutex::lock) {
         if cache.anonymous.len() >= REMEMBERED_MAX {
             cache.anonymous.clear();
@@ -147,6 +152,30 @@ fn is_anonymous_permitted(
         cache.anonymous.insert(key, (Arc::downgrade(policies), decision.allowed));
     }
     (decision.allowed, Some(Box::new(decision)))
+}
+
+/// Decides a request with the parameters of its path, if the policies read them. Each of their spellings must be allowed.
+#[inline]
+fn with_parameters(
+    route: &CompiledRoute,
+    policies: &RoutePolicies,
+    request: &RequestAttributes<'_>,
+    written_path: Option<&str>,
+    decide: &dyn Fn(&RequestAttributes<'_>) -> PolicyDecision,
+) -> PolicyDecision {
+    if policies.context() != ContextUse::Parameters {
+        return decide(request);
+    }
+    let spellings = route.parameter_spellings(policies, request.path, written_path.unwrap_or(request.path));
+    let mut first = None;
+    for params in spellings.iter().flatten() {
+        let decision = decide(&RequestAttributes { params, ..*request });
+        if !decision.allowed {
+            return decision;
+        }
+        first.get_or_insert(decision);
+    }
+    first.unwrap_or_default()
 }
 
 /// Decides a method. Any name is a valid method, and a `permit` for the action of a mask must admit no request. So a
@@ -185,26 +214,47 @@ pub fn active_masks(
     identity: Option<&Identity>,
     request: &AccessRequest<'_>,
 ) -> u64 {
+    masks_as_read(view, route, identity, request, &request.target.path)
+}
+
+/// Like [`active_masks`], for a reading of the request's path.
+pub(crate) fn masks_as_read(
+    view: &View,
+    route: &CompiledRoute,
+    identity: Option<&Identity>,
+    request: &AccessRequest<'_>,
+    path: &str,
+) -> u64 {
     let roles = identity.map(Identity::roles).unwrap_or_default();
     route.masks_for(
         |role| roles.contains(&role.as_str()),
-        |policies, action| identity.is_some_and(|identity| may(view, policies, identity, action, request)),
+        |policies, action| identity.is_some_and(|it| may(view, (route, policies), it, action, (request, path))),
     )
 }
 
 /// Whether policies permit a caller an action other than an HTTP method, such as seeing masked values.
-fn may(view: &View, policies: &RoutePolicies, identity: &Identity, action: &str, request: &AccessRequest<'_>) -> bool {
+fn may(
+    view: &View,
+    (route, policies): (&CompiledRoute, &RoutePolicies),
+    identity: &Identity,
+    action: &str,
+    (request, path): (&AccessRequest<'_>, &str),
+) -> bool {
     let key_id = identity.key_id();
     let attributes = RequestAttributes {
         scopes: &identity.scopes(),
         claims: claims(identity, policies),
         key_id: key_id.as_ref().map_or(&"", |id| id),
         host: &request.target.host,
-        path: &request.target.path,
+        path,
+        params: &[],
         scheme: request.scheme,
         client: request.client,
     };
-    evaluate(view, policies, identity, action, &attributes).allowed
+    let decision = with_parameters(route, policies, &attributes, Some(&*request.target.path), &|attributes| {
+        evaluate(view, policies, identity, action, attributes)
+    });
+    decision.allowed
 }
 
 /// Evaluates the policies for a caller. It must also be allowed with the roles that its issuer may not give, or an
@@ -449,8 +499,14 @@ policies:
         fn may(&self, caller: &Identity, method: &str, path: &str, client: &str) -> bool {
             let method: Method = method.parse().unwrap();
             let RouteMatch::Route(index) = self.0.find("", path, &method) else { panic!() };
-            let facts =
-                RequestFacts { method: &method, host: "h", path, scheme: "http", client: client.parse().unwrap() };
+            let facts = RequestFacts {
+                method: &method,
+                host: "h",
+                path,
+                written_path: None,
+                scheme: "http",
+                client: client.parse().unwrap(),
+            };
             is_permitted(&View::default(), &self.0, Some(&self.1), &self.0.routes[index], Some(caller), &facts).0
         }
 
@@ -572,6 +628,7 @@ forbid(principal, action, resource) when { context.client.isInRange(ip(\"192.0.2
             "client" => "context.client == ip(\"192.0.2.1\")",
             "host" => "context.host == \"h\"",
             "key_id" => "context.key_id == \"aaaaaaaaaaaaaaaa\"",
+            "params" => "resource == Route::\"a\" && context.params == {}",
             "path" => "context.path == \"/a\"",
             "scheme" => "context.scheme == \"http\"",
             "scopes" => "context.scopes == [\"read\"]",

@@ -286,6 +286,7 @@ pub(crate) fn decide_on<'s>(
         method: request.method,
         host: &request.target.host,
         path: &request.target.path,
+        written_path: None,
         scheme: request.scheme,
         client: request.client,
     };

@@ -15,11 +15,10 @@ mod servers;
 
 use crate::{
     authorize::{self, RequestFacts},
-    decide::{AccessRequest, Rules},
+    decide::Rules,
     identify::{Identity, Unidentified, is_caller_of},
     lookup::RouteLookup,
     problem::{ProblemType, Rejection},
-    target::RequestTarget,
 };
 use reasons::Reason;
 use resources::{compile::CompiledRoute, route::spellings::Respelling};
@@ -85,10 +84,7 @@ pub(crate) fn authorize(
 ) -> Result<Box<[String]>, Rejection> {
     let Rules { view, compiled, cache, .. } = *rules;
     // A policy may lift a mask only for some paths.
-    let masks_at = |path: &str| {
-        let target = RequestTarget { path: path.to_owned().into(), ..request.target.clone() };
-        authorize::active_masks(view, own, identity, &AccessRequest { target: &target, ..*request })
-    };
+    let masks_at = |path: &str| authorize::masks_as_read(view, own, identity, request, path);
     let own_masks = own.masks.is_some().then(|| masks_at(facts.path));
     let mut paths = BTreeSet::new();
     for PathReading { path, route, is_respelled } in readings {
@@ -99,7 +95,7 @@ pub(crate) fn authorize(
         let Some(route) = route.and_then(|index| compiled.routes.get(index)) else {
             return rejected(Reason::GuardedAsRead);
         };
-        let facts = RequestFacts { path: &path, ..*facts };
+        let facts = RequestFacts { path: &path, written_path: Some(facts.path), ..*facts };
         let permits = |route: &CompiledRoute| authorize::is_permitted(view, compiled, cache, route, identity, &facts).0;
         let admits = |route: &CompiledRoute| {
             is_caller_of(route, identity)

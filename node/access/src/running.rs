@@ -104,7 +104,8 @@ impl<'c> RunningCheck<'c> {
         [route].into_iter().chain(base).any(|route| {
             let identity = identity.as_ref().filter(|_| !route.authenticate.is_open());
             [&line.path].into_iter().chain(&line.other_paths).any(|path| {
-                let facts = RequestFacts { method: &line.method, host: &line.host, path, scheme, client };
+                let written_path = Some(line.path.as_str());
+                let facts = RequestFacts { method: &line.method, host: &line.host, path, written_path, scheme, client };
                 !authorize::is_permitted(self.view, self.compiled, Some(&self.cache), route, identity, &facts).0
             })
         })

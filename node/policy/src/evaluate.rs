@@ -4,7 +4,7 @@
 //! because otherwise one bad value would lift it. [`PolicyDecision::errors`] lists all failures.
 
 use super::{
-    ContextUse, StatementGroup, action_uid, anonymous_uid, consumer_uid,
+    ContextUse, ParameterUse, StatementGroup, action_uid, anonymous_uid, consumer_uid,
     group::{CallerMark, StatementSet},
     names_anonymous, role_uid, route_uid, subject_uid,
 };
@@ -44,6 +44,10 @@ pub struct RoutePolicies {
     /// False if only `forbid`s and the environment decide.
     pub(crate) needs_permit: bool,
     pub(crate) singles_out_subjects: bool,
+    /// The statements that read parameters and have selected this route by their conditions.
+    pub(crate) selected: Vec<Arc<StatementGroup>>,
+    /// What all statements read of a path's parameters.
+    pub(crate) parameters: Vec<Arc<ParameterUse>>,
 }
 
 /// The caller, as policies see it.
@@ -93,6 +97,8 @@ pub struct RequestAttributes<'a> {
     pub host: &'a str,
     /// The canonical path.
     pub path: &'a str,
+    /// The name and the decoded value of each of the path's parameters. Only [`ContextUse::Parameters`] reads them.
+    pub params: &'a [(&'a str, String)],
     /// `http` or `https`.
     pub scheme: &'a str,
     /// The client's address.
@@ -122,8 +128,11 @@ impl RoutePolicies {
     /// cluster, so this cannot happen with statements from one cluster.
     pub fn new(route: &Name, attributes: &BTreeMap<Name, String>, groups: &[&StatementGroup]) -> Result<Self, String> {
         let uid = route_uid(route.as_str());
+        let selective = groups.iter().flat_map(|group| &group.selective);
+        let selected = selective.filter(|(reads, _)| reads.selects(route.as_str(), attributes));
+        let selected = selected.map(|(_, group)| Arc::clone(group)).collect();
         let attributes = attributes.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        Self::gather(uid.clone(), Arc::new(entity(uid, attributes, HashSet::new())), groups, None)
+        Self::gather(uid.clone(), Arc::new(entity(uid, attributes, HashSet::new())), groups, selected, None)
     }
 
     /// The policies of the same route and groups that decide on an action other than a method, in any environment.
@@ -131,23 +140,37 @@ impl RoutePolicies {
     /// # Errors
     /// As [`Self::new`].
     pub fn about(&self, action: &str, groups: &[&StatementGroup]) -> Result<Self, String> {
-        Self::gather(self.route.clone(), Arc::clone(&self.entity), groups, Some(action))
+        Self::gather(self.route.clone(), Arc::clone(&self.entity), groups, self.selected.clone(), Some(action))
     }
 
     fn gather(
         route: EntityUid,
         entity: Arc<Entity>,
         groups: &[&StatementGroup],
+        selected: Vec<Arc<StatementGroup>>,
         action: Option<&str>,
     ) -> Result<Self, String> {
+        let mut groups: Vec<&StatementGroup> = groups.to_vec();
+        groups.extend(selected.iter().map(|group| &**group));
         let (mut sets, mut context) = (Vec::new(), ContextUse::Nothing);
-        for group in groups {
+        for group in &groups {
             let (set, reads) = group.about(action)?;
             context = context.max(reads);
             sets.extend((!set.cedar.is_empty()).then_some(set));
         }
         let singles_out_subjects = groups.iter().any(|group| group.singles_out_subjects);
-        Ok(Self { sets, context, route, entity, environment: None, needs_permit: true, singles_out_subjects })
+        let parameters = groups.iter().flat_map(|group| &group.parameters).cloned().collect();
+        Ok(Self {
+            sets,
+            context,
+            route,
+            entity,
+            environment: None,
+            needs_permit: true,
+            singles_out_subjects,
+            selected,
+            parameters,
+        })
     }
 
     /// Admits every request that no `forbid` and no environment denies.
@@ -191,6 +214,11 @@ impl RoutePolicies {
     /// each two, or is empty if the path is compared with something other than a literal.
     pub fn denied_paths(&self) -> impl Iterator<Item = &[String]> {
         self.sets.iter().flat_map(|set| &set.denied_paths).map(|pieces| &**pieces)
+    }
+
+    /// Like [`Self::denied_paths`], for the literals that `context.params` is compared with. Each has its parameter's name.
+    pub fn denied_parameters(&self) -> impl Iterator<Item = (&str, &[String])> {
+        self.parameters.iter().flat_map(|reads| &reads.denied).map(|(name, pieces)| (name.as_str(), &**pieces))
     }
 
     /// Decides a request. Nothing is permitted by default.
@@ -318,11 +346,8 @@ impl RoutePolicies {
             Some(("claims".to_owned(), RestrictedExpression::new_record(claims).ok()?))
         };
         let client = || ("client".to_owned(), RestrictedExpression::new_ip(request.client.to_string()));
-        match self.context {
-            ContextUse::Nothing => Some(Context::empty()),
-            ContextUse::Credential => Context::from_pairs([scopes(), claims()?]).ok(),
-            ContextUse::Client => Context::from_pairs([scopes(), claims()?, client()]).ok(),
-            ContextUse::Request => Context::from_pairs([
+        let of_request = || {
+            Some([
                 scopes(),
                 claims()?,
                 ("key_id".to_owned(), text(&request.key_id.to_string())),
@@ -331,7 +356,17 @@ impl RoutePolicies {
                 ("scheme".to_owned(), text(request.scheme)),
                 client(),
             ])
-            .ok(),
+        };
+        match self.context {
+            ContextUse::Nothing => Some(Context::empty()),
+            ContextUse::Credential => Context::from_pairs([scopes(), claims()?]).ok(),
+            ContextUse::Client => Context::from_pairs([scopes(), claims()?, client()]).ok(),
+            ContextUse::Request => Context::from_pairs(of_request()?).ok(),
+            ContextUse::Parameters => {
+                let params = request.params.iter().map(|(name, value)| ((*name).to_owned(), text(value.as_str())));
+                let params = ("params".to_owned(), RestrictedExpression::new_record(params).ok()?);
+                Context::from_pairs(of_request()?.into_iter().chain([params])).ok()
+            }
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Statements that are gathered once and shared. The statements for every route form one group, so a route costs only
 //! its own statements, however many general ones there are.
 
-use super::{ContextUse, ForbidReach, RouteOutline, Statement, action_uid, denied_paths::DeniedPath};
+use super::{
+    ContextUse, ForbidReach, ParameterUse, RouteOutline, RouteScope, Statement, action_uid, denied_paths::DeniedPath,
+};
 use cedar_policy::{ActionConstraint, Effect, EntityUid, PolicyId, PolicySet, PrincipalConstraint};
 use serde_json::Value;
 use std::{
@@ -34,6 +36,10 @@ pub struct StatementGroup {
     forbid_groups: OnceLock<Box<ForbidGroups>>,
     /// Whether a `forbid` names a `Subject`, or reads the attributes of one.
     pub(crate) singles_out_subjects: bool,
+    /// What its statements read of a path's parameters, apart from the selective ones.
+    pub(crate) parameters: Vec<Arc<ParameterUse>>,
+    /// The statements that read parameters and select their routes by conditions. Each stands alone, outside `all`.
+    pub(crate) selective: Vec<(Arc<ParameterUse>, Arc<Self>)>,
     /// Why a statement is missing.
     error: Option<String>,
 }
@@ -126,14 +132,25 @@ impl StatementSet {
 impl StatementGroup {
     /// Gathers statements.
     pub fn new<'s>(statements: impl Iterator<Item = &'s Statement>) -> Self {
+        Self::gather(statements, true)
+    }
+
+    fn gather<'s>(statements: impl Iterator<Item = &'s Statement>, sets_apart: bool) -> Self {
         let (mut group, mut all) = (Self::default(), PolicySet::new());
         let mut denied_paths = BTreeSet::new();
         let mut denying_roles = BTreeSet::new();
         for statement in statements {
+            group.forbids.extend((!statement.permits()).then(|| statement.clone()));
+            if let Some(parameters) = statement.reads.parameters.clone() {
+                if sets_apart && statement.scope == RouteScope::Any {
+                    group.selective.push((parameters, Arc::new(Self::gather([statement].into_iter(), false))));
+                    continue;
+                }
+                group.parameters.push(parameters);
+            }
             denied_paths.extend(statement.denied_paths.iter().cloned());
             let raise = |context: &mut ContextUse| *context = statement.context.max(*context);
             raise(&mut group.context);
-            group.forbids.extend((!statement.permits()).then(|| statement.clone()));
             group
                 .needed_attributes
                 .extend(statement.needed_attribute.clone().map(|it| (statement.cedar.id().clone(), it)));
@@ -228,8 +245,16 @@ mod tests {
             let policies = if action == "SEE" { policies.about(action, groups).unwrap() } else { policies };
             let (id, client) = (PrincipalId::Subject("a/b"), [127, 0, 0, 1].into());
             let principal = Principal { id, roles: Vec::new(), attributes: vec![("env", environment)] };
-            let request =
-                RequestAttributes { scopes: &[], claims: None, key_id: &"", host, path: "/", scheme: "http", client };
+            let request = RequestAttributes {
+                scopes: &[],
+                claims: None,
+                key_id: &"",
+                host,
+                path: "/",
+                params: &[],
+                scheme: "http",
+                client,
+            };
             policies.within(Some(&"prod".to_owned())).evaluate(&principal, action, &request)
         };
         for (general, own) in (0..32).flat_map(|one| (0..one).map(move |other| (one, other))) {

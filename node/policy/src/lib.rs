@@ -14,6 +14,7 @@ mod named;
 mod nearest;
 mod nesting;
 mod outlook;
+mod parameters;
 mod reach;
 mod reads;
 mod schema;
@@ -28,6 +29,7 @@ pub use named::{NamedCaller, StatementCallers};
 pub use nearest::nearest;
 pub use nesting::copied_bytes;
 pub use outlook::{Outlook, PolicyOutlook, document_of};
+pub use parameters::ParameterUse;
 pub use reach::{ForbidReach, RouteOutline};
 pub use reads::StatementReads;
 pub use schema::{CONTEXT_ATTRIBUTES, ENTITY_TYPES, PolicyChecker, SchemaReport, Vocabulary};
@@ -145,6 +147,8 @@ pub enum ContextUse {
     Client,
     /// Something else that differs between requests.
     Request,
+    /// Also `context.params`.
+    Parameters,
 }
 
 /// An error in the text of a policy.
@@ -273,10 +277,11 @@ impl Policy {
                 Arc::new(ForbidReach::of(&json, routes.map(|uid| uid.id().unescaped().to_owned()).collect()))
             };
             let reach = forbids.then(reach);
+            let context = context_use(&json);
             statements.push(Statement {
                 scope: scope(&policy.resource_constraint()),
-                context: context_use(&json),
-                reads: Arc::new(StatementReads::of(&json, reach.clone())),
+                context,
+                reads: Arc::new(StatementReads::of(&json, reach.clone(), context)),
                 reach,
                 singles_out_subjects: forbids && named::singles_out_subjects(&json),
                 needed_attribute: group::needed_attribute(&json),
@@ -378,10 +383,11 @@ fn context_use(json: &serde_json::Value) -> ContextUse {
             for operator in [".", "has"] {
                 let Some(access) = fields.get(operator) else { continue };
                 let of_context = access.pointer("/left/Var").and_then(serde_json::Value::as_str) == Some("context");
-                let attribute = access.get("attr").and_then(serde_json::Value::as_str);
+                let attribute = reach::text(access, "/attr").or_else(|| reach::text(access, "/attr/0"));
                 match attribute.filter(|_| of_context) {
                     Some("scopes" | "claims") => return ContextUse::Credential,
                     Some("client") => return ContextUse::Client,
+                    Some("params") => return ContextUse::Parameters,
                     _ => {}
                 }
             }
@@ -660,6 +666,7 @@ mod tests {
                     key_id: &"",
                     host: "h",
                     path,
+                    params: &[],
                     scheme: "http",
                     client,
                 };

@@ -45,6 +45,8 @@ impl PolicyOutlook {
             environment: policies.environment.clone(),
             needs_permit: policies.needs_permit || part > 0,
             singles_out_subjects: false,
+            selected: Vec::new(),
+            parameters: Vec::new(),
         });
         Ok(Self { certain, may_permit, may_forbid })
     }
@@ -102,6 +104,7 @@ const NO_REQUEST: RequestAttributes<'static> = RequestAttributes {
     key_id: &"",
     host: "",
     path: "",
+    params: &[],
     scheme: "",
     client: std::net::IpAddr::V4(Ipv4Addr::LOCALHOST),
 };

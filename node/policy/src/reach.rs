@@ -74,6 +74,12 @@ impl ForbidReach {
         (!route.is_open || !self.reads_caller || selects()) && self.test.holds(route, steps_left) != Some(false)
     }
 
+    /// Whether the route's name and attributes alone do not rule the statement out. `if_missing` is the result of comparing
+    /// an attribute that the route lacks.
+    pub(crate) fn selects(&self, route: &str, attributes: &BTreeMap<Name, String>, if_missing: Option<bool>) -> bool {
+        self.test.holds_for(route, attributes, if_missing) != Some(false)
+    }
+
     /// The hosts to which the statement is confined, if that is known.
     pub(crate) fn hosts(&self) -> Option<Vec<&str>> {
         self.test.hosts()
@@ -175,30 +181,46 @@ impl ReachTest {
         }
         let unless_possible = |is_possible: bool| (!is_possible).then_some(false);
         match self {
-            Self::All(tests) | Self::Any(tests) => {
-                let deciding = matches!(self, Self::Any(_));
-                let mut result = Some(!deciding);
-                for test in tests {
-                    match test.holds(route, steps_left) {
-                        Some(holds) if holds == deciding => return Some(deciding),
-                        Some(_) => {}
-                        None => result = None,
-                    }
-                }
-                result
-            }
+            Self::All(tests) | Self::Any(tests) => self.joined(tests.iter().map(|test| test.holds(route, steps_left))),
             Self::Not(test) => test.holds(route, steps_left).map(|holds| !holds),
             // A `POST` can name another method in its body.
             Self::Action(action) => unless_possible(
                 route.methods.is_empty() || route.methods.iter().any(|own| own == action || *own == "POST"),
             ),
-            Self::Route(name) => Some(name == route.name.as_str()),
-            Self::Attribute(name, None) => Some(route.attributes.contains_key(name.as_str())),
             // Reading a missing attribute fails, which denies.
-            Self::Attribute(name, Some(wanted)) => route.attributes.get(name.as_str()).map(|value| value == wanted),
+            Self::Route(_) | Self::Attribute(..) => self.holds_for(route.name.as_str(), route.attributes, None),
             Self::PathPrefix(prefix) => unless_possible(route.path_prefixes.iter().any(|own| may_overlap(own, prefix))),
             Self::Host(_) | Self::Unknown => None,
         }
+    }
+
+    /// `None` if it depends on more than the route's name and attributes.
+    fn holds_for(&self, route: &str, attributes: &BTreeMap<Name, String>, if_missing: Option<bool>) -> Option<bool> {
+        let of_part = |test: &Self| test.holds_for(route, attributes, if_missing);
+        match self {
+            Self::All(tests) | Self::Any(tests) => self.joined(tests.iter().map(of_part)),
+            Self::Not(test) => of_part(test).map(|holds| !holds),
+            Self::Route(name) => Some(name == route),
+            Self::Attribute(name, None) => Some(attributes.contains_key(name.as_str())),
+            Self::Attribute(name, Some(wanted)) => {
+                attributes.get(name.as_str()).map(|value| value == wanted).or(if_missing)
+            }
+            Self::Action(_) | Self::PathPrefix(_) | Self::Host(_) | Self::Unknown => None,
+        }
+    }
+
+    /// The result of `All` or `Any`, from those of its parts.
+    fn joined(&self, parts: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+        let deciding = matches!(self, Self::Any(_));
+        let mut result = Some(!deciding);
+        for part in parts {
+            match part {
+                Some(holds) if holds == deciding => return Some(deciding),
+                Some(_) => {}
+                None => result = None,
+            }
+        }
+        result
     }
 }
 
@@ -226,7 +248,7 @@ fn may_overlap(one: &str, other: &str) -> bool {
 fn reads_caller(json: &Value) -> bool {
     let read = attribute(json).or_else(|| text(json, "/has/left/Var").zip(text(json, "/has/attr")));
     match json {
-        _ if matches!(read, Some(("context", "client" | "host" | "path" | "scheme"))) => false,
+        _ if matches!(read, Some(("context", "client" | "host" | "params" | "path" | "scheme"))) => false,
         Value::Object(fields) => {
             matches!(text(json, "/Var"), Some("principal" | "context")) || fields.values().any(reads_caller)
         }

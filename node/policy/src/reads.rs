@@ -2,7 +2,7 @@
 //! the routes and issuers of a cluster. Unlike a [`Statement`](crate::Statement), this holds nothing of Cedar's.
 
 use super::{
-    CONTEXT_ATTRIBUTES, ForbidReach, RouteOutline,
+    CONTEXT_ATTRIBUTES, ContextUse, ForbidReach, ParameterUse, RouteOutline,
     denied_paths::{self, DeniedPath},
     reach::{attribute, items, text},
 };
@@ -27,15 +27,18 @@ pub struct StatementReads {
     pub denied_prefixes: BTreeSet<String>,
     /// Each text for which a `forbid` tests and that no request has, with the rule that it breaks.
     pub impossible: Vec<(String, &'static str)>,
+    /// `None` unless it reads `context.params`.
+    pub parameters: Option<Arc<ParameterUse>>,
     /// `None` for a `permit` that no role helps.
     reach: Option<Arc<ForbidReach>>,
 }
 
 impl StatementReads {
     /// Reads Cedar's JSON form of a statement. Only a `forbid` comes with its `reach`.
-    pub(crate) fn of(json: &Value, reach: Option<Arc<ForbidReach>>) -> Self {
+    pub(crate) fn of(json: &Value, reach: Option<Arc<ForbidReach>>, context: ContextUse) -> Self {
         let forbids = reach.is_some();
-        let mut reads = Self { forbids, reach, ..Self::default() };
+        let parameters = (context == ContextUse::Parameters).then(|| Arc::new(ParameterUse::of(json, forbids)));
+        let mut reads = Self { forbids, parameters, reach, ..Self::default() };
         json.get("principal").into_iter().for_each(|scope| reads.add_roles(scope, Some(!forbids)));
         for condition in items(json.get("conditions")) {
             let Some(body) = condition.get("body") else { continue };
@@ -101,7 +104,7 @@ impl StatementReads {
             Some(("context", name))
                 if self.forbids && attribute(json).is_none() && !CONTEXT_ATTRIBUTES.contains(&name) =>
             {
-                let rule = "`context` has only claims, client, host, key_id, path, scheme and scopes";
+                let rule = "`context` has only claims, client, host, key_id, params, path, scheme and scopes";
                 self.impossible.push((name.to_owned(), rule));
             }
             _ => {}
@@ -171,7 +174,7 @@ fn has_branches(json: &Value) -> bool {
     json.get("if-then-else").is_some() || children(json).any(has_branches)
 }
 
-fn children(json: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn children(json: &Value) -> impl Iterator<Item = &Value> {
     json.as_object().into_iter().flat_map(|fields| fields.values()).chain(items(Some(json)))
 }
 

@@ -18,8 +18,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-/// The attributes of every request's `context`.
-pub const CONTEXT_ATTRIBUTES: [&str; 7] = ["claims", "client", "host", "key_id", "path", "scheme", "scopes"];
+/// The attributes of a request's `context`.
+pub const CONTEXT_ATTRIBUTES: [&str; 8] = ["claims", "client", "host", "key_id", "params", "path", "scheme", "scopes"];
 
 /// The known entity types.
 pub const ENTITY_TYPES: [&str; 6] = ["Action", ANONYMOUS, "Consumer", "Role", "Route", "Subject"];
@@ -301,6 +301,12 @@ impl Vocabulary {
         let of_type = |name: &str| match name {
             "claims" => reads.below(&["context", "claims"]).map_or_else(|| Reads::default().record(), Reads::record),
             "client" => json!({"type": "Extension", "name": "ipaddr"}),
+            // `resources` checks that the policy's routes have each parameter that it reads.
+            "params" => {
+                let names = reads.below(&["context", "params"]).into_iter().flat_map(|read| read.0.keys());
+                let strings = Map::from_iter(names.map(|name| (name.clone(), json!({"type": "String"}))));
+                json!({"type": "Record", "attributes": strings})
+            }
             "scopes" => json!({"type": "Set", "element": {"type": "String"}}),
             _ => json!({"type": "String"}),
         };
@@ -444,7 +450,7 @@ impl Reads {
 }
 
 /// Splits an access such as `context.claims.tenant`, or a `has` test, into its names.
-fn path(json: &Value) -> Option<Vec<&str>> {
+pub(crate) fn path(json: &Value) -> Option<Vec<&str>> {
     if let Some(variable) = json.get("Var") {
         return Some(vec![variable.as_str()?]);
     }
@@ -543,7 +549,7 @@ mod tests {
             ),
             (
                 "context.ip == ip(\"::1\")",
-                "context.ip == : no request has the attribute \"ip\": there are claims, client, host, key_id, path, scheme, scopes",
+                "context.ip == : no request has the attribute \"ip\": there are claims, client, host, key_id, params, path, scheme, scopes",
             ),
             (
                 "principal.roles.contains(\"a\")",
@@ -637,7 +643,7 @@ mod tests {
         let policies =
             RoutePolicies::new(&name("r"), &attributes, &[&crate::StatementGroup::new(policy.statements.iter())])
                 .unwrap();
-        assert_eq!(policies.context(), ContextUse::Request);
+        assert_eq!(policies.context(), ContextUse::Parameters);
         let claims = json!({"a": "text"});
         let request = RequestAttributes {
             scopes: &["read"],
@@ -645,6 +651,7 @@ mod tests {
             key_id: &"k",
             host: "h",
             path: "/",
+            params: &[],
             scheme: "http",
             client: [127, 0, 0, 1].into(),
         };

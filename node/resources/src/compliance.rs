@@ -35,6 +35,7 @@ const AUDITED_KINDS: [(&str, &[&str]); 5] = [
             "masks",
             "validated",
             "log_required",
+            "logs_successes",
             "attributes",
         ],
     ),
@@ -131,6 +132,7 @@ fn route(route: &Route) -> Value {
         "masks": route.mask.len(),
         "validated": route.validate.is_some(),
         "log_required": route.log == RouteLog::Required,
+        "logs_successes": route.log != RouteLog::Failures,
         "attributes": labels(&route.attributes),
     })
 }

@@ -162,6 +162,9 @@ pub fn serves_isolated(registry: &Registry) -> bool {
 /// would stop serving the routes that depend on it.
 #[must_use]
 pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
+    if kind == Kind::Policy {
+        return policy_level(bytes);
+    }
     let section = kind::FILE.find(ResourceKind::Document(kind).section()).map(|section| section.shape);
     let shape = match section {
         Some(FieldShape::Map(shape)) => *shape,
@@ -171,7 +174,18 @@ pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
     if !matches!(shape, FieldShape::Table(_)) {
         return 0;
     }
-    serde_json::from_slice(bytes).map_or(0, |json| shape.level(&json).max(patterns_level(&json)))
+    serde_json::from_slice(bytes)
+        .map_or(0, |json| shape.level(&json).max(patterns_level(&json)).max(route::log::level(&json)))
+}
+
+/// An older release has no `context.params`, so it would deny the requests that a policy permits by them.
+fn policy_level(bytes: &[u8]) -> u32 {
+    let text: String = serde_json::from_slice(bytes).unwrap_or_default();
+    // Parsing takes a millisecond. Only an escape can spell the name in another way.
+    let name = machine::Name::new("policy").ok().filter(|_| text.contains("params") || text.contains('\\'));
+    let parsed = name.and_then(|name| policy::Policy::read(&name, &text).ok());
+    let is_new = parsed.is_some_and(|it| it.statements.iter().any(|statement| statement.reads.parameters.is_some()));
+    if is_new { machine::Feature::PolicyParameters.level() } else { 0 }
 }
 
 /// The field tables cannot see a new form of value in an old field.

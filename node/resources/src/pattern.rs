@@ -4,6 +4,7 @@ mod mistaken;
 
 pub(crate) use mistaken::is_foreign_parameter;
 
+use percent_encoding::percent_decode_str;
 use std::fmt;
 use strict_http::path::{self, spelling::folded};
 
@@ -161,6 +162,18 @@ impl PathPattern {
             (prefix, value) = (prefix.get(behind(prefix)..)?, value.get(behind(value)..)?);
         }
         Some(value)
+    }
+
+    /// The value of a parameter as limits and policies read it: decoded, and without a final slash, which many upstreams
+    /// ignore.
+    pub(crate) fn decoded(&self, name: &str, path: &str) -> Option<Vec<u8>> {
+        Some(percent_decode_str(self.value(name, path)?.trim_end_matches('/')).collect())
+    }
+
+    /// Whether two paths have the same segments before a parameter, so that it begins at the same place in both.
+    pub(crate) fn begin_alike(&self, name: &str, one: &str, other: &str) -> bool {
+        let before = self.text.split('/').take_while(|segment| parameter(segment) != Some(name)).count();
+        one.split('/').take(before).eq(other.split('/').take(before))
     }
 
     /// What a template's `{name}` stands for. `{*name}` is the value as it is. `{name}` follows a slash of the template,

@@ -16,6 +16,7 @@ mod mcp;
 mod offline;
 mod option_needs;
 mod overlaps;
+mod parameters;
 mod policy_text;
 mod ports;
 mod proxy_headers;
@@ -407,6 +408,7 @@ impl ResourceSet {
             };
             self.check_mentions((name, text), &policy, callers, has_issuers, findings);
             idle_forbids::check_values((name, text), &policy, findings);
+            parameters::check_selection((name, text), &policy, findings);
             idle_forbids::CallerAttributes::check(&mut caller_attributes, (name, text), &policy, callers, findings);
             policy.statements.iter().for_each(|statement| statements.add(name, statement));
             let change = callers.text_change(name, text);
@@ -431,6 +433,7 @@ impl ResourceSet {
         }
         statements.check_route_attributes(findings);
         statements.check_open_paths(findings);
+        statements.check_parameters(findings);
         for (name, route) in self.routes().filter(|_| !permits_all) {
             if route.needs_permit()
                 && !permitted.contains(name.as_str())

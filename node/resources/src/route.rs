@@ -27,6 +27,7 @@ pub(crate) mod mask;
 pub mod mcp;
 mod method_override;
 pub(crate) mod mirror;
+mod parameters;
 pub(crate) mod priority;
 mod references;
 pub(crate) mod respond;

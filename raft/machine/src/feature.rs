@@ -271,6 +271,8 @@ features! {
         "The Gateway API's `timeouts.request` limits only the wait for the beginning of each attempt's response.";
     HealthyStatuses: 28, "The `statuses` of a [health check](upstreams.md#health-checks)";
     AnyHostPatterns: 28, "The origin `https://*` in [`cors`](fields.md#cors), and wildcards in `subject_alt_names`";
+    PolicyParameters: 28, "[`context.params`](policies.md#per-tenant-paths) in policies";
+    FailureLogs: 28, "[`log: failures`](logs.md#leaving-out-successful-requests) on a route";
     AllowedRoles: 28, "An issuer's [`allowed_roles`](tokens.md#roles-of-several-issuers)";
     KeyEdits: 28, "[Pausing a key](keys.md#pausing-a-key), and changing its [name or scopes](keys.md#name-and-scopes)";
     UnbilledStatuses: 28, "A quota's [`unbilled_statuses`](billing.md#unbilled-failures)";

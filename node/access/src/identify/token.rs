@@ -349,7 +349,9 @@ impl KnownToken {
     pub(crate) const fn read_by(&self, context: ContextUse) -> Fingerprint {
         match context {
             ContextUse::Nothing => self.named,
-            ContextUse::Credential | ContextUse::Client | ContextUse::Request => self.fingerprint,
+            ContextUse::Credential | ContextUse::Client | ContextUse::Request | ContextUse::Parameters => {
+                self.fingerprint
+            }
         }
     }
 

@@ -31,6 +31,8 @@ pub(super) fn notes(old: &CompiledRoute, new: &CompiledRoute, policies: &BTreeSe
     }
     if old.requires_log && !new.requires_log {
         notes.push(format!("the route {name} may now serve requests that are not logged"));
+    } else if old.logs_successes() && !new.logs_successes() {
+        notes.push(format!("the route {name} no longer logs its successful requests"));
     }
     let fields = uncompared(old, new).join("`, `");
     notes
@@ -205,7 +207,8 @@ fn uncompared(before: &CompiledRoute, after: &CompiledRoute) -> Vec<&'static str
         deprecated: _,
     } = new;
     let is_group = !new.tools().is_empty();
-    let may_test_parameters = conditions.is_some() && paths.iter().any(|path| path.shape().contains('{'));
+    let may_test_parameters =
+        (conditions.is_some() || after.reads_parameters()) && paths.iter().any(|path| path.shape().contains('{'));
     let serves = |is: fn(&Destination) -> bool| is(destination) && *destination != old.destination;
     let changes = [
         ("allow_in_path", *paths_may_hold != old.paths_may_hold),

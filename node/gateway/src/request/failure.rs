@@ -27,7 +27,7 @@ pub(super) const fn is_suspect(record: &AccessRecord, now_us: u64) -> bool {
 }
 
 #[inline]
-const fn may_have_failed(record: &AccessRecord) -> bool {
+pub(super) const fn may_have_failed(record: &AccessRecord) -> bool {
     record.status >= 400 || !record.finished || record.reason.is_some() || record.grpc_status != 0
 }
 

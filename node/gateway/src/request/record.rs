@@ -22,34 +22,48 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
     }
     context.record.record_latency(worker, context.upload.as_deref(), now_us);
     let plan = &context.record.snapshot.plan;
-    let meter = context
-        .record
-        .route
-        .and_then(|route| plan.route_states.get(route))
-        .map_or(&plan.unrouted, |route_state| &route_state.meter);
+    let route_state = context.record.route.and_then(|route| plan.route_states.get(route));
+    let meter = route_state.map_or(&plan.unrouted, |state| &state.meter);
     if let Some(cached) = context.record.cached {
-        let route_state = context.record.route.and_then(|route| plan.route_states.get(route));
         route_state.and_then(|state| state.cache_meter.as_ref()).into_iter().for_each(|meter| meter.count(cached));
     }
     let latency_us = context.record.head_us(now_us).saturating_sub(context.record.began_us);
     meter.count(context.record.status, context.record.is_admitted(), latency_us);
-    // An upstream's body can also fail after a good status was sent.
-    if context.record.status >= 400 || context.record.reason.is_some_and(Reason::is_of_response) {
-        meter.count_error(context.record.status, context.record.reason);
-    } else if is_grpc_server_error(context.record.grpc_status) {
-        meter.count_error(context.record.status, Some(Reason::GrpcError));
+    let is_suspect = failure::is_suspect(&context.record, now_us);
+    if is_suspect {
+        // An upstream's body can also fail after a good status was sent.
+        if context.record.status >= 400 || context.record.reason.is_some_and(Reason::is_of_response) {
+            meter.count_error(context.record.status, context.record.reason);
+        } else if is_grpc_server_error(context.record.grpc_status) {
+            meter.count_error(context.record.status, Some(Reason::GrpcError));
+        }
     }
     worker.stages.count(context);
     for name in context.record.opt_outs.names().filter(|_| context.record.is_admitted()) {
         metrics::counter!(metric_names::OPT_OUT_REQUESTS_TOTAL, "opt_out" => name).increment(1);
     }
-    if let Some(mut lines) = worker.log.lines(context.record.has_required_line) {
+    let is_logged = route_state.is_none_or(|state| state.logs_successes) || !is_plain_success(context);
+    if is_logged && let Some(mut lines) = worker.log.lines(context.record.has_required_line) {
         log_line::write(&mut lines, context, now_us);
     }
-    if failure::is_suspect(&context.record, now_us) {
+    if is_suspect {
         failure::keep(context, now_us);
     }
     traces::finish(context, now_us);
+}
+
+/// Whether `log: failures` leaves a request out. One that passed only by an opt-out, or because a check merely reports,
+/// would otherwise have been rejected, so it keeps its line.
+#[cold]
+fn is_plain_success(context: &RequestContext) -> bool {
+    let record = &context.record;
+    record.is_admitted()
+        && !failure::may_have_failed(record)
+        && !record.has_required_line
+        && !record.limited.is_shadowed()
+        && record.reported.is_none()
+        && record.opt_outs.names().next().is_none()
+        && record.notes.as_ref().is_none_or(|notes| notes.firewall.is_none())
 }
 
 impl StageMeters {

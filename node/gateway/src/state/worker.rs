@@ -218,6 +218,8 @@ pub(crate) struct RouteState {
     pub(crate) auth_service: Option<Box<AuthService>>,
     /// Whether the route's own options need `pipeline/arrival.rs`.
     pub(crate) changes_on_arrival: bool,
+    /// False if the route has `log: failures`.
+    pub(crate) logs_successes: bool,
     pub(crate) caller_headers: CallerHeaders,
     pub(crate) meter: RouteMeter,
     /// Kept when the route changes, because requests may be waiting.

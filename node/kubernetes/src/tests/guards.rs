@@ -43,8 +43,16 @@ impl Served {
         let name = Name::new(name).unwrap();
         let principal = Principal { id: PrincipalId::Consumer(&name), roles: Vec::new(), attributes };
         let client = std::net::Ipv4Addr::LOCALHOST.into();
-        let request =
-            RequestAttributes { scopes: &[], claims: None, key_id: &"", host: "h", path: "/x", scheme: "http", client };
+        let request = RequestAttributes {
+            scopes: &[],
+            claims: None,
+            key_id: &"",
+            host: "h",
+            path: "/x",
+            params: &[],
+            scheme: "http",
+            client,
+        };
         self.find("edge+80", "GET h/x")
             .unwrap()
             .0

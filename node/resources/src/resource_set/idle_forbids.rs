@@ -189,13 +189,13 @@ impl<'s, C: Callers> PlannedStatements<'s, C> {
     }
 
     /// Whether a mistake between a policy and a route is reported on the policy.
-    fn is_told_of(&self, policy: &Name, route: &Name) -> bool {
+    pub(super) fn is_told_of(&self, policy: &Name, route: &Name) -> bool {
         self.callers.names(Kind::Policy, policy)
             && self.callers.team_of(Kind::Policy, policy) == self.callers.team_of(Kind::Route, route)
     }
 
     /// A finding at the first occurrence of a word in a policy.
-    fn in_policy(&self, policy: &Name, word: &str, message: String) -> Finding {
+    pub(super) fn in_policy(&self, policy: &Name, word: &str, message: String) -> Finding {
         let offset = match self.set.documents.get(&(Kind::Policy, policy.clone())) {
             Some(Ok(Resource::Policy(text))) => text.find(word),
             _ => None,

@@ -80,6 +80,8 @@ impl ResourceSet {
                 // A stored route cannot tell `[api_key]` from no value, but a file can.
                 let message = if field == "authenticate" && file.has_field(ROUTE, name, field) {
                     format!("a group must identify callers like its base route {base:?}: leave out `{field}`")
+                } else if field == "log" && file.has_field(ROUTE, name, field) {
+                    format!("its base route {base:?} has `log: required`, which a group cannot weaken: leave out `log`")
                 } else if all_inherit {
                     continue;
                 } else {

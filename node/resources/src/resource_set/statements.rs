@@ -95,5 +95,6 @@ impl<'s, C: Callers> PlannedStatements<'s, C> {
 
 /// Most statements name only a consumer and a route, and no check here reads them.
 fn is_of_interest(reads: &StatementReads) -> bool {
-    !(reads.granting_roles.is_empty() && reads.route_attributes.is_empty() && reads.denied_prefixes.is_empty())
+    reads.parameters.is_some()
+        || !(reads.granting_roles.is_empty() && reads.route_attributes.is_empty() && reads.denied_prefixes.is_empty())
 }

@@ -37,7 +37,9 @@ impl Compiled {
         // Suspension rules name their routes, so a route does not know them.
         let is_watched_alike = || self.suspensions.rules.iter().all(|rule| rule.binds_as_strictly(own, other));
         let responds_itself = matches!(own.upstream, Ok(None)) && !own.decides_only();
-        own.has_guards_of(other, RouteGuard::OF_CONTENT) && (responds_itself || is_watched_alike())
+        // This is no `RouteGuard`, because a request that waits need not fail when its route begins to log more.
+        let is_logged_alike = own.logs_successes() || !other.logs_successes();
+        own.has_guards_of(other, RouteGuard::OF_CONTENT) && (responds_itself || (is_logged_alike && is_watched_alike()))
     }
 }
 

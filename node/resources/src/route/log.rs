@@ -1,12 +1,13 @@
-//! `log`: whether a route's requests wait until their line of the access log is on disk.
+//! `log`: which of a route's requests get a line of the access log, and whether they wait until it is on disk.
 
+use super::CompiledRoute;
 use crate::{
     Diagnostic, ResourceFile,
     document::Resource,
     field::{FieldShape as Is, FieldSpec},
 };
 use machine::{
-    Name,
+    Feature, Name,
     resource::{Change, Kind},
 };
 use serde::Serialize;
@@ -14,8 +15,9 @@ use std::collections::BTreeSet;
 
 pub(super) const FIELD: FieldSpec = FieldSpec::new(
     "log",
-    Is::Choice(&["best-effort", "required"]),
-    "`required` serves a request only once [its line](logs.md#required-lines) of the access log is on disk.",
+    Is::Choice(&["failures", "best-effort", "required"]),
+    "`failures` [leaves successful requests out](logs.md#leaving-out-successful-requests) of the access log. \
+     `required` serves a request only once [its line](logs.md#required-lines) is on disk.",
 )
 .or("`best-effort`");
 
@@ -23,6 +25,8 @@ pub(super) const FIELD: FieldSpec = FieldSpec::new(
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RouteLog {
+    /// Like `BestEffort`, but a successful request has no line.
+    Failures,
     /// The line is written after the request has ended, and may be dropped.
     #[default]
     BestEffort,
@@ -31,11 +35,25 @@ pub enum RouteLog {
 }
 
 impl RouteLog {
-    pub(super) const NAMED: [(&str, Self); 2] = [("best-effort", Self::BestEffort), ("required", Self::Required)];
+    pub(super) const NAMED: [(&str, Self); 3] =
+        [("failures", Self::Failures), ("best-effort", Self::BestEffort), ("required", Self::Required)];
 
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
     }
+}
+
+impl CompiledRoute {
+    /// False if the route has `log: failures`.
+    #[must_use]
+    pub fn logs_successes(&self) -> bool {
+        self.source.1.log != RouteLog::Failures
+    }
+}
+
+/// The feature level that the `log` of a stored document needs.
+pub(crate) fn level(document: &serde_json::Value) -> u32 {
+    if document.get(FIELD.name).is_some_and(|log| log == "failures") { Feature::FailureLogs.level() } else { 0 }
 }
 
 /// The routes of a file that have `log: required`, and that `changes` create or edit.

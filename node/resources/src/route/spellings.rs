@@ -2,6 +2,7 @@
 
 use super::{CompiledRoute, Destination, RouteIntent, conditions::RouteConditions};
 use crate::{compile::CompiledUpstream, resource_set::is_open};
+use policy::RoutePolicies;
 use std::sync::Arc;
 use strict_http::path::spelling;
 
@@ -29,17 +30,25 @@ impl CompiledRoute {
             true => self.source.1.exact_paths,
             false => self.receivers().all(|upstream| upstream.exact_paths),
         };
-        match self.denied_paths().next() {
-            _ if is_exact => Respelling::None,
-            None => Respelling::ByRoutes,
-            Some(_) => Respelling::ByPolicies,
+        let denies_parameters = || self.all_policies().any(|policies| policies.denied_parameters().next().is_some());
+        if is_exact {
+            Respelling::None
+        } else if self.denied_paths().next().is_some() || denies_parameters() {
+            Respelling::ByPolicies
+        } else {
+            Respelling::ByRoutes
         }
     }
 
     /// The paths for which the route's policies may deny a request or keep a mask: see
-    /// [`policy::RoutePolicies::denied_paths`].
+    /// [`RoutePolicies::denied_paths`].
     pub fn denied_paths(&self) -> impl Iterator<Item = &[String]> {
-        self.policies.iter().chain(self.mask_policies.iter().flatten()).flat_map(|policies| policies.denied_paths())
+        self.all_policies().flat_map(|policies| policies.denied_paths())
+    }
+
+    /// The policies that decide on the route's requests, and those that can lift its masks.
+    pub(super) fn all_policies(&self) -> impl Iterator<Item = &RoutePolicies> {
+        self.policies.iter().chain(self.mask_policies.iter().flatten()).map(|policies| &**policies)
     }
 
     /// Whether this route forwards, and to no server that an upstream of `other` names in the same way.

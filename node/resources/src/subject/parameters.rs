@@ -6,7 +6,6 @@ use crate::{
     document::Per,
     route::conditions::RequestReadings,
 };
-use percent_encoding::percent_decode_str;
 
 /// The value of each counted parameter that a request has.
 #[derive(Debug, Default)]
@@ -59,9 +58,7 @@ pub(crate) enum ParameterValue {
 }
 
 fn of_path<'r>(route: &CompiledRoute, name: &str, paths: impl Iterator<Item = &'r str>) -> ParameterValue {
-    // Many upstreams ignore a final slash.
-    let values = paths.filter_map(|path| Some(route.pattern(path)?.value(name, path)?.trim_end_matches('/')));
-    let mut values = values.map(|value| Vec::from_iter(percent_decode_str(value)));
+    let mut values = paths.filter_map(|path| route.pattern(path)?.decoded(name, path));
     let Some(first) = values.next() else { return ParameterValue::Absent };
     if values.all(|other| other == first) { ParameterValue::One(first) } else { ParameterValue::Ambiguous }
 }

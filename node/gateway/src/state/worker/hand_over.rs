@@ -97,6 +97,7 @@ impl RoutingPlan {
             changes_on_arrival: route.keeps_request_id()
                 || route.mcp().is_some()
                 || route.authenticate.places().next().is_some(),
+            logs_successes: route.logs_successes(),
             caller_headers: CallerHeaders::of(route),
             meter: RouteMeter::new(route.name.as_str(), worker),
             latencies: old
