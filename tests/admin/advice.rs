@@ -38,7 +38,7 @@ routes: {{ {name}: {{ paths: ['/{name}/{{project}}'], respond: {{ status: 200 }}
         let of_report = || {
             let table = ctl.run(["limits", "report", &name]).stdout;
             let subject = table.split_whitespace().find(|word| word.starts_with("acme,"));
-            subject.map(|subject| format!("{grant}--subject {subject} --amount N")).ok_or(table.clone())
+            subject.map(|subject| format!("{grant}--subject {subject} --amount N")).ok_or(table)
         };
         let sources: [&dyn Fn() -> Result<String, String>; 3] = [&of_view, &of_request, &of_report];
         for source in sources {
