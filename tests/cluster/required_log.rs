@@ -246,4 +246,10 @@ fn apply_warns_about_a_node_without_a_log_file_and_rules_can_demand_the_field() 
     let report: Value =
         serde_json::from_str(&ctl.run_json(["audit", "policy", "--rules", rules.to_str().unwrap()]).stdout).unwrap();
     assert_eq!(Vec::from_iter(report["findings"].as_array().unwrap().iter().map(|one| text(one, "name"))), ["usual"]);
+
+    ctl.apply("routes: { probe: { paths: [/probe], respond: {}, authenticate: [none], log: failures } }");
+    fs::write(&rules, rule.replace("log_required", "logs_successes")).unwrap();
+    let report: Value =
+        serde_json::from_str(&ctl.run_json(["audit", "policy", "--rules", rules.to_str().unwrap()]).stdout).unwrap();
+    assert_eq!(Vec::from_iter(report["findings"].as_array().unwrap().iter().map(|one| text(one, "name"))), ["probe"]);
 }

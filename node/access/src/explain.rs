@@ -7,6 +7,8 @@ mod customized;
 #[cfg(test)]
 mod documented;
 mod head;
+#[cfg(test)]
+mod parameter_tests;
 mod routing;
 mod suspended;
 mod team;

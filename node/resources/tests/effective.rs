@@ -130,6 +130,15 @@ fn a_group_repeats_its_guards_until_the_upgrade_is_finalized() {
 }
 
 #[test]
+fn a_group_neither_inherits_a_quieter_log_nor_weakens_a_required_one() {
+    let errors = planned(&cluster(COMMON), &server("log: required", "log: failures")).unwrap_err();
+    assert!(errors.starts_with("routes.tools.log: its base route \"base\" has `log: required`"), "{errors}");
+    let compiled = Compiled::new(&cluster(&server("log: failures", "")), &Compiled::default());
+    let logs = |route: &str| compiled.route_named(&name(route)).unwrap().logs_successes();
+    assert_eq!([logs("base"), logs("tools")], [false, true]);
+}
+
+#[test]
 fn a_group_must_decide_where_its_base_routes_disagree() {
     let tenant = |value: &str| format!("headers: {{ request: {{ set: {{ X-Tenant: {value} }} }} }}");
     let second = format!("  second: {{ ON, mcp: {{}}, match: {{ scheme: https }}, {} }}", tenant("b"));

@@ -180,6 +180,8 @@ fn newer_fields_need_their_feature_level() {
         (Kind::Route, json!({ "cors": { "origins": ["https://*"] } }), Feature::AnyHostPatterns.level()),
         (Kind::Route, json!({ "cors": { "origins": ["https://*.a.test"] } }), 0),
         (Kind::Limit, json!({ "unbilled_statuses": ["5xx"] }), Feature::UnbilledStatuses.level()),
+        (Kind::Route, json!({ "log": "failures" }), Feature::FailureLogs.level()),
+        (Kind::Route, json!({ "log": "required" }), 0),
         (Kind::Issuer, json!({ "allowed_roles": ["a"] }), Feature::AllowedRoles.level()),
         (Kind::Issuer, json!({ "audiences": ["allowed_roles"] }), 0),
         (Kind::Route, json!({ "attributes": { "allowed_roles": "a" } }), 0),

@@ -70,6 +70,39 @@
   stopped: [{ path: /admin/users, status: [403] }]
   wanted: [{ path: /admin/users2 }, { path: /admin/users/7 }]
 
+- name: a permit for the caller's own tenant
+  resources:
+    consumers: &tenants { good: { tenant: users }, bad: { tenant: others } }
+    routes: { admin: { paths: ["/admin/{tenant}"], attributes: { area: tenants } } }
+    policies:
+      everyone: null
+      own: 'permit(principal, action, resource) when { resource has area && context.params.tenant == principal.tenant };'
+  except: { policies off: that is the opt-out }
+  rejected: &without_parameter { match.path: the parameter }
+  passes: { key: $good }
+  stopped: [{ key: $bad, status: [403] }, { path: /admin/others, status: [403] }, { path: /admin/Users, status: [403] }]
+  wanted: [{ key: $bad, path: /admin/others }, { query: "?tenant=others" }]
+
+- name: a forbid on other tenants
+  resources:
+    consumers: *tenants
+    routes: { admin: { paths: ["/admin/{tenant}"] } }
+    policies:
+      own: 'forbid(principal, action, resource == Route::"admin") unless { principal has tenant && context.params.tenant == principal.tenant };'
+  rejected: *without_parameter
+  passes: { key: $good }
+  stopped: [{ key: $bad, status: [403] }]
+  wanted: [{ key: $bad, path: /admin/others }]
+
+- name: a forbid on a parameter
+  resources:
+    routes: { admin: { paths: ["/admin/{page}"] } }
+    policies: { users: 'forbid(principal, action, resource == Route::"admin") when { context.params.page == "users" };' }
+  rejected: *without_parameter
+  passes: { key: $good, path: /admin/news }
+  stopped: [{ path: /admin/users, status: [403] }, { path: /admin/Users, status: [403] }]
+  wanted: [{ path: /admin/users2 }, { path: /admin/News }]
+
 - name: a forbid on a host
   resources:
     routes: { admin: { hosts: [$host, www.shop.test] } }

@@ -130,3 +130,15 @@
   passes: { token: { tenant: acme } }
   stopped: [{ token: { tenant: globex }, status: [403, 404] }]
   wanted: [{ token: { tenant: [globex, acme] } }]
+
+- name: a logged path beside a route that logs only failures
+  proves: [route.log]
+  resources:
+    routes:
+      admin: { authenticate: [none] }
+      quiet: { paths: ["/admin/{*rest}"], authenticate: [none], log: failures }
+  only: [plain, listener, team]
+  except: { spellings: the catch-all logs them }
+  passes: {}
+  stopped: [{ path: /admin/Users, status: [403] }]
+  wanted: [{ path: /admin/News }]

@@ -307,6 +307,14 @@ fn only_the_removal_of_a_required_log_gets_a_note() {
 }
 
 #[test]
+fn a_route_that_stops_logging_its_successes_gets_a_note() {
+    let usual = "[/health], upstream: v";
+    let quiet = "[/health], upstream: v, log: failures";
+    assert_eq!(impact_of(NEIGHBOURS, usual, quiet).notes, ["the route health no longer logs its successful requests"]);
+    assert_eq!(impact_of(&NEIGHBOURS.replace(usual, quiet), quiet, usual).notes, [""; 0]);
+}
+
+#[test]
 fn other_weights_get_a_note() {
     let text = NEIGHBOURS.replace("[/health], upstream: v", "[/health], split: { u: 99, v: 1 }");
     let notes = impact_of(&text, "u: 99, v: 1", "u: 1, v: 99").notes;

@@ -1,5 +1,5 @@
 //! `log: required` on a slow, failing and full disk, and the numbers by which a collector finds missing lines.
-//! `waits.rs` has the decision after the wait.
+//! Also `log: failures`. `waits.rs` has the decision after the wait.
 
 use crate::{
     bank::Bank,
@@ -201,6 +201,43 @@ async fn no_kind_of_route_discloses_anything_without_a_synced_line() {
             until("the refresh", || scene.arrived.load(SeqCst) == 1 + usize::from(is_stale)).await;
         }
     }
+}
+
+#[tokio::test]
+async fn no_kind_of_route_logs_a_success_with_log_failures() {
+    let mut scene = Scene::start().await;
+    // An exchange that this upstream cannot complete is no success.
+    let is_complete = |(_, _, headers, _): Sent| headers.is_empty() || headers == JSON;
+    for (fields, sent, _) in KINDS.into_iter().filter(|(_, sent, _)| is_complete(*sent)) {
+        scene.cluster.apply(&format!("routes: {{ r: {{ paths: [/r], log: failures, {OPEN}, {fields} }} }}")).await;
+        let served = send(scene.cluster.gateway.addresses(), sent).await;
+        assert!(served.status.as_u16() < 400, "{fields}: {served:?}");
+        until("the end of the request", || scene.cluster.gateway.status().in_flight == 0).await;
+    }
+    let last = scene.final_line(&scene.get("/usual").await).await;
+    assert_eq!(last["sequence"], 1, "{}", scene.text());
+}
+
+#[tokio::test]
+async fn log_failures_keeps_rejections_errors_and_requests_served_by_an_opt_out() {
+    let routes = format!(
+        r#"routes:
+  r: {{ paths: [/r, /r/closed], upstream: u, log: failures, {OPEN} }}
+  keyed: {{ paths: [/keyed], upstream: u, log: failures, policies: off }}
+  down: {{ paths: [/down], respond: {{ status: 503 }}, log: failures, {OPEN} }}
+policies:
+  closed: forbid(principal, action, resource == Route::"r") when {{ context.path == "/r/closed" }};"#
+    );
+    let mut scene = Scene::start().await;
+    scene.cluster.apply(&routes).await;
+    for (path, status) in [("/r/closed", 403), ("/keyed", 401), ("/down", 503)] {
+        assert_eq!(scene.final_line(&scene.get(path).await).await["status"], status, "{path}");
+    }
+    let mut isolated = Scene::with(|options| options.lease = Arc::new(Lease::until(1))).await;
+    isolated.cluster.apply(&routes).await;
+    let line = isolated.final_line(&isolated.get("/r").await).await;
+    assert_eq!(line["status"], 200);
+    assert!(line["opt_outs"].is_array(), "{line}");
 }
 
 #[tokio::test]
