@@ -42,7 +42,7 @@ pub async fn run(session: &Session, verb: RequestsVerb) -> Result<CommandOutput,
             let request = ListFailuresRequest { route, consumer, limit, slow, status, summarize, since_ms, until_ms };
             let (reply, notice) = search(session, async |channel| client(channel).list(request.clone()).await).await?;
             let mut notices = Vec::from_iter(notice);
-            // A restart or a flood shortens a record, and an empty list must not be taken for an absence of failures.
+            // A crash or a flood shortens a record, and an empty list must not be taken for an absence of failures.
             let short = reply.nodes.iter().filter(|node| node.problem.is_empty() && node.complete_since_ms > since_ms);
             notices.extend(short.map(|node| format!("note: {} {}", node.name, node.summary)));
             let none = if slow { "no such slow request is recorded" } else { "no such failed request is recorded" };

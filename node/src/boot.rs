@@ -34,6 +34,7 @@ use crate::{
     secrets::{self, NodeSecrets},
     service::{
         cache_invalidation::CacheInvalidation,
+        failed_requests,
         key_uses::{self, KeyUseReader},
         local_gateway::LocalGateway,
         logins::OperatorLogins,
@@ -161,6 +162,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     };
     let (gateway, ended) = match begun {
         Ok(Ok(gateway)) => {
+            failed_requests::file::restore(gateway.clone(), raft.state(), prepared.directory.files()).await;
             condition.has_gateway(gateway.clone());
             local.set_running(gateway.clone());
             let gateway::listen::ListenerAddresses { plain, tls, decisions } = gateway.addresses();
@@ -200,7 +202,12 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     condition.drains();
     systemd::stopping(settings.drain_delay.saturating_add(settings.drain_timeout));
     let was_away = ended == ShutdownReason::Removed && (gateway.is_none() || raft.lease().expiry_us() == 0);
+    // A node that leaves the cluster would never learn of a later erasure.
+    let will_return = ended != ShutdownReason::Removed && !raft.is_of_pool();
     let ended = end(&settings, ended, &mut signals, gateway, &local, port, &isolation).await;
+    if will_return && ended.is_ok() {
+        failed_requests::file::save(&local, prepared.directory.files()).await;
+    }
     if let Some(telemetry) = telemetry {
         telemetry.finish().await;
     }

@@ -124,7 +124,8 @@ pub(crate) const FIRST_ENTRY: &str = "first-entry.json";
 pub(crate) const MIGRATED: &str = "migrated";
 
 /// What a node that has left can leave behind. It is of no use to the next one, which may have another key, or none.
-const LEFTOVERS: [&str; 4] = ["isolation", "closes", "backup.check", MIGRATED];
+const LEFTOVERS: [&str; 5] =
+    ["isolation", "closes", "backup.check", MIGRATED, crate::service::failed_requests::file::FILE];
 
 impl Directory {
     /// Opens and locks the configured data directory, creating it if needed.

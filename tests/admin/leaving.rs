@@ -2,6 +2,7 @@
 
 mod erasure;
 mod keys;
+mod restarts;
 mod teams;
 mod tokens;
 

@@ -223,6 +223,7 @@ async fn serve(
         variables: files.chain(pairs).collect(),
         is_watched: options.watch,
     };
+    let earlier_failures = operator.failures().await.unwrap_or_default();
     let mut ready = ReadyFile::new(home, &layout, children, &api_key);
     let text = ready.text(home, &operator.status().await?, &guide);
     if let Some(file) = &options.ready_file {
@@ -242,7 +243,7 @@ async fn serve(
     let supervised = tokio::select! {
         supervised = supervise(options, home, &layout, children, &mut ready) => supervised,
         error = watching => Err(error),
-        never = failures::report(home, &layout, &operator) => match never {},
+        never = failures::report(home, &layout, &operator, &earlier_failures) => match never {},
     };
     drop((echo, echo_next));
     supervised

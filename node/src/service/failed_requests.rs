@@ -4,6 +4,7 @@
 
 mod advice;
 mod cure;
+pub(crate) mod file;
 
 use crate::service::{local_gateway::LocalGateway, unreachable_target};
 use access::credential::without_secrets;
@@ -163,7 +164,7 @@ impl LocalGateway {
     /// This node's part of a reply, without its id and name.
     pub(super) fn own_failures(&self, search: &FailureSearch) -> FailuresReply {
         let Some(gateway) = self.running() else {
-            return not_searched("starting", "is starting, and has lost its earlier record");
+            return not_searched("starting", "is starting, and has not opened its record yet");
         };
         let FailureSearch { request_id, route, consumer, count_max, team, slow, status, summarize, since_ms, until_ms } =
             search;
@@ -259,7 +260,7 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
         status: failure.status.into(),
         grpc_status: failure.grpc_status.into(),
         stage: failure.stage.name().to_owned(),
-        problem: failure.problem.to_owned(),
+        problem: failure.problem.to_string(),
         reason: failure.reason.to_string(),
         upstream: name(&failure.upstream),
         target: failure.target.as_deref().unwrap_or_default().to_owned(),
@@ -294,7 +295,7 @@ fn entrance(failure: &RequestFailure, registry: &Registry) -> RequestEntrance {
     let stored = |name| stored_route(name, registry.document(Kind::Route, name)?);
     let route = failure.route.as_ref().filter(is_same).and_then(stored);
     let hosts = Vec::from_iter(route.iter().flat_map(|route| &route.hosts).map(ToString::to_string));
-    let origin = match (failure.scheme, hosts.as_slice()) {
+    let origin = match (&*failure.scheme, hosts.as_slice()) {
         ("http", []) => String::new(),
         (scheme, [host]) if !host.starts_with('*') => format!("{scheme}://{host}"),
         (scheme, _) => format!("{scheme}://HOST"),

@@ -21,10 +21,11 @@ pub mod spelling;
 pub mod stem;
 
 use ambiguity::Ambiguities;
+use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
 /// Why a path is rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PathError {
     /// `*`, or empty.
     #[error("the path does not begin with a slash")]

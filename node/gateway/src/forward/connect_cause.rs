@@ -4,10 +4,11 @@
 use super::health::UpstreamTargets;
 use reasons::Reason;
 use resources::compile::HandshakeFailure;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Why a target cannot be reached.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConnectCause {
     /// No lookup of this name has found an address.
     Unresolved(Arc<str>),

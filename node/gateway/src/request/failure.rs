@@ -4,7 +4,10 @@ use super::{context::RequestContext, diagnosis, log_line::scrubbed_path};
 use crate::{
     admission::record::AccessRecord,
     forward::UpstreamPool,
-    state::{failures::RequestFailure, worker::RouteState},
+    state::{
+        failures::{RequestFailure, record_us},
+        worker::RouteState,
+    },
 };
 use access::{Stage, credential, problem::ProblemType};
 use machine::{Name, key::Key, resource::Kind};
@@ -54,7 +57,7 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
     let state = record.route.and_then(|route| record.snapshot.plan.route_states.get(route));
     let pool = state.and_then(|state| state.pools().find(|pool| Some(&pool.upstream().name) == upstream.as_ref()));
     let clue = diagnosis::at_end(context, reason, pool.map(|pool| &**pool.upstream()), now_us);
-    connection.worker.failures.add(RequestFailure {
+    let failure = RequestFailure {
         request_id: facts.request_id().into(),
         began_us: record.began_us,
         answered_us: record.answered_us,
@@ -62,7 +65,7 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
         ended_us: now_us,
         revision: registry.revision,
         method: cut(&credential::without_secrets(facts.method.as_str()), METHOD_BYTES_MAX),
-        scheme: facts.client_scheme,
+        scheme: facts.client_scheme.into(),
         path: cut(&scrubbed_path(context), TEXT_BYTES_MAX),
         route: record.route().map(|route| route.name.clone()),
         team: route.and_then(|route| registry.team_of_document(Kind::Route, &route.name)).cloned(),
@@ -74,7 +77,7 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
         status: record.status,
         grpc_status: record.grpc_status,
         stage: record.stage,
-        problem: record.problem.map_or("", ProblemType::name),
+        problem: record.problem.map_or("", ProblemType::name).into(),
         reason,
         clue,
         connect_cause: pool.and_then(|pool| pool.targets().cause_of_request(record.upstream.as_deref(), reason)),
@@ -89,7 +92,8 @@ pub(super) fn keep(context: &mut RequestContext, now_us: u64) {
             .as_ref()
             .and_then(|notes| firewall_rules(notes.firewall.as_deref()?))
             .unwrap_or_default(),
-    });
+    };
+    connection.worker.failures.add(failure.with_times(record_us));
 }
 
 /// Why a request failed, or `None` if it did not. An upstream's 4xx is its regular response.

@@ -1,6 +1,7 @@
 //! The running data plane: its threads and listeners, the publication of views, and shutdown.
 
 mod access_log;
+mod failures;
 mod first_checks;
 mod namesakes;
 mod readings;
@@ -28,7 +29,6 @@ use crate::{
         challenges::AcmeChallenges,
         connections::ClientConnections,
         draining::{DrainStage, Draining},
-        failures::{FailureFilter, FailureReport},
         limit::kept::NodeLimits,
         log::LogWriter,
         overload::{self, ClientRequests, Overload},
@@ -516,19 +516,6 @@ impl GatewayHandle {
         let shared = &self.running().shared;
         self.running().workers.iter().for_each(|worker| worker.key_uses.flush(&shared.key_uses));
         shared.key_uses.report(secrets, shared.clock.boot_us())
-    }
-
-    /// Searches this node's record of requests that were rejected or failed.
-    #[must_use]
-    pub fn failures(&self, filter: FailureFilter<'_>) -> FailureReport {
-        let RunningGateway { shared, workers, .. } = &**self.running();
-        let now = (shared.clock.boot_us(), shared.clock.time().wall);
-        FailureReport::search(workers.iter().map(|worker| &worker.failures), filter, now)
-    }
-
-    /// Drops the failed requests of the consumers that this state shows to be erased.
-    pub fn forget_erased(&self, state: &machine::State) {
-        self.running().workers.iter().for_each(|worker| worker.failures.forget_erased(state));
     }
 
     /// The load of each throttled upstream.

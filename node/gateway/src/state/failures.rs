@@ -6,10 +6,14 @@
 //! lists, each of which is [`fair`]. Request ids are never keys, because a trusted proxy's clients can choose them.
 //! Server errors and slow requests have their own lists, and so have the routes of each team, so that none displaces
 //! another's entries.
+//!
+//! A node that stops hands its record to its next process: see [`saved`]. Times in the record are therefore those of
+//! [`record_us`], which reach back beyond the machine's boot.
 
 mod clue;
 mod erased;
 mod fair;
+pub(crate) mod saved;
 
 pub use clue::FailureClue;
 pub use erased::erased_consumer;
@@ -22,7 +26,9 @@ use fair::FairList;
 use machine::{Name, State, Wall, key::KeyId, limit::Rule};
 use parking_lot::Mutex;
 use reasons::Reason;
+use serde::{Deserialize, Serialize};
 use std::{
+    borrow::Cow,
     cmp::Reverse,
     collections::{BTreeMap, HashMap},
     hash::{BuildHasher, RandomState},
@@ -41,26 +47,33 @@ const SMALL_LIST_DIVISOR: usize = 4;
 const SLOT_TEXT_BYTES: usize = 512;
 /// Older entries are dropped, so that callers that have left do not keep their share.
 const AGE_MAX_US: u64 = 24 * 3600 * 1_000_000;
+/// The record's time at the machine's boot. It is 35 years, so that no request has begun before 0.
+const BOOTED_US: u64 = 1 << 50;
+
+/// Converts a time by the boot clock to the record's clock.
+pub(crate) const fn record_us(boot_us: u64) -> u64 {
+    boot_us.saturating_add(BOOTED_US)
+}
 
 /// A request that was rejected, failed or was slow. It holds nothing that the access log would redact.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct RequestFailure {
     /// Not unique if a trusted proxy supplied it.
     pub request_id: Box<str>,
-    /// When the request began, by the boot clock.
+    /// When the request began, by the record's clock.
     pub began_us: u64,
-    /// When the gateway admitted it, by the boot clock, or 0.
+    /// When the gateway admitted it, by the record's clock, or 0.
     pub decided_us: u64,
-    /// When the upstream began to respond, by the boot clock, or 0.
+    /// When the upstream began to respond, by the record's clock, or 0.
     pub answered_us: u64,
-    /// When it ended, by the boot clock.
+    /// When it ended, by the record's clock.
     pub ended_us: u64,
     /// The cluster revision by which it was decided.
     pub revision: u64,
     /// The request's method.
     pub method: Box<str>,
     /// `http` or `https`.
-    pub scheme: &'static str,
+    pub scheme: Cow<'static, str>,
     /// The redacted path, without the query.
     pub path: Box<str>,
     /// The route, if one matched.
@@ -82,10 +95,12 @@ pub struct RequestFailure {
     /// The status with which the upstream ended a gRPC call, or 0.
     pub grpc_status: u8,
     /// The last stage that the request entered.
+    #[serde(with = "saved::SavedStage")]
     pub stage: Stage,
     /// The problem type of the gateway's own error response, or empty.
-    pub problem: &'static str,
+    pub problem: Cow<'static, str>,
     /// A code of `docs/reasons.md`.
+    #[serde(serialize_with = "saved::write_reason", deserialize_with = "saved::read_reason")]
     pub reason: Reason,
     /// What else is known about the cause.
     pub clue: Option<FailureClue>,
@@ -104,7 +119,7 @@ pub struct RequestFailure {
 }
 
 /// The limit that rejected a request.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct LimitRejection {
     /// The limit's name.
     pub name: Name,
@@ -124,7 +139,7 @@ pub struct LimitRejection {
     pub is_prepaid: bool,
     /// Whether the cluster counts the limit, and not each node.
     pub is_global: bool,
-    /// When the limit admits the subject again, by the boot clock. `None` unless it is used up.
+    /// When the limit admits the subject again, by the record's clock. `None` unless it is used up.
     pub refills_us: Option<u64>,
 }
 
@@ -147,7 +162,7 @@ pub struct FailureFilter<'q> {
     pub count_max: usize,
 }
 
-/// The result of a search in a node's record. All times are by the boot clock: see [`Self::wall_ms`].
+/// The result of a search in a node's record. All times are by the record's clock: see [`Self::wall_ms`].
 #[derive(Debug)]
 pub struct FailureReport {
     /// The matches, in no defined order.
@@ -167,18 +182,19 @@ pub(crate) struct WorkerFailures {
     names: RandomState,
     /// The slots of each list for the failures on routes of no team.
     slots: usize,
-    started_us: u64,
     shelves: Mutex<FailureShelves>,
 }
 
 #[derive(Default)]
 struct FailureShelves {
+    /// When the record began, in this process or an earlier one.
+    started_us: u64,
     lists: BTreeMap<FailureShelf, FailureLists>,
     erasures: SeenErasures,
 }
 
 /// The requests that share lists.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct FailureShelf {
     team: Option<Name>,
     is_slow: bool,
@@ -200,7 +216,7 @@ type FoundFailure = (Option<u64>, Option<u64>, Arc<RequestFailure>);
 impl WorkerFailures {
     pub(crate) fn new(workers: usize, names: RandomState, now_us: u64) -> Self {
         let slots = (NODE_SLOTS_MAX / workers.max(1)).max(WORKER_SLOTS_MIN);
-        Self { names, slots, started_us: now_us, shelves: Mutex::default() }
+        Self { names, slots, shelves: Mutex::new(FailureShelves { started_us: now_us, ..FailureShelves::default() }) }
     }
 
     /// Drops the requests of the consumers that were erased since the last call.
@@ -210,7 +226,7 @@ impl WorkerFailures {
         let found = erased::read(state, unread);
         let has_gap = unread < state.audit.get_min().map_or(state.next_audit, |(first, _)| *first);
         let has_news = has_gap || !found.is_empty();
-        let FailureShelves { lists, erasures } = &mut *self.shelves.lock();
+        let FailureShelves { lists, erasures, .. } = &mut *self.shelves.lock();
         erasures.extend(state, found);
         let is_erased = |one: &Arc<RequestFailure>| erasures.covers(one) || has_gap && erased::is_possible(state, one);
         for lists in lists.values_mut().filter(|_| has_news) {
@@ -227,8 +243,7 @@ impl WorkerFailures {
         }
         let (is_slow, is_server_error) = (failure.reason == Reason::Slow, failure.status >= 500);
         let shelf = FailureShelf { team: failure.team.clone(), is_slow, is_server_error };
-        let room = if shelf.team.is_some() || shelf.is_slow { self.slots / SMALL_LIST_DIVISOR } else { self.slots };
-        let lists = shelves.lists.entry(shelf).or_insert_with(|| FailureLists::new(room));
+        let lists = shelves.lists_of(shelf, self.slots);
         lists.expire(failure.ended_us);
         let FailureLists { identified, anonymous, complete_since_us } = lists;
         let dropped = |old: Arc<RequestFailure>| *complete_since_us = old.ended_us.max(*complete_since_us);
@@ -240,6 +255,14 @@ impl WorkerFailures {
         } else {
             anonymous.push(networks(failure.client).map(|network| names.hash_one(network)), slots, failure, dropped);
         }
+    }
+}
+
+impl FailureShelves {
+    /// The lists of a shelf, which are created if needed. `slots` is the size of a large list.
+    fn lists_of(&mut self, shelf: FailureShelf, slots: usize) -> &mut FailureLists {
+        let room = if shelf.team.is_some() || shelf.is_slow { slots / SMALL_LIST_DIVISOR } else { slots };
+        self.lists.entry(shelf).or_insert_with(|| FailureLists::new(room))
     }
 }
 
@@ -265,9 +288,26 @@ impl FailureLists {
         self.identified.expire(|failure| failure.ended_us < cutoff_us);
         self.anonymous.expire(|failure| failure.ended_us < cutoff_us);
     }
+
+    /// Like [`Self::expire`], but also finds the entries of an earlier process that were added behind newer ones.
+    fn expire_all(&mut self, now_us: u64) {
+        let cutoff_us = now_us.saturating_sub(AGE_MAX_US);
+        self.identified.remove_all(|failure| failure.ended_us < cutoff_us);
+        self.anonymous.remove_all(|failure| failure.ended_us < cutoff_us);
+    }
 }
 
 impl RequestFailure {
+    /// Converts its times to another clock.
+    pub(crate) fn with_times(mut self, convert: impl Fn(u64) -> u64) -> Self {
+        let refills_us = self.limit.as_mut().and_then(|limit| limit.refills_us.as_mut());
+        let times = [&mut self.began_us, &mut self.decided_us, &mut self.answered_us, &mut self.ended_us];
+        for at_us in times.into_iter().chain(refills_us).filter(|at_us| **at_us != 0) {
+            *at_us = convert(*at_us);
+        }
+        self
+    }
+
     const fn is_identified(&self) -> bool {
         self.consumer.is_some() || self.subject.is_some()
     }
@@ -300,7 +340,7 @@ impl FailureFilter<'_> {
 }
 
 impl FailureReport {
-    /// Searches the records of a node's workers. `now` is a reading of the boot clock and of the cluster's wall clock.
+    /// Searches the records of a node's workers. `now` is a reading of the record's clock and of the cluster's wall clock.
     pub(crate) fn search<'w>(
         records: impl Iterator<Item = &'w WorkerFailures>,
         filter: FailureFilter<'_>,
@@ -310,9 +350,9 @@ impl FailureReport {
         let mut found: Vec<FoundFailure> = Vec::new();
         for record in records {
             let mut shelves = record.shelves.lock();
-            let since_us = record.started_us.max(now.0.saturating_sub(AGE_MAX_US));
+            let since_us = shelves.started_us.max(now.0.saturating_sub(AGE_MAX_US));
             report.complete_since_us = report.complete_since_us.max(since_us);
-            shelves.lists.values_mut().for_each(|lists| lists.expire(now.0));
+            shelves.lists.values_mut().for_each(|lists| lists.expire_all(now.0));
             for (shelf, lists) in shelves.lists.iter().filter(|(shelf, _)| filter.searches(shelf)) {
                 if shelf.is_slow == filter.slow {
                     report.complete_since_us = report.complete_since_us.max(lists.complete_since_us);
@@ -337,11 +377,11 @@ impl FailureReport {
         report
     }
 
-    /// Converts a time by the boot clock to the cluster's wall clock.
+    /// Converts a time by the record's clock to the cluster's wall clock.
     #[must_use]
-    pub const fn wall_ms(&self, boot_us: u64) -> u64 {
+    pub const fn wall_ms(&self, at_us: u64) -> u64 {
         let (now_us, Wall(now_ms)) = self.now;
-        now_ms.saturating_mul(1000).saturating_add(boot_us).saturating_sub(now_us) / 1000
+        now_ms.saturating_mul(1000).saturating_add(at_us).saturating_sub(now_us) / 1000
     }
 }
 
@@ -366,7 +406,7 @@ mod tests {
     use super::*;
     use std::net::{Ipv4Addr, Ipv6Addr};
 
-    fn failure(id: &str, consumer: Option<&str>, client: IpAddr, at_us: u64) -> RequestFailure {
+    pub(super) fn failure(id: &str, consumer: Option<&str>, client: IpAddr, at_us: u64) -> RequestFailure {
         RequestFailure {
             request_id: id.into(),
             began_us: at_us,
@@ -375,7 +415,7 @@ mod tests {
             ended_us: at_us,
             revision: 1,
             method: "GET".into(),
-            scheme: "http",
+            scheme: "http".into(),
             path: "/".into(),
             route: None,
             team: None,
@@ -387,7 +427,7 @@ mod tests {
             status: 403,
             grpc_status: 0,
             stage: Stage::Authorize,
-            problem: "",
+            problem: "".into(),
             reason: Reason::UpstreamError,
             clue: None,
             connect_cause: None,
@@ -403,7 +443,7 @@ mod tests {
         WorkerFailures::new(64, RandomState::new(), 0)
     }
 
-    fn search(record: &WorkerFailures, request_id: &str, now_us: u64) -> FailureReport {
+    pub(super) fn search(record: &WorkerFailures, request_id: &str, now_us: u64) -> FailureReport {
         let filter = FailureFilter { request_id, count_max: 5, ..FailureFilter::default() };
         FailureReport::search([record].into_iter(), filter, (now_us, Wall(0)))
     }

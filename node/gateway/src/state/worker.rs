@@ -10,7 +10,7 @@ use super::{
     anomalies::{self, Habits},
     challenges::AcmeChallenges,
     draining::Draining,
-    failures::WorkerFailures,
+    failures::{WorkerFailures, record_us},
     latency::{RouteLatencies, WorkerLag},
     limit::kept::{NodeLimits, RouteLimits, WorkerLimits},
     log::LogBuffer,
@@ -297,7 +297,11 @@ impl Worker {
         let snapshot = Arc::new(Snapshot { view: published.view.clone(), plan, keys: Arc::default() });
         Self {
             index,
-            failures: WorkerFailures::new(shared.settings.workers, shared.client_names.clone(), shared.clock.boot_us()),
+            failures: WorkerFailures::new(
+                shared.settings.workers,
+                shared.client_names.clone(),
+                record_us(shared.clock.boot_us()),
+            ),
             shared,
             log,
             deadlines: Arc::new(Deadlines::new()),

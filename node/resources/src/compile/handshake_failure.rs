@@ -3,6 +3,7 @@
 
 use rustls::{AlertDescription as Alert, CertificateError, Error, InvalidMessage, OtherError};
 use rustls_pki_types::UnixTime;
+use serde::{Deserialize, Serialize};
 use std::{fmt, io, net::IpAddr, sync::Arc};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
@@ -12,7 +13,7 @@ const NAMES_MAX: usize = 3;
 const NAME_CHARS_MAX: usize = 80;
 
 /// The cause of a failed handshake with a server.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HandshakeFailure {
     /// A certificate expired at this time.
     Expired {

@@ -14,8 +14,13 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The kinds of failure that are printed in one run. More could fill a pipe that is not read.
 const PRINTED_MAX: usize = 50;
 
-/// Prints the first failure of each route and cause, for as long as dev runs.
-pub(super) async fn report(home: &DevDirectory, layout: &Layout, operator: &DevOperator) -> Infallible {
+/// Prints the first failure of each route and cause, for as long as dev runs. `earlier` are those of previous runs.
+pub(super) async fn report(
+    home: &DevDirectory,
+    layout: &Layout,
+    operator: &DevOperator,
+    earlier: &[FailedRequest],
+) -> Infallible {
     let (mut printed, mut known_bytes) = (HashSet::new(), 0);
     while printed.len() < PRINTED_MAX {
         tokio::time::sleep(PERIOD).await;
@@ -25,7 +30,8 @@ pub(super) async fn report(home: &DevDirectory, layout: &Layout, operator: &DevO
         if bytes == known_bytes {
             continue;
         }
-        let Ok(failures) = operator.failures().await else { continue };
+        let Ok(mut failures) = operator.failures().await else { continue };
+        failures.retain(|request| earlier.iter().all(|old| old.request_id != request.request_id));
         known_bytes = bytes;
         for request in failures.iter().rev().filter(|request| Reason::ClientLeft != request.reason.as_str()) {
             // The remedy's line can change while the cause stays.

@@ -6,7 +6,7 @@
 //! [`readings`] lists every way a path may be read, and each is checked: see `access/src/readings.rs`.
 
 use super::{PathError, check_segments, decoding, escape, escaped_byte, forwarded, is_plain};
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use serde_saphyr::FlowSeq;
 use std::{fmt, ops::BitOr};
 
@@ -79,6 +79,16 @@ impl BitOr for Ambiguities {
 impl Serialize for Ambiguities {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         FlowSeq(self.names()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Ambiguities {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let names = Vec::<String>::deserialize(deserializer)?;
+        let add = |all: Self, name: &String| {
+            Self::NAMED.into_iter().find(|(known, _)| *known == name.as_str()).map(|(_, one)| all | one)
+        };
+        names.iter().try_fold(Self::default(), add).ok_or_else(|| D::Error::custom("unknown feature of a path"))
     }
 }
 

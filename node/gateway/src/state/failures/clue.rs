@@ -1,10 +1,11 @@
 //! What the gateway knows about a failure beyond its reason. A clue holds no text of the request.
 
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use strict_http::path::{PathError, ambiguity::Ambiguities};
 
 /// The exact cause of a failure, or the value of the setting that would have avoided it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailureClue {
     /// No route can allow the path.
     InvalidPath(PathError),
