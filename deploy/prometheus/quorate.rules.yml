@@ -228,7 +228,8 @@ groups:
           summary: "upstream {{ $labels.upstream }}: no node sees a healthy target"
           runbook: docs/alerts.md#quorateupstreamdown
       - alert: QuorateTargetPassedOver
-        expr: max by (cluster, upstream) (quorate_upstream_targets{state="passed_over"}) > 0
+        # A target that is ejected for its errors returns briefly every 5 minutes.
+        expr: max by (cluster, upstream) (max_over_time(quorate_upstream_targets{state="passed_over"}[3m])) > 0
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -285,6 +285,14 @@ tests:
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [] }
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 30m, exp_samples: [{ labels: '{alertname="QuorateTargetPassedOver"}', value: 1 }] }
+  - name: A target that is ejected again and again
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
+      - { series: 'quorate_upstream_targets{instance="n1",upstream="orders",state="well"}', values: '1x4 2 1x4 2 1x4 2 1x4' }
+      - { series: 'quorate_upstream_targets{instance="n1",upstream="orders",state="passed_over"}', values: '1x4 0 1x4 0 1x4 0 1x4' }
+    promql_expr_test:
+      - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [{ labels: '{alertname="QuorateTargetPassedOver"}', value: 1 }] }
   - name: QuorateUpstreamSaturated
     interval: 1m
     input_series:

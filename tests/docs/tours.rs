@@ -153,6 +153,15 @@ fn the_guides_to_traffic_access_and_limits_work_as_described() {
 
 #[test]
 #[ignore = "tools"]
+fn the_guide_to_failing_targets_works_as_described() {
+    let dev = Dev::start();
+    let mut stage = Stage::from(&dev);
+    stage.addresses.push(tests::free_port::free_port().to_string());
+    type_tours(stage, &[("upstreams.md", "## Targets that respond with errors")]);
+}
+
+#[test]
+#[ignore = "tools"]
 fn the_guide_to_failed_requests_works_as_described() {
     type_tours(&Dev::start(), &[("requests.md", "## Example")]);
 }

@@ -278,7 +278,7 @@ impl<'a> PluginUse<'a> {
 
 /// The remark for an imported health check that requests a path.
 pub const HEALTH_STATUSES: &str = "health checks count 200 to 399 as healthy and every other status, such as 401, as a \
-    failure, so they may eject working targets: `http_statuses` and the thresholds are not imported";
+    failure, so they may eject working targets: `http_statuses` and the thresholds are not imported. Set `health.statuses`";
 
 /// The remark for a plugin of one consumer or group. It is a lost protection unless it `is_covered`: known to be harmless,
 /// or made up for by withholding the credentials.

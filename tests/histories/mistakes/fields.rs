@@ -117,6 +117,7 @@ pub const EDITS: &[FieldEdit] = &[
     harmless("upstream.retries", "", "'retries': 0"),
     harmless("upstream.retry_on", "", "'retry_on': [503]"),
     harmless("upstream.health", "", "'health': {'path': '/v1/health'}"),
+    harmless("upstream.health", "", "'health': {'path': '/v1/health', 'statuses': [200, 401]}"),
     omitted("upstream.ca", NO_TLS),
     omitted("upstream.server_name", NO_TLS),
     omitted("upstream.subject_alt_names", NO_TLS),

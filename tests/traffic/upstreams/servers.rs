@@ -145,6 +145,24 @@ fn errors_that_a_caller_provokes_eject_no_target() {
 }
 
 #[test]
+fn a_target_that_fails_alone_is_ejected() {
+    for (protocol, status, header) in [("http1", 500, None), ("http2", 200, Some(("grpc-status", "13".to_owned())))] {
+        let reply = Reply { status, headers: header.into_iter().collect(), ..Reply::default() };
+        let failing = Upstream::with(move |_| reply.clone());
+        let working = Upstream::echo();
+        let name = format!("alone-{protocol}");
+        apply(&name, &format!("targets: {:?}, protocol: {protocol}", [failing.url(), working.url()]));
+        let mut connection = connect();
+        let health = eventually("the target is ejected", || {
+            (0..50).for_each(|_| drop(send(&mut connection, &name, || get("/x"))));
+            let health = ctl().json(["upstreams", "health", name.as_str()]).to_string();
+            if health.contains("error-responses") { Ok(health) } else { Err(health) }
+        });
+        assert_eq!(health.matches("error-responses").count(), 1, "{health}");
+    }
+}
+
+#[test]
 fn health_checks_send_the_configured_host() {
     for protocol in ["http1", "http2"] {
         let server = Upstream::echo();

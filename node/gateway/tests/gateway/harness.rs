@@ -69,11 +69,29 @@ pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 
 pub struct TestClock {
     pub wall_ms: AtomicU64,
+    /// The boot clock after [`Self::slow_down`], and 0 before.
+    slow_us: AtomicU64,
+}
+
+#[allow(dead_code, reason = "benchmarks keep the real clock")]
+impl TestClock {
+    /// From now on, the boot clock advances by a microsecond each time it is read.
+    pub fn slow_down(&self) {
+        self.slow_us.store(SystemClock.boot_us(), Ordering::SeqCst);
+    }
+
+    /// Advances the slowed boot clock.
+    pub fn skip_seconds(&self, seconds: u64) {
+        assert_ne!(self.slow_us.fetch_add(seconds * 1_000_000, Ordering::SeqCst), 0);
+    }
 }
 
 impl gateway::GatewayClock for TestClock {
     fn boot_us(&self) -> u64 {
-        SystemClock.boot_us()
+        match self.slow_us.load(Ordering::SeqCst) {
+            0 => SystemClock.boot_us(),
+            _ => self.slow_us.fetch_add(1, Ordering::SeqCst),
+        }
     }
     fn time(&self) -> At {
         At { tick: Tick(42), wall: Wall(self.wall_ms.load(Ordering::SeqCst)) }
@@ -172,7 +190,7 @@ impl Cluster {
     }
 
     pub async fn start_with(settings: GatewayOptions, resources: &str) -> Self {
-        let clock = Arc::new(TestClock { wall_ms: AtomicU64::new(NOW_MS) });
+        let clock = Arc::new(TestClock { wall_ms: AtomicU64::new(NOW_MS), slow_us: AtomicU64::new(0) });
         let gateway = gateway::start(settings, 7, clock.clone(), Arc::new(View::default())).unwrap();
         let mut cluster = Self { state: State::default(), index: 0, gateway, clock };
         let name = |text: &str| Name::new(text).unwrap();

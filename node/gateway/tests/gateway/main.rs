@@ -21,6 +21,7 @@ mod cors;
 mod costs;
 mod credential_places;
 mod custom_errors;
+mod error_ejection;
 mod explained;
 mod failures;
 mod filters;

@@ -395,16 +395,14 @@ impl DocumentReader<'_> {
             let message = "has no effect: a TCP check sends no request. Use path or grpc, or leave out host";
             self.wrong(node.position, &Path::Key(path, "host"), message);
         }
-        let statuses = self.field(&fields, path, "statuses", |reader, node, path| {
-            let before = reader.places.len();
-            let statuses = reader.upstream_statuses(node, path, 200)?;
-            if is_tcp || is_grpc {
-                reader.wrong(node.position, path, "has no effect without `path`: leave it out");
-            } else if statuses.is_empty() && reader.places.len() == before {
-                reader.wrong(node.position, path, "no check could pass: list a status, or leave it out for 200 to 399");
-            }
-            Some(statuses)
-        });
+        if (is_tcp || is_grpc)
+            && let Some(node) = fields.get("statuses")
+        {
+            self.wrong(node.position, &Path::Key(path, "statuses"), "has no effect without `path`: leave it out");
+        }
+        self.reject_empty(&fields, path, "statuses", "200 to 399");
+        let statuses =
+            self.field(&fields, path, "statuses", |reader, node, path| reader.upstream_statuses(node, path, 200));
         let check = HealthCheck {
             statuses: statuses.unwrap_or_default(),
             host: self.field(&fields, path, "host", |reader, node, path| reader.parsed(node, path, host_and_port)),
