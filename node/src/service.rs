@@ -7,7 +7,6 @@ pub mod key_uses;
 mod listeners;
 pub mod local_gateway;
 pub mod logins;
-mod route_policies;
 pub(crate) mod traffic;
 mod unreachable_target;
 mod upstream_health;

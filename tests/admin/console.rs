@@ -1,6 +1,7 @@
 //! The web console: sign-in, session lifetime, CSRF protection, and an end-to-end test in a real browser.
 
 mod admin_log;
+mod facts;
 mod incident;
 mod lists;
 mod outages;

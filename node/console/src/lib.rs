@@ -127,21 +127,6 @@ pub struct NodeReport {
     pub report: Option<TrafficReport>,
 }
 
-/// A policy that can apply to a route.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ApplicablePolicy {
-    /// The policy's name.
-    pub name: String,
-    /// Whether it has a `permit` for the route.
-    pub permits: bool,
-    /// Whether it has a `forbid` for the route.
-    pub forbids: bool,
-    /// Whether its scope names the route. Otherwise its scope is every route.
-    pub names_route: bool,
-    /// The team that owns it.
-    pub team: Option<String>,
-}
-
 /// The interface that the console needs from the node that serves it.
 pub trait ConsoleHost: Send + Sync + 'static {
     /// The node's local status. Contacts no other node.
@@ -165,8 +150,6 @@ pub trait ConsoleHost: Send + Sync + 'static {
     fn concerns_team(&self, found: &proto::admin::Slowness, team: &str) -> bool;
     /// Whether the consumer was created without a resource file.
     fn is_sign_up(&self, consumer: &str) -> bool;
-    /// The policies whose scope includes the route. May block.
-    fn policies(&self, route: &str) -> Vec<ApplicablePolicy>;
     /// Checks the amount of an override without setting it.
     ///
     /// # Errors

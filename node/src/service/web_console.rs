@@ -7,13 +7,12 @@ use crate::{
     config::ListenerSettings,
     service::{
         local_gateway::LocalGateway,
-        route_policies::PolicyScopes,
         traffic::{self, reports::ReportCollector},
     },
 };
 use console::{
-    ApplicablePolicy, Browser, BrowserAction, Console, ConsoleHost, EndOfRequest, GatedServices, LocalNode, NodeReport,
-    OperatorProof, ReportCursor, SignedInOperator,
+    Browser, BrowserAction, Console, ConsoleHost, EndOfRequest, GatedServices, LocalNode, NodeReport, OperatorProof,
+    ReportCursor, SignedInOperator,
 };
 use futures::future::BoxFuture;
 use machine::{Name, operator::Role, resource::Kind};
@@ -30,7 +29,6 @@ use tonic::{Code, Request, Response, Status, service::Routes};
 struct Host {
     name: Name,
     reports: ReportCollector,
-    policies: PolicyScopes,
     raft: raft::Handle,
     gateway: LocalGateway,
     gate: Gate,
@@ -49,7 +47,6 @@ pub(crate) fn start(
     let host = Host {
         name: name.clone(),
         reports: ReportCollector::new(gateway.clone()),
-        policies: PolicyScopes::default(),
         raft: gateway.registrar.raft().clone(),
         gateway: gateway.clone(),
         gate: gate.clone(),
@@ -147,10 +144,6 @@ impl ConsoleHost for Host {
 
     fn is_sign_up(&self, consumer: &str) -> bool {
         Name::new(consumer).is_ok_and(|consumer| self.raft.view().registry.is_sign_up(&consumer))
-    }
-
-    fn policies(&self, route: &str) -> Vec<ApplicablePolicy> {
-        Name::new(route).map(|route| self.policies.of_route(&self.raft.view().registry, &route)).unwrap_or_default()
     }
 
     fn check_override(&self, request: &OverrideLimitRequest) -> Result<(), Status> {

@@ -44,9 +44,9 @@ pub(super) fn form_link(visit: &Visit, limit: &str, subject: &str, form: &str, t
     html!("<a class=\"button\" href=\"{}#{}-title\">{}</a>", page, form, text)
 }
 
-/// Only a quota that the cluster counts has a window.
+/// Only a quota that the cluster counts has a window. The service rejects a grant that no request could spend.
 fn takes_grants(usage: &LimitUsageReply) -> bool {
-    usage.window_end_ms.is_some() && usage.rule != limits::UNLIMITED
+    usage.window_end_ms.is_some() && usage.rule != limits::UNLIMITED && usage.unspendable.is_empty()
 }
 
 fn is_in_flight(limit: &ResourceInfo) -> bool {
@@ -130,7 +130,10 @@ async fn current(visit: &Visit) -> Result<(ResourceInfo, LimitUsageReply), ApiFa
 pub(super) async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
     let (name, subject) = (visit.fields.get("name"), visit.fields.get("subject"));
     let (limit, now) = current(visit).await?;
-    checked(visit, &limit)?;
+    if matches!(checked(visit, &limit)?, AdjustingCall::Grant(_)) && !now.unspendable.is_empty() {
+        let hint = format!("{}, so no request could spend it", now.unspendable);
+        return Err(ApiFailure::new(StatusCode::BAD_REQUEST, "Nothing can be granted", &hint));
+    }
     let who = &now.subject;
     let before = match now.override_rule.as_str() {
         "" => format!(" amount: {}\n", now.rule),

@@ -2,7 +2,7 @@
 //! page. The problems of the cluster are those of `quoratectl cluster health`. The console adds only what it sees in its
 //! graphs, and what the nodes report with them: failing and slow routes, and upstreams.
 
-use super::{Visit, resource, route, slow, traffic, upstreams};
+use super::{Visit, resource, slow, traffic, upstreams};
 use crate::{
     api::{ReadAt, read, sentence},
     graph::{percent, rate},
@@ -166,7 +166,7 @@ async fn route_concerns(visit: &Visit) -> Vec<Concern> {
             && harm.kind != HarmKind::Rejecting
             && let Ok(info) = resource::get(visit, ReadAt::Here, "route", &harm.route).await
         {
-            for upstream in route::RouteSpec::of(&info).upstreams() {
+            for upstream in info.shown().route.iter().flat_map(|route| &route.upstreams) {
                 links.push(&link("/upstreams", &[("name", upstream)], &format!("Upstream {upstream}")));
             }
         }
@@ -218,7 +218,7 @@ pub(super) fn cluster_concern(visit: &Visit, problem: &HealthProblem) -> Concern
     Concern::new(urgency, kind, title(problem), &text)
 }
 
-fn title(problem: &HealthProblem) -> &str {
+pub(super) fn title(problem: &HealthProblem) -> &str {
     problem.kind().map_or(problem.code.as_str(), |code| code.description().title)
 }
 

@@ -2,16 +2,16 @@
 //! that has a revision is changed only if it is still at the previewed one. Rollbacks take the same two steps, in
 //! `history.rs`.
 
-use super::{PageContent, Visit, adjust, history, keys, limits::CallerLimits, resource, support::items};
+use super::{PageContent, Visit, adjust, consumers, history, keys, limits::CallerLimits, resource, support::items};
 use crate::{
     api::{ApiFailure, ReadAt, read, write},
     html::{Html, html},
-    parts::{button, diff, hidden, link, list, moment, notice, still},
+    parts::{button, diff, hidden, link, list, moment, notice, span, still},
 };
 use http::StatusCode;
 use proto::admin::{
-    LiftSuspensionRequest, ListSuspensionsRequest, PauseKeyRequest, ResumeKeyRequest, RevokeKeyRequest, ScopeList,
-    SetConsumerEnabledRequest, ShowKeyRequest, Suspension, UpdateKeyRequest, WriteResult,
+    AddSuspensionRequest, LiftSuspensionRequest, ListSuspensionsRequest, PauseKeyRequest, ResumeKeyRequest,
+    RevokeKeyRequest, ScopeList, SetConsumerEnabledRequest, ShowKeyRequest, Suspension, UpdateKeyRequest, WriteResult,
 };
 use reasons::Reason;
 
@@ -23,7 +23,7 @@ pub(super) struct Proposed {
     pub diff: String,
     /// The effect of the change, in words.
     pub consequence: &'static str,
-    /// The reasons why the caller's requests will still be rejected.
+    /// What the change leaves behind, such as other reasons why the caller's requests are rejected.
     pub remaining: Html,
     /// The object's revision at the time of the preview.
     pub revision: Option<u64>,
@@ -43,7 +43,7 @@ pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
     };
     let random = request_random()?;
     let query: Vec<(&str, &str)> = proposed.query.iter().map(|(field, value)| (*field, value.as_str())).collect();
-    let carried = ["do", "id", "name", "scopes"].into_iter().chain(adjust::FIELDS);
+    let carried = ["do", "id", "name", "scopes", "reason"].into_iter().chain(adjust::FIELDS);
     let carried: Html = carried.map(|field| hidden(field, visit.fields.get(field))).collect();
     let form = html!(
         "{}<p>{}</p>{}<form method=\"post\" action=\"/change\">{}{}{}{}<p class=\"actions\"><button class=\"danger\">{}</button>{}</p></form>",
@@ -114,10 +114,26 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
                 title: format!("{verb} the key {id}"),
                 diff: format!(" key: {id}\n consumer: {}\n{lines}", key.consumer),
                 consequence,
-                remaining: Html::default(),
+                remaining: match what {
+                    "revoke" => CallerLimits::read(visit, &key.consumer, &id).await.credit_of_key(),
+                    _ => Html::default(),
+                },
                 revision: Some(key.revision),
                 path: "/keys",
                 query: vec![("id", id)],
+            }
+        }
+        "suspend" => {
+            resource::get(visit, ReadAt::Cluster, "consumer", &name).await?;
+            let lasts = span(visit.fields.number("lasts").unwrap_or_default());
+            Proposed {
+                title: format!("Suspend the consumer {name}"),
+                diff: format!(" consumer: {name}\n+suspended for: {lasts}\n+reason: {}\n", visit.fields.get("reason")),
+                consequence: "Every node rejects its requests with 429. This replaces an earlier suspension by hand.",
+                remaining: Html::default(),
+                revision: None,
+                path: "/consumers",
+                query: vec![("name", name)],
             }
         }
         "override" | "remove-override" | "grant" | "credit" => adjust::propose(visit).await?,
@@ -176,6 +192,9 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
             let key = read(visit.admin.keys(ReadAt::Here).show(request)).await?;
             Err(failure.on_page(|failure| keys::edit_form(visit, &key, Some(failure))))
         }
+        Err(failure) if failure.status.is_client_error() && visit.fields.get("do") == "suspend" => {
+            Err(failure.on_page(|failure| consumers::suspend_form(visit, Some(failure))))
+        }
         other => other,
     }
 }
@@ -223,6 +242,18 @@ async fn confirmed(visit: &Visit) -> Result<PageContent, ApiFailure> {
                 Err(failure) => return adjust::correct(visit, failure).await,
                 made => (title.to_owned(), back, made),
             }
+        }
+        "suspend" => {
+            let request = AddSuspensionRequest {
+                write: options,
+                consumer: name.clone(),
+                ip: String::new(),
+                lasts_ms: fields.number("lasts").unwrap_or_default(),
+                reason: fields.get("reason").to_owned(),
+            };
+            let made = write(visit.admin.suspensions(ReadAt::Cluster).add(request)).await;
+            let back = link("/consumers", &[("name", &name)], "Back to the consumer");
+            (format!("The consumer {name} is suspended"), back, made.map(|reply| reply.result.unwrap_or_default()))
         }
         "lift" => {
             let request = LiftSuspensionRequest { write: options, id: fields.number("id").unwrap_or_default() };

@@ -1,7 +1,9 @@
 //! The consumers page: each consumer's state, plan and owner, the limits that apply to it, and its keys.
 
 use super::{
-    PageContent, Visit, audit, history, keys,
+    PageContent, Visit, audit,
+    form::PageForm,
+    history, keys,
     limits::CallerLimits,
     requests, resource,
     support::{new_key, plan, sign_up},
@@ -9,12 +11,16 @@ use super::{
 use crate::{
     api::{ApiFailure, ReadAt},
     html::{Html, html},
-    parts::{badge, button, facts, link, section},
+    parts::{badge, button, facts, link, section, still},
 };
+use proto::admin::ResourceInfo;
 use std::collections::BTreeMap;
 
 /// Rows of a consumer's recent changes.
 const CHANGES_MAX: u32 = 8;
+/// How long a suspension can last, in milliseconds.
+const DURATIONS: [(&str, &str); 4] =
+    [("3600000", "1 hour"), ("86400000", "1 day"), ("604800000", "7 days"), ("2592000000", "30 days")];
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
@@ -28,18 +34,15 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         requests::recent(visit, "", name),
         changes(visit, name)
     );
-    let (state, what, text) = match info.enabled {
-        true => (html!("Enabled"), "disable", "Disable…"),
-        false => (badge("bad", "Disabled"), "enable", "Enable…"),
-    };
+    let (what, text) = if info.enabled { ("disable", "Disable…") } else { ("enable", "Enable…") };
     let or_none = |text: &str| html!("{}", if text.is_empty() { "none" } else { text });
     let about = html!(
         "{}<p class=\"actions\">{}</p>",
         facts(&[
             ("Requests", limits.verdict()),
-            ("State", state),
-            ("Plan", or_none(&resource::field(&info, limits.plan_attribute()))),
-            ("Roles", or_none(&resource::field(&info, "roles"))),
+            ("State", state(&info)),
+            ("Plan", limits.plan_attribute().map_or_else(|| html!("unknown"), |plan| or_none(&info.field(plan)))),
+            ("Roles", or_none(&info.field("roles"))),
             ("Owner", or_none(&info.owner)),
         ]),
         visit.operator.may_write.then(|| html!(
@@ -50,16 +53,33 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         )),
     );
     let content = html!(
-        "{}{}{}{}{}{}{}",
+        "{}{}{}{}{}{}{}{}",
         limits.alerts(visit),
         section("about", "Access", &about),
         limits.sections(visit),
         keys,
         failures,
+        visit.operator.may_write.then(|| suspend_form(visit, None)),
         section("recent-changes", "Recent changes", &changes.unwrap_or_else(|failure| failure.to_html())),
         resource::file_alone(visit, &info)?
     );
     Ok(PageContent::titled(format!("Consumer {name}"), content))
+}
+
+/// Never green, because only the verdict on its page knows whether a consumer's requests pass.
+pub(super) fn state(info: &ResourceInfo) -> Html {
+    let suspended = |by: &String| html!(" {} <small>by {}</small>", badge("bad", "Suspended"), by);
+    let suspended: Html = info.shown().suspended_by.iter().map(suspended).collect();
+    if info.enabled && suspended.is_empty() {
+        return html!("Enabled");
+    }
+    html!("{}{}", (!info.enabled).then(|| badge("bad", "Disabled")), suspended)
+}
+
+pub(super) fn suspend_form(visit: &Visit, failure: Option<&ApiFailure>) -> Html {
+    let form = PageForm::new(visit).hidden("do", "suspend").hidden("name", visit.fields.get("name"));
+    let form = form.choice("Lasts", "lasts", &DURATIONS).text("Reason", "reason", "only operators see it");
+    still("suspend", "Suspend for a time", &form.row("get", "/change", "Suspend…", failure))
 }
 
 /// The buttons that begin the daily tasks. `None` for a viewer.

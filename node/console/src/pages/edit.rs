@@ -12,11 +12,18 @@ use crate::{
     parts::{diff, hidden, link, notice, still, table_with_caption},
 };
 use aws_lc_rs::digest::{SHA256, digest};
-use proto::admin::{AccessChange, ApplyReply, ApplyRequest, Place, ResourceChange, ResourceFile};
+use proto::admin::{AccessChange, ApplyReply, ApplyRequest, GetRevisionRequest, Place, ResourceChange, ResourceFile};
 
 /// The file name that error messages use for the text.
 const FILE: &str = "the text";
 const EXAMPLE: &str = "routes:\n  orders: { paths: [\"/orders/{*rest}\"], upstream: orders }\n";
+
+/// Who gains and who loses access through a change. Only a comparison can say that access stays the same.
+pub(super) enum AccessEffect {
+    /// The differences, and the notes on what was left out.
+    Compared(Vec<AccessChange>, Vec<String>),
+    Unknown(ApiFailure),
+}
 
 pub(super) async fn edit(visit: &Visit) -> Result<PageContent, ApiFailure> {
     visit.check_role()?;
@@ -30,10 +37,10 @@ pub(super) async fn edit(visit: &Visit) -> Result<PageContent, ApiFailure> {
     }
     // Read from the cluster, not the local state, because the edited text replaces the current resource.
     let info = resource::get(visit, ReadAt::Cluster, kind, name).await?;
-    let text = resource::text(resource::view(kind)?, &info);
+    let text = resource::text(&info)?;
     Ok(PageContent::titled(
         format!("Edit {kind} {name}"),
-        editor(visit, &text, &info.revision.to_string(), &owned::warning(visit, std::slice::from_ref(&info))),
+        editor(visit, text, &info.revision.to_string(), &owned::warning(visit, std::slice::from_ref(&info))),
     ))
 }
 
@@ -110,7 +117,8 @@ pub(super) async fn preview(visit: &Visit, text: &str) -> Result<Option<Html>, A
         hidden("issued", &visit.here.now_ms.to_string()),
     );
     let warning = owned::warning_for(visit, &reply).await;
-    Ok(Some(html!("{}{}", warning, still("changes", "What changes", &html!("{}{}", changes(&reply), form)))))
+    let changes = changes(&reply, &AccessEffect::Compared(reply.access.clone(), reply.access_notes.clone()));
+    Ok(Some(html!("{}{}", warning, still("changes", "What changes", &html!("{}{}", changes, form)))))
 }
 
 /// Warns if the resource has changed since the editor was opened.
@@ -148,34 +156,50 @@ pub(super) fn heading(change: &ResourceChange) -> &'static str {
 }
 
 /// The warnings and diffs of a plan, and who gains and loses access through it.
-pub(super) fn changes(reply: &ApplyReply) -> Html {
+pub(super) fn changes(reply: &ApplyReply, access: &AccessEffect) -> Html {
     let changes = reply.changes.iter();
     let changes = changes.map(|one| html!("<h3>{}: {} {}</h3>{}", heading(one), one.kind, one.name, diff(&one.diff)));
-    let row = |change: &AccessChange| {
-        let methods = |methods: &[String]| html!("{}", methods.join(", "));
-        vec![
-            html!("{}", if change.anyone { "anyone, without a credential" } else { &change.consumer }),
-            html!("{}", change.route),
-            methods(&change.gains),
-            methods(&change.loses),
-            methods(&change.depends),
-        ]
+    html!("{}{}{}", warnings(reply), changes.collect::<Html>(), access.to_html())
+}
+
+/// The same for a change that was applied. The response to a write compares no access, but the history does.
+pub(super) async fn applied(visit: &Visit, reply: &ApplyReply) -> Html {
+    let is_revision = reply.is_repeated || !reply.changes.is_empty();
+    let Some(result) = reply.result.as_ref().filter(|_| is_revision) else { return warnings(reply) };
+    let request = GetRevisionRequest { revision: result.revision, skip: 0, compare_access: true };
+    let access = match read(visit.admin.history(ReadAt::Cluster).get(request)).await {
+        Ok(info) => AccessEffect::Compared(info.access, info.access_notes),
+        Err(failure) => AccessEffect::Unknown(failure),
     };
-    let rows: Vec<Vec<Html>> = reply.access.iter().map(row).collect();
-    let columns = ["Consumer", "Route", "Gains", "Loses", "Depends on the request"];
-    // A note tells of a gain, or of something that was not compared.
-    let none = match reply.access_notes.is_empty() {
-        true => html!("<p class=\"quiet\">No consumer gains or loses a route.</p>"),
-        false => html!("<p class=\"quiet\">Access may change: read the notes below.</p>"),
-    };
-    let notes = reply.access_notes.iter().map(|note| html!("<p class=\"quiet\">{}</p>", sentence(note)));
-    html!(
-        "{}{}{}{}",
-        warnings(reply),
-        changes.collect::<Html>(),
-        table_with_caption("Who gains and who loses access", &columns, &rows, &none),
-        notes.collect::<Html>()
-    )
+    still("changes", "What has changed", &changes(reply, &access))
+}
+
+impl AccessEffect {
+    fn to_html(&self) -> Html {
+        let (access, notes) = match self {
+            Self::Compared(access, notes) => (access, notes),
+            Self::Unknown(failure) => return notice("warn", "Access was not compared", &sentence(&failure.title)),
+        };
+        let row = |change: &AccessChange| {
+            let methods = |methods: &[String]| html!("{}", methods.join(", "));
+            vec![
+                html!("{}", if change.anyone { "anyone, without a credential" } else { &change.consumer }),
+                html!("{}", change.route),
+                methods(&change.gains),
+                methods(&change.loses),
+                methods(&change.depends),
+            ]
+        };
+        let rows: Vec<Vec<Html>> = access.iter().map(row).collect();
+        let columns = ["Consumer", "Route", "Gains", "Loses", "Depends on the request"];
+        // A note tells of a gain, or of something that was not compared.
+        let none = match notes.is_empty() {
+            true => html!("<p class=\"quiet\">No consumer gains or loses a route.</p>"),
+            false => html!("<p class=\"quiet\">Access may change: read the notes below.</p>"),
+        };
+        let notes: Html = notes.iter().map(|note| html!("<p class=\"quiet\">{}</p>", sentence(note))).collect();
+        html!("{}{}", table_with_caption("Who gains and who loses access", &columns, &rows, &none), notes)
+    }
 }
 
 pub(super) async fn apply(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -193,12 +217,8 @@ pub(super) async fn apply(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match write(visit.admin.resources(ReadAt::Cluster).apply(request)).await {
         Ok(reply) => {
             let result = reply.result.clone().unwrap_or_default();
-            Ok(PageContent::written(
-                &visit.here,
-                "Applied",
-                &result,
-                html!("{}{}", done(visit, &result).await, still("changes", "What has changed", &changes(&reply))),
-            ))
+            let (done, changed) = futures::join!(done(visit, &result), applied(visit, &reply));
+            Ok(PageContent::written(&visit.here, "Applied", &result, html!("{}{}", done, changed)))
         }
         Err(trouble) => {
             let trouble = match trouble.is_conflict {

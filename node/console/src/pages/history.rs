@@ -216,7 +216,8 @@ pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
         title,
         link(&path(revision), &[], "Cancel"),
     );
-    let content = still("changes", "What changes", &html!("{}{}", edit::changes(&reply), form));
+    let access = edit::AccessEffect::Compared(reply.access.clone(), reply.access_notes.clone());
+    let content = still("changes", "What changes", &html!("{}{}", edit::changes(&reply, &access), form));
     Ok(PageContent::titled(format!("{title}?"), html!("{}{}", owned::warning_for(visit, &reply).await, content)))
 }
 
@@ -230,7 +231,8 @@ pub(super) async fn roll_back(visit: &Visit) -> Result<PageContent, ApiFailure> 
     let reply = write(visit.admin.history(ReadAt::Cluster).rollback(request)).await?;
     let result = reply.result.clone().unwrap_or_default();
     let links = html!("<p>See {}, or {}.</p>", to(result.revision), link("/", &[], "the overview"));
-    let content = html!("{}{}{}", done(visit, &result).await, edit::warnings(&reply), links);
+    let (done, changed) = futures::join!(done(visit, &result), edit::applied(visit, &reply));
+    let content = html!("{}{}{}", done, links, changed);
     Ok(PageContent::written(&visit.here, format!("Revision {revision} is rolled back"), &result, content))
 }
 

@@ -7,7 +7,6 @@ use crate::{
     parts::{ago, badge, code, facts, link, section},
 };
 use proto::admin::ResourceInfo;
-use serde_json::Value;
 
 /// The fields that replace fetched keys, and how each verifies a token.
 const VERIFIERS: [(&str, &str); 4] = [
@@ -27,8 +26,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 
 async fn one(visit: &Visit, name: &str) -> Result<PageContent, ApiFailure> {
     let info = resource::get(visit, ReadAt::Here, "issuer", name).await?;
-    let (routes, text) =
-        futures::join!(routes::using(visit, |route| route.uses_issuer(name)), resource::one(visit, "issuer", name));
+    let (routes, text) = futures::join!(routes::using(visit, &info), resource::file(visit, &info));
     let about = html!(
         "{}<p>{} shows why a token is rejected.</p>",
         facts(&about(visit, &info)),
@@ -40,16 +38,14 @@ async fn one(visit: &Visit, name: &str) -> Result<PageContent, ApiFailure> {
 }
 
 fn about(visit: &Visit, info: &ResourceInfo) -> [(&'static str, Html); 3] {
-    let spec: Value = serde_json::from_str(&info.json).unwrap_or_default();
-    let text = |field: &str| spec.get(field).and_then(Value::as_str).unwrap_or_default();
-    let verifier = match VERIFIERS.iter().find(|(field, _)| spec.get(field).is_some()) {
+    let verifier = match VERIFIERS.iter().find(|(field, _)| !info.items(field).is_empty()) {
         Some((_, words)) => html!("{}", words),
-        None if text("jwks_url") == "cluster" => html!("The cluster's own keys"),
+        None if info.field("jwks_url") == "cluster" => html!("The cluster's own keys"),
         None => fetched(visit, &info.name),
     };
     let audiences = resource::field(info, "audiences");
     let audiences = html!("{}", if audiences.is_empty() { "Any" } else { &audiences });
-    [("Issuer", code(text("issuer"))), ("Audiences", audiences), ("Verified with", verifier)]
+    [("Issuer", code(&info.field("issuer"))), ("Audiences", audiences), ("Verified with", verifier)]
 }
 
 /// When the leader last fetched the issuer's keys, and why its last attempt failed.

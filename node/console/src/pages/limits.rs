@@ -15,7 +15,6 @@ use crate::{
     parts::{button, code, facts, input, link, section, span, still, table, table_with_caption},
 };
 use proto::admin::{LimitUsageReply, ResourceInfo};
-use serde_json::Value;
 
 /// The rule of a subject that is counted but never rejected.
 pub(super) const UNLIMITED: &str = "unlimited";
@@ -51,7 +50,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 }
 
 fn subject_form(visit: &Visit, limit: &ResourceInfo, failure: Option<&ApiFailure>) -> Html {
-    let per = per(&limit.json);
+    let per = limit.items("per");
     let hint = per.iter().map(|part| match part.as_str() {
         "key" => "the id of a key",
         "consumer" => "a consumer's name",
@@ -85,7 +84,7 @@ async fn details(visit: &Visit, limit: &ResourceInfo, subject: &LimitSubject, us
     };
     let held = table_with_caption(caption, &columns, &rows.collect::<Vec<_>>(), &Html::default());
     // A token's subject has a slash, and no page.
-    let named = per(&limit.json).into_iter().zip(&subject.parts).filter(|(_, part)| !part.contains('/'));
+    let named = limit.items("per").iter().zip(&subject.parts).filter(|(_, part)| !part.contains('/'));
     let mut shown: Vec<(&str, Html)> = named
         .filter_map(|(per, part)| match per.as_str() {
             "consumer" => Some(("Consumer", link("/consumers", &[("name", part)], part))),
@@ -100,68 +99,18 @@ async fn details(visit: &Visit, limit: &ResourceInfo, subject: &LimitSubject, us
     html!("{}{}{}<p class=\"actions\">{}</p>", subject::gauge(usage), facts(&shown), held, all)
 }
 
-/// The parts of a limit's `per` field.
-pub(super) fn per(json: &str) -> Vec<String> {
-    let spec: Value = serde_json::from_str(json).unwrap_or_default();
-    match spec.get("per") {
-        Some(Value::String(one)) => one.split(',').map(|part| part.trim().to_owned()).collect(),
-        Some(Value::Array(parts)) => parts.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
-        _ => Vec::new(),
-    }
-}
-
 /// Renders a limit's plans. Empty if it has none.
 fn plans(limit: &ResourceInfo) -> Html {
-    let spec: Value = serde_json::from_str(&limit.json).unwrap_or_default();
-    let Some(plans) = spec.get("plans").and_then(Value::as_object) else { return Html::default() };
-    let row = |name: Html, rule: &Value| vec![name, html!("{}", amount_text(&spec, rule))];
-    let mut rows: Vec<Vec<Html>> = plans.iter().map(|(name, rule)| row(code(name), rule)).collect();
-    rows.push(row(html!("Any other, or none"), &spec));
-    let by = match plan_by(&spec).strip_prefix("claim:") {
+    let limit = limit.shown();
+    if limit.plans.is_empty() {
+        return Html::default();
+    }
+    let mut rows = Vec::from_iter(limit.plans.iter().map(|one| vec![code(&one.plan), html!("{}", one.amount)]));
+    rows.push(vec![html!("Any other, or none"), html!("{}", limit.amount)]);
+    let by = match limit.plan_by.strip_prefix("claim:") {
         Some(claim) => html!("<p class=\"about\">The token's claim {} names the plan.</p>", code(claim)),
-        None => html!("<p class=\"about\">The consumer's attribute {} names the plan.</p>", code(plan_by(&spec))),
+        None => html!("<p class=\"about\">The consumer's attribute {} names the plan.</p>", code(&limit.plan_by)),
     };
     let amounts = table("Amounts by plan", &["Plan", "Amount"], &rows, &Html::default());
     section("plans", "Plans", &html!("{}{}", by, amounts))
-}
-
-pub(super) fn plan_by(spec: &Value) -> &str {
-    spec.get("plan_by").and_then(Value::as_str).unwrap_or("plan")
-}
-
-/// What `limit` gives under `rule`, which is one of its plans or the limit itself. A plan inherits the overage.
-pub(super) fn amount_text(limit: &Value, rule: &Value) -> String {
-    let amount = rule_text(rule);
-    match rule.get("overage").or_else(|| limit.get("overage")).filter(|_| amount != UNLIMITED) {
-        Some(Value::String(word)) => format!("{amount} and {word} overage"),
-        Some(tokens) if *tokens != 0 => format!("{amount} and {tokens} of overage"),
-        _ => amount,
-    }
-}
-
-/// The amount of a limit or a plan, as its resource file has it.
-fn rule_text(rule: &Value) -> String {
-    if let Some(places) = rule.get("in_flight") {
-        return format!("{places}{IN_FLIGHT}");
-    }
-    let amount = rule.get("quota").or_else(|| rule.get("rate")).unwrap_or(rule).as_str().unwrap_or_default();
-    rule.get("burst").map_or_else(|| amount.to_owned(), |burst| format!("{amount}, burst {burst}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn amounts_are_written_as_the_services_write_them() {
-        assert_eq!(rule_text(&serde_json::json!({ "in_flight": 4, "per": "key" })), "4 in flight");
-        assert_eq!(rule_text(&serde_json::json!({ "rate": "5/s", "burst": 9 })), "5/s, burst 9");
-    }
-
-    #[test]
-    fn limits_count_by_one_part_or_several() {
-        assert_eq!(per(r#"{"rate":"1/s","per":"consumer"}"#), ["consumer"]);
-        assert_eq!(per(r#"{"rate":"1/s","per":["consumer","route"]}"#), ["consumer", "route"]);
-        assert!(per(r#"{"rate":"1/s"}"#).is_empty());
-    }
 }

@@ -5,10 +5,9 @@ use super::{Visit, form::PageForm, list};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{badge, button, empty, link, section, still, url},
+    parts::{button, empty, link, section, url},
 };
 use proto::admin::{GetResourceRequest, ResourceInfo, ResourcePageRequest};
-use serde_json::{Value, json};
 
 /// The orders of every list, followed by those that only consumers have.
 const SORTS: [(&str, &str); 7] = [
@@ -155,18 +154,17 @@ pub(super) fn view(kind: &str) -> Result<&'static ResourceView, ApiFailure> {
         .ok_or_else(|| ApiFailure::not_found(&format!("kind of resource {kind:?}")))
 }
 
-/// Reads one resource with the given consistency.
+/// Reads one resource and its summary, with the given consistency.
 pub(super) async fn get(visit: &Visit, at: ReadAt, kind: &str, name: &str) -> Result<ResourceInfo, ApiFailure> {
-    let request = GetResourceRequest { kind: kind.to_owned(), name: name.to_owned(), effective: false };
+    let request = GetResourceRequest { kind: kind.to_owned(), name: name.to_owned(), effective: true };
     read(visit.admin.resources(at).get(request)).await
 }
 
 /// The page of a resource in the team's `uses`. The team's routes and requests link to it, but the team cannot read it.
 pub(super) async fn shared(visit: &Visit, path: &str) -> Option<super::PageContent> {
     let (team, name) = (visit.team()?, visit.fields.get("name"));
-    let document: serde_json::Value =
-        serde_json::from_str(&get(visit, ReadAt::Here, "team", team).await.ok()?.json).ok()?;
-    let mut uses = document.get("uses")?.as_array()?.iter().filter_map(|item| item.as_str()?.split_once('/'));
+    let territory = get(visit, ReadAt::Here, "team", team).await.ok()?;
+    let mut uses = territory.items("uses").iter().filter_map(|item| item.split_once('/'));
     let (kind, _) = uses.find(|(kind, used)| *used == name && view(kind).is_ok_and(|view| view.path == path))?;
     let text = html!("The team {} may use it. Ask an operator without a team for its settings and state.", team);
     let content = crate::parts::notice("idle", &format!("The {kind} {name} is shared"), &text);
@@ -210,25 +208,21 @@ pub(super) async fn list_with(
         let none = empty(&title, &html!("{} {}", view.none, write_more(visit, view)));
         return Ok(section("list", view.title, &none));
     }
-    let specs: Vec<Value> =
-        reply.resources.iter().map(|info| serde_json::from_str(&info.json).unwrap_or_default()).collect();
     // A column that is empty on the whole page is left out.
-    let is_used = |(_, field): &&(&str, &str)| field.is_empty() || specs.iter().any(|spec| spec.get(field).is_some());
+    let is_used = |(_, field): &&(&str, &str)| reply.resources.iter().any(|info| !info.items(field).is_empty());
     let fields: Vec<_> = view.columns.iter().filter(is_used).collect();
-    let row = |(info, spec): (&ResourceInfo, &Value)| {
+    let row = |info: &ResourceInfo| {
         let mut row = vec![("Name", link(view.path, &[("name", &info.name)], &info.name))];
         row.extend(more(info));
-        row.extend(
-            (kind == "consumer").then(|| consumer_cells(info, spec.get(&reply.plan_attribute))).into_iter().flatten(),
-        );
+        row.extend((kind == "consumer").then(|| consumer_cells(info, &reply.plan_attribute)).into_iter().flatten());
         row.extend(fields.iter().map(|(column, field)| match *field {
-            "" => (*column, html!("<code>{}</code>", cell(Some(spec)))),
-            field => (*column, html!("{}", cell(spec.get(field)))),
+            "" => (*column, html!("<code>{}</code>", cell(info, ""))),
+            field => (*column, html!("{}", cell(info, field))),
         }));
         row.push(("Owner", html!("{}", if info.owner.is_empty() { "–" } else { &info.owner })));
         row
     };
-    let rows: Vec<list::ListRow> = reply.resources.iter().zip(&specs).map(row).collect();
+    let rows: Vec<list::ListRow> = reply.resources.iter().map(row).collect();
     let listed =
         list::served(visit, &page, reply.resources.len(), |caption| list::table(caption, rows, &Html::default()));
     let listed = html!("{}<p>{}</p>", listed, write_more(visit, view));
@@ -253,38 +247,30 @@ fn may_edit(visit: &Visit, view: &ResourceView) -> bool {
     if view.kind == "team" { visit.operator.role == "admin" } else { visit.operator.may_write }
 }
 
-fn consumer_cells(info: &ResourceInfo, plan: Option<&Value>) -> [(&'static str, Html); 3] {
-    // Only the consumer's own page knows whether its requests pass.
-    let state = if info.enabled { html!("Enabled") } else { badge("bad", "Disabled") };
+fn consumer_cells(info: &ResourceInfo, plan_attribute: &str) -> [(&'static str, Html); 3] {
+    let state = super::consumers::state(info);
     let keys = format!("{}{}", info.keys, if info.keys >= KEYS_COUNTED_MAX { "+" } else { "" });
-    [("Plan", html!("{}", cell(plan))), ("State", state), ("Keys", link("/keys", &[("consumer", &info.name)], &keys))]
+    [
+        ("Plan", html!("{}", cell(info, plan_attribute))),
+        ("State", state),
+        ("Keys", link("/keys", &[("consumer", &info.name)], &keys)),
+    ]
 }
 
 /// A short rendering of a resource's field. Empty if the field is absent.
 pub(super) fn field(info: &ResourceInfo, name: &str) -> String {
-    let spec: Value = serde_json::from_str(&info.json).unwrap_or_default();
-    spec.get(name).map(|value| cell(Some(value))).unwrap_or_default()
+    shortened(&Vec::from_iter(info.field(name).split_whitespace()).join(" "), CELL_CHARS_MAX)
 }
 
-fn cell(value: Option<&Value>) -> String {
-    let text = match value {
-        None | Some(Value::Null) => "–".to_owned(),
-        Some(Value::String(text)) => text.split_whitespace().collect::<Vec<_>>().join(" "),
-        Some(Value::Array(items)) => items.iter().map(|item| cell(Some(item))).collect::<Vec<_>>().join(", "),
-        Some(Value::Object(fields)) => match fields.get("url") {
-            Some(url) => cell(Some(url)),
-            None => fields
-                .iter()
-                .map(|(name, value)| format!("{name}: {}", cell(Some(value))))
-                .collect::<Vec<_>>()
-                .join(", "),
-        },
-        Some(other) => other.to_string(),
-    };
-    if text.chars().count() <= CELL_CHARS_MAX {
-        return text;
+fn cell(info: &ResourceInfo, name: &str) -> String {
+    if info.items(name).is_empty() { "–".to_owned() } else { field(info, name) }
+}
+
+pub(super) fn shortened(text: &str, chars_max: usize) -> String {
+    if text.chars().count() <= chars_max {
+        return text.to_owned();
     }
-    text.chars().take(CELL_CHARS_MAX - 1).chain(['…']).collect()
+    text.chars().take(chars_max - 1).chain(['…']).collect()
 }
 
 /// Renders one resource: its text, its revision, and links to the editor and the audit log.
@@ -314,31 +300,16 @@ pub(super) fn file_alone(visit: &Visit, info: &ResourceInfo) -> Result<Html, Api
         info.revision,
         (!info.owner.is_empty()).then(|| format!(", owner {}", info.owner))
     );
-    Ok(still("text", "As a resource file", &html!("<pre tabindex=\"0\">{}</pre>{}", text(view, info), actions)))
+    let text = text(info).map_or_else(|failure| failure.to_html(), |text| html!("<pre tabindex=\"0\">{}</pre>", text));
+    Ok(section("text", "As a resource file", &html!("{}{}", text, actions)))
 }
 
 /// A resource file with this one resource.
-pub(super) fn text(view: &ResourceView, info: &ResourceInfo) -> String {
-    let spec: Value = serde_json::from_str(&info.json).unwrap_or_default();
-    serde_saphyr::to_string(&json!({ view.plural: { &info.name: spec } })).unwrap_or_default()
+pub(super) fn text(info: &ResourceInfo) -> Result<&str, ApiFailure> {
+    Some(info.shown().file.as_str()).filter(|file| !file.is_empty()).ok_or_else(unreadable)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cells_are_short_and_readable() {
-        assert_eq!(cell(None), "–");
-        assert_eq!(cell(Some(&json!(["a", { "url": "http://b", "weight": 3 }]))), "a, http://b");
-        assert_eq!(cell(Some(&json!("é".repeat(99)))).chars().count(), CELL_CHARS_MAX);
-    }
-
-    #[test]
-    fn a_resource_is_shown_as_a_complete_resource_file() {
-        let info =
-            ResourceInfo { name: "a".to_owned(), json: r#"{"paths":["/a"]}"#.to_owned(), ..ResourceInfo::default() };
-        let text = text(view("route").unwrap(), &info);
-        assert!(text.starts_with("routes:\n  a:\n    paths:"), "{text}");
-    }
+pub(super) fn unreadable() -> ApiFailure {
+    let hint = "A newer release wrote it. Open the console of a node with that release.";
+    ApiFailure::new(http::StatusCode::SERVICE_UNAVAILABLE, "This node cannot read the resource", hint)
 }

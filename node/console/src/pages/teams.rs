@@ -6,7 +6,6 @@ use crate::{
     html::{Html, html},
     parts::{code, facts, link, section},
 };
-use serde_json::Value;
 
 /// The fields of a team, each with its label.
 const FIELDS: [(&str, &str); 4] =
@@ -20,10 +19,8 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         return Ok(resource::list(visit, "team").await?.into());
     }
     let info = resource::get(visit, ReadAt::Here, "team", name).await?;
-    let spec: Value = serde_json::from_str(&info.json).unwrap_or_default();
     let territory = FIELDS.map(|(label, field)| {
-        let items = spec.get(field).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-        let items: Html = items.map(|item| html!("<div>{}</div>", code(item))).collect();
+        let items: Html = info.items(field).iter().map(|item| html!("<div>{}</div>", code(item))).collect();
         (label, if items.is_empty() { html!("none") } else { items })
     });
     let views = KINDS.into_iter().filter_map(|kind| resource::view(kind).ok());

@@ -20,7 +20,7 @@ use std::{
 /// Maximum rows in a table. The rest is available in the metrics.
 const ROWS_MAX: usize = 50;
 /// Maximum revisions that are marked in a graph: the newest.
-const MARKS_MAX: u32 = 50;
+pub(super) const MARKS_MAX: u32 = 50;
 /// Maximum revisions that are described below the graphs.
 const DESCRIBED_MAX: usize = 3;
 
@@ -62,11 +62,6 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
 /// The newest revisions, for the marks in graphs.
 pub(super) async fn revisions(visit: &Visit) -> Vec<RevisionInfo> {
     history::newest_of_documents(visit, MARKS_MAX).await.unwrap_or_default()
-}
-
-/// The same for one route.
-pub(super) async fn revisions_of(visit: &Visit, route: &str) -> Vec<RevisionInfo> {
-    history::newest_of_route(visit, route, MARKS_MAX).await.unwrap_or_default()
 }
 
 /// The graphs, the revisions that they mark, and which nodes they cover. `revisions` are newest first.
@@ -170,7 +165,7 @@ pub(super) fn in_words(error: &CountedError<'_>) -> &'static str {
         (_, Some(Reason::NoLease | Reason::IsolatedMax)) => "The node has lost contact with the cluster",
         (_, Some(Reason::NoAllowance)) => "The cluster did not confirm a limit in time",
         (_, Some(Reason::NoMatch)) => "No route matches",
-        (_, Some(Reason::NotPermitted)) => "No policy permits the request",
+        (_, Some(Reason::NotPermitted)) => "No policy permits the request, or one forbids it",
         (_, Some(Reason::Firewall)) => "The firewall denied the request",
         (_, Some(Reason::UsedUp)) => "A rate limit or quota is used up",
         (_, Some(Reason::NoPlace)) => "Too many requests are in flight",

@@ -6,7 +6,7 @@ use super::{
     list, resource, routes, slow,
 };
 use crate::{
-    api::ApiFailure,
+    api::{ApiFailure, ReadAt},
     html::{Html, html},
     parts::{badge, code, empty, link, list, section, span, tabs, url, with_code},
 };
@@ -47,10 +47,11 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         };
         return Ok(html!("{}{}", views, listed).into());
     }
+    let info = resource::get(visit, ReadAt::Here, "upstream", name).await?;
     let (health, routes, text) = futures::join!(
         targets(visit, |upstream, _| upstream == name),
-        routes::using(visit, |route| route.all_upstreams().contains(&name)),
-        resource::one(visit, "upstream", name)
+        routes::using(visit, &info),
+        resource::file(visit, &info)
     );
     let health = section("health", "Targets", &health);
     let content = html!(

@@ -1,12 +1,7 @@
 //! What the subjects of a quota have used: the records as they are billed, with the periods that are still open, and the
 //! consumers that used the most. Both read many subjects, so they are not refreshed.
 
-use super::{
-    PageContent, Visit,
-    form::PageForm,
-    limits::{self, LimitSubject},
-    list, resource, routes,
-};
+use super::{PageContent, Visit, form::PageForm, limits::LimitSubject, list, resource, routes};
 use crate::{
     api::{ApiFailure, ReadAt, read, sentence},
     graph::{bar, percent},
@@ -16,16 +11,16 @@ use crate::{
 };
 use http::StatusCode;
 use jiff::Timestamp;
-use proto::admin::{LimitReportReply, LimitReportRequest, SubjectUsage, UsageRecordInfo};
+use proto::admin::{LimitReportReply, LimitReportRequest, UsageRecordInfo};
 use std::{cmp::Reverse, collections::BTreeMap};
 use units::text::csv_field;
 
 const REPORT: &str = "/usage";
 pub(super) const TOP: &str = "/usage/top";
 pub(super) const FILE: &str = "/usage.csv";
-/// INVARIANT: the file is that of `quoratectl limits report --csv`. Watched by `support_staff_see_all_that_applies`.
-const FILE_HEADER: &str = "subject,plan,window_start,window_end,used,unconfirmed,final,held,granted,forgiven,\
-                           consumer,unit,amount,estimated,overage,credit_used\n";
+/// The columns of the table. An open period has no `record`.
+const FILE_HEADER: &str =
+    "subject,consumer,plan,from,until,used,unit,amount,credit_used,overage,unconfirmed,record,corrects,reason\n";
 const WINDOWS: [(&str, &str); 3] = [("current", "current"), ("previous", "previous"), ("all", "all that are kept")];
 /// Subjects that one page of the report reads.
 const PAGE_SUBJECTS: u32 = 100;
@@ -68,10 +63,14 @@ pub(super) async fn report(visit: &Visit) -> Result<PageContent, ApiFailure> {
         }
         reply = query.page(visit, &reply.next_page_token, size, true).await?;
     }
-    let rows = reply.rows.iter().flat_map(period_rows).collect();
+    let rows = periods(&reply).map(period_row).collect();
     let caption = "The records as they are billed. An open period has none yet, and its confirmed use still grows.";
     let is_whole = token.is_empty() && reply.next_page_token.is_empty();
-    let none = if is_whole { no_use() } else { empty("No use on this page", &"Other pages may have some.") };
+    let none = if is_whole && reply.rows.is_empty() {
+        query.no_use(visit).await
+    } else {
+        empty("No use on this page", &"Other pages may have some.")
+    };
     let content = html!(
         "{}{}<p class=\"actions\">{}</p>",
         warnings(&reply.warnings),
@@ -81,38 +80,22 @@ pub(super) async fn report(visit: &Visit) -> Result<PageContent, ApiFailure> {
     Ok(query.frame(visit, "Usage report", &content))
 }
 
-/// A row for each record of a subject's window, and one for the use that no record has yet.
-fn period_rows(usage: &SubjectUsage) -> Vec<Vec<(&'static str, Html)>> {
-    let rest = |whole: u64, part: fn(&UsageRecordInfo) -> i64| {
-        usage.records.iter().map(part).fold(i64::try_from(whole).unwrap_or(i64::MAX), i64::saturating_sub)
-    };
-    let open = UsageRecordInfo {
-        plan: usage.plan.clone(),
-        unit: usage.unit.clone(),
-        amount: usage.amount,
-        from_ms: usage.records.iter().map(|record| record.until_ms).fold(usage.window_start_ms, u64::max),
-        until_ms: usage.window_end_ms,
-        used: rest(usage.used, |record| record.used),
-        credit_used: rest(usage.credit_used, |record| record.credit_used),
-        overage: rest(usage.overage, |record| record.overage),
-        unconfirmed: rest(usage.unconfirmed, |record| record.unconfirmed - record.forgiven),
-        ..UsageRecordInfo::default()
-    };
-    let has_open = usage.records.is_empty() || open.used > 0 || open.unconfirmed > 0;
-    usage.records.iter().chain(has_open.then_some(&open)).map(|record| period_row(usage, record)).collect()
+/// The rows of the table and of the file: each record, and the use that no record has yet.
+fn periods(reply: &LimitReportReply) -> impl Iterator<Item = &UsageRecordInfo> {
+    reply.rows.iter().flat_map(|usage| usage.records.iter().chain(&usage.open))
 }
 
-fn period_row(usage: &SubjectUsage, record: &UsageRecordInfo) -> Vec<(&'static str, Html)> {
+fn period_row(record: &UsageRecordInfo) -> Vec<(&'static str, Html)> {
     let signed = |number: i64| html!("{}{}", (number < 0).then_some("-"), number.unsigned_abs());
     let kind = match (record.id.as_str(), &record.corrects) {
         ("", _) => html!("Open"),
         (id, None) => code(id),
         (id, Some(_)) => html!("{} <small>Correction. {}</small>", code(id), record.reason),
     };
-    let subject = match usage.consumer.as_str() {
-        "" => html!("{}", if usage.subject.is_empty() { "(no value)" } else { &usage.subject }),
-        same if same == usage.subject => link("/consumers", &[("name", same)], same),
-        other => html!("{}<small>{}</small>", link("/consumers", &[("name", other)], other), usage.subject),
+    let subject = match record.consumer.as_str() {
+        "" => html!("{}", if record.subject.is_empty() { "(no value)" } else { &record.subject }),
+        same if same == record.subject => link("/consumers", &[("name", same)], same),
+        other => html!("{}<small>{}</small>", link("/consumers", &[("name", other)], other), record.subject),
     };
     vec![
         ("Subject", subject),
@@ -132,38 +115,28 @@ pub(super) async fn file(visit: &Visit) -> Result<PageResponse, ApiFailure> {
     let query = UsageQuery::read(visit).await?.ok_or_else(|| ApiFailure::not_found("quota"))?;
     let (mut text, mut token) = (FILE_HEADER.to_owned(), String::new());
     for _ in 0..SCANS_MAX {
-        let reply = query.page(visit, &token, SCAN_SUBJECTS, false).await?;
-        text.extend(reply.rows.iter().map(file_row));
+        let reply = query.page(visit, &token, SCAN_SUBJECTS, true).await?;
+        text.extend(periods(&reply).map(file_row));
         token = reply.next_page_token;
         if token.is_empty() {
             return Ok(respond::csv(&format!("{}-{}", query.quota, query.window), text));
         }
     }
-    let hint = format!("Run quoratectl limits report {} --window {} --csv", query.quota, query.window);
+    let hint = format!("Run quoratectl usage records --limit {} --csv", query.quota);
     Err(ApiFailure::new(StatusCode::BAD_REQUEST, "The report is too large for the console", &hint))
 }
 
-fn file_row(usage: &SubjectUsage) -> String {
-    let SubjectUsage {
-        used,
-        unconfirmed,
-        r#final: is_final,
-        held,
-        granted,
-        forgiven,
-        estimated,
-        overage,
-        credit_used,
-        ..
-    } = usage;
-    let [subject, plan, consumer, unit] =
-        [&usage.subject, &usage.plan, &usage.consumer, &usage.unit].map(|it| csv_field(it));
-    let [start, end] = [usage.window_start_ms, usage.window_end_ms]
+fn file_row(record: &UsageRecordInfo) -> String {
+    let UsageRecordInfo { used, credit_used, overage, unconfirmed, id, .. } = record;
+    let [subject, consumer, plan, unit, reason] =
+        [&record.subject, &record.consumer, &record.plan, &record.unit, &record.reason].map(|it| csv_field(it));
+    let [from, until] = [record.from_ms, record.until_ms]
         .map(|ms| i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX));
-    let amount = usage.amount.map(|amount| amount.to_string()).unwrap_or_default();
+    let amount = record.amount.map(|amount| amount.to_string()).unwrap_or_default();
+    let corrects = record.corrects.as_deref().unwrap_or_default();
     format!(
-        "{subject},{plan},{start},{end},{used},{unconfirmed},{is_final},{held},{granted},{forgiven},\
-         {consumer},{unit},{amount},{estimated},{overage},{credit_used}\n"
+        "{subject},{consumer},{plan},{from},{until},{used},{unit},{amount},{credit_used},{overage},{unconfirmed},{id},\
+         {corrects},{reason}\n"
     )
 }
 
@@ -188,6 +161,7 @@ pub(super) async fn top(visit: &Visit) -> Result<PageContent, ApiFailure> {
     if !token.is_empty() {
         notes.push(format!("only the first {} subjects were read", SCANS_MAX * SCAN_SUBJECTS));
     }
+    let none = if callers.is_empty() { query.no_use(visit).await } else { Html::default() };
     let mut callers: Vec<_> = callers.into_iter().collect();
     callers.sort_by_key(|(_, caller)| Reverse(caller.used));
     let total = callers.iter().map(|(_, caller)| caller.used).fold(0, u64::saturating_add);
@@ -201,7 +175,7 @@ pub(super) async fn top(visit: &Visit) -> Result<PageContent, ApiFailure> {
     };
     let rows: Vec<Vec<Html>> = callers.iter().take(TOP_ROWS).map(row).collect();
     let caption = format!("{} of {}, by their confirmed use", rows.len(), count(callers.len() as u64, "caller"));
-    let table = table_with_caption(&caption, &["Consumer", "Plan", "Used", "Share of all use"], &rows, &no_use());
+    let table = table_with_caption(&caption, &["Consumer", "Plan", "Used", "Share of all use"], &rows, &none);
     Ok(query.frame(visit, "Top consumers", &html!("{}{}", warnings(&notes), table)))
 }
 
@@ -224,8 +198,8 @@ impl UsageQuery {
         let window = ["date", "window"].into_iter().map(|field| visit.fields.get(field)).find(|it| !it.is_empty());
         let customer = visit.fields.get("customer").to_owned();
         let limit = limits.iter().find(|limit| limit.name == quota && !customer.is_empty());
-        let subject = match limit.map(|limit| (limit, limits::per(&limit.json))) {
-            Some((limit, per)) if per.len() == 1 && per != ["key"] => {
+        let subject = match limit {
+            Some(limit) if matches!(limit.items("per"), [only] if only != "key") => {
                 LimitSubject::searched(visit, limit, &customer).await.parts
             }
             _ => Vec::new(),
@@ -261,6 +235,20 @@ impl UsageQuery {
                 .retain(|row| row.consumer == self.customer || row.subject.split(',').any(|it| it == self.customer));
         }
         Ok(reply)
+    }
+
+    /// Says why the report is empty. A mistyped name must not pass for a customer without use.
+    async fn no_use(&self, visit: &Visit) -> Html {
+        if !self.customer.is_empty()
+            && let Err(failure) = resource::get(visit, ReadAt::Here, "consumer", &self.customer).await
+        {
+            let text = html!("No other subject of this name has use in this window. {}", sentence(&failure.hint));
+            return match failure.status.is_client_error() {
+                true => empty("There is no such consumer", &text),
+                false => failure.to_html(),
+            };
+        }
+        empty("No use in this window", &"A subject appears once a node has reported its use.")
     }
 
     /// Shows a failure in the form. A wrong window can only be a day that was typed.
@@ -304,10 +292,6 @@ impl UsageQuery {
 
 fn warnings(warnings: &[String]) -> Html {
     warnings.iter().map(|text| notice("warn", "This may be incomplete", &sentence(text))).collect()
-}
-
-fn no_use() -> Html {
-    empty("No use in this window", &"A subject appears once a node has reported its use.")
 }
 
 fn no_quotas() -> PageContent {

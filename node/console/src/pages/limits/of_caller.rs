@@ -62,9 +62,25 @@ impl CallerLimits {
         self.subjects().map(|(subject, _)| subject).find(|subject| subject.limit == limit)
     }
 
-    /// The attribute that names a consumer's plan.
-    pub(in crate::pages) fn plan_attribute(&self) -> &str {
-        self.found.as_ref().map_or("plan", |found| &found.plan_attribute)
+    /// The attribute that names a consumer's plan. `None` if the view could not be read.
+    pub(in crate::pages) fn plan_attribute(&self) -> Option<&str> {
+        self.found.as_ref().ok().map(|found| found.plan_attribute.as_str())
+    }
+
+    /// Renders a warning for each balance that only the key of this view can spend.
+    pub(in crate::pages) fn credit_of_key(&self) -> Html {
+        let Ok(found) = &self.found else { return notice("warn", "Its credit is unknown", &"It may have some left.") };
+        let by_key = found.limits.iter().filter(|limit| limit.per.split(',').any(|part| part == "key"));
+        let told = |usage: &LimitUsageReply| {
+            let left = usage.credit_left.filter(|left| *left > 0)?;
+            let title = format!("The key has {left} of credit left in {}", usage.limit);
+            Some(notice(
+                "warn",
+                &title,
+                &"No other key can spend it. Grant it again to the key that replaces this one.",
+            ))
+        };
+        by_key.flat_map(|limit| &limit.usage).filter_map(told).collect()
     }
 
     /// Whether the caller's requests pass, and what else can reject them.

@@ -1,6 +1,6 @@
 //! The subjects of a limit that have run out or are about to, worst first.
 
-use super::{LimitSubject, per, subject::level};
+use super::{LimitSubject, subject::level};
 use crate::{
     api::{ApiFailure, ReadAt, read, sentence},
     html::{Html, html},
@@ -38,7 +38,7 @@ async fn page(visit: &Visit, limit: &ResourceInfo) -> Result<Html, ApiFailure> {
 
 /// The cells of a subject's row, each with its column. All rows of a limit have the same columns.
 fn row(visit: &Visit, limit: &ResourceInfo, low: &LowSubject) -> Vec<(&'static str, Html)> {
-    let per = per(&limit.json);
+    let per = limit.items("per");
     let subject = LimitSubject::listed(&limit.name, &per.join(","), "cluster", &low.subject);
     let consumer = (!low.consumer.is_empty()).then(|| link("/consumers", &[("name", &low.consumer)], &low.consumer));
     let own = match (subject.written.as_str(), low.subject.as_str()) {
@@ -47,7 +47,7 @@ fn row(visit: &Visit, limit: &ResourceInfo, low: &LowSubject) -> Vec<(&'static s
         (_, text) => subject.link(text),
     };
     let mut row = match consumer {
-        _ if per == ["consumer"] => vec![("Consumer", consumer.unwrap_or(own))],
+        _ if limit.field("per") == "consumer" => vec![("Consumer", consumer.unwrap_or(own))],
         _ if per.iter().any(|part| part == "consumer" || part == "key") => {
             vec![("Subject", own), ("Consumer", consumer.unwrap_or_else(|| html!("–")))]
         }

@@ -1,6 +1,6 @@
 //! One subject of a limit: how the services and the URLs name it, and how its amount, use and history are shown.
 
-use super::{CallerLimits, UNLIMITED, per};
+use super::{CallerLimits, UNLIMITED};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     graph::bar,
@@ -32,13 +32,13 @@ pub(in crate::pages) struct LimitSubject {
 impl LimitSubject {
     /// The subject that an operator wrote.
     pub(in crate::pages) fn of(limit: &ResourceInfo, written: &str) -> Self {
-        Self::new(&limit.name, per(&limit.json).len(), &resource::field(limit, "scope"), written.to_owned())
+        Self::new(&limit.name, limit.items("per").len(), &resource::field(limit, "scope"), written.to_owned())
     }
 
     /// Like [`Self::of`], but the name of an organisation's member stands for its organisation, unless it is a subject.
     pub(in crate::pages) async fn searched(visit: &Visit, limit: &ResourceInfo, written: &str) -> Self {
         let own = Self::of(limit, written);
-        let is_shared = matches!(per(&limit.json).as_slice(), [only] if only.starts_with("attribute:"));
+        let is_shared = matches!(limit.items("per"), [only] if only.starts_with("attribute:"));
         if !is_shared || own.usage(visit, ReadAt::Here).await.is_ok() {
             return own;
         }
@@ -88,7 +88,7 @@ impl LimitSubject {
 
 /// Renders a notice if the subject has used up a quota.
 pub(super) fn alert(visit: &Visit, subject: &LimitSubject, usage: &LimitUsageReply) -> Html {
-    if usage.left() == 0 { shortage(visit, subject, usage) } else { Html::default() }
+    if usage.left() == 0 && usage.unspendable.is_empty() { shortage(visit, subject, usage) } else { Html::default() }
 }
 
 /// Renders a notice that says until when a quota rejects requests. Empty for a rate, which refills by itself.
@@ -113,6 +113,9 @@ pub(super) fn until(visit: &Visit, end_ms: u64) -> Html {
 
 /// Renders the usage bar and its caption.
 pub(super) fn gauge(usage: &LimitUsageReply) -> Html {
+    if !usage.unspendable.is_empty() {
+        return html!("<p class=\"about\">No request can spend what is left, because {}.</p>", usage.unspendable);
+    }
     if usage.rule == UNLIMITED || usage.overage_allowed == UNLIMITED {
         return Html::default();
     }

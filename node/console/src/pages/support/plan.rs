@@ -6,8 +6,8 @@ use crate::{
     pages::{PageContent, Visit, change::done, edit, form::PageForm, limits, owned, resource, routes},
     parts::{button, choice, hidden, link, notice, still, table},
 };
-use proto::admin::{ResourceInfo, ResourcePageRequest, UpdateConsumerRequest};
-use serde_json::{Map, Value};
+use proto::admin::{GetConsumerRequest, OrganisationPlan, ResourceInfo, ResourcePageRequest, UpdateConsumerRequest};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
 pub(in crate::pages) const PATH: &str = "/consumers/plan";
@@ -19,10 +19,10 @@ pub(super) struct OfferedPlans {
     /// The attribute that names a consumer's plan.
     pub attribute: String,
     plans: BTreeSet<String>,
-    /// The limits that list any of these plans, each with its name.
-    limits: Vec<(String, Value)>,
+    /// The limits that list any of these plans.
+    limits: Vec<ResourceInfo>,
     /// The other limits that count consumers, keys or organisations.
-    common: Vec<(String, Value)>,
+    common: Vec<ResourceInfo>,
 }
 
 pub(in crate::pages) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -52,8 +52,7 @@ fn form(
     plans: &OfferedPlans,
     failure: Option<&ApiFailure>,
 ) -> Result<PageContent, ApiFailure> {
-    let spec = spec(info);
-    let current = spec.get(&plans.attribute).and_then(Value::as_str).unwrap_or_default();
+    let current = info.items(&plans.attribute).first().map_or("", String::as_str);
     let chosen = if visit.is_form { visit.fields.get("plan") } else { current };
     let about = html!(
         "<p>The current plan is <b>{}</b>. What {} has used in this window still counts.</p>",
@@ -63,10 +62,24 @@ fn form(
     let form = PageForm::new(visit).hidden("name", &info.name).hidden("revision", &info.revision.to_string());
     let form = form.field("about", about).field("plan", plans.choice(chosen, current));
     let warning = owned::warning(visit, std::slice::from_ref(info));
+    let organisations = &info.shown().organisations;
+    let shared: Html = organisations.iter().map(|one| shared_plan(&info.name, one)).collect();
     let submit = if is_direct(visit, info) { "Change the plan" } else { "Review the change…" };
     let cancel = link("/consumers", &[("name", &info.name)], "Cancel");
-    let content = html!("{}{}{}", warning, form.write(submit, &cancel, failure)?, plans.table());
+    let content = html!("{}{}{}{}", warning, shared, form.write(submit, &cancel, failure)?, plans.table(organisations));
     Ok(PageContent::titled(format!("Change the plan of {}", info.name), content).failed(failure))
+}
+
+fn shared_plan(member: &str, shared: &OrganisationPlan) -> Html {
+    let title = match shared.plan.as_str() {
+        "" => format!("The organisation {} has no plan", shared.organisation),
+        plan => format!("The organisation {} has the plan {plan}", shared.organisation),
+    };
+    let text = match shared.is_decided_by_another {
+        true => format!("Another member decides it, so the plan of {member} changes nothing in {}.", shared.limit),
+        false => format!("A plan of {member} applies to all its members in {}.", shared.limit),
+    };
+    notice("warn", &title, &text)
 }
 
 async fn update(visit: &Visit, plans: &OfferedPlans) -> Result<PageContent, ApiFailure> {
@@ -88,21 +101,21 @@ async fn update(visit: &Visit, plans: &OfferedPlans) -> Result<PageContent, ApiF
 
 /// Only a resource file can change the consumer of another owner, so the change is previewed and applied as one.
 async fn review(visit: &Visit, info: &ResourceInfo, plans: &OfferedPlans) -> Result<PageContent, ApiFailure> {
-    let mut spec = spec(info);
+    let request = GetConsumerRequest { name: info.name.clone() };
+    let mut consumer = read(visit.admin.consumers(ReadAt::Cluster).get(request)).await?;
     match visit.fields.get("plan") {
-        "" => spec.remove(&plans.attribute),
-        plan => spec.insert(plans.attribute.clone(), plan.into()),
+        "" => consumer.attributes.remove(&plans.attribute),
+        plan => consumer.attributes.insert(plans.attribute.clone(), plan.to_owned()),
     };
-    let changed = ResourceInfo { json: Value::Object(spec).to_string(), ..info.clone() };
-    let text = resource::text(resource::view("consumer")?, &changed);
+    let mut fields = Map::from_iter(consumer.attributes.into_iter().map(|(name, value)| (name, Value::from(value))));
+    for (name, list) in [("roles", consumer.roles), ("certificates", consumer.certificates)] {
+        fields.extend((!list.is_empty()).then(|| (name.to_owned(), Value::from(list))));
+    }
+    let text = serde_saphyr::to_string(&json!({ "consumers": { &info.name: fields } })).unwrap_or_default();
     let form = |preview| html!("<form method=\"post\" action=\"/apply\">{}{}</form>", hidden("text", &text), preview);
     let preview = edit::preview(visit, &text).await?.map(form);
     let same = || notice("idle", "This changes nothing", &"The consumer already has this plan.");
     Ok(PageContent::titled(format!("Change the plan of {}?", info.name), preview.unwrap_or_else(same)))
-}
-
-fn spec(info: &ResourceInfo) -> Map<String, Value> {
-    serde_json::from_str(&info.json).unwrap_or_default()
 }
 
 impl OfferedPlans {
@@ -111,19 +124,12 @@ impl OfferedPlans {
         let attribute = read(visit.admin.lists(ReadAt::Here).resources(request)).await?.plan_attribute;
         let mut offered = Self { attribute, plans: BTreeSet::new(), limits: Vec::new(), common: Vec::new() };
         for limit in routes::all(visit, "limit").await? {
-            let spec = Value::Object(spec(&limit));
-            match spec.get("plans").and_then(Value::as_object) {
-                Some(listed) if limits::plan_by(&spec) == offered.attribute => {
-                    offered.plans.extend(listed.keys().cloned());
-                    offered.limits.push((limit.name, spec));
-                }
-                _ if limits::per(&limit.json)
-                    .iter()
-                    .any(|part| part == "consumer" || part == "key" || part.starts_with("attribute:")) =>
-                {
-                    offered.common.push((limit.name, spec));
-                }
-                _ => {}
+            let is_of_caller = |part: &String| part == "consumer" || part == "key" || part.starts_with("attribute:");
+            if limit.shown().plan_by == offered.attribute {
+                offered.plans.extend(limit.shown().plans.iter().map(|one| one.plan.clone()));
+                offered.limits.push(limit);
+            } else if limit.items("per").iter().any(is_of_caller) {
+                offered.common.push(limit);
             }
         }
         Ok(offered)
@@ -141,22 +147,26 @@ impl OfferedPlans {
         html!("{}<small>{}</small>", choice("Plan", "plan", chosen, &options), help)
     }
 
-    /// What each plan gives. Empty if there are no plans.
-    pub(super) fn table(&self) -> Html {
+    /// What each plan gives to a member of these organisations. Empty if there are no plans.
+    pub(super) fn table(&self, organisations: &[OrganisationPlan]) -> Html {
         if self.plans.is_empty() {
             return Html::default();
         }
-        let row = |plan: &str, limits: &[(String, Value)]| {
-            let amounts = limits.iter().map(|(name, limit)| {
-                let rule = limit.get("plans").and_then(|plans| plans.get(plan)).unwrap_or(limit);
-                let other = limit.get("plans").map(|_| limits::plan_by(limit)).filter(|by| *by != self.attribute);
-                let shadow = limit.get("mode").filter(|mode| *mode == "shadow").map(|_| " (not enforced)");
+        let row = |plan: &str, limits: &[ResourceInfo]| {
+            let amounts = limits.iter().map(|limit| {
+                let shown = limit.shown();
+                let fixed = organisations.iter().find(|one| one.limit == limit.name && one.is_decided_by_another);
+                let applied = fixed.map_or(plan, |one| one.plan.as_str());
+                let listed = shown.plans.iter().find(|one| one.plan == applied);
+                let other = Some(shown.plan_by.as_str()).filter(|by| !by.is_empty() && *by != self.attribute);
+                let shared = limit.items("per").iter().find_map(|part| part.strip_prefix("attribute:"));
                 html!(
-                    "<div>{} in {}{}{}</div>",
-                    limits::amount_text(limit, rule),
-                    link("/limits", &[("name", name)], name),
+                    "<div>{} in {}{}{}{}</div>",
+                    listed.map_or(&shown.amount, |one| &one.amount),
+                    link("/limits", &[("name", &limit.name)], &limit.name),
+                    shared.map(|by| html!(", for all with the same <code>{}</code>, who share one plan", by)),
                     other.map(|by| html!(", unless <code>{}</code> selects another amount", by)),
-                    shadow
+                    (limit.field("mode") == "shadow").then_some(" (not enforced)")
                 )
             });
             vec![html!("{}", plan), amounts.collect()]

@@ -49,16 +49,13 @@ async fn form(visit: &Visit, plans: &OfferedPlans, failure: Option<&ApiFailure>)
         .text("Attributes", "attributes", "such as company=Acme, country=NL")
         .help("Optional, separated by commas.")
         .write("Sign up", &link("/consumers", &[], "Cancel"), failure)?;
-    Ok(PageContent::from(html!("{}{}", form, plans.table())).failed(failure))
+    Ok(PageContent::from(html!("{}{}", form, plans.table(&[]))).failed(failure))
 }
 
-/// A checkbox for each role that the operator's policies name. `None` if they name none.
+/// A checkbox for each role that helps a caller in the operator's policies. `None` if there is none.
 async fn offered_roles(visit: &Visit) -> Option<Html> {
     let policies = routes::all(visit, "policy").await.ok()?;
-    let texts: Vec<String> = policies.iter().filter_map(|policy| serde_json::from_str(&policy.json).ok()).collect();
-    let lines = texts.iter().flat_map(|text| text.lines()).map(without_comment);
-    let roles: BTreeSet<&str> =
-        lines.flat_map(|line| line.split("Role::\"").skip(1)).filter_map(|rest| rest.split('"').next()).collect();
+    let roles: BTreeSet<&str> = policies.iter().flat_map(|policy| &policy.shown().roles).map(String::as_str).collect();
     let boxes = roles.iter().take(ROLES_MAX).map(|role| {
         let checked = visit.fields.all("role").any(|chosen| chosen == *role).then_some(" checked");
         html!("<label><input type=\"checkbox\" name=\"role\" value=\"{}\"{}>{}</label>", role, checked, role)
@@ -66,14 +63,6 @@ async fn offered_roles(visit: &Visit) -> Option<Html> {
     let list = html!("<fieldset class=\"roles\"><legend>Roles</legend>{}</fieldset>", boxes.collect::<Html>());
     (!roles.is_empty())
         .then(|| html!("{}<small>Policies name these roles. Without the right one, a key gets 403.</small>", list))
-}
-
-/// A line of Cedar up to its comment. Two slashes inside a string, as in a URL, start none.
-fn without_comment(line: &str) -> &str {
-    let mut before = line.match_indices("//").filter_map(|(at, _)| line.get(..at));
-    before
-        .find(|code| code.replace("\\\\", "").replace("\\\"", "").matches('"').count().is_multiple_of(2))
-        .unwrap_or(line)
 }
 
 async fn create(visit: &Visit, plans: &OfferedPlans) -> Result<ConsumerReply, ApiFailure> {
