@@ -1,11 +1,13 @@
-//! The host and the named headers in the access log.
+//! The host, the named headers and the attempts in the access log.
 
 use tests::{
-    Cluster,
+    Cluster, Upstream,
     client::{Call, get},
     cluster::{Node, quorate},
     eventually,
+    free_port::free_port,
     json::{Value, find, json, text},
+    upstream::Reply,
 };
 
 const OPEN: &str = "respond: { status: 200 }, authenticate: [none], policies: off";
@@ -94,4 +96,28 @@ fn settings_that_would_log_a_credential_are_rejected_with_their_place() {
         assert!(ran.code == 1 && has_place && ran.stderr.contains(words) && !ran.stderr.contains("tulip"), "{ran}");
     }
     assert_eq!(check("access_log_headers = ['Idempotency-Key', 'X-Forwarded-For']".to_owned()).code, 0);
+}
+
+#[test]
+fn a_line_counts_the_attempts_that_the_targets_received() {
+    let targets = [(); 3].map(|()| {
+        Upstream::with(|seen| Reply { status: if seen.target == "/busy" { 503 } else { 200 }, ..Reply::default() })
+    });
+    let urls = json!(targets.each_ref().map(Upstream::url));
+    let cluster = Cluster::single("");
+    cluster.ctl().apply(&format!(
+        "upstreams:
+  shop: {{ targets: {urls}, retries: 2, retry_on: [503] }}
+  down: {{ targets: ['http://127.0.0.1:{}', 'http://127.0.0.1:{}'] }}
+routes:
+  shop: {{ paths: [/ok, /busy], upstream: shop, authenticate: [none] }}
+  down: {{ paths: [/down], upstream: down, authenticate: [none] }}",
+        free_port(),
+        free_port()
+    ));
+    let node = cluster.node(1);
+    assert_eq!(logged(node, get("/ok")).get("attempts"), None);
+    assert_eq!(logged(node, get("/busy"))["attempts"], 3);
+    assert_eq!(targets.iter().map(|target| target.seen().len()).sum::<usize>(), 1 + 3);
+    assert_eq!(logged(node, get("/down"))["attempts"], 2, "the search for a third target is no attempt");
 }

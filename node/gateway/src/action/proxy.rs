@@ -115,7 +115,10 @@ pub(crate) async fn forward(
     while forwarding.retry.begin_attempt(pool) {
         forwarding.check_time_left()?;
         context.enter(TracedStage::Upstream);
-        let (taken, is_pinned) = forwarding.check_out(context, request.affinity);
+        let (taken, is_pinned) = match forwarding.retry.is_first_attempt() {
+            true => forwarding.check_out(context, request.affinity),
+            false => forwarding.check_out_again(context, request),
+        };
         forwarding.time_attempt(context, &taken);
         let mut pooled = match taken {
             PoolCheckout::Idle(pooled) if forwarding.retry.may_repeat() => pooled,
@@ -279,9 +282,6 @@ impl<'f> Forwarding<'f> {
     /// Takes a connection, or the permit for a new one. Also returns whether it must stay with the client's connection.
     #[inline(always)]
     fn check_out(&mut self, context: &RequestContext, affinity: u64) -> (PoolCheckout, bool) {
-        if !self.retry.is_first_attempt() {
-            self.now_us = self.worker.shared.clock.boot_us();
-        }
         if let Some(pinned) = context.connection.pinned.take(self.pool) {
             self.is_placed = true;
             return (PoolCheckout::Idle(pinned), true);
@@ -290,6 +290,17 @@ impl<'f> Forwarding<'f> {
             (context.facts.counted_client(), self.retry.wants_new_connection(), self.retry.tried());
         let wanted = PoolRequest { client, fresh, may_share: self.may_share, affinity, tried };
         (self.pool.take(self.now_us, wanted), self.logs_in)
+    }
+
+    /// Like [`Self::check_out`], for a further attempt. It counts for the access log if it has a target.
+    #[cold]
+    fn check_out_again(&mut self, context: &mut RequestContext, request: &UpstreamRequest<'_>) -> (PoolCheckout, bool) {
+        self.now_us = self.worker.shared.clock.boot_us();
+        let (taken, is_pinned) = self.check_out(context, request.affinity);
+        if request.routed.is_some() && matches!(taken, PoolCheckout::Idle(_) | PoolCheckout::Connect(_)) {
+            context.record.count_retry();
+        }
+        (taken, is_pinned)
     }
 
     /// Begins to time the wait for the target.

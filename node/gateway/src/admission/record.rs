@@ -100,6 +100,8 @@ pub(crate) struct AccessRecord {
 /// What few requests have for the access log. It is one field of the record, so that the others test only once.
 #[derive(Default)]
 pub(crate) struct LogNotes {
+    /// The attempts at the route's upstream after the first.
+    pub(crate) retries: u64,
     /// The firewall's findings as JSON, or `None` if no rule matched.
     pub(crate) firewall: Option<Box<str>>,
     /// The policy whose `forbid` denied the request because it could not be evaluated.
@@ -217,6 +219,11 @@ impl AccessRecord {
         } else {
             self.key = identity.key_id();
         }
+    }
+
+    /// Counts a further attempt at the route's upstream.
+    pub(crate) fn count_retry(&mut self) {
+        self.notes.get_or_insert_default().retries += 1;
     }
 
     /// The matched route, once there is one.

@@ -47,6 +47,7 @@ pub(super) async fn send(
     if !request.body.replace(bytes) {
         return Err(Rejection::new(ProblemType::Overloaded, Reason::BodiesHeld));
     }
+    context.record.count_retry();
     let guard = request.routed.and_then(|routed| routed.access.guard.as_ref());
     in_flight::unless_cancelled(guard, pin!(proxy::forward(context, pool, request, passed))).await?
 }

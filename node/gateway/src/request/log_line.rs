@@ -101,6 +101,9 @@ pub(crate) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
         text(line, r#","invalid_request":"#, reported.code());
     }
     if let Some(notes) = &context.record.notes {
+        if notes.retries > 0 {
+            count(line, r#","attempts":"#, 1 + notes.retries);
+        }
         if let Some(policy) = &notes.failed_forbid {
             text(line, r#","failed_forbid":"#, policy.as_str());
         }
