@@ -2,12 +2,14 @@
 
 mod admin_log;
 mod facts;
+mod forms;
 mod incident;
 mod lists;
 mod outages;
 mod slow;
 mod support;
 mod truth;
+mod walk;
 
 use crate::shared::{Corner, ctl, dev};
 use std::{
@@ -214,7 +216,8 @@ fn a_session_has_its_operators_role_and_ends_when_the_operator_is_revoked() {
     let browser = Browser::signed_in(&viewer, 1);
     let page = browser.get(&format!("/consumers?name={}", corner.name));
     assert!(page.status == 200 && !page.text().contains("Disable…"), "{page}");
-    assert_eq!(browser.confirm(&disable).status, 403);
+    assert_eq!(browser.get(&disable).status, 403);
+    assert_eq!(browser.post("/change", &form(&Browser::signed_in(&ctl(), 1).get(&disable))).status, 403);
     dev().client(1).send(corner.guarded()).ok();
 
     let at_each: Vec<Browser> = (1..=3).map(|node| Browser::signed_in(&keeper, node)).collect();
@@ -279,7 +282,7 @@ fn plans_are_shown_and_operators_set_overrides_and_grants() {
     let set = format!("/change?do=override&{subject}&amount=90/month&lasts=86400000");
     let viewer = Browser::signed_in(&operator("console-plans-viewer", "viewer", folder.path()), 1);
     assert!(!viewer.get(&format!("/limits?{subject}")).text().contains("Override…"));
-    assert_eq!(viewer.confirm(&set).status, 403);
+    assert_eq!([viewer.get(&set).status, viewer.post("/change", &form(&browser.get(&set))).status], [403; 2]);
     assert_eq!(browser.confirm(&set).status, 200);
     shows(&consumer, &["90/month (override)", "Override ends"]);
 

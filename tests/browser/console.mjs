@@ -36,6 +36,7 @@ async function healthy() {
   await page.getByLabel("When").selectOption({ label: "yesterday and today" });
   await page.getByLabel("What").fill("route orders");
   await page.getByRole("button", { name: "Search" }).click();
+  await page.waitForURL(/about=/);
   await page.getByRole("row").filter({ hasText: "route/orders" }).getByText("dev", { exact: true }).first().waitFor();
   await look("audit");
 

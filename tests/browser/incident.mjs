@@ -96,6 +96,7 @@ async function slow() {
   await sees("The time goes to the upstream");
   await look("slow-route");
   await open("Upstreams");
+  await page.getByRole("link", { name: "Targets, ejected ones first" }).click();
   await region("Targets").getByRole("link", { name: "search" }).first().click();
   await sees("A target of route search is slow");
   await look("slow-upstream");

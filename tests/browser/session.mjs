@@ -20,7 +20,12 @@ export const browser = await chromium.launch({
   executablePath: process.env.CHROMIUM,
   args: ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"],
 });
-export const context = await browser.newContext({ storageState: state && existsSync(state) ? state : undefined, viewport: { width: 1280, height: 900 } });
+export const context = await browser.newContext({
+  storageState: state && existsSync(state) ? state : undefined,
+  viewport: { width: 1280, height: 900 },
+  // A test's node has a self-signed certificate.
+  ignoreHTTPSErrors: true,
+});
 context.setDefaultTimeout(60_000);
 export const page = await context.newPage();
 page.on("console", (message) => message.type() === "error" && wrong.push(`${page.url()}: ${message.text()}`));

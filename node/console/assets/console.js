@@ -24,8 +24,9 @@ document.addEventListener("submit", async (event) => {
   event.preventDefault();
   if (event.timeStamp - sentAt < RESEND_MS) return;
   sentAt = event.timeStamp;
-  hasWork = true;
+  hasWork = event.target.ariaBusy = true;
   isConfirmed = await update(async () => (await load("/policies")).status !== 401);
+  event.target.ariaBusy = false;
   if (isConfirmed) setTimeout(() => (event.target.requestSubmit(event.submitter), (isConfirmed = false)));
   else sentAt = -RESEND_MS;
 });

@@ -15,13 +15,13 @@ impl Browser {
 }
 
 /// The address of the first link with this text, without its fragment.
-fn href(page: &str, text: &str) -> Option<String> {
+pub(super) fn href(page: &str, text: &str) -> Option<String> {
     let address = page.split_once(&format!("\">{text}</a>"))?.0.rsplit_once("href=\"")?.1;
     Some(address.split('#').next()?.replace("&amp;", "&"))
 }
 
 /// The text of the links that head a page's rows.
-fn rows(page: &str) -> Vec<String> {
+pub(super) fn rows(page: &str) -> Vec<String> {
     let rows = page.split("<th scope=\"row\"><a ").skip(1);
     rows.filter_map(|row| Some(row.split_once('>')?.1.split_once('<')?.0.to_owned())).collect()
 }
