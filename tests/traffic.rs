@@ -4,6 +4,7 @@ mod addresses;
 mod branches;
 mod combined;
 mod connection_floods;
+mod consumer_metrics;
 mod costs;
 mod crowds;
 mod express;

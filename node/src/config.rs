@@ -71,6 +71,8 @@ pub struct NodeConfig {
     pub peers: Vec<String>,
     /// The listener for health checks and metrics.
     pub ops: Option<ListenerSettings>,
+    /// Maximum consumers that metrics name.
+    pub consumer_metrics_max: usize,
     /// The web console.
     pub console: Option<ListenerSettings>,
     /// Scheduled backups.
@@ -343,6 +345,7 @@ pub fn settle(written: WrittenSettings) -> Result<NodeConfig, ConfigError> {
         cluster,
         peers: written.cluster.peers.unwrap_or_default().into_iter().map(|Address(address)| address).collect(),
         ops,
+        consumer_metrics_max: written.ops.consumer_metrics_max()? as usize,
         console,
         backup: backup::settle_backup(written.backup)?,
         encryption: None,

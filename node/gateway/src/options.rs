@@ -121,6 +121,8 @@ pub struct GatewayOptions {
     pub secrets: Arc<dyn SecretSource>,
     /// How long a caller is observed before its unusual behaviour is reported.
     pub habits_after: Duration,
+    /// Maximum consumers whose requests are counted in series of their own. With 0, no metric names a consumer.
+    pub consumer_metrics_max: usize,
 }
 
 /// The options for the listeners of the resources.

@@ -5,6 +5,7 @@ pub(crate) mod anomalies;
 pub(crate) mod cache;
 pub(crate) mod challenges;
 pub(crate) mod connections;
+pub(crate) mod consumer_meters;
 pub(crate) mod date;
 pub(crate) mod draining;
 pub(crate) mod failures;

@@ -32,6 +32,8 @@ metrics! {
     "Requests" {
         REQUESTS_TOTAL: "quorate_requests_total", ["route", "status", "decision"],
             "Requests that got a response. `route` is empty if no route matched.";
+        CONSUMER_REQUESTS_TOTAL: "quorate_consumer_requests_total", ["consumer", "class"],
+            "Requests of each consumer, by the class of their status, such as `5xx`. Only with [`consumer_metrics_max`](metrics.md#requests-by-consumer).";
         REQUEST_DURATION_SECONDS: "quorate_request_duration_seconds", ["route", "worker"],
             "Time from the first byte of the request to the last byte of the response headers.";
         ROUTE_SLOW: "quorate_route_slow", ["route", "cause"],

@@ -102,6 +102,7 @@ pub(super) fn gateway_settings(
         unknown_key,
         introspector: Arc::new(Introspector::new(of.link_local_upstreams)),
         secrets: Arc::new(secrets),
+        consumer_metrics_max: settings.consumer_metrics_max,
         habits_after: faults::at_start().and_then(|faults| faults.habits_after_ms).map_or(DAY, Duration::from_millis),
     }
 }

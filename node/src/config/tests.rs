@@ -198,6 +198,7 @@ fn invalid_or_contradictory_settings_are_rejected() {
             "name = 'a'\n[gateway_tls]\nbind = '0.0.0.0:1'\n[console]\nbind = '0.0.0.0:2'",
             "console.bind: needs HTTPS where others can reach it: set gateway_tls.certificates",
         ),
+        ("name = 'a'\n[ops]\nconsumer_metrics_max = 10001", "ops.consumer_metrics_max: must be at most 10000"),
         ("name = 'a'\n[ops]\nbind = '127.0.0.1:8080'", "ops.bind: 127.0.0.1:8080 is also gateway.bind"),
         (
             "name = 'a'\n[gateway_tls]\ncertificates = [{ certificate = 'a', key = 'b' }]\nclient_ca = 'c'",

@@ -210,6 +210,9 @@ settings! {
         /// Advertised address of the ops listener. Shown in `members list`.
         /// [default: the host of `cluster.advertise` and the port of `bind`]
         advertise: Address as "ADDRESS";
+        /// Maximum number of consumers whose requests `/metrics` counts by name, up to 10000. Further consumers share
+        /// one series. With 0, no metric names a consumer.
+        consumer_metrics_max: u32 as "NUMBER" = 0, counted_consumers;
     }
 }
 

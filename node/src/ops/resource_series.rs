@@ -18,7 +18,7 @@ use std::{
 };
 
 /// The labels that name a resource. A metric has at most one, as its first label.
-const LABELS: [(&str, SeriesOwner); 7] = [
+const LABELS: [(&str, SeriesOwner); 8] = [
     ("route", SeriesOwner::Document(Kind::Route)),
     ("upstream", SeriesOwner::Document(Kind::Upstream)),
     ("limit", SeriesOwner::Document(Kind::Limit)),
@@ -26,6 +26,7 @@ const LABELS: [(&str, SeriesOwner); 7] = [
     ("suspension", SeriesOwner::Document(Kind::Suspension)),
     ("policy", SeriesOwner::Document(Kind::Policy)),
     ("name", SeriesOwner::TargetName),
+    ("consumer", SeriesOwner::Consumer),
 ];
 
 /// What a label names.
@@ -34,6 +35,7 @@ pub(crate) enum SeriesOwner {
     Document(Kind),
     /// The DNS name of a target.
     TargetName,
+    Consumer,
 }
 
 /// How long the series of a deleted resource stay.
@@ -216,7 +218,7 @@ mod tests {
     #[test]
     fn every_label_names_a_resource_or_has_few_values() {
         // The series of a certificate or of rules that are gone have a value that says so, for their alerts.
-        let others = "action cause certificate code commit decision digest direction job_name kind listener mode opt_out outcome \
+        let others = "action cause certificate class code commit decision digest direction job_name kind listener mode opt_out outcome \
             part priority problem reason result role scope severity signal stage state status version waiting_for worker";
         for metric in metric_names::ALL {
             for (place, label) in metric.labels.iter().enumerate() {

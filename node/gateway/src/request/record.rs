@@ -7,7 +7,7 @@ use crate::{
         balance::is_grpc_server_error,
         meter::{CLIENT_CLOSED, seconds},
     },
-    state::meter::StageMeters,
+    state::{consumer_meters::ConsumerMeters, meter::StageMeters},
 };
 use reasons::Reason;
 use std::sync::atomic::Ordering;
@@ -37,6 +37,12 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
         } else if is_grpc_server_error(context.record.grpc_status) {
             meter.count_error(context.record.status, Some(Reason::GrpcError));
         }
+        if let Some(problem) = context.record.problem {
+            worker.stages.refuse(problem.name(), context.record.reason);
+        }
+    }
+    if let Some(meters) = &worker.shared.consumer_meters {
+        count_for_consumer(meters, context);
     }
     worker.stages.count(context);
     for name in context.record.opt_outs.names().filter(|_| context.record.is_admitted()) {
@@ -66,6 +72,16 @@ fn is_plain_success(context: &RequestContext) -> bool {
         && record.notes.as_ref().is_none_or(|notes| notes.firewall.is_none())
 }
 
+/// Counts a request for its consumer, or for the owner of a key that was rejected although its secret was right.
+#[inline(never)]
+fn count_for_consumer(meters: &ConsumerMeters, context: &RequestContext) {
+    let record = &context.record;
+    let invalid_key = record.invalid_key.and_then(|id| record.snapshot.view.registry.keys.get(&id));
+    let Some(consumer) = record.consumer.as_ref().or_else(|| invalid_key.map(|key| key.consumer())) else { return };
+    let published = &context.connection.worker.shared.published;
+    meters.count(consumer, record.status, || published.load().view.registry.consumers.contains_key(consumer));
+}
+
 impl StageMeters {
     pub(crate) fn count(&self, context: &RequestContext) {
         if context.record.decided_us > 0 {
@@ -83,9 +99,6 @@ impl StageMeters {
         }
         if context.record.bytes_out > 0 {
             self.bytes_out.increment(context.record.bytes_out);
-        }
-        if let Some(problem) = context.record.problem {
-            self.refuse(problem.name(), context.record.reason);
         }
     }
 }

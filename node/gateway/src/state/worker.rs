@@ -9,6 +9,7 @@ mod hand_over;
 use super::{
     anomalies::{self, Habits},
     challenges::AcmeChallenges,
+    consumer_meters::ConsumerMeters,
     draining::Draining,
     failures::{WorkerFailures, record_us},
     latency::{RouteLatencies, WorkerLag},
@@ -84,6 +85,8 @@ pub(crate) struct Shared {
     pub(crate) rejections: Mutex<RejectionCounts>,
     /// The key with which the workers' records of failed requests tell clients apart.
     pub(crate) client_names: RandomState,
+    /// The counters by consumer, if the node's settings ask for them.
+    pub(crate) consumer_meters: Option<Box<ConsumerMeters>>,
     /// When each key secret was last presented.
     pub(crate) key_uses: KeyUses,
     /// The baselines of caller behaviour.

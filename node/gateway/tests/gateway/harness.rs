@@ -126,6 +126,7 @@ pub fn settings() -> GatewayOptions {
         dns_servers: Vec::new(),
         firewall: None,
         habits_after: Duration::from_secs(86_400),
+        consumer_metrics_max: 0,
         access_log: AccessLogTarget::Off,
         access_log_fields: gateway::AccessLogFields::default(),
         access_log_writer: gateway::LogWriterOptions::new("0123456789abcdef"),

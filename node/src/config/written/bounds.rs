@@ -33,6 +33,11 @@ pub(super) fn login_lifetime(lifetime: &Span) -> Result<(), String> {
     require((60_000..=7 * 86_400_000).contains(&lifetime.ms()), "must be between 1min and 7d")
 }
 
+/// Each consumer adds five series to every scrape.
+pub(super) fn counted_consumers(count: &u32) -> Result<(), String> {
+    require(*count <= 10_000, "must be at most 10000: for more consumers, use the access log")
+}
+
 fn require(holds: bool, message: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(message.to_owned()) }
 }

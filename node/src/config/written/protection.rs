@@ -27,7 +27,7 @@ classify! {
     }
     WrittenDecisions decisions { protecting: clients tls; other: bind; }
     WrittenCluster cluster { other: bind advertise peers; }
-    WrittenOps ops { other: bind advertise; }
+    WrittenOps ops { other: bind advertise consumer_metrics_max; }
     WrittenConsole console { other: bind advertise; }
     WrittenBackup backup {
         protecting: encryption kms_key;

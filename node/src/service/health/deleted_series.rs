@@ -24,6 +24,8 @@ pub(super) fn follow(gateway: &GatewayHandle) {
             Name::new(name).is_ok_and(|name| view.registry.documents.contains_key(&(kind, name)))
         }
         SeriesOwner::TargetName => target_names.contains(name),
+        // The label of the shared series is no valid name.
+        SeriesOwner::Consumer => Name::new(name).ok().is_none_or(|name| view.registry.consumers.contains_key(&name)),
     };
     let shortened = faults::at_start().and_then(|faults| faults.deleted_metrics_ms);
     let shortened =

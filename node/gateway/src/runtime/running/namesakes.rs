@@ -36,5 +36,6 @@ impl RunningGateway {
         self.workers.iter().for_each(|worker| worker.seen.lock().forget(is_deleted));
         self.shared.habits.lock().forget(is_deleted);
         self.shared.rejections.lock().forget(is_deleted);
+        self.shared.consumer_meters.iter().for_each(|meters| meters.forget(names));
     }
 }

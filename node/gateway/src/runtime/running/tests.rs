@@ -182,6 +182,7 @@ fn options() -> GatewayOptions {
         introspector: Arc::new(Offline),
         secrets: Arc::new(Offline),
         habits_after: Duration::ZERO,
+        consumer_metrics_max: 0,
     }
 }
 
