@@ -168,6 +168,12 @@ fn the_guide_to_failed_requests_works_as_described() {
 
 #[test]
 #[ignore = "tools"]
+fn the_guide_to_unbilled_failures_works_as_described() {
+    type_tours(&Dev::start(), &[("billing.md", "## Unbilled failures")]);
+}
+
+#[test]
+#[ignore = "tools"]
 fn the_guide_to_mcp_works_as_described() {
     type_tours(&Dev::start(), &[("mcp.md", "## Example")]);
 }
