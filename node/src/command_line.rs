@@ -279,6 +279,10 @@ pub struct CheckArgs {
     /// Node settings file (TOML), or resource files (YAML or JSON) and folders of them, which are read as one.
     #[arg(required = true, value_name = "FILE|FOLDER")]
     pub files: Vec<PathBuf>,
+    /// Name the steps that the upgrade from the previous release needs, and exit with 1 if there is one. Takes resource
+    /// files and node settings together.
+    #[arg(long)]
+    pub upgrade: bool,
     /// Fill ${NAME} in the values of resource files. Repeat it for several variables.
     #[arg(long = "var", value_name = "NAME=VALUE")]
     pub variables: Vec<String>,

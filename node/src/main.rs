@@ -128,6 +128,13 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
         NodeCommand::Check(options) => {
             let variables = units::variables::FileVariables::from_options(&options.variable_files, &options.variables)
                 .map_err(anyhow::Error::msg)?;
+            if options.upgrade {
+                let checked = check::upgrade::check(&options.files, variables.as_ref(), clock);
+                let report = checked.map_err(anyhow::Error::msg)?;
+                print(&report.to_string())?;
+                print(&format!("{}\n", report.verdict().map_err(anyhow::Error::msg)?))?;
+                return Ok(());
+            }
             let checked = check::check_all(&options.files, variables.as_ref(), clock).map_err(anyhow::Error::msg)?;
             let names: Vec<String> = options.files.iter().map(|file| file.display().to_string()).collect();
             print(&format!("{}: {checked}\n", names.join(", ")))?;

@@ -6,6 +6,7 @@ mod clusters;
 mod interface;
 mod lenient;
 mod migration;
+mod notes;
 mod old_levels;
 mod rolling;
 

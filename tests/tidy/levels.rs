@@ -6,14 +6,9 @@ use machine::{FEATURE_LEVEL_MIN, Feature, feature::RELEASES};
 use regex::Regex;
 use std::{fs, path::Path};
 
-/// The files and folders that replay, restore or review the data of every release.
-const READERS: [&str; 5] = [
-    "raft/machine",
-    "node/resources/src/upgrade.rs",
-    "node/src/command/restore",
-    "node/src/command/restore.rs",
-    "tests/cluster/upgrade",
-];
+/// The files and folders that replay or restore the data of every release.
+const READERS: [&str; 4] =
+    ["raft/machine", "node/src/command/restore", "node/src/command/restore.rs", "tests/cluster/upgrade"];
 
 /// The gates of what also runs while a migration waits to be finalized.
 const MIGRATION_GATES: [(&str, Feature); 3] = [

@@ -171,3 +171,20 @@ fn explain_follows_the_authority_of_the_listener_that_the_port_selects() {
         assert_eq!(response.is_ok_and(|it| it.status == 200), told.contains("the route is open"), "{told}");
     }
 }
+
+#[test]
+fn explain_takes_no_certificate_for_a_listener_without_tls() {
+    let site = Site::new();
+    let ctl = site.cluster.ctl();
+    ctl.apply(&format!(
+        "listeners: {{ plain: {{ port: {} }} }}
+routes: {{ plain: {{ listeners: [plain], paths: [/], respond: {{ body: plain }}, authenticate: [none] }} }}",
+        site.port
+    ));
+    let url = format!("http://a.test:{}/", site.port);
+    let certificate = site.write("explained", &site.chains[0]);
+    let refused = ctl.run(["explain", "--certificate", certificate.to_str().unwrap(), "GET", url.as_str()]);
+    assert!(refused.stderr.contains("the listener plain has no TLS"), "{refused}");
+    let told = ctl.run(["explain", "GET", url.as_str()]).to_string();
+    assert!(told.contains("the route is open"), "{told}");
+}

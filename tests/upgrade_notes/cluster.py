@@ -1,5 +1,6 @@
 """Three real nodes, each on its own loopback address, and the commands of their operator."""
 
+import re
 from pathlib import Path
 
 from kit import nodes
@@ -13,7 +14,6 @@ SETTINGS = {
     "gateway.lag_max": "30s",
     "drain_delay": "0s",
     "gateway.workers": 1,
-    "gateway.trusted_proxies": ["127.0.0.0/8"],
 }
 
 
@@ -22,15 +22,8 @@ class Cluster(nodes.Cluster):
         self.old, self.new = Programs.of(old), Programs.of(new)
         super().__init__(self.old, seconds_max=SECONDS_MAX)
         self.is_finalized = False
-        self.fixtures = {}
         for number, address in enumerate(ADDRESSES, 1):
             self.add_node(f"n{number}", SETTINGS, address)
-
-    def shared[Fixture](self, kind: type[Fixture]) -> Fixture:
-        """The cluster's only `kind`, for cases that need the same settings of a node."""
-        if kind not in self.fixtures:
-            self.fixtures[kind] = kind(self)
-        return self.fixtures[kind]
 
     def start(self):
         self.start_nodes()
@@ -44,10 +37,19 @@ class Cluster(nodes.Cluster):
         node.start()
         wait_for("all nodes to be ready", lambda: all(other.is_ready() for other in self.nodes))
 
-    def check_export(self, check: bool) -> str:
-        """What the new `quorate check` says about an export."""
+    def check_export(self) -> tuple[int, set[tuple[str, str, str]]]:
+        """The exit code of the new `quorate check --upgrade` for an export, and each finding's kind, note and field."""
         file = self.write("export.yaml", self.ctl("export").stdout)
-        return self.run(self.new.quorate, "check", file, check=check).stderr
+        ran = self.run(self.new.quorate, "check", "--upgrade", file, check=False)
+        findings, open_note = set(), ""
+        for line in ran.stdout.splitlines():
+            if found := re.fullmatch(r"(error|warning): \S+ (\S+): .*?(?: \[([a-z-]+)\])?", line):
+                findings.add((found[1], found[3] or "", found[2]))
+            elif found := re.fullmatch(r"- .* \[([a-z-]+)\]", line):
+                open_note = found[1]
+            elif line.startswith("    "):
+                findings.add(("traffic", open_note, line.split()[-1]))
+        return ran.returncode, findings
 
     def problems(self, *codes: str) -> str:
         """The messages of the health problems with these codes."""

@@ -1,4 +1,4 @@
-"""The two upgrades. One takes the changelog's steps. The other omits them, to prove that each case needs its step."""
+"""The two upgrades. One takes the notes' steps. The other omits them, to prove that each case needs its step."""
 
 import re
 import traceback
@@ -23,7 +23,7 @@ class Journey:
         self.cases: list[Case] = []
 
     def run(self):
-        for name in ["the cluster", *(kind.name for kind in self.kinds)]:
+        for name in ["the cluster", *(kind.note for kind in self.kinds)]:
             self.results.add(f"{name} {self.title}")
         with self.cluster:
             try:
@@ -32,17 +32,16 @@ class Journey:
             except Exception:  # noqa: BLE001
                 self.results.fail(f"the cluster {self.title}", traceback.format_exc(), self.stage)
                 for kind in self.kinds:
-                    self.results.fail(f"{kind.name} {self.title}", "the upgrade ended early")
+                    self.results.fail(f"{kind.note} {self.title}", "the upgrade ended early")
 
     def travel(self):
         raise NotImplementedError
 
     def install(self):
-        self.enter("a cluster of 0.14.0")
+        self.enter("a cluster of the previous release")
         self.cases = [kind(self.cluster) for kind in self.kinds]
         self.cluster.start()
         self.cluster.ctl("secrets", "set", "signing", stdin=SIGNING_SECRET)
-        self.cluster.apply({"upstreams": {case.name: {"targets": [case.server]} for case in self.cases}})
         self.each(lambda case: case.install())
 
     def enter(self, stage: str):
@@ -50,7 +49,7 @@ class Journey:
         self.results.progress(f"{self.title}: {stage}")
 
     def fail(self, case: Case, problem: str, node: Node | None = None):
-        self.results.fail(f"{case.name} {self.title}", problem, f"[{self.stage}{f', on {node.name}' if node else ''}]")
+        self.results.fail(f"{case.note} {self.title}", problem, f"[{self.stage}{f', on {node.name}' if node else ''}]")
 
     def each(self, action, cases=None, at_once=1):
         """An error fails only its own case."""
@@ -73,11 +72,14 @@ class Journey:
 
     def must_pass(self, case: Case, request, node: Node):
         try:
-            request(node)
+            if request:
+                request(node)
         except Rejected as rejection:
             self.fail(case, f"the {request.__name__} request is rejected: {rejection}", node)
 
     def must_be_rejected(self, case: Case, request, node: Node):
+        if not request:
+            return
         try:
             request(node)
         except Rejected:
@@ -86,13 +88,9 @@ class Journey:
 
     def must_name(self, cases: list[Case], command: str, output: str):
         for case in cases:
-            for field in map(case.fill, case.named):
-                if not mentions(output, field):
-                    self.fail(case, f"{command} does not name {field}")
-
-
-def mentions(output: str, field: str) -> bool:
-    return bool(re.search(rf"\b{re.escape(field)}(?![\w-])", output))
+            for finding in case.findings():
+                if not re.search(rf"\b{re.escape(finding.field)}(?![\w-])", output):
+                    self.fail(case, f"{command} does not name {finding.field}")
 
 
 class WithSteps(Journey):
@@ -100,62 +98,63 @@ class WithSteps(Journey):
 
     def travel(self):
         self.each(self.relies_on_old_default, at_once=CASES_AT_ONCE)
-        self.must_name(self.cases, "`quorate check`", self.cluster.check_export(check=False))
+        self.check()
 
         self.enter("the steps before the upgrade")
-        self.each(lambda case: case.before_upgrade())
+        self.each(lambda case: case.step(), [case for case in self.cases if not case.needs_new_release])
+        self.check()
         self.verify()
-        self.roll("upgrade", self.cluster.new, lambda case, node: case.at_restart(node))
+        self.roll("upgrade", self.cluster.new)
         # What the new release stores must be readable after the rollback.
         self.enter("a pipeline applies its files again")
         self.each(lambda case: case.apply())
-        self.roll("rollback", self.cluster.old, lambda case, node: case.at_rollback(node))
-        self.roll("second upgrade", self.cluster.new, lambda case, node: case.at_restart(node))
+        self.roll("rollback", self.cluster.old)
+        self.roll("second upgrade", self.cluster.new)
 
         self.enter("the steps before finalizing")
-        self.each(lambda case: case.before_finalize())
+        self.each(lambda case: case.step(), [case for case in self.cases if case.needs_new_release])
+        self.check()
         self.verify()
 
-        # Clients do not wait for the operator's next command.
-        self.enter("finalized, before the last steps")
+        self.enter("finalized")
         self.cluster.ctl("cluster", "finalize-upgrade", "--yes")
         self.cluster.is_finalized = True
-        self.verify()
-
-        self.enter("the last steps")
-        self.each(lambda case: case.after_finalize())
+        self.check()
         self.verify()
         if problems := self.cluster.problems("protection_ineffective", "header_dropped", "states_differ"):
             raise Failed(f"health still reports: {problems}")
-        self.cluster.check_export(check=True)
 
     def relies_on_old_default(self, case: Case):
         for node in case.nodes:
             self.must_pass(case, case.wanted, node)
-            if case.unwanted:
-                self.must_pass(case, case.unwanted, node)
-            if case.guarded:
-                self.must_be_rejected(case, case.guarded, node)
+            self.must_pass(case, case.unwanted, node)
+            self.must_be_rejected(case, case.guarded, node)
 
-    def roll(self, name: str, programs, step):
+    def check(self):
+        """`quorate check --upgrade` must have exactly the findings of the cases, and fail while one needs a step."""
+        code, found = self.cluster.check_export()
+        expected = set().union(*(case.findings() for case in self.cases))
+        needs_step = any(finding.kind != "traffic" for finding in expected)
+        if found != expected or code != int(needs_step):
+            problem = f"`quorate check` exits with {code}, misses {expected - found} and adds {found - expected}"
+            self.results.fail(f"the cluster {self.title}", problem, f"[{self.stage}]")
+
+    def roll(self, name: str, programs):
         for node in self.cluster.nodes:
             self.enter(f"{name} of {node.name}")
-            self.each(lambda case, node=node: step(case, node))
             self.cluster.restart(node, programs)
             self.verify()
 
     def verify(self):
-        is_mixed = len({node.programs for node in self.cluster.nodes}) > 1
-        self.each(self.verify_case, [case for case in self.cases if not (case.is_slow and is_mixed)], CASES_AT_ONCE)
+        self.each(self.verify_case, at_once=CASES_AT_ONCE)
 
     def verify_case(self, case: Case):
         for node in case.nodes:
             self.must_pass(case, case.wanted, node)
+            self.must_be_rejected(case, case.guarded, node)
             is_strict = self.cluster.is_finalized if case.stops is Stops.LEVEL else node.programs == self.cluster.new
-            if case.unwanted and is_strict:
+            if case.has_stepped and is_strict:
                 self.must_be_rejected(case, case.unwanted, node)
-            if case.guarded:
-                self.must_be_rejected(case, case.guarded, node)
 
 
 class WithoutSteps(Journey):
@@ -165,39 +164,24 @@ class WithoutSteps(Journey):
 
     def travel(self):
         self.enter("upgrade")
-        for case in self.stopping(Stops.START):
-            self.must_not_start(case)
-            case.before_upgrade()
         for node in self.cluster.nodes:
             self.cluster.restart(node, self.cluster.new)
         self.each(self.must_suffer, self.stopping(Stops.TRAFFIC), CASES_AT_ONCE)
-        self.each(self.must_not_suffer, self.stopping(Stops.LEVEL), CASES_AT_ONCE)
+        self.each(self.must_not_suffer, self.stopping(Stops.LEVEL, Stops.PIPELINE), CASES_AT_ONCE)
         self.must_name(self.stopping(Stops.PIPELINE), "health", self.cluster.problems("protection_ineffective"))
 
         if self.stopping(Stops.PIPELINE):
             refusal = self.cluster.ctl("cluster", "finalize-upgrade", "--yes", check=False)
             assert refusal.returncode == 1, f"`finalize-upgrade` does not refuse: {refusal.stderr}"
 
-        self.enter("late steps on 0.15.0")
-        repaired = self.stopping(Stops.TRAFFIC, Stops.PIPELINE)
-        self.each(lambda case: case.before_upgrade(), repaired)
-        self.each(lambda case: case.before_finalize(), repaired)
+        self.enter("late steps")
+        self.each(lambda case: case.step(), self.stopping(Stops.TRAFFIC, Stops.PIPELINE))
 
         self.enter("finalized")
         warnings = self.cluster.ctl("cluster", "finalize-upgrade", "--yes").stderr
         self.cluster.is_finalized = True
         self.must_name(self.stopping(Stops.LEVEL), "`finalize-upgrade`", warnings)
         self.each(self.must_suffer, self.stopping(Stops.LEVEL), CASES_AT_ONCE)
-
-    def must_not_start(self, case: Case):
-        node = case.nodes[0]
-        try:
-            self.cluster.restart(node, self.cluster.new)
-        except Failed as failure:
-            if case.refusal not in str(failure):
-                raise
-        else:
-            self.fail(case, "the node starts", node)
 
     def must_suffer(self, case: Case):
         for node in case.nodes:

@@ -1,25 +1,23 @@
 #!/usr/bin/env python3
-"""Upgrades a cluster that relies on every default that 0.15.0 changed, by the steps of the changelog. All on loopback.
+"""Upgrades a cluster that relies on every default that this release changed, by the notes' steps. All on loopback.
 
     tests/upgrade_notes/run.py [PART_OF_A_NAME...]
 
-A name is that of a case, such as `stored_guard`. QUORATE_BIN_DIR has the new programs, and QUORATE_OLD_PROGRAMS those
-of 0.14.0, by default where tests/harness/releases.rs builds them. It needs openssl and Debian's modsecurity-crs.
+A name is that of an upgrade note, such as `two-consumers`. QUORATE_BIN_DIR has the new programs, and
+QUORATE_OLD_PROGRAMS those of 0.15.0, by default where tests/harness/releases.rs builds them.
 """
 
 import os
-import resource
 import sys
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
-import notes
 from cases import CASES
 from journeys import WithoutSteps, WithSteps
 from results import Results
 
-OLD_COMMIT = "1eb7e79"
+OLD_COMMIT = "1f141e5"
 
 
 def programs() -> tuple[Path, Path]:
@@ -35,16 +33,11 @@ def programs() -> tuple[Path, Path]:
 
 
 def main(parts: list[str]) -> int:
-    chosen = [case for case in CASES if not parts or any(part in case.name for part in parts)]
+    chosen = [case for case in CASES if not parts or any(part in case.note for part in parts)]
     if not chosen:
-        sys.exit("no such case. The cases are: " + ", ".join(case.name for case in CASES))
+        sys.exit("no such case. The cases are: " + ", ".join(case.note for case in CASES))
     old, new = programs()
-    # One case holds more than 2,000 sockets.
-    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-
     results = Results()
-    notes.check(CASES, results)
     for journey in (WithSteps, WithoutSteps):
         journey(chosen, old, new, results).run()
     return results.finish()

@@ -116,8 +116,6 @@ class Handler(http.server.BaseHTTPRequestHandler):
 class Server(http.server.ThreadingHTTPServer):
     """Responds with `respond(request)`, until the test's process ends."""
 
-    request_queue_size = 2048
-
     def __init__(self, respond):
         super().__init__(("127.0.0.1", 0), Handler)
         self.respond, self.url = respond, f"http://127.0.0.1:{self.server_port}"

@@ -354,32 +354,3 @@ fn only_a_stored_upstream_may_refer_to_the_credential_of_the_collector() {
     let document = Document { bytes: upstream.as_bytes().to_vec().into(), revision: 1 };
     assert!(resources::resource_set::stored(Kind::Upstream, &machine::Name::new("a").unwrap(), &document).is_ok());
 }
-
-#[test]
-fn an_export_names_the_resources_whose_content_rules_are_stricter() {
-    let text = "apis:
-  form: { openapi: 3.1.0, paths: { /a: { post: { requestBody: { content: { '*/*': { schema: {} } } } } } } }
-  json: { openapi: 3.1.0, paths: { /a: { get: { responses: { default: { content: { '*/*': { schema: {} } } } } } } } }
-routes:
-  base: { paths: [/a], upstream: a, mcp: {}, mask: [{ find: [card] }] }
-  chat: { paths: [/b], upstream: a, limits: [l], cost: { preset: openai } }
-  fields: { paths: [/c], upstream: a, mask: [{ fields: [a] }] }
-  page: { paths: [/f], upstream: a, cors: { origins: ['https://a.example'] } }
-  found: { paths: [/d], upstream: a, mask: [{ find: [card] }] }
-  wall: { paths: [/e], upstream: a, firewall: {} }";
-    let mut named =
-        Vec::from_iter(resources::parse("f", text).unwrap().stricter_resources().into_iter().map(|it| it.field));
-    named.sort();
-    named.dedup();
-    assert_eq!(
-        named,
-        [
-            "apis.form",
-            "routes.base.mask",
-            "routes.chat.cost",
-            "routes.fields.mask",
-            "routes.page.cors",
-            "routes.wall.firewall"
-        ]
-    );
-}

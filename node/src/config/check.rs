@@ -1,9 +1,12 @@
 //! `quorate check`: validates a file, or several resource files as one, without a cluster. The kind of file is detected from its name or content.
 //! Checks that need a running cluster, such as whether a referenced name exists there, are skipped.
 
+pub mod upgrade;
+
 use super::{ConfigError, parse, position, read, settle, unserved_addresses};
 use crate::{attached, certificate_files::CertificateStore, key_file};
 use clock::SystemClock;
+use resources::{Diagnostic, ResourceFile, upgrade::PREVIOUS_VERSION};
 use std::{
     fmt,
     path::{Path, PathBuf},
@@ -74,17 +77,27 @@ pub fn check_all(
     if let ([file], None) = (paths.as_slice(), variables) {
         return check(file, clock);
     }
+    let files = read_all(&paths)?;
+    if let Some((path, _)) = files.iter().find(|(path, text)| is_settings(path, text)) {
+        let message = "node settings are checked alone, and without --var and --var-file";
+        return Err(FileErrors(vec![format!("{}: {message}", path.display())]));
+    }
+    check_resources(&files, variables)
+}
+
+fn read_all(paths: &[PathBuf]) -> Result<Vec<(&Path, String)>, FileErrors> {
     let (mut files, mut bytes_left) = (Vec::new(), resources::TEXT_BYTES_MAX);
-    for path in &paths {
+    for path in paths {
         let text = read(path, bytes_left as u64).map_err(one)?;
-        if !text.trim().is_empty() && is_toml(path, &text) {
-            let message = "node settings are checked alone, and without --var and --var-file";
-            return Err(FileErrors(vec![format!("{}: {message}", path.display())]));
-        }
         bytes_left = bytes_left.saturating_sub(text.len());
         files.push((path.as_path(), text));
     }
-    check_resources(&files, variables)
+    Ok(files)
+}
+
+/// Beside other files, an empty one counts as a resource file.
+fn is_settings(file: &Path, text: &str) -> bool {
+    !text.trim().is_empty() && is_toml(file, text)
 }
 
 /// Decides by the file extension if it is known, otherwise by whether the text parses as TOML. A resource file never
@@ -137,29 +150,33 @@ fn firewall_summary(folder: &Path, rules: &firewall::FirewallRules) -> String {
 }
 
 fn check_resources(files: &[(&Path, String)], variables: Option<&FileVariables>) -> Result<Checked, FileErrors> {
+    let resources = parse_resources(files, variables)?;
+    let errors = resources.offline_errors();
+    if !errors.is_empty() {
+        return Err(FileErrors(lines(&errors)));
+    }
+    let mistakes = [resources.unpermitted_routes(), resources.guard_warnings(), resources.unfilled.clone()];
+    let mut warnings = lines(&mistakes.concat());
+    // The previous release's manual checks an export for an upgrade without the option.
+    let is_export = files.iter().any(|(_, text)| units::export::revision(text).is_some());
+    if is_export || !resources.upgrade_warnings().is_empty() {
+        warnings.push(format!("if you upgrade from {PREVIOUS_VERSION}, run `quorate check --upgrade` for the steps"));
+    }
+    Ok(Checked::Resources { files: files.len(), count: resources.len(), warnings })
+}
+
+fn parse_resources(files: &[(&Path, String)], variables: Option<&FileVariables>) -> Result<ResourceFile, FileErrors> {
     let names: Vec<String> = files.iter().map(|(path, _)| path.display().to_string()).collect();
     let texts = names.iter().zip(files).map(|(name, (_, text))| (name.as_str(), text.as_str()));
     let attached = |name: &str, path: &str| {
         let file = names.iter().zip(files).find(|(known, _)| *known == name);
         attached::read(file.map_or(Path::new(name), |(_, (file, _))| *file), path)
     };
-    let line = |place: &resources::Diagnostic| place.to_string();
-    let errors = |places: Vec<_>| FileErrors(places.iter().map(line).collect());
-    let resources = resources::ResourceFile::parse_with(texts, attached, variables).map_err(errors)?;
-    let is_export = files.iter().any(|(_, text)| units::export::revision(text).is_some());
-    let places = resources.offline_errors();
-    // A cluster runs an export despite its errors, so its warnings matter beside them.
-    if !places.is_empty() && !is_export {
-        return Err(errors(places));
-    }
-    let stricter = if is_export { resources.stricter_resources() } else { Vec::new() };
-    let warnings = [resources.unpermitted_routes(), resources.guard_warnings(), resources.unfilled.clone(), stricter];
-    let warnings = warnings.iter().flatten().map(line);
-    if !places.is_empty() {
-        let notes = warnings.map(|warning| format!("warning: {warning}"));
-        return Err(FileErrors(places.iter().map(line).chain(notes).collect()));
-    }
-    Ok(Checked::Resources { files: files.len(), count: resources.len(), warnings: warnings.collect() })
+    ResourceFile::parse_with(texts, attached, variables).map_err(|errors| FileErrors(lines(&errors)))
+}
+
+fn lines(places: &[Diagnostic]) -> Vec<String> {
+    places.iter().map(ToString::to_string).collect()
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "fits map_err")]

@@ -63,19 +63,17 @@ fn write_the_lenient_backup() {
 
 #[test]
 #[ignore = "tools"]
-fn check_names_what_an_upgrade_changes_in_an_export() {
+fn check_names_the_errors_in_the_export_of_an_older_release() {
     let Some(archive) = Archive::unpack(&backup()) else { return };
     let file = archive.path("export.yaml");
-    let by_dropped_header = "limits:\n  visitors: { rate: 5/s, per: 'header:X-Real-IP', max_subjects: 100 }\n";
-    fs::write(&file, [text(&archive.facts, "export"), by_dropped_header].concat()).unwrap();
-    let ran = quorate(&["check", file.to_str().unwrap()]);
+    fs::write(&file, text(&archive.facts, "export")).unwrap();
+    let ran = quorate(&["check", "--upgrade", file.to_str().unwrap()]);
     assert_eq!(ran.code, 1, "{ran}");
-    let stricter = ["routes.live", "issuers.corp.consumer", "consumers.exchange.certificates", "limits.visitors"];
-    for field in STEPS.map(|step| step.0).into_iter().chain(stricter) {
-        assert!(ran.stderr.contains(field), "{field}: {ran}");
+    let errors = Vec::from_iter(ran.stdout.lines().filter(|line| line.starts_with("error: "))).join("\n");
+    for (field, ..) in STEPS {
+        assert!(errors.contains(field), "{field}: {ran}");
     }
-    assert!(ran.stderr.contains("from 0.15.0, a token with `email_verified: false`"), "{ran}");
-    assert!(!ran.stderr.contains("routes.site"), "{ran}");
+    assert!(!ran.stdout.contains("routes.site"), "{ran}");
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn a_mask_of_bodies_gets_a_warning_if_the_route_can_carry_grpc() {
 }
 
 #[test]
-fn the_listed_bound_routes_are_those_that_evaluate_policies() {
+fn a_route_that_needs_no_permit_evaluates_policies_only_if_one_binds_it() {
     let blocked = "forbid(principal, action, resource) when { context.client.isInRange(ip(\"192.0.2.0/24\")) }";
     let of_role = "forbid(principal in Role::\"a\", action, resource)";
     for (statement, options, is_bound) in [
@@ -157,8 +157,7 @@ fn the_listed_bound_routes_are_those_that_evaluate_policies() {
         let plan = crate::plan(&empty, &crate::parse("f", &text).unwrap(), false).unwrap();
         let registry = empty.preview(&plan.changes, machine::Tick(0)).unwrap();
         let compiled = crate::compile::Compiled::new(&registry, &crate::compile::Compiled::default());
-        let is_listed = !super::ResourceSet::of(&registry).bound_routes(|_, _| None).is_empty();
-        assert_eq!([is_listed, compiled.routes[0].policies.is_some()], [is_bound; 2], "{statement} with {options}");
+        assert_eq!(compiled.routes[0].policies.is_some(), is_bound, "{statement} with {options}");
     }
 }
 

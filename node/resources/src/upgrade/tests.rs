@@ -1,0 +1,144 @@
+//! Holds the changelog and the cases to the table, and tests the resources nearest to those that a check names.
+
+use super::{COMMAND_NOTES, NoteCase, NoteCheck, PREVIOUS_VERSION, REQUEST_NOTES, UpgradeNote};
+use machine::feature::RELEASES;
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+const HEADING: &str = "\n### Upgrade notes\n\n";
+const OF_REQUESTS: &str = "**These can change what a request gets.** Before you install the release, run its \
+    [`quorate check --upgrade`](docs/upgrade.md#check-your-resources), which names your resources and the notes that they need. \
+    After the upgrade, `quoratectl cluster finalize-upgrade` enables the new [feature level](docs/upgrade.md#feature-levels).";
+const OF_COMMANDS: &str =
+    "**These concern commands, scripts and Kubernetes objects.** `quorate check` cannot see them.";
+
+fn in_repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+fn names_of<'n>(notes: impl Iterator<Item = &'n UpgradeNote>) -> BTreeSet<String> {
+    notes.map(|note| note.name.to_owned()).collect()
+}
+
+/// The name without its extension, and the text, of each file in a folder of the release step.
+fn files_of_cases(folder: &str) -> Vec<(String, String)> {
+    let entries = fs::read_dir(in_repository("tests/upgrade_notes").join(folder)).unwrap();
+    let files = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
+    files.map(|path| (path.file_stem().unwrap().display().to_string(), fs::read_to_string(&path).unwrap())).collect()
+}
+
+#[test]
+fn the_changelog_has_the_notes_of_the_table() {
+    let [.., previous, _] = RELEASES;
+    assert_eq!(PREVIOUS_VERSION, previous.version, "a new version replaces the rows of the table");
+    let list = |notes: &[UpgradeNote]| {
+        Vec::from_iter(notes.iter().map(|note| format!("- `{}`: {}", note.name, note.text))).join("\n")
+    };
+    let requests = list(REQUEST_NOTES);
+    let commands = list(COMMAND_NOTES);
+    let path = in_repository("CHANGELOG.md");
+    let committed = fs::read_to_string(&path).unwrap();
+    let (before, rest) = committed.split_once(HEADING).unwrap();
+    let (_, after) = rest.split_once("\n\n#").unwrap();
+    let expected = format!("{before}{HEADING}{OF_REQUESTS}\n\n{requests}\n\n{OF_COMMANDS}\n\n{commands}\n\n#{after}");
+    if std::env::var_os("UPDATE_EXPECTED").is_some() {
+        fs::write(&path, expected).unwrap();
+    } else {
+        assert!(committed == expected, "write upgrade notes in upgrade/notes.rs, then set UPDATE_EXPECTED=1");
+    }
+}
+
+#[test]
+fn every_note_has_its_case() {
+    let notes = || REQUEST_NOTES.iter().chain(COMMAND_NOTES);
+    assert_eq!(names_of(notes()).len(), notes().count(), "a name is used twice");
+    for note in notes() {
+        if let NoteCase::Test(file, test) = note.case {
+            let code = fs::read_to_string(in_repository(file)).expect(file);
+            assert!(code.contains(&format!("fn {test}(")), "{}: {file} has no test {test}", note.name);
+        }
+    }
+
+    let code: String = files_of_cases("cases").into_iter().map(|(_, text)| text).collect();
+    let with_requests = code.lines().filter_map(|line| line.strip_prefix("    note = \"")?.strip_suffix('"'));
+    let rolling = names_of(notes().filter(|note| note.case == NoteCase::Rolling));
+    assert_eq!(BTreeSet::from_iter(with_requests.map(str::to_owned)), rolling);
+
+    let resources = files_of_cases("resources");
+    let names_fields = |note: &&UpgradeNote| note.checks.iter().any(|check| !matches!(check, NoteCheck::Question(_)));
+    let checked = names_of(REQUEST_NOTES.iter().filter(names_fields));
+    assert_eq!(BTreeSet::from_iter(resources.iter().map(|(name, _)| name.clone())), &rolling | &checked);
+    for (name, text) in resources {
+        let has_finding =
+            ["error", "warning", "traffic"].iter().any(|kind| text.contains(&format!("# {kind} [$name]")));
+        assert_eq!(has_finding, checked.contains(&name), "the findings of {name}.diff");
+    }
+    assert!(COMMAND_NOTES.iter().all(|note| note.checks.is_empty()), "only the checks of REQUEST_NOTES run");
+}
+
+/// The fields that the warnings and the open notes name.
+fn named(text: &str) -> Vec<String> {
+    let file = crate::parse("f", text).expect(text);
+    let open = file.open_notes().into_iter().flat_map(|note| note.places);
+    file.upgrade_warnings().into_iter().chain(open).map(|place| place.field).collect()
+}
+
+#[test]
+fn a_route_that_no_note_changes_is_not_named() {
+    let around = "upstreams: { u: { targets: [http://a], forward_token: true } }
+issuers: { i: { issuer: 'https://i.test', audiences: [a] } }";
+    for fields in [
+        "authenticate: { all: [api_key, 'token:i'] }",
+        "authenticate: [basic, 'token:i']",
+        "authenticate: [api_key, anonymous]",
+        "authenticate: [none], headers: { response: { set: { Cache-Control: max-age=60 } } }",
+        "headers: { response: { set: { Cache-Control: 'max-age=60, Private' } } }",
+        "headers: { always: { set: { Cache-Control: no-store } } }",
+        "headers: { response: { set: { Cache-Control: public, CDN-Cache-Control: max-age=60 } } }",
+        "cache: { shared: true }",
+        "cache: { vary: [Baggage] }",
+        "cache: { ttl: 1s }, headers: { request: { remove: [Baggage] } }",
+        "validate: { body: order, mode: report }",
+        "mask: [{ fields: [card] }]",
+        "limits: [l], cost: { preset: openai }",
+        "limits: [l], cost: { reserve: bytes/4 }",
+        "response_timeout: 5s",
+    ] {
+        let text = format!("{around}\nroutes: {{ r: {{ paths: [/a], upstream: u, {fields} }} }}");
+        assert_eq!(named(&text), [""; 0], "{fields}");
+    }
+}
+
+#[test]
+fn a_group_is_named_only_for_what_it_does_not_have_itself() {
+    let guards = "limits: [l], headers: { request: { set: { X-Tenant: a } } }";
+    let server = |own: &str| {
+        named(&format!(
+            "routes:
+  base: {{ paths: [/mcp], upstream: u, mcp: {{}}, mask: [{{ fields: [card] }}], {guards} }}
+  group: {{ paths: [/mcp], upstream: u, mcp: {{ tools: [t] }}, {own} }}"
+        ))
+    };
+    assert_eq!(server(""), ["routes.group.headers", "routes.group.limits"]);
+    assert_eq!(server(guards), [""; 0]);
+}
+
+#[test]
+fn an_organisation_is_named_only_if_its_terms_change() {
+    let limit = "{ quota: 1/month, per: 'attribute:org', window_start: day, plans: { pro: { quota: 9/month } } }";
+    let cases: [(&str, &[&str]); 7] = [
+        ("a: { org: x }, b: { org: x, plan: pro }", &["consumers.a.plan"]),
+        ("a: { org: x, plan: pro }, b: { org: x }, c: { org: x, day: 15 }", &["consumers.a.day"]),
+        ("a: { org: x, plan: pro, day: 15 }, b: { org: x }", &[]),
+        ("a: { org: x }, b: { org: x, plan: unlisted, day: 1 }, c: { org: x, plan: pro }", &[]),
+        ("a: { org: x, plan: free }, b: { org: x, plan: pro }", &[]),
+        ("a: { org: x }, b: { org: y, plan: pro }", &[]),
+        ("a: {}, b: { plan: pro }", &[]),
+    ];
+    for (consumers, fields) in cases {
+        assert_eq!(named(&format!("limits: {{ l: {limit} }}\nconsumers: {{ {consumers} }}")), fields, "{consumers}");
+    }
+}
