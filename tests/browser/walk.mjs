@@ -48,16 +48,17 @@ async function checkWidths(where) {
 async function checkLists(where) {
   const address = page.url();
   const unpaged = await page.locator("table").evaluateAll((tables, most) => tables.filter((it) => it.tBodies[0].rows.length >= most && !it.closest(".paged")).length, PAGE_ROWS);
-  if (unpaged > 0) wrong.push(`${where}: a long list has no pages`);
+  // The effect of a change is reviewed as a whole.
+  if (unpaged > 0 && !/\/(change|history\/)/.test(address)) wrong.push(`${where}: a long list has no pages`);
   const ids = await page.locator(".paged:has(table)", { hasText: "Next page" }).evaluateAll((lists) => lists.map((list) => list.id));
   for (const id of ids) {
     if ((await page.locator("main form[method=get] input:not([type=hidden])").count()) === 0) wrong.push(`${where}: no search`);
     const list = page.locator(`#${id}`);
-    const heads = () => list.locator("tbody th").allInnerTexts();
-    const first = await heads();
+    const rows = () => list.locator("tbody tr").allInnerTexts();
+    const first = await rows();
     await resize(PHONE);
     assert.equal(await leave(() => list.getByRole("link", { name: "Next page" }).click()), 200, where);
-    assert.notDeepEqual(await heads(), first, where);
+    assert.notDeepEqual(await rows(), first, where);
     await page.waitForFunction((id) => Math.abs(document.getElementById(id).getBoundingClientRect().top) < innerHeight, id);
     await resize(DESKTOP);
     await page.goto(address);
