@@ -143,7 +143,7 @@ fn used_up(limit: &RejectingLimit, rule: Rule) -> (String, String, String) {
     if limit.overflow {
         return (cause, format!("{wait} raise max_subjects."), String::new());
     }
-    let command = format!("quoratectl limits {verb} {} {} {amount}", quoted(name), subject_options(&limit.subject));
+    let command = format!("quoratectl limits {verb} {}{} {amount}", quoted(name), subject_options(&limit.subject));
     (cause, format!("{wait} {other}."), command)
 }
 
@@ -156,7 +156,7 @@ fn no_place(limit: &RejectingLimit, rule: Rule) -> (String, String, String) {
         return (cause, format!("{wait}, or raise max_subjects."), String::new());
     }
     let command =
-        format!("quoratectl limits override {} {} --in-flight N", quoted(name), subject_options(&limit.subject));
+        format!("quoratectl limits override {}{} --in-flight N", quoted(name), subject_options(&limit.subject));
     (cause, format!("{wait}, or give the subject more places."), command)
 }
 
@@ -169,9 +169,9 @@ fn for_subject(limit: &RejectingLimit) -> String {
     }
 }
 
-/// The `--subject` options that name these parts.
+/// The `--subject` options that name these parts, after a space. Empty if there are no parts.
 fn subject_options(parts: &[String]) -> String {
-    WrittenSubject { parts: parts.to_vec() }.options()
+    if parts.is_empty() { String::new() } else { format!(" {}", WrittenSubject { parts: parts.to_vec() }.options()) }
 }
 
 /// A time in RFC 3339, rounded up to the second.
