@@ -19,7 +19,7 @@ issuers: { corp: { issuer: 'https://id.test', audiences: [api] } }
 limits:
   plan: { quota: 3/month, per: consumer }
   calls: { quota: 9000/month, per: consumer }
-  flood: { rate: 100/s, per: ip }
+  flood: { rate: 100/s, per: ip, max_subjects: 100 }
   slow: { rate: 1/s, per: consumer }
   places: { in_flight: 2, per: consumer }
   tenant: { quota: 2/day, per: 'header:X-Tenant', max_subjects: 100 }
@@ -105,7 +105,7 @@ fn a_group_follows_a_change_of_its_base_route_or_of_a_limit() {
     let mut compiled = Compiled::new(&registry, &Compiled::default());
     for (change, limits) in [
         ("routes: { base: { ON, mcp: {}, limits: [flood] } }", 1),
-        ("limits: { flood: { quota: 5/day, per: ip } }", 2),
+        ("limits: { flood: { quota: 5/day, per: ip, max_subjects: 100 } }", 2),
         ("routes: { base: { ON, mcp: {} } }", 1),
     ] {
         registry = applied(&registry, change);
