@@ -95,6 +95,8 @@ pub struct Explanation {
     pub upstream: Option<Name>,
     /// The settings that give up a guarantee for the request during an outage.
     pub opt_outs: Vec<String>,
+    /// Whether the route is served by a node that has lost its lease.
+    pub serves_isolated: bool,
     /// The routes that were tried first, each with a condition that the request fails.
     pub skipped_routes: Vec<String>,
     /// The request's headers in which some route takes a credential.
@@ -336,6 +338,7 @@ fn permitted(
         policies: access.policy.as_ref().map(|policy| policy.policies.clone()).unwrap_or_default(),
         limits,
         opt_outs: counted::opt_outs(access.route, access.identity.as_ref()),
+        serves_isolated: access.route.serves_isolated,
         skipped_routes: Vec::new(),
         credential_headers: BTreeSet::new(),
         upstream: access.route.upstream.as_ref().ok().and_then(Option::as_ref).map(|upstream| upstream.name.clone()),

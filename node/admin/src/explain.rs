@@ -157,6 +157,8 @@ pub(super) fn explain_reply(explained: Explanation) -> ExplainReply {
         upstream: explained.upstream.map(|name| name.to_string()).unwrap_or_default(),
         opt_outs: explained.opt_outs,
         skipped_routes: explained.skipped_routes,
+        passing: String::new(),
+        rejecting_limit: String::new(),
     }
 }
 

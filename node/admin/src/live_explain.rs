@@ -13,6 +13,10 @@ impl Admin {
             explained.limits.iter().map(|limit| self.remaining(limit.bucket.as_ref(), limit.token_capacity));
         let remaining = join_all(remaining).await;
         let kinds = Vec::from_iter(explained.limits.iter().map(|limit| (limit.is_in_flight, limit.delayable)));
+        let is_unchecked = (explained.limits.iter().zip(&remaining))
+            .any(|(limit, left)| limit.is_finite_quota && limit.mode == "enforce" && left.is_none());
+        let serves_all = self.raft().allowances().outage().serves_all(&self.raft().lease());
+        let serves_isolated = serves_all || explained.serves_isolated;
         let mut reply = explain_reply(explained);
         for ((limit, remaining), (is_in_flight, delayable)) in reply.limits.iter_mut().zip(remaining).zip(kinds) {
             limit.remaining = remaining;
@@ -23,6 +27,7 @@ impl Admin {
                     continue;
                 }
                 reply.allowed = false;
+                reply.rejecting_limit.clone_from(&limit.limit);
                 Stage::Limit.name().clone_into(&mut reply.stage);
                 let lack = match is_in_flight {
                     true => format!("no free place for {} at the moment", limit.subject),
@@ -31,9 +36,17 @@ impl Admin {
                 reply.reason = format!("429 rate-limited: the limit {} ({}) has {lack}", limit.limit, limit.rule);
             }
         }
-        if self.raft().allowances().outage().serves_all(&self.raft().lease()) {
+        if serves_all {
             reply.opt_outs.push("serve-isolated (this node)".to_owned());
         }
+        let passing = match self.raft().local().authority_ms {
+            _ if !reply.allowed => "no",
+            0 if serves_isolated => "isolated",
+            0 => "cut_off",
+            _ if is_unchecked => "likely",
+            _ => "yes",
+        };
+        passing.clone_into(&mut reply.passing);
         reply
     }
 

@@ -35,6 +35,8 @@ pub struct AppliedLimit {
     pub delayable: u64,
     /// Whether the limit counts requests in flight. The request then takes one place.
     pub is_in_flight: bool,
+    /// Whether the limit is a quota that the caller can use up.
+    pub is_finite_quota: bool,
     /// `enforce`, or `shadow` (counts but never rejects).
     pub mode: &'static str,
     /// `cluster`, or `node` (each node counts separately).
@@ -92,6 +94,7 @@ pub(super) fn counted(
             cost: if is_in_flight { 1 } else { cost },
             delayable: delayable.map_or(0, |tokens| u64::try_from(tokens).unwrap_or(u64::MAX)),
             is_in_flight,
+            is_finite_quota: amount.rule.window().is_some() && !amount.is_unlimited(),
             mode: limit.mode.as_str(),
             scope: limit.scope.as_str(),
             bucket: bucket.filter(|_| limit.scope == Scope::Cluster),

@@ -126,7 +126,7 @@ async fn answer(visit: &Visit, url: &str) -> Result<(Html, Vec<String>), ApiFail
         _ => Html::default(),
     };
     let request = format!("{method} {}", credentials::without_secrets(url));
-    let shown = explained(&request, outcome(&reply, visit.here.authority_ms > 0), &reply, &next);
+    let shown = explained(&request, outcome(&reply), &reply, &next);
     Ok((shown, reply.credential_headers))
 }
 
@@ -145,28 +145,21 @@ async fn denied_caller_roles(visit: &Visit, reply: &ExplainReply) -> Html {
 
 /// Says until when the quota that rejects the request is used up, and links to the forms that add to it.
 async fn used_up(visit: &Visit, reply: &ExplainReply) -> Html {
-    let is_short = |used: &&LimitUse| used.mode != "shadow" && used.remaining.is_some_and(|left| left < used.cost);
-    let Some(used) = reply.limits.iter().find(is_short) else { return Html::default() };
+    let Some(used) = reply.limits.iter().find(|used| used.limit == reply.rejecting_limit) else {
+        return Html::default();
+    };
     let subject = LimitSubject::listed(&used.limit, &used.per, &used.scope, &used.subject);
     subject.usage(visit, ReadAt::Here).await.map(|usage| limits::shortage(visit, &subject, &usage)).unwrap_or_default()
 }
 
-/// The colour and the words of the result. It is green only if the node has its lease, and every quota was checked. A
-/// rate, whose rule names its burst, refills by itself, and places become free.
-fn outcome(reply: &ExplainReply, has_lease: bool) -> (&'static str, &'static str) {
-    let is_unchecked = |used: &LimitUse| {
-        let is_quota =
-            used.rule != limits::UNLIMITED && !used.rule.contains("burst") && !used.rule.ends_with(limits::IN_FLIGHT);
-        is_quota && used.mode != "shadow" && used.remaining.is_none()
-    };
-    match (reply.allowed, reply.limits.iter().any(is_unchecked)) {
-        (false, _) => ("bad", "is rejected"),
-        (true, _) if !has_lease && reply.opt_outs.iter().any(|setting| setting.contains("isolated")) => {
-            ("warn", "is allowed, for as long as this node may serve it without the cluster")
-        }
-        (true, _) if !has_lease => ("bad", "is allowed, but this node is cut off and responds with 503"),
-        (true, true) => ("warn", "is allowed, unless a quota that could not be checked is used up"),
-        (true, false) => ("good", "is allowed"),
+/// The colour and the words of the result. It is green only if the service says that the request passes.
+fn outcome(reply: &ExplainReply) -> (&'static str, &'static str) {
+    match reply.passing.as_str() {
+        "yes" => ("good", "is allowed"),
+        "likely" => ("warn", "is allowed, unless a quota that could not be checked is used up"),
+        "isolated" => ("warn", "is allowed, for as long as this node may serve it without the cluster"),
+        "cut_off" => ("bad", "is allowed, but this node is cut off and responds with 503"),
+        _ => ("bad", "is rejected"),
     }
 }
 
@@ -230,16 +223,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_result_is_green_only_if_every_quota_was_checked() {
-        let colour = |allowed, rule: &str, scope: &str, remaining| {
-            let used = LimitUse { rule: rule.to_owned(), scope: scope.to_owned(), remaining, ..LimitUse::default() };
-            outcome(&ExplainReply { allowed, limits: vec![used], ..ExplainReply::default() }, true).0
+    fn the_result_is_green_only_if_the_request_is_known_to_pass() {
+        let colour = |passing: &str| {
+            outcome(&ExplainReply { allowed: true, passing: passing.to_owned(), ..ExplainReply::default() }).0
         };
-        assert_eq!(colour(false, "5/day", "cluster", Some(0)), "bad");
-        assert_eq!(colour(true, "5/day", "cluster", Some(1)), "good");
-        assert_eq!(colour(true, "5/day", "cluster", None), "warn");
-        assert_eq!(colour(true, "5/day", "node", None), "warn");
-        assert_eq!(colour(true, "5/s, burst 5", "cluster", None), "good");
+        assert_eq!(["yes", "likely", "isolated", "cut_off", ""].map(colour), ["good", "warn", "warn", "bad", "bad"]);
     }
 
     #[test]
