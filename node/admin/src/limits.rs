@@ -5,6 +5,7 @@ mod of_consumer;
 mod of_team;
 pub(super) mod places;
 mod running_out;
+mod top;
 
 pub(super) use running_out::LowSubjectIndexes;
 
@@ -106,7 +107,10 @@ impl Limits for Admin {
         let state = self.raft().state();
         caller.check_limit(&state.registry, &name(&request.get_ref().name)?)?;
         let at = At { wall: now(&view, self.raft()), ..self.raft().time() };
-        let reading = tokio::task::spawn_blocking(move || report(&state, at, &request.into_inner()));
+        let reading = tokio::task::spawn_blocking(move || match request.into_inner() {
+            request if request.top > 0 => top::report(request, |page| report(&state, at, page)),
+            request => report(&state, at, &request),
+        });
         Ok(Response::new(reading.await.map_err(|error| Status::internal(error.to_string()))??))
     }
 
@@ -311,10 +315,15 @@ fn report(state: &State, at: At, request: &LimitReportRequest) -> Result<LimitRe
         credit_used: usage.extra.credit_used,
         open: None,
     });
+    let customer = request.customer.as_str();
+    let rows = rows.filter(|row| {
+        customer.is_empty() || row.consumer == customer || row.subject.split(',').any(|it| it == customer)
+    });
     let rows = rows.map(|row| SubjectUsage { open: open_period(&row).filter(|_| request.with_records), ..row });
     Ok(LimitReportReply {
         per: find(&state.registry, &name).map(|limit| limit.per_text()).unwrap_or_default(),
         rows: rows.collect(),
+        top: None,
         next_page_token: page.next.map(|last| format!("{}.{}", began.0, hex::encode(last))).unwrap_or_default(),
         warnings: after.is_none().then(|| dropped_warning(state, window, wanted)).flatten().into_iter().collect(),
     })

@@ -11,8 +11,7 @@ use crate::{
 };
 use http::StatusCode;
 use jiff::Timestamp;
-use proto::admin::{LimitReportReply, LimitReportRequest, UsageRecordInfo};
-use std::{cmp::Reverse, collections::BTreeMap};
+use proto::admin::{CallerUse, LimitReportReply, LimitReportRequest, UsageRecordInfo};
 use units::text::csv_field;
 
 const REPORT: &str = "/usage";
@@ -29,7 +28,7 @@ const SCAN_SUBJECTS: u32 = 5_000;
 /// Pages of that size that one load reads at most.
 const SCANS_MAX: u32 = 20;
 /// Rows of the top consumers.
-const TOP_ROWS: usize = 25;
+const TOP_ROWS: u32 = 25;
 
 /// The quota and the window that a page shows.
 struct UsageQuery {
@@ -43,25 +42,18 @@ struct UsageQuery {
     subject: Vec<String>,
 }
 
-/// The use of one consumer in all its subjects, or of one subject without a consumer.
-#[derive(Default)]
-struct CallerUse {
-    plan: String,
-    used: u64,
-}
-
 /// `/usage`
 pub(super) async fn report(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let Some(query) = UsageQuery::read(visit).await? else { return Ok(no_quotas()) };
     let token = visit.fields.get("page");
     let size = if query.customer.is_empty() { PAGE_SUBJECTS } else { SCAN_SUBJECTS };
-    let mut reply = query.page(visit, token, size, true).await?;
+    let mut reply = query.page(visit, token, size).await?;
     // A page may have no rows and still not be the last.
     for _ in 0..SCANS_MAX {
         if !reply.rows.is_empty() || reply.next_page_token.is_empty() {
             break;
         }
-        reply = query.page(visit, &reply.next_page_token, size, true).await?;
+        reply = query.page(visit, &reply.next_page_token, size).await?;
     }
     let rows = periods(&reply).map(period_row).collect();
     let caption = "The records as they are billed. An open period has none yet, and its confirmed use still grows.";
@@ -115,7 +107,7 @@ pub(super) async fn file(visit: &Visit) -> Result<PageResponse, ApiFailure> {
     let query = UsageQuery::read(visit).await?.ok_or_else(|| ApiFailure::not_found("quota"))?;
     let (mut text, mut token) = (FILE_HEADER.to_owned(), String::new());
     for _ in 0..SCANS_MAX {
-        let reply = query.page(visit, &token, SCAN_SUBJECTS, true).await?;
+        let reply = query.page(visit, &token, SCAN_SUBJECTS).await?;
         text.extend(periods(&reply).map(file_row));
         token = reply.next_page_token;
         if token.is_empty() {
@@ -143,40 +135,21 @@ fn file_row(record: &UsageRecordInfo) -> String {
 /// `/usage/top`
 pub(super) async fn top(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let Some(query) = UsageQuery::read(visit).await? else { return Ok(no_quotas()) };
-    // By the name, and whether that is a consumer's.
-    let mut callers: BTreeMap<(String, bool), CallerUse> = BTreeMap::new();
-    let (mut token, mut notes) = (String::new(), Vec::new());
-    for _ in 0..SCANS_MAX {
-        let reply = query.page(visit, &token, SCAN_SUBJECTS, false).await?;
-        for usage in reply.rows.into_iter().filter(|usage| usage.used > 0) {
-            let name = if usage.consumer.is_empty() { (usage.subject, false) } else { (usage.consumer, true) };
-            let caller = callers.entry(name).or_default();
-            (caller.used, caller.plan) = (caller.used.saturating_add(usage.used), usage.plan);
-        }
-        (token, notes) = (reply.next_page_token, reply.warnings);
-        if token.is_empty() {
-            break;
-        }
-    }
-    if !token.is_empty() {
-        notes.push(format!("only the first {} subjects were read", SCANS_MAX * SCAN_SUBJECTS));
-    }
-    let none = if callers.is_empty() { query.no_use(visit).await } else { Html::default() };
-    let mut callers: Vec<_> = callers.into_iter().collect();
-    callers.sort_by_key(|(_, caller)| Reverse(caller.used));
-    let total = callers.iter().map(|(_, caller)| caller.used).fold(0, u64::saturating_add);
-    let row = |((name, is_consumer), caller): &((String, bool), CallerUse)| {
+    let reply = query.ask(visit, LimitReportRequest { top: TOP_ROWS, ..query.request() }).await?;
+    let top = reply.top.unwrap_or_default();
+    let none = if top.callers.is_empty() { query.no_use(visit).await } else { Html::default() };
+    let row = |CallerUse { name, is_consumer, plan, used }: &CallerUse| {
         vec![
             if *is_consumer { link("/consumers", &[("name", name)], name) } else { html!("{}", name) },
-            html!("{}", if caller.plan.is_empty() { "–" } else { &caller.plan }),
-            html!("{}", caller.used),
-            html!("{}{}", percent(caller.used as f32 / total as f32), bar(&[("held", caller.used)], total)),
+            html!("{}", if plan.is_empty() { "–" } else { plan }),
+            html!("{}", *used),
+            html!("{}{}", percent(*used as f32 / top.used as f32), bar(&[("held", *used)], top.used)),
         ]
     };
-    let rows: Vec<Vec<Html>> = callers.iter().take(TOP_ROWS).map(row).collect();
-    let caption = format!("{} of {}, by their confirmed use", rows.len(), count(callers.len() as u64, "caller"));
+    let rows: Vec<Vec<Html>> = top.callers.iter().map(row).collect();
+    let caption = format!("{} of {}, by their confirmed use", rows.len(), count(top.callers_count, "caller"));
     let table = table_with_caption(&caption, &["Consumer", "Plan", "Used", "Share of all use"], &rows, &none);
-    Ok(query.frame(visit, "Top consumers", &html!("{}{}", warnings(&notes), table)))
+    Ok(query.frame(visit, "Top consumers", &html!("{}{}", warnings(&reply.warnings), table)))
 }
 
 impl UsageQuery {
@@ -211,30 +184,24 @@ impl UsageQuery {
         [("quota", &self.quota), ("window", &self.window), ("customer", &self.customer)]
     }
 
-    async fn page(
-        &self,
-        visit: &Visit,
-        token: &str,
-        page_size: u32,
-        with_records: bool,
-    ) -> Result<LimitReportReply, ApiFailure> {
-        let request = LimitReportRequest {
+    fn request(&self) -> LimitReportRequest {
+        LimitReportRequest {
             name: self.quota.clone(),
             window: self.window.clone(),
-            page_token: token.to_owned(),
             subject: self.subject.clone(),
-            overflow: false,
-            page_size,
-            with_records,
-        };
-        let mut reply =
-            read(visit.admin.limits(ReadAt::Here).report(request)).await.map_err(|it| self.failed(visit, it))?;
-        if !self.customer.is_empty() && self.subject.is_empty() {
-            reply
-                .rows
-                .retain(|row| row.consumer == self.customer || row.subject.split(',').any(|it| it == self.customer));
+            customer: if self.subject.is_empty() { self.customer.clone() } else { String::new() },
+            ..LimitReportRequest::default()
         }
-        Ok(reply)
+    }
+
+    /// One page of the records, for the table and the file.
+    async fn page(&self, visit: &Visit, token: &str, page_size: u32) -> Result<LimitReportReply, ApiFailure> {
+        let page_token = token.to_owned();
+        self.ask(visit, LimitReportRequest { page_token, page_size, with_records: true, ..self.request() }).await
+    }
+
+    async fn ask(&self, visit: &Visit, request: LimitReportRequest) -> Result<LimitReportReply, ApiFailure> {
+        read(visit.admin.limits(ReadAt::Here).report(request)).await.map_err(|failure| self.failed(visit, failure))
     }
 
     /// Says why the report is empty. A mistyped name must not pass for a customer without use.
