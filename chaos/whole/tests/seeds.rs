@@ -21,8 +21,7 @@ fn every_promise_holds_over_the_fixed_seeds() {
     assert!(writes.is_some_and(|writes| writes > 20), "too little was put to the test: {said}");
 }
 
-/// Seed 6 exceeds a quota if a node gets a share of it before the cluster keeps tallies. A change of the plan can end
-/// that, so `a_quota_asks_for_no_share_until_the_cluster_keeps_tallies` checks the rule itself.
+/// Seed 6 starts on the previous release, and upgrades it under load.
 #[test]
 #[ignore = "simulations"]
 fn a_quota_holds_through_an_upgrade() {
