@@ -117,6 +117,18 @@ fn a_caller_that_a_change_shuts_out_by_name_harms_no_route() {
     assert_eq!(problem(&cluster, "route_harmed"), None);
 }
 
+#[test]
+#[ignore = "nodes"]
+fn the_first_requests_of_a_new_route_are_no_traffic_from_before_it() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply("consumers: { acme: {} }");
+    let call = get("/orders/7").key(&ctl.key("acme"));
+    ctl.apply(&ORDERS.replace("1000000/day", "10/day"));
+    traffic(&cluster, &call).wait_for_more(200);
+    assert_eq!(problem(&cluster, "route_harmed"), None);
+}
+
 pub(super) fn split_rolled_back(row: Row) -> Option<Cured> {
     let cluster = Cluster::start(1);
     let old = Upstream::echo();

@@ -65,6 +65,10 @@ impl HarmWatch {
         let mut changes = history.changes.range(..=after.0.revision).rev();
         let revision = changes.find(|(_, change)| !change.documents.is_empty()).map_or(0, |(revision, _)| *revision);
         for (name, exposure) in &exposed {
+            // A new route can have requests before this sample. They are no traffic from before the change.
+            if before.1.route_named(name).is_none() {
+                outcomes.mark_change(name);
+            }
             if let Some(affected) = AffectedRoute::new(name, revision, exposure, outcomes) {
                 self.routes.entry(name.clone()).or_insert(affected);
             }
