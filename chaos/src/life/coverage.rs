@@ -64,7 +64,9 @@ pub const fn method(method: Method) -> Option<Row> {
         Method::ClusterProveMembership => Row::Always("quoratectl calls it before a command"),
         Method::LoginsBegin | Method::LoginsFinish | Method::OperatorsRelease => Row::Omitted(NO_PROVIDER),
         Method::AddressesReport => Row::Omitted("only the Gateway API controller calls it"),
-        Method::ClusterAcceptRejections => Row::Omitted("it stores nothing, and `tests/cluster/remedies` has its case"),
+        Method::ClusterAcceptRejections => {
+            Row::Omitted("only a remedy calls it, and `tests/cluster/remedies` has its case")
+        }
         Method::ConsumersRelease => Row::Omitted("no token of the run names a deleted customer"),
 
         // Reads, and the protocol between nodes.

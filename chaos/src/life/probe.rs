@@ -145,6 +145,8 @@ fn remedy(life: &mut Life, problem: &Value) -> Option<String> {
             let name = life.fresh("heir");
             Some(format!("{} --out files/{name}.toml", command.replace("NAME", &name)))
         }
+        // Steps use up limits on purpose, which can follow a change of their route.
+        "route_harmed" => Some(format!("cluster accept-rejections {}", problem["revision"])),
         _ => None,
     }
 }
