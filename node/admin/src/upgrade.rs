@@ -54,7 +54,7 @@ impl UpgradeReview {
         let UpgradeFindings { unprotected, mut stricter } = UpgradeFindings::of(&view.registry);
         if let more @ 1.. = stricter.len().saturating_sub(STRICTER_MAX) {
             stricter.truncate(STRICTER_MAX);
-            stricter.push(format!("and {more} more: `quorate check` names all of them in an export"));
+            stricter.push(format!("and {more} more: `quorate check --upgrade` names all of them in an export"));
         }
         Self { unprotected: unprotected.into_iter().map(place).collect(), stricter }
     }

@@ -70,7 +70,7 @@ fn every_step_can_be_taken_before_finalizing_and_both_exports_show_it() {
     assert!(applied.stderr.contains("the previous release cannot read the opt-outs"), "allowed_roles: {applied}");
     assert_exports(1, &expected);
     let timeout = "routes.k8s_request-timeout.response_timeout";
-    assert_eq!(pending(), ["consumers.organisation-terms.plan", timeout]);
+    assert_eq!(pending(), ["consumers.organisation-terms.plan", "suspensions.suspension-caps.suspended_max", timeout]);
 
     // Other new fields wait for the level.
     let early = "upstreams: { new: { targets: ['http://127.0.0.1:1'], total_timeout: 1s } }";

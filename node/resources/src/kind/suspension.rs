@@ -157,14 +157,18 @@ impl SuspensionDocument {
         Rule::Rate(Rate { tokens, period_us, burst: tokens })
     }
 
+    /// Whether the rule counts what a broken upstream or a spent shared limit gives every caller.
+    pub(crate) fn can_hit_everyone(&self) -> bool {
+        !self.statuses.is_empty() || self.of.contains(&RejectionKind::RateLimited)
+    }
+
     /// The change that stores the rule. One without options keeps the form that older releases read.
     pub(crate) fn change(&self, name: Name, bytes: Arc<[u8]>) -> Change {
-        let can_hit_everyone = !self.statuses.is_empty() || self.of.contains(&RejectionKind::RateLimited);
         let default_max = if self.per == SuspendedBy::Ip { ADDRESSES_SUSPENDED_MAX } else { CALLERS_SUSPENDED_MAX };
         let options = SuspensionOptions {
             is_shadow: self.mode == LimitMode::Shadow,
             notifies: self.notify,
-            suspended_max: self.suspended_max.or(can_hit_everyone.then_some(default_max)),
+            suspended_max: self.suspended_max.or(self.can_hit_everyone().then_some(default_max)),
         };
         let (rule, lasts_ms) = (self.rule(), self.lasts.ms());
         match options == SuspensionOptions::default() {

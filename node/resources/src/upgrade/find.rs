@@ -3,7 +3,10 @@
 use super::reviewed::{AffectedFields, ReviewedResources};
 use crate::{
     ResourceKind,
-    document::{Balance, HeaderAction, Issuer, Method, Per, Resource, Route, RuleValue, Upstream, ValidationMode},
+    document::{
+        Balance, HeaderAction, Issuer, LimitMode, Method, Per, Resource, Route, RuleValue, SuspendedBy, Upstream,
+        ValidationMode,
+    },
     header_pattern::covers,
     route::{Destination, PartOrigin, RouteIntent},
     samples::may_overlap,
@@ -171,6 +174,14 @@ pub(super) fn organisation_terms(all: &ReviewedResources<'_>) -> AffectedFields 
         }
     }
     found
+}
+
+pub(super) fn suspension_caps(all: &ReviewedResources<'_>) -> AffectedFields {
+    all.documents("suspended_max", |_, resource| {
+        let Resource::Suspension(rule) = resource else { return false };
+        let has_default_cap = rule.suspended_max.is_none() && rule.can_hit_everyone();
+        has_default_cap && rule.per != SuspendedBy::Ip && rule.mode != LimitMode::Shadow
+    })
 }
 
 /// Groups had the masks of their base routes before.

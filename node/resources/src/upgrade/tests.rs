@@ -142,3 +142,35 @@ fn an_organisation_is_named_only_if_its_terms_change() {
         assert_eq!(named(&format!("limits: {{ l: {limit} }}\nconsumers: {{ {consumers} }}")), fields, "{consumers}");
     }
 }
+
+#[test]
+fn a_suspension_rule_is_named_only_if_its_cap_changes() {
+    let rule = |fields: &str| named(&format!("suspensions: {{ s: {{ after: 20/min, for: 1h, {fields} }} }}"));
+    assert_eq!(rule("of: [rate-limited], per: consumer"), ["suspensions.s.suspended_max"]);
+    for fields in ["of: [forbidden], per: key", "statuses: [404], per: ip", "statuses: [404], per: key, mode: shadow"] {
+        assert_eq!(rule(fields), [""; 0], "{fields}");
+    }
+}
+
+/// The files of the cases have only the first error of each note.
+#[test]
+fn each_further_error_names_its_note() {
+    let around = "upstreams: { u: { targets: [http://a], request_headers: { set: { X-User: { from: consumer } } } } }
+limits: { l: { quota: 9/day, per: consumer } }";
+    let on = "paths: [/mcp], upstream: u";
+    let group = format!("group: {{ {on}, limits: [z], mcp: {{ tools: [t] }} }}");
+    let tenant = |value: &str| format!("{on}, mcp: {{}}, headers: {{ request: {{ set: {{ X-Tenant: {value} }} }} }}");
+    for (routes, note) in [
+        (format!("r: {{ {on}, match: {{ headers: {{ X-User: a }} }} }}"), "upstream-header-limit"),
+        (format!("r: {{ {on}, limits: [l], cost: {{ reserve: 'header:X-User or 1' }} }}"), "upstream-header-limit"),
+        ("r: { paths: ['/{id}'], upstream: u, match: { params: { id: ':id' } } }".to_owned(), "literal-condition"),
+        (format!("base: {{ {on}, limits: [a, b, c, d, e, f, g, h], mcp: {{}} }}, {group}"), "tool-groups"),
+        (
+            format!("a: {{ {} }}, b: {{ {}, match: {{ scheme: https }} }}, {group}", tenant("a"), tenant("b")),
+            "tool-groups",
+        ),
+    ] {
+        let errors = crate::parse("f", &format!("{around}\nroutes: {{ {routes} }}")).expect(&routes).upgrade_errors();
+        assert!(errors.iter().any(|error| error.message.ends_with(&format!(" [{note}]"))), "{routes}: {errors:?}");
+    }
+}

@@ -307,6 +307,19 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     )])
     .since(Feature::OrganisationTerms),
     UpgradeNote::new(
+        "suspension-caps",
+        Test("raft/machine/tests/suspensions.rs", "the_default_cap_follows_the_callers_that_a_rule_counts"),
+        "From level 28, a [suspension rule](docs/suspensions.md#broken-upstreams) without `suspended_max` can suspend \
+         more callers at a time. Its cap was a tenth of the consumers. With `per: key` it now follows the valid keys, \
+         it is at least 2 among three or more keys or consumers, and subjects of tokens have a further 20. If a broken \
+         upstream could then suspend most of your customers, write a lower `suspended_max`.",
+    )
+    .found_by(&[Traffic(
+        find::suspension_caps,
+        "If you have few active keys or few subjects of tokens, write a `suspended_max` well below their number.",
+    )])
+    .since(Feature::CapsByCaller),
+    UpgradeNote::new(
         "tool-groups",
         Rolling,
         "**A group of MCP tools [inherits](docs/mcp.md#what-a-group-inherits) from its base route as soon as a node \
@@ -317,19 +330,27 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
          should inherit, and give it its own rate, header rule or `validate` where the base route's does not fit. \
          `routes get GROUP` shows the result.",
     )
-    .found_by(&[Warning(
-        find::tool_groups,
-        "the group now inherits this from its base route: repeat it in the group, give the group a value of its own, \
-         or remove it from the base route",
-    )]),
+    .found_by(&[
+        Warning(
+            find::tool_groups,
+            "the group now inherits this from its base route: repeat it in the group, give the group a value of its \
+             own, or remove it from the base route",
+        ),
+        Error("", "give the group its own"),
+        Error("", "with those of its base routes"),
+    ]),
     UpgradeNote::new(
         "upstream-header-limit",
         Rolling,
-        "`apply` rejects as `client_header` a limit or `reserve` that reads a header which the `request_headers` of \
-         the route's upstream set, because the client chooses the value that is read. Count by consumer, or give the \
-         route `attributes: { intended: client_header }`.",
+        "`apply` rejects as `client_header` a limit, a `reserve` or a condition that reads a header which the \
+         `request_headers` of the route's upstream set, because the client chooses the value that is read. Count by \
+         consumer, or give the route `attributes: { intended: client_header }`.",
     )
-    .found_by(&[Error("limits[", "intended: client_header"), Error(".cost", "intended: client_header")]),
+    .found_by(&[
+        Error("limits[", "intended: client_header"),
+        Error(".cost", "intended: client_header"),
+        Error(".match", "intended: client_header"),
+    ]),
     UpgradeNote::new(
         "upstream-header-paths",
         Rolling,
