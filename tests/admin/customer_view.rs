@@ -333,5 +333,9 @@ fn one_command_says_why_a_customer_is_rejected_and_another_why_it_was() {
     cluster.node_mut(1).stop();
     cluster.node_mut(1).run();
     cluster.node_mut(1).wait_ready();
+    printed("requests list --consumer acme --since 1h", &[" monthly\n", " pace\n"]);
+    cluster.node_mut(1).kill();
+    cluster.node_mut(1).run();
+    cluster.node_mut(1).wait_ready();
     printed("requests list --consumer acme --since 1h", &["is recorded", "has every failure since 20"]);
 }

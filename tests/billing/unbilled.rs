@@ -83,7 +83,9 @@ fn a_timeout_is_unbilled_unless_the_caller_chose_it() {
     let mut shop = Shop::start(1);
     shop.customer("acme", "free");
     let quota = "quota: 1000/month, per: consumer, unbilled_statuses: [504]";
-    shop.limit_with_route("slow", quota, &format!("{METERED}, response_timeout: 2s"));
+    shop.limit_with_route("slow", quota, METERED);
+    let late = format!("paths: [/late], upstream: up, policies: off, limits: [slow], {METERED}, response_timeout: 1s");
+    shop.ctl().apply(&format!("routes: {{ late: {{ {late} }} }}"));
     shop.limit("hurried", quota);
 
     shop.spend("acme", "hurried", 1);
@@ -93,7 +95,7 @@ fn a_timeout_is_unbilled_unless_the_caller_chose_it() {
     assert_eq!(response.header("grpc-status"), Some("4"), "{response}");
 
     assert_eq!(shop.status(1, &shop.call("acme", "slow").header("x-cost", "7")), 200);
-    assert_eq!(shop.status(1, &shop.call("acme", "slow").header("x-wait", "60000")), 504);
+    assert_eq!(shop.status(1, &shop.call("acme", "late").header("x-wait", "60000")), 504);
 
     shop.expect_report("hurried", "used", &json!([[2]]));
     shop.expect_report("slow", "used estimated", &json!([[7, 0]]));

@@ -177,6 +177,8 @@ mod tests {
                 is_by_address: false,
                 is_overflow: false,
                 rule: Rule::Quota(Quota { amount: 1, window: Window::Day }),
+                credit: 2,
+                overage: 3,
                 is_prepaid: false,
                 is_global: true,
                 refills_us: Some(at_us + 9 * HOUR_US),
