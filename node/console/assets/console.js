@@ -25,7 +25,7 @@ document.addEventListener("submit", async (event) => {
   if (event.timeStamp - sentAt < RESEND_MS) return;
   sentAt = event.timeStamp;
   hasWork = event.target.ariaBusy = true;
-  isConfirmed = await update(async () => (await load("/policies")).status !== 401);
+  isConfirmed = await update(async () => (await load("/state")).status !== 401);
   event.target.ariaBusy = false;
   if (isConfirmed) setTimeout(() => (event.target.requestSubmit(event.submitter), (isConfirmed = false)));
   else sentAt = -RESEND_MS;

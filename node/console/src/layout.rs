@@ -2,12 +2,9 @@
 
 use crate::{
     html::{Html, html},
-    pages::{PAGES, PageContent, Visit},
+    pages::{PAGES, PageContent, STATE, Visit},
     parts::notice,
 };
-
-/// A cheap page, polled in place of a form's result or a costly page to refresh the cluster state in the header.
-const REFRESHED: &str = "/policies";
 
 /// A page for a signed-in operator. `path` selects the current entry in the navigation.
 pub(crate) fn inside(
@@ -50,7 +47,7 @@ pub(crate) fn inside(
         title,
         shown.content
     );
-    let refresh = if visit.is_form || !shown.is_refreshed { REFRESHED } else { "" };
+    let refresh = if visit.is_form || !shown.is_refreshed { STATE } else { "" };
     document(&format!("{title} · {}", visit.here.cluster), "inside", refresh, &body)
 }
 

@@ -50,6 +50,9 @@ use support::{new_key, plan, sign_up};
 /// The pages about the whole cluster, which have nothing to show to an operator of a team.
 const CLUSTER_WIDE: [&str; 2] = ["/backups", "/listeners"];
 
+/// The frame without content. The script asks for it before it sends a form, and in place of a page that is not refreshed.
+pub(crate) const STATE: &str = "/state";
+
 /// The context of one page request.
 pub(crate) struct Visit {
     pub console: Arc<ConsoleState>,
@@ -240,6 +243,7 @@ pub(crate) const PAGES: &[Page] = &[
 ];
 
 const STEPS: &[SubPage] = &[
+    SubPage { path: STATE, title: "State", of: "", is_form: false, show: |_| Box::pin(frame_alone()) },
     SubPage {
         path: usage::TOP,
         title: "Top consumers",
@@ -303,6 +307,10 @@ const FORMS: &[SubPage] = &[
         show: |visit| Box::pin(new_key::show(visit)),
     },
 ];
+
+async fn frame_alone() -> Result<PageContent, ApiFailure> {
+    Ok(Html::default().into())
+}
 
 /// Renders the page at `path`, together with the cluster's state.
 pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
