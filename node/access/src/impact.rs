@@ -319,7 +319,9 @@ fn differ(
         (Some(old), Some(new)) => {
             let bytes =
                 |registry: &Registry| registry.document(Kind::Route, name).map(|document| document.bytes.clone());
-            bytes(before) != bytes(after) || has_changed(old) || has_changed(new)
+            // A group of tools can inherit these, so its document does not show their change.
+            let has_other_callers = old.authenticate != new.authenticate || old.forward_auth() != new.forward_auth();
+            bytes(before) != bytes(after) || has_other_callers || has_changed(old) || has_changed(new)
         }
         _ => true,
     }

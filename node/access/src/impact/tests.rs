@@ -151,6 +151,21 @@ routes:
 }
 
 #[test]
+fn a_group_of_tools_loses_the_callers_that_its_base_route_stops_taking() {
+    let route = |name: &str, fields: &str| {
+        format!("routes: {{ {name}: {{ paths: [/mcp], upstream: u, policies: 'off', {fields} }} }}")
+    };
+    let empty = Registry { feature_level: machine::FEATURE_LEVEL_MAX, ..Registry::default() };
+    let served = changed(&changed(&empty, BEFORE), &route("server", "mcp: {}"));
+    let before = changed(&served, &route("search", "mcp: { tools: [search] }"));
+    let after = changed(&before, &route("server", "mcp: {}, authenticate: [client_certificate]"));
+    let impact = access_impact(&before, &after, || false);
+    let of_group = impact.differences.iter().filter(|one| one.route.as_str() == "search");
+    let losses = Vec::from_iter(of_group.map(|one| format!("{} {}", one.consumer, one.loses.concat())));
+    assert_eq!(losses, ["acme POST", "beta POST"]);
+}
+
+#[test]
 fn a_credential_that_is_no_longer_enough_gets_a_note() {
     let file = |methods: &str| {
         format!(
