@@ -92,7 +92,7 @@ impl Deadlines {
                 let missed = now.saturating_sub(std::mem::replace(&mut list.now, now)).saturating_sub(1);
                 for place in &mut list.places {
                     if std::mem::take(&mut place.is_new) {
-                        place.due = place.due.saturating_add(missed);
+                        place.due = place.due.saturating_add(missed).min(place.last);
                     }
                     if place.due <= now
                         && let Some(waker) = place.waker.take()
@@ -128,7 +128,8 @@ impl Watch {
     /// Keeps the deadline within this long from now, however often it is moved.
     pub(crate) fn end_after(&self, total: Duration) {
         let mut list = self.deadlines.list.lock();
-        let last = list.due(total);
+        // After a stall, the last scan lies further back than one tick.
+        let last = list.due(total).saturating_add(self.deadlines.now().saturating_sub(list.now));
         if let Some(place) = list.places.get_mut(self.index) {
             (place.due, place.last) = (place.due.min(last), last);
         }
@@ -142,11 +143,17 @@ impl Watch {
 
     /// Moves the deadline to this long from now.
     pub(crate) fn rearm(&self, after: Duration) {
+        self.try_rearm(after);
+    }
+
+    /// Like [`Self::rearm`]. Returns `false` if the time of [`Self::end_after`] is over.
+    pub(crate) fn try_rearm(&self, after: Duration) -> bool {
         let mut list = self.deadlines.list.lock();
         let due = list.due(after);
-        if let Some(place) = list.places.get_mut(self.index) {
-            (place.due, place.is_new) = (due.min(place.last), true);
-        }
+        let now = list.now;
+        let Some(place) = list.places.get_mut(self.index) else { return false };
+        (place.due, place.is_new) = (due.min(place.last), true);
+        now < place.last
     }
 
     /// Ready when the deadline has passed.
@@ -206,6 +213,20 @@ mod tests {
         let (began, watch) = (Instant::now(), deadlines.watch(4 * CHECK_INTERVAL));
         std::future::poll_fn(|cx| watch.poll(cx)).await;
         assert!(began.elapsed() >= 3 * CHECK_INTERVAL, "{:?}", began.elapsed());
+    }
+
+    #[tokio::test]
+    async fn a_stall_does_not_shorten_the_total_time() {
+        let deadlines = Arc::new(Deadlines::new());
+        let _check = tokio::spawn(deadlines.clone().check());
+        let watch = deadlines.watch(Duration::from_secs(60));
+        tokio::time::sleep(2 * CHECK_INTERVAL).await;
+        std::thread::sleep(8 * CHECK_INTERVAL);
+        let began = Instant::now();
+        watch.end_after(4 * CHECK_INTERVAL);
+        std::future::poll_fn(|cx| watch.poll(cx)).await;
+        assert!(began.elapsed() >= 3 * CHECK_INTERVAL, "{:?}", began.elapsed());
+        assert!(!watch.try_rearm(Duration::from_secs(60)));
     }
 
     #[tokio::test]

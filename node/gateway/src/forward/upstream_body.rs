@@ -27,8 +27,17 @@ struct StreamingBody {
     idle_timeout: Duration,
     /// When the response began.
     since_us: u64,
-    /// The body broke off. The error is reported on the next poll, so that earlier data is sent to the client first.
-    is_broken: bool,
+    /// Why the body ends early. It is reported on the next poll, so that earlier data is sent to the client first.
+    failure: Option<ContentError>,
+}
+
+impl StreamingBody {
+    /// Waiting alone cannot enforce `total_timeout`: for a slow client, the upstream always has more data ready.
+    fn note_data(&mut self) {
+        if !self.watch.try_rearm(self.idle_timeout) {
+            self.failure = Some(ContentError::Standstill);
+        }
+    }
 }
 
 impl UpstreamBody {
@@ -40,7 +49,7 @@ impl UpstreamBody {
             return Self { whole, coming: None };
         }
         watch.rearm(idle_timeout);
-        let coming = StreamingBody { pooled, watch, idle_timeout, since_us: now_us, is_broken: false };
+        let coming = StreamingBody { pooled, watch, idle_timeout, since_us: now_us, failure: None };
         Self { whole: Bytes::new(), coming: Some(Box::new(coming)) }
     }
 
@@ -57,10 +66,10 @@ impl UpstreamBody {
 
     /// Moves the next bytes into a pipe, and returns how many. After 0, poll for a frame instead.
     pub(crate) fn splice_into(&mut self, pipe: &mut SplicePipe, bytes_max: usize, cx: &mut Context<'_>) -> usize {
-        let Some(coming) = self.coming.as_mut().filter(|coming| !coming.is_broken) else { return 0 };
+        let Some(coming) = self.coming.as_mut().filter(|coming| coming.failure.is_none()) else { return 0 };
         let bytes = coming.pooled.http1().map_or(0, |connection| connection.splice_into(pipe, bytes_max, cx));
         if bytes > 0 {
-            coming.watch.rearm(coming.idle_timeout);
+            coming.note_data();
             self.settle();
         }
         bytes
@@ -83,19 +92,19 @@ impl Body for UpstreamBody {
             let whole = std::mem::take(&mut self.whole);
             return Poll::Ready((!whole.is_empty()).then(|| Ok(Frame::data(whole))));
         };
-        if coming.is_broken {
-            return Poll::Ready(Some(Err(ContentError::Upstream)));
+        if let Some(failure) = coming.failure {
+            return Poll::Ready(Some(Err(failure)));
         }
         match coming.pooled.poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
                 self.settle();
-                if let Some(coming) = &self.coming {
-                    coming.watch.rearm(coming.idle_timeout);
+                if let Some(coming) = &mut self.coming {
+                    coming.note_data();
                 }
                 Poll::Ready(Some(Ok(frame)))
             }
             Poll::Ready(Some(Err(_))) => {
-                coming.is_broken = true;
+                coming.failure = Some(ContentError::Upstream);
                 cx.waker().wake_by_ref();
                 Poll::Pending
             }

@@ -465,3 +465,26 @@ async fn the_total_timeout_ends_a_body_that_keeps_coming() {
     let text = raw(cluster.address(), b"GET /open/x HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
     assert!(!text.ends_with("\r\n0\r\n\r\n"), "{text}");
 }
+
+#[tokio::test]
+async fn the_total_timeout_ends_a_download_whose_data_is_always_ready() {
+    let upstream = rude(|_, mut stream| async move {
+        stream.read_buf(&mut Vec::new()).await.unwrap();
+        let mut written = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1000000000000\r\n\r\n").await;
+        let chunk = vec![b'x'; 1 << 20];
+        while written.is_ok() {
+            written = stream.write_all(&chunk).await;
+        }
+    })
+    .await;
+    let cluster = Cluster::start(&resources(&upstream).replace("targets:", "total_timeout: 300ms, targets:")).await;
+    let mut stream = tokio::net::TcpStream::connect(cluster.address()).await.unwrap();
+    stream.write_all(b"GET /open/x HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await.unwrap();
+    let mut buffer = vec![0; 1 << 16];
+    let download = async {
+        while stream.read(&mut buffer).await.is_ok_and(|bytes| bytes > 0) {
+            tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+        }
+    };
+    soon("the end of the download", download).await;
+}
