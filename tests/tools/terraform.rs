@@ -379,7 +379,7 @@ fn a_key_is_edited_in_place_and_keeps_an_operators_pause() {
         format!("{} {} {}", text(key, "state"), text(key, "name"), key["scopes"])
     };
     assert_eq!(applied("paused = true\n name = \"one\""), "paused one []");
-    assert_eq!(applied("name = \"two\"\n scopes = [\"read\"]"), r#"active two ["read"]"#);
+    assert_eq!(applied("paused = false\n name = \"two\"\n scopes = [\"read\"]"), r#"active two ["read"]"#);
     ctl.json(["keys", "pause", text(&ctl.json(["keys", "list"])[0], "id")]);
     assert_eq!(applied("name = \"three\""), "paused three []");
     assert_eq!(applied("name = \"three\"\n paused = false"), "active three []");

@@ -41,7 +41,7 @@ pub const ATTRIBUTES: &[Attribute] = &[
         "paused",
         "\"bool\"",
         AttributeSource::OptionalInConfiguration,
-        "Whether the key is paused. Without it, a pause from outside Terraform stays.",
+        "Whether the key is paused. Only `false` resumes it: without the attribute, a pause stays.",
     ),
     attribute("id", "\"string\"", AttributeSource::Provider, "The id of the key in the cluster."),
     Attribute {
@@ -136,7 +136,8 @@ pub async fn update(session: &Session, prior: &Value, planned: Value) -> Result<
     if name.is_some() || scopes.is_some() {
         edit::update(session, id, name, scopes).await?;
     }
-    if is_paused != Some(true) && is_paused != was_paused && was_paused != Some(false) {
+    // Removing the attribute resumes nothing: the refreshed state cannot tell Terraform's pause from an operator's.
+    if is_paused == Some(false) && was_paused != Some(false) {
         edit::set_paused(session, id, false).await?;
     }
     Ok(ProviderResponse::state(planned))
