@@ -77,6 +77,23 @@ fn a_paused_key_is_listed_explained_and_guarded_like_a_valid_one() {
 }
 
 #[test]
+fn who_could_leaves_a_key_out_while_it_was_paused() {
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply(RESOURCES);
+    let (id, _) = reader(&ctl, "acme");
+    for verb in ["pause", "resume"] {
+        run(&ctl, &format!("keys {verb} {id}")).done();
+    }
+    let audit = ctl.json(["audit"]);
+    for (action, callers) in [("key.create", 1), ("key.pause", 0), ("key.resume", 1)] {
+        let entry = list(&audit, "").iter().rfind(|entry| entry["action"] == action).unwrap();
+        let then = ctl.json(["audit", "who-could", "--at", text(entry, "at"), "api"]);
+        assert_eq!(list(&then, "consumers").len(), callers, "{action}: {then}");
+    }
+}
+
+#[test]
 fn enforced_rules_judge_a_further_scope_like_a_new_key() {
     let cluster = Cluster::start(1);
     let ctl = cluster.ctl();

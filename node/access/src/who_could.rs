@@ -66,11 +66,12 @@ pub struct MethodsAllowed {
 }
 
 /// Finds who could call this route, or `None` if it did not exist. `stop` is polled periodically and cancels the search
-/// if it returns true. Only what differs from `current` is compiled.
+/// if it returns true. Only what differs from `current` is compiled. `paused` has the keys that were paused at that time.
 #[must_use]
 pub fn who_could(
     current: &Compiled,
     past: &PastRegistry,
+    paused: &BTreeSet<KeyId>,
     at: Wall,
     route: &Name,
     stop: impl Fn() -> bool,
@@ -115,7 +116,8 @@ pub fn who_could(
             break;
         }
         let is_deleted = past.deleted.contains(&consumer.name);
-        let keys: Vec<&Key> = registry.keys_of(&consumer.name).filter(|key| was_good(key, at)).collect();
+        let keys: Vec<&Key> =
+            registry.keys_of(&consumer.name).filter(|key| was_good(key, at) && !paused.contains(&key.id)).collect();
         let by = ways(identifying_methods(&compiled, found, consumer), &keys, is_deleted);
         if !consumer.enabled || by.is_empty() || !side.may_choose(consumer) {
             continue;
@@ -290,7 +292,9 @@ policies:
             registry.add_key(key);
         }
         let past = PastRegistry { registry, deleted: BTreeSet::new() };
-        let access = who_could(&Compiled::default(), &past, Wall(at), &Name::new(route).unwrap(), || false).unwrap();
+        let access =
+            who_could(&Compiled::default(), &past, &BTreeSet::new(), Wall(at), &Name::new(route).unwrap(), || false)
+                .unwrap();
         let allowed = |methods: &MethodsAllowed| format!("{} ?{}", methods.always.join(","), methods.depends.join(","));
         let callers = access.callers.iter().map(|caller| {
             format!(

@@ -11,6 +11,7 @@ use proto::admin::{
     AuditEntry, AuditPolicyReply, AuditPolicyRequest, ReadAuditRequest, RouteCaller, TokenRole, WhoCouldReply,
     WhoCouldRequest, audit_server::Audit,
 };
+use std::collections::BTreeSet;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -57,8 +58,10 @@ impl Audit for Admin {
         }
         let past = self.raft().registry_at(at).map_err(unknown_past)?;
         let (of, latest) = (route.clone(), std::sync::Arc::clone(&self.latest));
+        let state = self.raft().state();
         let judge = move |abandoned: &CancellationToken| {
-            access::who_could(&latest.compiled(&view.registry), &past, at, &of, || abandoned.is_cancelled())
+            let paused = paused_keys(&state, at);
+            access::who_could(&latest.compiled(&view.registry), &past, &paused, at, &of, || abandoned.is_cancelled())
         };
         let found = self.jobs.run(&caller, judge).await?;
         let found = found.ok_or_else(|| {
@@ -67,6 +70,27 @@ impl Audit for Admin {
         })?;
         Ok(Response::new(who_could_reply(found)))
     }
+}
+
+/// The keys that were paused at a time. A key does not store when, so only the audit log can tell.
+fn paused_keys(state: &State, at: Wall) -> BTreeSet<KeyId> {
+    let mut paused = BTreeSet::new();
+    for entry in state.audit.values().filter(|entry| entry.at <= at) {
+        let is_paused = match entry.action.as_str() {
+            "key.pause" => true,
+            "key.resume" => false,
+            _ => continue,
+        };
+        // An import can give a key the id of a deleted one.
+        let key = entry.subject.parse::<KeyId>().ok().and_then(|id| state.registry.keys.get(&id));
+        let Some(key) = key.filter(|key| key.created_at() <= entry.at) else { continue };
+        if is_paused {
+            paused.insert(key.id);
+        } else {
+            paused.remove(&key.id);
+        }
+    }
+    paused
 }
 
 /// The error for a time earlier than the recorded history, with a hint on what to do.
