@@ -1,6 +1,6 @@
 //! Pages show what the cluster has worked out: a change's effect, the effective route, and a customer's real amounts.
 
-use super::{super::rows, form, support::assert_page, truth::Desk};
+use super::{super::rows, form, lists, support::assert_page, truth::Desk};
 use std::time::Duration;
 use tests::{
     client::get,
@@ -66,11 +66,11 @@ fn an_applied_edit_names_who_gained_access(desk: &Desk) {
     let typed = format!("text={}", route(", authenticate: [none], policies: off"));
     let reviewed = desk.browser.post("/review", &desk.browser.filled("/edit?kind=route&name=door", &typed));
     let applied = desk.browser.post("/apply", &format!("{}&{typed}", form(&reviewed)));
-    assert_page(&applied, 200, &["What has changed"]);
-    for page in [reviewed, applied] {
-        assert_page(&page, 200, &["anyone, without a credential"]);
+    for page in [&reviewed, &applied] {
         assert_lacks(&page.text(), "No consumer gains");
+        assert_page(page, 200, &["anyone, without a credential"]);
     }
+    assert_page(&applied, 200, &["What has changed"]);
 }
 
 fn the_latest_changes_include_neighbours_and_callers(desk: &Desk) {
@@ -92,7 +92,8 @@ fn a_forbid_is_listed_although_policies_are_off(desk: &Desk) {
 policies: { keep: 'forbid(principal, action == Action::"DELETE", resource == Route::"loose");' }"#,
     );
     let page = desk.browser.get("/routes?name=loose");
-    assert_page(&page, 200, &["Policies are off", "/policies?name=keep", "\"Effect\">Forbid<"]);
+    assert_page(&page, 200, &["/policies?name=keep", "\"Effect\">Forbid<"]);
+    assert_page(&page, 200, &["Policies are off"]);
     assert_lacks(&page.text(), "No policy permits");
 }
 
@@ -161,6 +162,7 @@ fn the_pages_of_a_customer_show_its_real_state_and_amounts() {
     rows(&[
         ("a revoked key's credit", &|| a_revocation_names_the_credit_that_it_strands(desk)),
         ("the download", &|| the_download_has_the_rows_of_the_table(desk)),
+        ("top consumers", &|| a_consumer_is_summed_over_its_keys(desk)),
         ("a mistyped customer", &|| a_mistyped_customer_does_not_pass_for_an_idle_one(desk)),
         ("a suspension", &|| a_suspended_consumer_is_listed_with_the_reason(desk)),
         ("an organisation's plan", &|| the_plan_form_names_the_plan_of_the_organisation(desk)),
@@ -211,6 +213,19 @@ fn the_download_has_the_rows_of_the_table(desk: &Desk) {
     assert_eq!(column("used"), cells("Used"));
 }
 
+fn a_consumer_is_summed_over_its_keys(desk: &Desk) {
+    let keys = [customer(desk, "twin", ""), desk.ctl.key("twin"), customer(desk, "single", "")];
+    assert_eq!([0, 0, 1, 2].map(|key| desk.call("keyed", &keys[key])), [200; 4]);
+    for key in &keys {
+        // A fenced change recalls what the node has not reported yet.
+        desk.run(&format!("limits override keyed --subject {} --quota 9/day", key.split('_').nth(1).unwrap()));
+    }
+    let top = "/usage/top?quota=keyed&window=all";
+    let page = desk.browser.showing(top, &["\"Used\">3<", "\"Used\">1<", "75%"]);
+    assert_eq!(lists::rows(&page), ["twin", "single"]);
+    assert_eq!(lists::rows(&desk.browser.get(&format!("{top}&customer=single")).text()), ["single"]);
+}
+
 fn a_mistyped_customer_does_not_pass_for_an_idle_one(desk: &Desk) {
     desk.run("consumers create globex");
     for path in ["/usage", "/usage/top"] {
@@ -224,6 +239,10 @@ fn a_mistyped_customer_does_not_pass_for_an_idle_one(desk: &Desk) {
 
 fn a_suspended_consumer_is_listed_with_the_reason(desk: &Desk) {
     let key = customer(desk, "debtor", "");
+    desk.run("consumers create late");
+    desk.run("suspensions add --consumer late --for 1h --reason Overdue");
+    assert_suspended(desk, "late", "Overdue");
+
     assert_page(&desk.browser.get("/consumers?name=debtor"), 200, &[">Enabled<", "Suspend…"]);
     let suspend = "/change?do=suspend&name=debtor&lasts=3600000&reason=";
     let wordy = desk.browser.confirm(&format!("{suspend}{}", "x".repeat(1100)));
@@ -232,10 +251,14 @@ fn a_suspended_consumer_is_listed_with_the_reason(desk: &Desk) {
 
     assert_page(&desk.browser.confirm(&format!("{suspend}Unpaid")), 200, &["debtor is suspended"]);
     assert_eq!(desk.call("monthly", &key), 429);
-    for path in ["/consumers?search=debtor", "/consumers?name=debtor"] {
-        let page = desk.browser.get(path);
-        assert_page(&page, 200, &[">Suspended<", ": Unpaid<"]);
+    assert_suspended(desk, "debtor", "Unpaid");
+}
+
+fn assert_suspended(desk: &Desk, name: &str, reason: &str) {
+    for field in ["search", "name"] {
+        let page = desk.browser.get(&format!("/consumers?{field}={name}"));
         assert_lacks(&page.text(), ">Enabled<");
+        assert_page(&page, 200, &[">Suspended<", &format!(": {reason}<")]);
     }
 }
 

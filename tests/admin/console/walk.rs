@@ -1,9 +1,9 @@
 //! A cluster with 500 of each kind and long names, and the browser that walks all of its console.
 
 use super::{
-    super::customer_view::status,
+    super::{customer_view::status, rows},
     Chromium,
-    lists::{href, rows},
+    lists::{self, href},
     truth::Desk,
 };
 use crate::dated::{DatedCluster, HOUR_MS, obey_faults};
@@ -56,28 +56,40 @@ fn fill(ctl: &Ctl, upstream: &Upstream) {
 #[ignore = "nodes"]
 fn every_entry_of_a_long_list_is_on_some_page_and_can_be_searched_for() {
     let upstream = Upstream::echo();
-    let desk = Desk::start(1, "consumers: { n001: {} }");
+    let desk = &Desk::start(1, "consumers: { n001: {} }");
     fill(&desk.ctl, &upstream);
-    let pages = |path: &str| {
-        let next = |page: &String| href(page, "Next page").map(|next| desk.browser.get(&next).ok().text());
-        Vec::from_iter(std::iter::successors(Some(desk.browser.get(path).ok().text()), next))
-    };
-    for path in ["/issuers", "/certificates", "/upstreams"] {
-        let all = pages(path);
-        let names: BTreeSet<String> = all.iter().flat_map(|page| rows(page)).collect();
-        assert_eq!(names, (0..ENTRIES).map(name).collect::<BTreeSet<_>>(), "{path}");
-        assert_eq!(all[0].matches("<table>").count(), 1, "{path} has one list");
-        assert_eq!(rows(&desk.browser.get(&format!("{path}?search=N499")).text()), ["n499"], "{path}");
-    }
+    rows(&[
+        ("issuers", &|| one_list_has_every_resource(desk, "/issuers")),
+        ("certificates", &|| one_list_has_every_resource(desk, "/certificates")),
+        ("upstreams", &|| one_list_has_every_resource(desk, "/upstreams")),
+        ("operators and the audit log", &|| each_operator_is_on_one_page(desk)),
+    ]);
+}
 
+/// All pages of a list.
+fn pages(desk: &Desk, path: &str) -> Vec<String> {
+    let next = |page: &String| href(page, "Next page").map(|next| desk.browser.get(&next).ok().text());
+    Vec::from_iter(std::iter::successors(Some(desk.browser.get(path).ok().text()), next))
+}
+
+fn one_list_has_every_resource(desk: &Desk, path: &str) {
+    let all = pages(desk, path);
+    assert_eq!(all[0].matches("<table>").count(), 1, "{path} has one list");
+    let names: BTreeSet<String> = all.iter().flat_map(|page| lists::rows(page)).collect();
+    assert_eq!(names.len(), ENTRIES, "{path}");
+    assert_eq!(names, (0..ENTRIES).map(name).collect::<BTreeSet<_>>(), "{path}");
+    assert_eq!(lists::rows(&desk.browser.get(&format!("{path}?search=N499")).text()), ["n499"], "{path}");
+}
+
+fn each_operator_is_on_one_page(desk: &Desk) {
     let folder = tempfile::tempdir().unwrap();
     for number in 0..COMMANDS {
         let context = folder.path().join(format!("{number}.toml"));
         desk.run(&format!("operators create reader-{number:02} --role viewer --out {}", context.display()));
     }
     for path in ["/operators", "/audit", "/audit?about=reader-"] {
-        let all = pages(path);
-        assert!(all.len() > 1, "{path}");
+        let all = pages(desk, path);
+        assert!(all.len() > 1, "{path} has no next page");
         for number in 0..COMMANDS {
             let wanted = format!("reader-{number:02}");
             assert_eq!(all.iter().filter(|page| page.contains(&wanted)).count(), 1, "{path}: {wanted}");
