@@ -79,6 +79,11 @@ async function checkForms(where, seen) {
     const kept = () => page.locator("main").locator("input:not([type]), textarea").evaluateAll((all, text) => all.filter((it) => it.value === text).length, TYPED);
     const submit = () => form.getByRole("button").last().press("Enter");
 
+    if (await form.evaluate((it) => Boolean(it.closest("[data-live]")))) {
+      await page.evaluate(() => (document.activeElement.blur(), globalThis.refresh()));
+      assert.equal(await kept(), fields.length, `${where}: ${name} after an update`);
+    }
+
     const cookies = await context.cookies();
     await context.clearCookies();
     await submit();
@@ -101,20 +106,25 @@ async function crawl(operator, formsSeen) {
   const known = new Set(queue.map(shape));
   for (const address of queue) {
     const where = `${operator}: ${address}`;
-    assert.equal((await page.goto(address)).status(), 200, where);
+    const opened = (await page.goto(address)).status();
+    if (opened !== 200) {
+      wrong.push(`${where} gives ${opened}`);
+      continue;
+    }
     await checkWidths(where);
     const links = await page.locator("main a[href]").evaluateAll((all) => all.map((link) => link.href.split("#")[0]));
     for (const [kind, same] of Map.groupBy(links, shape)) {
       const longest = same.reduce((one, other) => (other.length > one.length ? other : one));
-      const isNew = !known.has(kind) && !/[?,]([a-z]+-)?page(,|$)/.test(kind);
-      for (const link of new Set([longest, same.at(-1)])) {
-        const { status, type } = await ask(link);
-        // A rollback can conflict with later changes.
-        if (status >= 400 && !(link.includes("do=rollback") && [400, 409].includes(status))) wrong.push(`${where}: ${link} gives ${status}`);
-        if (isNew && link === longest && status === 200 && type.startsWith("text/html")) {
-          known.add(kind);
-          queue.push(link);
-        }
+      // A file is no page, and a rollback can conflict with later changes.
+      const isPage = !kind.includes(".csv?") && !(kind.includes("do=rollback") && (await ask(longest)) !== 200);
+      const isNew = isPage && !known.has(kind) && !/[?,]([a-z]+-)?page(,|$)/.test(kind);
+      if (isNew) {
+        known.add(kind);
+        queue.push(longest);
+      }
+      for (const link of new Set([longest, same.at(-1)]).difference(new Set(queue))) {
+        const status = await ask(link);
+        if (status >= 400 && !(kind.includes("do=rollback") && [400, 409].includes(status))) wrong.push(`${where}: ${link} gives ${status}`);
       }
     }
     await checkLists(where);
@@ -122,16 +132,10 @@ async function crawl(operator, formsSeen) {
   }
 }
 
-const answers = new Map();
+const statuses = new Map();
 async function ask(link) {
-  if (!answers.has(link)) {
-    const get = async (link) => {
-      const response = await fetch(link);
-      return { status: response.status, type: response.headers.get("content-type") };
-    };
-    answers.set(link, await page.evaluate(get, link));
-  }
-  return answers.get(link);
+  if (!statuses.has(link)) statuses.set(link, await page.evaluate(async (link) => (await fetch(link)).status, link));
+  return statuses.get(link);
 }
 
 /** Presses Tab until the element has the focus. */
@@ -174,6 +178,7 @@ async function sessionEnds() {
   await open("Teams");
   await heading("Teams");
   await context.clearCookies();
+  await page.evaluate(() => delete document.hidden);
   await page.getByRole("button", { name: "Sign in" }).waitFor();
 }
 
@@ -185,10 +190,12 @@ function definedPaths() {
 
 async function everything(...others) {
   context.on("request", (request) => reached.add(new URL(request.url()).pathname));
+  // A hidden page does not update itself, so no update replaces what a check is reading. work.mjs checks the updates.
+  await page.addInitScript(() => Object.defineProperty(document, "hidden", { value: true, configurable: true }));
   const formsSeen = new Set();
   for (const operator of [...others, process.env.QUORATE_CONTEXT]) {
     process.env.QUORATE_CONTEXT = operator;
-    answers.clear();
+    statuses.clear();
     await page.goto("about:blank");
     await signIn();
     await crawl(operator, formsSeen);

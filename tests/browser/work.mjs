@@ -70,23 +70,41 @@ async function aLongNameLeavesOtherColumnsInView() {
 }
 
 /** A restart ends a session as signing out does, because sessions are only in the node's memory. */
-async function typedTextOutlastsItsSession() {
-  await go("/edit");
-  await editor.fill(route("kept"));
+async function outlastsItsSession(path, label, text, button, { isSent }) {
+  await go(path);
+  const field = page.getByLabel(label);
+  await field.fill(text);
   const other = await context.newPage();
   await other.goto(page.url());
   await press("Sign out", other);
   await other.getByRole("button", { name: "Sign in" }).waitFor();
   await page.bringToFront();
-  await press("Review the change…");
+  // A page that is left alone notices at its next update.
+  if (isSent) await press(button);
   await sees("You are signed out");
-  assert.equal(await editor.inputValue(), route("kept"));
+  await page.locator("form[aria-busy=true]").waitFor({ state: "detached" });
+  assert.equal(await field.count(), 1, "the form is gone");
+  assert.equal(await field.inputValue(), text);
   await other.goto("about:blank");
   await other.goto(address());
   await other.getByRole("heading", { name: "Overview" }).waitFor();
   await other.close();
-  await press("Review the change…");
+  await press(button);
+}
+
+async function anEditOutlastsItsSession() {
+  await outlastsItsSession("/edit", "Resource file", route("kept"), "Review the change…", { isSent: true });
   await sees("What changes");
+}
+
+async function aGrantOutlastsItsSession() {
+  await outlastsItsSession("/limits?name=monthly&subject=acme", "Amount of credit", "250", "Grant credit…", { isSent: false });
+  await heading("Grant acme 250 credit");
+}
+
+async function aSignUpOutlastsItsSession() {
+  await outlastsItsSession("/consumers/new", /^Name/, "patient", "Sign up", { isSent: true });
+  await heading("patient is signed up");
 }
 
 async function aNewAddressSignsInAfterSigningOut() {
@@ -104,7 +122,9 @@ await walk(async () => {
     correctedTextIsReviewedAgain,
     diffsWrapOnAPhone,
     aLongNameLeavesOtherColumnsInView,
-    typedTextOutlastsItsSession,
+    anEditOutlastsItsSession,
+    aGrantOutlastsItsSession,
+    aSignUpOutlastsItsSession,
     aNewAddressSignsInAfterSigningOut,
   ]) {
     await page.setViewportSize({ width: 1280, height: 900 });
