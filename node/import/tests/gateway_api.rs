@@ -101,7 +101,9 @@ fn policies_for_a_whole_gateway_product_close_all_routes() {
         assert_eq!(served(&import(&[cluster(), vec![plugin]].concat(), None)), expected);
     }
     for (key, expected) in [("reserved:ingress", NONE), ("app", ALL)] {
-        let spec = json!({ "endpointSelector": { "matchExpressions": [{ "key": key, "operator": "Exists" }] } });
+        let selector = |key: &str| json!({ "matchExpressions": [{ "key": key, "operator": "Exists" }] });
+        let ingress = json!([{ "fromEndpoints": [selector("reserved:ingress")] }]);
+        let spec = json!({ "endpointSelector": selector(key), "ingress": ingress });
         assert_eq!(served(&with_policy("cilium.io/v2", "CiliumClusterwideNetworkPolicy", "", &spec)), expected);
     }
 }

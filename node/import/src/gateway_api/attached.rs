@@ -86,8 +86,11 @@ impl<'v> PolicyReach<'v> {
         let group = group_of(manifest);
         let is_of_istio = group.ends_with(".istio.io") && group != "install.istio.io";
         let is_global_plugin = kind == "KongClusterPlugin" && text_at(manifest, "/metadata/labels/global") == "true";
-        // Cilium gives its gateways this identity.
-        let selects_gateways = || manifest.to_string().contains("reserved:ingress");
+        // Cilium gives its gateways this identity. A policy that selects other pods stays in effect behind any gateway.
+        let selects_gateways = || {
+            let rules = manifest.get("spec").into_iter().chain(list_at(manifest, "specs"));
+            rules.filter_map(|rule| rule.get("endpointSelector")).any(|it| it.to_string().contains("reserved:ingress"))
+        };
         if TARGET_FIELDS.iter().any(is_written) {
             Some(Self::Targets(manifest))
         } else if is_of_istio && !ISTIO_KINDS_WITHOUT_RULES.contains(&kind) {

@@ -55,7 +55,7 @@ const HARMLESS_FIELDS: [(&str, &str, &str); 18] = [
         "UpstreamSettingsPolicy",
         "hashMethodKey healthCheck keepAlive loadBalancingMethod useClusterIP zoneSize",
     ),
-    ("kuadrant.io", "DNSPolicy", "excludeAddresses healthCheck loadBalancing providerRefs"),
+    ("kuadrant.io", "DNSPolicy", "delegate excludeAddresses healthCheck loadBalancing providerRefs"),
     (
         "networking.gke.io",
         "GCPBackendPolicy",
