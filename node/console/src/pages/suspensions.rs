@@ -3,7 +3,7 @@
 use super::{PageContent, Visit, audit, list, resource};
 use crate::{
     api::{ApiFailure, ReadAt, read},
-    html::{Html, html},
+    html::html,
     parts::{ago, button, code, empty, link, section},
 };
 use proto::admin::{ListSuspensionsRequest, Suspension};
