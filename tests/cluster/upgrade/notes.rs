@@ -109,6 +109,14 @@ fn the_settings_of_a_node_name_its_binary_secrets() {
 }
 
 #[test]
+fn the_empty_file_of_a_failed_export_is_not_called_safe() {
+    let export = tempfile::NamedTempFile::new().unwrap();
+    let ran = quorate(&["check", "--upgrade", export.path().to_str().unwrap()]);
+    assert_eq!(ran.code, 1, "{ran}");
+    assert!(ran.stderr.contains("is empty: export the resources again"), "{ran}");
+}
+
+#[test]
 fn a_plain_check_points_to_the_option_if_a_file_needs_a_step() {
     let cases = cases();
     let folder = tempfile::tempdir().unwrap();

@@ -31,7 +31,7 @@ pub struct UpgradeReport {
 /// Checks any mix of node settings, resource files and their folders. The resource files are read as one.
 ///
 /// # Errors
-/// A file cannot be read, or node settings are invalid.
+/// A file cannot be read, the only resource file is empty, or node settings are invalid.
 pub fn check(
     paths: &[PathBuf],
     variables: Option<&FileVariables>,
@@ -40,6 +40,12 @@ pub fn check(
     let paths = units::folder::files(paths, variables).map_err(|message| FileErrors(vec![message]))?;
     let (settings, files): (Vec<_>, Vec<_>) =
         read_all(&paths)?.into_iter().partition(|(path, text)| is_settings(path, text));
+    // The shell leaves an empty file if the export has failed.
+    if let [(path, text)] = files.as_slice()
+        && text.trim().is_empty()
+    {
+        return Err(FileErrors(vec![format!("{} is empty: export the resources again", path.display())]));
+    }
     let resources = parse_resources(&files, variables)?;
     let mut warnings = resources.upgrade_warnings();
     for (file, text) in &settings {
