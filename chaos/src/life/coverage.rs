@@ -209,6 +209,7 @@ pub const CHANGES: &[&[(&str, &str)]] = &[
         ("QUORATE_OPS_ADVERTISE", "{host}:9400"),
     ],
     &[("QUORATE_CLUSTER_ADVERTISE", "{host}:{cluster_port}"), ("QUORATE_CLUSTER_PEERS", "{host}:{cluster_port}")],
+    &[("QUORATE_OPS_CONSUMER_METRICS_MAX", "5")],
     &[("QUORATE_GATEWAY_WORKERS", "2")],
     &[("QUORATE_GATEWAY_CONNECTIONS_MAX", "500"), ("QUORATE_GATEWAY_CONNECTIONS_PER_ADDRESS_MAX", "100")],
     &[("QUORATE_GATEWAY_REQUESTS_MAX", "500"), ("QUORATE_GATEWAY_REQUESTS_PER_ADDRESS_MAX", "100")],
