@@ -3,6 +3,7 @@
 use super::{super::rows, form, lists, support::assert_page, truth::Desk};
 use std::time::Duration;
 use tests::{
+    Client,
     client::get,
     eventually,
     free_port::free_port,
@@ -103,11 +104,20 @@ fn the_port_of_a_url_selects_the_listener(desk: &Desk) {
         desk,
         &format!(
             "listeners: {{ side: {{ port: {port} }} }}
-routes: {{ side: {{ listeners: [side], paths: [/side], respond: {{ body: ok }}, authenticate: [none] }} }}"
+routes:
+  side: {{ listeners: [side], paths: [/side], respond: {{ body: ok }}, authenticate: [none] }}
+  closed: {{ listeners: [side], paths: [/closed], respond: {{ body: ok }} }}"
         ),
     );
     assert_page(&desk.browser.post("/explain", &format!("url=http://localhost:{port}/side")), 200, &["is allowed"]);
     assert_page(&desk.browser.post("/explain", "url=/side"), 200, &["is rejected"]);
+
+    let (client, call) = (Client::new(&format!("127.0.0.1:{port}")), get("/closed").key(&desk.ctl.key("buyer")));
+    let rejected = eventually("the listener is open", || client.try_send(call.clone()));
+    let page =
+        desk.browser.showing(&format!("/requests/{}", rejected.header("x-request-id").unwrap()), &["Explain this"]);
+    let explained = desk.browser.get(&lists::href(&page, "Explain this request").unwrap());
+    assert_page(&explained, 200, &["is rejected", "/routes?name=closed"]);
 }
 
 /// The script replaces the parts that are marked `data-live`.

@@ -197,9 +197,16 @@ fn next_steps(visit: &Visit, request: &FailedRequest) -> Html {
         return super::adjust::form_link(visit, &limit.name, &limit.subject.join(","), form, text);
     }
     if command.starts_with("quoratectl explain") {
-        // Only the command has the URL's scheme and host.
+        // Only the command has the listener, and the URL's scheme and host.
+        let listener = command.split(' ').skip_while(|word| *word != "--listener").nth(1).unwrap_or_default();
         let url = command.rsplit(' ').next().unwrap_or_default().trim_matches('\'');
-        let query = [("credential", key_id.as_str()), ("method", method), ("url", url), ("client", client)];
+        let query = [
+            ("credential", key_id.as_str()),
+            ("method", method),
+            ("url", url),
+            ("client", client),
+            ("listener", listener),
+        ];
         return button("/explain", &query, "Explain this request");
     }
     let advised = COMMAND_PAGES.iter().filter(|(start, ..)| command.contains(start) || remedy.contains(start));
