@@ -155,14 +155,13 @@ fn a_suspension_rule_is_named_only_if_its_cap_changes() {
 /// The files of the cases have only the first error of each note.
 #[test]
 fn each_further_error_names_its_note() {
-    let around = "upstreams: { u: { targets: [http://a], request_headers: { set: { X-User: { from: consumer } } } } }
+    let around = "upstreams: { u: { targets: [http://a], request_headers: { set: { X-Pages: '5' } } } }
 limits: { l: { quota: 9/day, per: consumer } }";
     let on = "paths: [/mcp], upstream: u";
     let group = format!("group: {{ {on}, limits: [z], mcp: {{ tools: [t] }} }}");
     let tenant = |value: &str| format!("{on}, mcp: {{}}, headers: {{ request: {{ set: {{ X-Tenant: {value} }} }} }}");
     for (routes, note) in [
-        (format!("r: {{ {on}, match: {{ headers: {{ X-User: a }} }} }}"), "upstream-header-limit"),
-        (format!("r: {{ {on}, limits: [l], cost: {{ reserve: 'header:X-User or 1' }} }}"), "upstream-header-limit"),
+        (format!("r: {{ {on}, limits: [l], cost: {{ reserve: 'header:X-Pages or 1' }} }}"), "upstream-header-limit"),
         ("r: { paths: ['/{id}'], upstream: u, match: { params: { id: ':id' } } }".to_owned(), "literal-condition"),
         (format!("base: {{ {on}, limits: [a, b, c, d, e, f, g, h], mcp: {{}} }}, {group}"), "tool-groups"),
         (

@@ -342,15 +342,11 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "upstream-header-limit",
         Rolling,
-        "`apply` rejects as `client_header` a limit, a `reserve` or a condition that reads a header which the \
-         `request_headers` of the route's upstream set, because the client chooses the value that is read. Count by \
-         consumer, or give the route `attributes: { intended: client_header }`.",
+        "`apply` rejects as `client_header` a limit or `reserve` that reads a header which the `request_headers` of \
+         the route's upstream set, because the client chooses the value that is read. Count by consumer, or give the \
+         route `attributes: { intended: client_header }`.",
     )
-    .found_by(&[
-        Error("limits[", "intended: client_header"),
-        Error(".cost", "intended: client_header"),
-        Error(".match", "intended: client_header"),
-    ]),
+    .found_by(&[Error("limits[", "intended: client_header"), Error(".cost", "intended: client_header")]),
     UpgradeNote::new(
         "upstream-header-paths",
         Rolling,
