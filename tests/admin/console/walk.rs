@@ -11,6 +11,7 @@ use rcgen::{CertificateParams, KeyPair};
 use std::{collections::BTreeSet, fs};
 use tests::{
     Cluster, Ctl, Upstream,
+    cluster::PATIENT,
     free_port::free_port,
     json::{Value, json},
 };
@@ -49,7 +50,7 @@ fn fill(ctl: &Ctl, upstream: &Upstream) {
         ];
         kinds.into_iter().for_each(|(kind, spec)| file[kind][&name] = spec);
     }
-    ctl.apply(&file.to_string());
+    ctl.run_file("apply", &file.to_string(), &["--yes", "--timeout", "5min"]).done();
 }
 
 #[test]
@@ -117,6 +118,7 @@ fn a_browser_walks_every_list_and_form_over_https_in_each_role() {
         fs::write(&key_file, key.serialize_pem()).unwrap();
         let port = free_port();
         node.environment.extend([
+            (PATIENT.0, PATIENT.1.to_owned()),
             ("QUORATE_GATEWAY_TLS_BIND", format!("127.0.0.1:{}", free_port())),
             ("QUORATE_GATEWAY_TLS_CERTIFICATES", format!("{}:{}", chain_file.display(), key_file.display())),
             // Only this machine reaches this address, and yet the console uses TLS on it.
