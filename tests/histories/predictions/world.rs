@@ -218,9 +218,7 @@ impl PredictedSite {
 
     /// What `consumers get` shows.
     pub fn view_of(&mut self, consumer: &str) -> Value {
-        let (status, view) = self.site.call(FIRST_ADMIN, "limits/of-consumer", &json!({ "consumer": consumer }));
-        assert_eq!(status, 200, "{view}");
-        view
+        self.site.read(&format!("limits/of-consumer?consumer={consumer}"))
     }
 
     fn must(&mut self, method: &str, mut body: Value) -> Value {
