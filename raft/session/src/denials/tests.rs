@@ -1,4 +1,5 @@
-//! Three nodes, the real buckets and the review, with one subject of one quota. Messages take time, and none is lost.
+//! Three nodes, the real state machine and the review, with one subject of one quota. Messages take time, and none
+//! is lost.
 
 use super::*;
 use crate::{
@@ -6,10 +7,10 @@ use crate::{
     local_tokens::{LocalTokens, NO_RETRY_US, RefreshSettings, Reservation, Slot, TokenResult, reserve},
 };
 use machine::{
-    FEATURE_LEVEL_MAX, Name, State, Tick,
-    allowance::Sharing,
+    Entry, FEATURE_LEVEL_MAX, Name, State, Tick,
     bucket::{Limit, Terms},
     limit::{Quota, Rule, Window},
+    member::{Member, MemberStanding},
 };
 use proptest::{prelude::*, test_runner::TestRunner};
 use std::sync::Arc;
@@ -46,10 +47,30 @@ fn id() -> BucketId {
     BucketId { limit: Name::new("plan").unwrap(), subject: b"anna".as_slice().into() }
 }
 
+fn member(id: NodeId) -> Arc<Member> {
+    Arc::new(Member {
+        id,
+        name: Name::new(&format!("n{id}")).unwrap(),
+        address: String::new(),
+        gateway_address: String::new(),
+        gateway_tls_address: String::new(),
+        ops_address: String::new(),
+        zone: None,
+        version: String::new(),
+        feature_level_max: FEATURE_LEVEL_MAX,
+        standing: MemberStanding::Eligible,
+        public_key: Vec::new(),
+        joined_at: Wall(0),
+        revision: 1,
+        pool: None,
+    })
+}
+
 impl ThreeNodes {
     fn at(now_us: u64) -> Self {
         let (mut state, rule) = (State::default(), Rule::Quota(Quota { amount: AMOUNT, window: Window::Minute }));
         state.registry.feature_level = FEATURE_LEVEL_MAX;
+        state.registry.members = (1..=3_u64).map(|id| (id, member(id))).collect();
         state.registry.limits.insert(id().limit, Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) });
         let tokens = |node| {
             let mut tokens = LocalTokens::new(node, 1, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
@@ -69,9 +90,10 @@ impl ThreeNodes {
             return;
         }
         let at = At { tick: Tick(self.now_us), wall: Wall(self.now_us / 1_000) };
-        let (limits, terms) = (&self.state.registry, Terms { ttl_us: LEASE_US, margin_us: 1_000 });
-        let mut served =
-            self.state.buckets.serve(limits, at, terms, Sharing::at_level(limits.feature_level, 3), acquires);
+        let terms = Terms { ttl_us: LEASE_US, margin_us: 1_000 };
+        let logged = Entry { at, terms, proposals: Vec::new(), acquires: acquires.clone() };
+        let mut served = self.state.apply_entry(self.entries + 1, &logged);
+        let limits = &self.state.registry;
         let entry = ReviewedEntry { acquires, at, limits, buckets: &self.state.buckets, is_gone: &|_, _| false };
         let recalls = self.review.review(&entry, &mut served.answers, self.now_us);
         (self.now_us, self.entries) = (self.now_us + self.delay_us, self.entries + 1);
