@@ -8,7 +8,7 @@ use super::{
 use machine::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN};
 use std::fs;
 use tests::{
-    Ctl,
+    Ctl, Ran,
     client::get,
     cluster::{Node, printed_context, quorate, set_first_level},
     dev::{Dev, DevOptions},
@@ -25,6 +25,12 @@ fn archive() -> Option<Archive> {
 fn migrate(node: &Node) {
     let ran = node.quorate("migrate", &[]);
     assert!(ran.stdout.contains("is migrated"), "{ran}");
+}
+
+/// Runs a command of `quorate` for a node, at the archive's date.
+fn at_its_date(archive: &Archive, node: &Node, command: &[&str]) -> Ran {
+    let [faults, config] = [archive.path("faults.toml"), node.config()].map(|file| file.display().to_string());
+    quorate(&[&["--unsafe-test-faults", faults.as_str()][..], command, &["--config", config.as_str()][..]].concat())
 }
 
 #[test]
@@ -46,7 +52,7 @@ fn a_migration_with_a_dead_member_ends_after_its_removal() {
             if ran.stderr.contains("feature_level") { Ok(()) } else { Err(ran.to_string()) }
         });
     }
-    let order = nodes[0].quorate("serve-isolated", &["--for", "1h"]);
+    let order = at_its_date(&archive, &nodes[0], &["serve-isolated", "--for", "1h"]);
     assert!(order.stderr.contains("serves nothing until its migration"), "{order}");
     ctl.json_soon(&["snapshot", "save", archive.path("migrating.quorate").to_str().unwrap()]);
 
@@ -84,8 +90,7 @@ fn a_node_starts_if_only_its_log_has_the_raise() {
 fn a_recovery_raises_the_level_of_an_old_directory() {
     let Some(archive) = archive() else { return };
     let mut node = archive.node("n2", "data-n2");
-    let [faults, config] = [archive.path("faults.toml"), node.config()].map(|file| file.display().to_string());
-    let ran = quorate(&["--unsafe-test-faults", &faults, "recover", "--config", &config, "--force-new-cluster"]);
+    let ran = at_its_date(&archive, &node, &["recover", "--force-new-cluster"]);
     assert_eq!(ran.code, 0, "{ran}");
     assert!(ran.stderr.contains(&format!("continues at level {FEATURE_LEVEL_MIN}")), "{ran}");
     archive.run(&mut node, &[]);
