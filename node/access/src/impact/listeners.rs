@@ -2,7 +2,10 @@
 
 use super::listed;
 use machine::Name;
-use resources::{compile::Compiled, document::ListenerName};
+use resources::{
+    compile::{Compiled, CompiledRoute},
+    document::{ListenerName, Method},
+};
 
 /// A note for each listener that takes connections which it did not take before.
 pub(super) fn gains(old: &Compiled, new: &Compiled) -> Vec<String> {
@@ -13,14 +16,21 @@ pub(super) fn gains(old: &Compiled, new: &Compiled) -> Vec<String> {
             Some((_, was)) if was.tls != is.tls => {
                 format!("the listener {name} now takes connections {}", with_tls(is.tls))
             }
-            Some((_, was)) if was.client_ca.is_none() || was.client_ca == is.client_ca => return None,
+            Some((_, was)) if was.client_ca == is.client_ca => return None,
+            // Fewer clients complete the handshake, but their certificates begin to identify consumers.
+            Some((_, was)) if was.client_ca.is_none() => {
+                let routes = routes_of(new, name, takes_certificates)?;
+                return Some(format!(
+                    "the listener {name} gets a `client_ca`: clients of port {port} may gain {routes}"
+                ));
+            }
             Some(_) if is.client_ca.is_some() => format!("the listener {name} has another `client_ca`"),
             Some(_) => format!("the listener {name} no longer has a `client_ca`"),
             // The routes of a new listener are new or edited, so they are compared.
             None if old.listeners.iter().all(|(other, _)| other != name) => return None,
             None => format!("the listener {name} moves to port {port}"),
         };
-        Some(format!("{change}: clients of port {port} may gain {}", routes_of(new, name)?))
+        Some(format!("{change}: clients of port {port} may gain {}", routes_of(new, name, |_| true)?))
     });
     notes.collect()
 }
@@ -35,7 +45,7 @@ pub(super) fn rejections(old: &Compiled, new: &Compiled) -> Vec<String> {
             Some((_, is)) if is.client_ca.is_none() || is.client_ca == was.client_ca => return None,
             Some(_) => "they need a certificate from a new `client_ca`".to_owned(),
         };
-        Some(format!("clients of port {} may lose {}, because {cause}", was.port, routes_of(old, name)?))
+        Some(format!("clients of port {} may lose {}, because {cause}", was.port, routes_of(old, name, |_| true)?))
     });
     notes.collect()
 }
@@ -44,10 +54,14 @@ const fn with_tls(tls: bool) -> &'static str {
     if tls { "with TLS" } else { "without TLS" }
 }
 
-/// `None` if the listener serves no route.
-fn routes_of(state: &Compiled, listener: &Name) -> Option<String> {
+fn takes_certificates(route: &CompiledRoute) -> bool {
+    route.authenticate.methods().iter().any(|method| method.each().contains(&Method::ClientCertificate))
+}
+
+/// `None` if the listener serves no route that counts.
+fn routes_of(state: &Compiled, listener: &Name, counts: fn(&CompiledRoute) -> bool) -> Option<String> {
     let listener = ListenerName::new(listener.clone());
-    let served = state.routes.iter().filter(|route| route.written().listeners.has(&listener));
+    let served = state.routes.iter().filter(|route| route.written().listeners.has(&listener) && counts(route));
     let mut names = Vec::from_iter(served.map(|route| route.name.to_string()));
     // Indexes differ between nodes.
     names.sort();
