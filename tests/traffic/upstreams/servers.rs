@@ -151,10 +151,12 @@ fn a_target_that_fails_alone_is_ejected() {
         let failing = Upstream::with(move |_| reply.clone());
         let working = Upstream::echo();
         let name = format!("alone-{protocol}");
-        apply(&name, &format!("targets: {:?}, protocol: {protocol}", [failing.url(), working.url()]));
+        // With `least-busy`, one slow error would leave the target too few requests for a streak.
+        let targets = [failing.url(), working.url()];
+        apply(&name, &format!("targets: {targets:?}, protocol: {protocol}, balance: round-robin"));
         let mut connection = connect();
         let health = eventually("the target is ejected", || {
-            (0..50).for_each(|_| drop(send(&mut connection, &name, || get("/x"))));
+            (0..80).for_each(|_| drop(send(&mut connection, &name, || get("/x"))));
             let health = ctl().json(["upstreams", "health", name.as_str()]).to_string();
             if health.contains("error-responses") { Ok(health) } else { Err(health) }
         });
