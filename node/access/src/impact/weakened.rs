@@ -132,7 +132,11 @@ fn credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
 
 /// Tells of a credential that is no longer enough. A consumer that could use another one has no difference.
 pub(super) fn lost_credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
-    let lost =
-        Vec::from_iter(old.authenticate.lost_in(&new.authenticate).map(|method| format!("`{method}`"))).join(" or ");
-    (!lost.is_empty()).then(|| format!("callers that authenticate with {lost} may lose the route {}", new.name))
+    Some(format!("{} may lose the route {}", callers_losing_credentials(old, new)?, new.name))
+}
+
+/// The callers whose credentials are enough for `old`, but not for `new`. `None` if there are none.
+pub(super) fn callers_losing_credentials(old: &CompiledRoute, new: &CompiledRoute) -> Option<String> {
+    let lost = Vec::from_iter(old.authenticate.lost_in(&new.authenticate).map(|method| format!("`{method}`")));
+    (!lost.is_empty()).then(|| format!("callers that authenticate with {}", lost.join(" or ")))
 }

@@ -2,7 +2,7 @@
 //! caller that loses the route itself has a difference in `impact.rs`.
 
 use super::{EVALUATIONS_MAX, MoveSearch, OUTSIDE, RoutedSample, SampleGuards};
-use crate::impact::{Pairs, RouteOutlook, content, listed, undo::only_rejects};
+use crate::impact::{Pairs, RouteOutlook, content, listed, undo::only_rejects, weakened::callers_losing_credentials};
 use machine::Name;
 use policy::Outlook;
 use resources::compile::CompiledRoute;
@@ -32,7 +32,7 @@ pub(super) enum RejectionCause {
 pub(super) struct RejectedRequests<'c> {
     from: &'c Arc<CompiledRoute>,
     other: Option<&'c Arc<CompiledRoute>>,
-    /// Whether only other paths than those of the samples may be rejected.
+    /// Whether only other paths than those of the samples may be rejected, or a guard may not apply to them.
     is_assumed: bool,
     /// With whether it is assumed, and whether its path has capital letters, which clients rarely send. A plainer example
     /// replaces it.
@@ -44,7 +44,7 @@ impl<'c> MoveSearch<'c> {
     /// Records what may reject a sample that `from` served.
     pub(super) fn find_rejections(
         &mut self,
-        RoutedSample { request: sample, is_hidden, is_of_other_path, .. }: RoutedSample<'_>,
+        RoutedSample { request: sample, is_hidden, meets_conditions, is_of_other_path }: RoutedSample<'_>,
         (from, then): GuardedRoute<'_, 'c>,
         now: Option<GuardedRoute<'_, 'c>>,
     ) {
@@ -69,7 +69,9 @@ impl<'c> MoveSearch<'c> {
             let first = RejectedRequests { from, other, is_assumed: true, example: None, methods: BTreeSet::new() };
             let found = self.rejected.entry((&from.name, cause, other.map(|it| &it.name))).or_insert(first);
             found.methods.insert(sample.method.to_string());
-            found.is_assumed &= is_of_other_path;
+            // The search for guards does not see the headers by which a sample meets a condition.
+            let is_by_guard = matches!(cause, RejectionCause::Spelling | RejectionCause::Guard);
+            found.is_assumed &= is_of_other_path || (meets_conditions && is_by_guard);
             let oddness = (is_of_other_path, has_capitals);
             if !is_hidden && found.example.as_ref().is_none_or(|(had, _)| oddness < *had) {
                 found.example = Some((oddness, sample.to_string()));
@@ -102,7 +104,8 @@ impl<'c> MoveSearch<'c> {
                     format!("{requests} to {from} {guarded} by {other}: {} may lose them", losers()?)
                 }
                 RejectionCause::Move => {
-                    format!("{requests} {may}leave {from} for {other}: {} may lose them", losers()?)
+                    let callers = losers().or_else(|| callers_losing_credentials(found.from, found.other?))?;
+                    format!("{requests} {may}leave {from} for {other}: {callers} may lose them")
                 }
             })
         })
