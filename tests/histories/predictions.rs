@@ -140,8 +140,8 @@ impl Preview<'_> {
         let (from, to) = (old.told("route"), new.told("route"));
         let mut laws = Vec::new();
         match (old.is_permitted(), new.is_permitted()) {
-            (false, true) => laws.push(("diff: gain", self.announces(to, "gains"))),
-            (true, false) => laws.push(("diff: loss", self.announces(from, "loses"))),
+            (false, true) => laws.push(("diff: gain", self.announces(to, "gains") || self.leaves_open(old))),
+            (true, false) => laws.push(("diff: loss", self.announces(from, "loses") || self.leaves_open(new))),
             _ => {}
         }
         if (old.status, new.status) == (200, 200) {
@@ -177,6 +177,12 @@ impl Preview<'_> {
                 [field, "depends"].into_iter().any(|field| self.rows_on(route, field).any(is_own))
                     || self.notes_on(route).any(|note| fits(note) || note.contains("was not compared"))
             })
+    }
+
+    /// Whether a guard rejects the request for another spelling of its path, and `diff` says that it did not compare those.
+    fn leaves_open(&self, rejected: &Observation) -> bool {
+        rejected.told("reason").contains("may interpret the path")
+            && self.notes().any(|note| note.starts_with("other spellings") && note.contains("were not compared"))
     }
 
     fn rows_on(&self, route: &str, field: &str) -> impl Iterator<Item = &Value> {
