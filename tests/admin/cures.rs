@@ -80,7 +80,8 @@ fn the_printed_line_cures_each_reason_and_opens_only_what_it_names() {
 #[ignore = "nodes"]
 fn a_429_by_address_behind_an_unlisted_balancer_names_trusted_proxies() {
     let upstream = Upstream::echo();
-    let cluster = Cluster::start(1);
+    // The harness would trust the test itself.
+    let cluster = Cluster::start_with(1, &[("QUORATE_GATEWAY_TRUSTED_PROXIES", "127.0.0.9/32")]);
     cluster.ctl().apply(&format!(
         "upstreams: {{ it: {{ targets: ['{}'] }} }}
 limits:
