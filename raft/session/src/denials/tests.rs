@@ -1,5 +1,4 @@
-//! Three nodes, the real state machine and the review, with one subject of one quota. Messages take time, and none
-//! is lost.
+//! Three nodes, the real buckets and the review, with one subject of one quota. Messages take time, and none is lost.
 
 use super::*;
 use crate::{
@@ -7,10 +6,10 @@ use crate::{
     local_tokens::{LocalTokens, NO_RETRY_US, RefreshSettings, Reservation, Slot, TokenResult, reserve},
 };
 use machine::{
-    Entry, FEATURE_LEVEL_MAX, Name, State, Tick,
+    FEATURE_LEVEL_MAX, Name, State, Tick,
+    allowance::Sharing,
     bucket::{Limit, Terms},
     limit::{Quota, Rule, Window},
-    member::{Member, MemberStanding},
 };
 use proptest::{prelude::*, test_runner::TestRunner};
 use std::sync::Arc;
@@ -19,6 +18,8 @@ const SECOND_US: u64 = 1_000_000;
 const MINUTE_US: u64 = 60 * SECOND_US;
 const LEASE_US: u64 = 2 * SECOND_US;
 const AMOUNT: u64 = 100;
+/// At this level the buckets take an overrun from its charge. Later it reaches them through the book, which is not here.
+const CHARGING_LEVEL: u32 = 17;
 const PACE: RefreshSettings = RefreshSettings {
     cycle_us: 5_000,
     renew_us: SECOND_US,
@@ -47,30 +48,10 @@ fn id() -> BucketId {
     BucketId { limit: Name::new("plan").unwrap(), subject: b"anna".as_slice().into() }
 }
 
-fn member(id: NodeId) -> Arc<Member> {
-    Arc::new(Member {
-        id,
-        name: Name::new(&format!("n{id}")).unwrap(),
-        address: String::new(),
-        gateway_address: String::new(),
-        gateway_tls_address: String::new(),
-        ops_address: String::new(),
-        zone: None,
-        version: String::new(),
-        feature_level_max: FEATURE_LEVEL_MAX,
-        standing: MemberStanding::Eligible,
-        public_key: Vec::new(),
-        joined_at: Wall(0),
-        revision: 1,
-        pool: None,
-    })
-}
-
 impl ThreeNodes {
     fn at(now_us: u64) -> Self {
         let (mut state, rule) = (State::default(), Rule::Quota(Quota { amount: AMOUNT, window: Window::Minute }));
         state.registry.feature_level = FEATURE_LEVEL_MAX;
-        state.registry.members = (1..=3_u64).map(|id| (id, member(id))).collect();
         state.registry.limits.insert(id().limit, Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) });
         let tokens = |node| {
             let mut tokens = LocalTokens::new(node, 1, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
@@ -90,10 +71,9 @@ impl ThreeNodes {
             return;
         }
         let at = At { tick: Tick(self.now_us), wall: Wall(self.now_us / 1_000) };
-        let terms = Terms { ttl_us: LEASE_US, margin_us: 1_000 };
-        let logged = Entry { at, terms, proposals: Vec::new(), acquires: acquires.clone() };
-        let mut served = self.state.apply_entry(self.entries + 1, &logged);
-        let limits = &self.state.registry;
+        let (limits, terms) = (&self.state.registry, Terms { ttl_us: LEASE_US, margin_us: 1_000 });
+        let mut served =
+            self.state.buckets.serve(limits, at, terms, Sharing::at_level(limits.feature_level, 3), acquires);
         let entry = ReviewedEntry { acquires, at, limits, buckets: &self.state.buckets, is_gone: &|_, _| false };
         let recalls = self.review.review(&entry, &mut served.answers, self.now_us);
         (self.now_us, self.entries) = (self.now_us + self.delay_us, self.entries + 1);
@@ -269,6 +249,7 @@ fn a_denial_that_arrives_after_its_window_rejects_nothing() {
 #[test]
 fn an_overrun_recalls_the_allowances_that_it_has_used_up() {
     let mut cluster = ThreeNodes::at(0);
+    cluster.state.registry.feature_level = CHARGING_LEVEL;
     cluster.begin(0, 40).unwrap().settle(1, cluster.now_us);
     cluster.begin(1, 40).unwrap().settle(90, cluster.now_us);
     cluster.pass(20_000);
