@@ -26,8 +26,9 @@ use tokio::sync::Semaphore;
 use tonic::{Code, Response, Status, body::Body};
 use tower::Service;
 
-/// How long a page waits for a service. Without a majority, the services return their own error within two elections.
-const READ_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a page waits for a service. A preview, and the first list of routes, compile all resources, which takes seconds
+/// in a large cluster. Without a majority, the services return their own error sooner: within two elections.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Ends a write that hangs. The node bounds the commit and the fence by its timing, which ends sooner even with `wan`.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(50);
 /// Large, because a response may list every resource.

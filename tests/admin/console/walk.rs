@@ -38,12 +38,12 @@ fn fill(ctl: &Ctl, upstream: &Upstream) {
     let public_key = json!({ "kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo" });
     let mut file = json!({});
     for name in (0..ENTRIES).map(name) {
-        let policy = format!(r#"permit(principal in Role::"customer", action, resource == Route::"{name}");"#);
+        let policy = format!(r#"permit(principal in Role::"{name}", action, resource == Route::"{name}");"#);
         let kinds: [(&str, Value); 7] = [
             ("upstreams", json!({ "targets": [upstream.url()] })),
             ("routes", json!({ "paths": [format!("/{name}")], "upstream": name, "limits": [name] })),
             ("limits", json!({ "quota": "1/month", "per": "consumer" })),
-            ("consumers", json!({ "roles": ["customer"] })),
+            ("consumers", json!({ "roles": [name] })),
             ("policies", json!(policy)),
             ("issuers", json!({ "issuer": name, "audiences": ["a"], "public_keys": [public_key] })),
             ("certificates", json!({ "key": "secret:tls-key", "chain": certificate(&format!("{name}.test"), &key) })),
