@@ -38,14 +38,19 @@ pub(super) fn gains(old: &Compiled, new: &Compiled) -> Vec<String> {
 /// A note for each listener that no longer takes the connections of its clients.
 pub(super) fn rejections(old: &Compiled, new: &Compiled) -> Vec<String> {
     let notes = old.listeners.iter().filter(|listener| !new.listeners.contains(listener)).filter_map(|(name, was)| {
+        let mut counts: fn(&CompiledRoute) -> bool = |_| true;
         let cause = match new.listeners.iter().find(|(_, is)| is.port == was.port) {
             None => "the port closes".to_owned(),
             Some((_, is)) if is.tls != was.tls => format!("it now takes connections {}", with_tls(is.tls)),
             Some((other, _)) if other != name => format!("it passes to the listener {other}"),
-            Some((_, is)) if is.client_ca.is_none() || is.client_ca == was.client_ca => return None,
+            Some((_, is)) if is.client_ca == was.client_ca => return None,
+            Some((_, is)) if is.client_ca.is_none() => {
+                counts = takes_certificates;
+                "the certificates of its `client_ca` may identify no consumer".to_owned()
+            }
             Some(_) => "they need a certificate from a new `client_ca`".to_owned(),
         };
-        Some(format!("clients of port {} may lose {}, because {cause}", was.port, routes_of(old, name, |_| true)?))
+        Some(format!("clients of port {} may lose {}, because {cause}", was.port, routes_of(old, name, counts)?))
     });
     notes.collect()
 }
