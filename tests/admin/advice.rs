@@ -14,7 +14,7 @@ use tests::{
 fn a_suggested_grant_admits_the_caller_whatever_the_limit_counts_by() {
     let cluster = Cluster::start(1);
     let ctl = cluster.ctl();
-    ctl.apply("consumers: { acme: { attributes: { org: initech } } }");
+    ctl.apply("consumers: { acme: { org: initech } }");
     let key = ctl.key("acme");
     let pers = ["route", "key", "attribute:org", "ip", "param:project", "query:page", "header:x-tenant"];
     for (place, per) in pers.into_iter().enumerate() {
