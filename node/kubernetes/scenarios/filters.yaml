@@ -39,8 +39,8 @@ objects:
           filters: [{ type: RequestRedirect, requestRedirect: { path: { type: ReplaceFullPath, replaceFullPath: /new } } }]
 requests:
   edge+80:
-    GET h/v1: shop.h2+eaca2d0b7ccee07b /
-    GET h/v1/a/b: shop.h2+eaca2d0b7ccee07b /a/b
+    GET h/v1: shop.h2+e488d85ebc972715 /
+    GET h/v1/a/b: shop.h2+e488d85ebc972715 /a/b
     GET h/v1a: "404"
     GET h/split: "{shop.pods:10000,shop.slices:1,unresolved_httproutes:5000}"
     GET h/nothing: "500"
