@@ -6,7 +6,7 @@ use machine::{
     Name, Registry,
     consumer::Consumer,
     key::KeyId,
-    plan::{OWN_PART_PREFIX, attribute_part},
+    plan::{ConsumerPart, OWN_PART_PREFIX, attribute_part},
     resource::Kind,
 };
 use std::{collections::BTreeSet, net::IpAddr};
@@ -176,7 +176,18 @@ impl SubjectReader<'_> {
         let Per::Attribute(attribute) = per else { return Ok(()) };
         match part {
             ParsedPart::Value(value) => {
-                self.require("attribute value", value, self.registry.sharers_of(attribute, value).next().is_some())
+                // The registry indexes only the attribute that leads to a subject's consumer.
+                let is_indexed =
+                    matches!(self.limit.consumer_part(), Some(ConsumerPart::Attribute(_, own)) if own == *attribute);
+                let is_used = if is_indexed {
+                    self.registry.sharers_of(attribute, value).next().is_some()
+                } else {
+                    self.registry
+                        .consumers
+                        .values()
+                        .any(|consumer| attribute_part(consumer, attribute) == value.as_str())
+                };
+                self.require("attribute value", value, is_used)
             }
             ParsedPart::OwnSubject(own) => {
                 let value = self.registry.consumers.get(*own).and_then(|it| it.attributes.get(attribute));
