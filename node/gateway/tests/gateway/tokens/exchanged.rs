@@ -87,8 +87,8 @@ fn claims_of(token: &str) -> Value {
 async fn exchanges_share_the_limits_of_the_first_credential() {
     let upstream = Upstream::echo().await;
     let mut cluster = exchanging(&upstream).await;
-    let key = cluster.create_key("acme", None, &[]).await;
-    // A provider's token cannot claim a key's quota.
+    let key = cluster.create_key("acme", None, &["read", "write"]).await;
+    // A provider's token cannot claim a key's quota. It is valid only while that key has the token's scopes.
     let alice = token(json!({ "quorate_sources": [{ "key": key.id().to_string() }] }));
     for (first, paths) in
         [(alice, &["/key", "/consumer", "/claim"][..]), (key.text().to_string(), &["/key", "/consumer"])]
