@@ -2,6 +2,10 @@
 
 use crate::harness::*;
 use http::{Request, Response};
+use machine::{
+    Command,
+    resource::{Change, Kind},
+};
 use serde_json::json;
 
 const CURRENT: (&str, &str) = ("mcp-protocol-version", "2026-07-28");
@@ -118,7 +122,23 @@ async fn a_group_has_the_masks_of_its_base_route_as_that_changes() {
     ] {
         let policies = if policy.is_empty() { String::new() } else { format!("policies: {{ p: '{policy}' }}") };
         let base = format!("paths: [/mcp], upstream: u, policies: off, mcp: {{}}, mask: [{masks}]");
-        cluster.apply(&format!("routes: {{ base: {{ {base} }} }}\n{policies}")).await;
+        let text = format!("routes: {{ base: {{ {base} }} }}\n{policies}");
+        if pin.is_some() {
+            cluster.apply(&text).await;
+        } else {
+            // `apply` rejects too many masks for the group, but an earlier release stored them.
+            let file = resources::parse("old", &text).unwrap();
+            let errors = resources::plan(&cluster.state.registry, &file, false).unwrap_err();
+            assert!(errors[0].message.contains("more than 64 masks"), "{errors:?}");
+            let put = |((_, name), route): ((_, _), resources::document::Resource)| Change::PutDocument {
+                kind: Kind::Route,
+                name,
+                bytes: route.json().into_bytes().into(),
+            };
+            let changes = file.resources.into_iter().map(put).collect();
+            let validated_against = cluster.state.registry.plan_revision();
+            cluster.command(Command::ApplyResources { validated_against, changes }).await;
+        }
         let reply = send(&cluster, &key, ("tools/call", "run"), &[]).await.json();
         assert_eq!(reply["result"]["pin"].as_str(), pin, "{masks:.60} {policy}: {reply}");
         assert!(!reply.to_string().contains("ann@"), "{reply}");
