@@ -150,6 +150,7 @@ mod tests {
         let mut found = without_values(&command(&["history".to_owned(), "route".to_owned()]), "");
         found.sort();
         let free = [
+            "cluster accept-rejections revision",
             "consumers create name",
             "explain method",
             "explain url",
