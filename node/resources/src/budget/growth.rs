@@ -55,6 +55,7 @@ const DIMENSIONS: &[(&str, usize, &str)] = &[
     ("mirror: route.mirror", 8, "{routes: {mi@: {paths: [/mi@], upstream: u, mirror: [<<{upstream: u},>>]}}}"),
     ("path: match.path", 200, "{routes: {mp@: {paths: ['/mp@/{t}'], upstream: u, match: {path: [<</mp@/t#,>>]}}}}"),
     ("upstream.retry_on", 10, "{upstreams: {u: {retry_on: [<<^,>>]}}}"),
+    ("health.statuses", 10, "{upstreams: {uh: {targets: ['http://a'], health: {path: /, statuses: [<<^,>>]}}}}"),
     ("upstream.remove_headers", 200, "{upstreams: {u: {remove_headers: [<<u#,>>]}}}"),
     ("consumer.roles", 30, "{consumers: {c: {roles: [<<a#,>>]}}}"),
     ("consumer.certificates", 8, "{consumers: {c: {certificates: [<<'dns:a#',>>]}}}"),
