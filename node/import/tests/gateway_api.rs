@@ -47,8 +47,9 @@ fn with_policy(version: &str, kind: &str, namespace: &str, spec: &Value) -> Tran
     import(&[cluster(), vec![policy]].concat(), None)
 }
 
+/// Whether a route leads to each Service. The upstream of a refused Gateway's route exists, but gets no requests.
 fn served(translation: &Translation) -> [bool; 2] {
-    ["a", "b"].map(|name| translation.resources.contains(&format!("http://{name}.shop.svc")))
+    ["a", "b"].map(|name| translation.resources.contains(&format!("upstream: k8s_shop.{name}+80")))
 }
 
 fn remarks(translation: &Translation, kind: RemarkKind) -> String {
