@@ -138,7 +138,8 @@ fn an_export_carries_a_pause_and_an_import_undoes_no_edit() {
 #[ignore = "tools"]
 fn a_provisioner_edits_its_own_keys_and_cannot_undo_an_operators_pause() {
     let Some(_) = programs::installed("curl") else { return };
-    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let cluster = Cluster::start(1);
+    let folder = tempfile::tempdir().unwrap();
     let ctl = cluster.ctl();
     ctl.apply(RESOURCES);
     let signup = provisioner(&ctl, folder.path());

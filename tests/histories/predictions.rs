@@ -47,7 +47,8 @@ struct Preview<'p> {
 #[ignore = "generated"]
 fn generated_predictions_agree_with_responses() {
     let seeds = seeds_or(FIXED_SEEDS);
-    let (mut checked, mut broken) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, (BTreeSet<u64>, String)>::new());
+    let mut checked = BTreeMap::<_, usize>::new();
+    let mut broken = BTreeMap::<_, (BTreeSet<u64>, String)>::new();
     for (seed, verdicts) in in_parallel(seeds.clone(), |seed| (seed, run(seed))) {
         verdicts.checked.into_iter().for_each(|(law, count)| *checked.entry(law).or_default() += count);
         for (law, evidence) in verdicts.broken {
@@ -77,7 +78,9 @@ fn run(seed: u64) -> Verdicts {
             for (law, holds) in explained(probe, new).into_iter().chain(of_view).chain(preview.judge(old, new)) {
                 if !holds {
                     verdicts.broken.entry(law.clone()).or_insert_with(|| {
-                        let (rows, notes, view) = (&reply["access"], &reply["access_notes"], json!(view));
+                        let rows = &reply["access"];
+                        let notes = &reply["access_notes"];
+                        let view = json!(view);
                         let files = format!("before: {before}\nafter: {}", world.file);
                         format!("{probe:?}\nwas: {old:?}\nis: {new:?}\ndiff: {rows} {notes}\nview: {view}\n{files}")
                     });
@@ -137,7 +140,8 @@ impl Observation {
 impl Preview<'_> {
     /// Whatever changes for the request was announced, and no row promises what does not happen.
     fn judge(&self, old: &Observation, new: &Observation) -> Vec<(String, bool)> {
-        let (from, to) = (old.told("route"), new.told("route"));
+        let from = old.told("route");
+        let to = new.told("route");
         let mut laws = Vec::new();
         match (old.is_permitted(), new.is_permitted()) {
             (false, true) => laws.push(("diff: gain", self.announces(to, "gains") || self.leaves_open(old))),

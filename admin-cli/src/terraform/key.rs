@@ -126,7 +126,8 @@ pub async fn create(session: &Session, planned: Value) -> Result<ProviderRespons
 /// calls leaves no key with more access than either state gives it.
 pub async fn update(session: &Session, prior: &Value, planned: Value) -> Result<ProviderResponse, Failure> {
     let id = text(prior, "id");
-    let (was_paused, is_paused) = (get(prior, "paused").as_bool(), get(&planned, "paused").as_bool());
+    let was_paused = get(prior, "paused").as_bool();
+    let is_paused = get(&planned, "paused").as_bool();
     if is_paused == Some(true) && was_paused != Some(true) {
         edit::set_paused(session, id, true).await?;
     }

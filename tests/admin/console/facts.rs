@@ -112,7 +112,8 @@ routes:
     assert_page(&desk.browser.post("/explain", &format!("url=http://localhost:{port}/side")), 200, &["is allowed"]);
     assert_page(&desk.browser.post("/explain", "url=/side"), 200, &["is rejected"]);
 
-    let (client, call) = (Client::new(&format!("127.0.0.1:{port}")), get("/closed").key(&desk.ctl.key("buyer")));
+    let client = Client::new(&format!("127.0.0.1:{port}"));
+    let call = get("/closed").key(&desk.ctl.key("buyer"));
     let rejected = eventually("the listener is open", || client.try_send(call.clone()));
     let page =
         desk.browser.showing(&format!("/requests/{}", rejected.header("x-request-id").unwrap()), &["Explain this"]);

@@ -99,7 +99,8 @@ fn a_key_is_paused_resumed_and_changed_from_its_page() {
     let company = Company::start();
     let browser = Browser::of(&company.dev, &company.shop);
     let created = company.shop.json(["keys", "create", "--consumer", "shop-filed"]);
-    let (id, key) = (text(&created, "id"), text(&created, "key"));
+    let id = text(&created, "id");
+    let key = text(&created, "key");
     for (verb, status) in [("pause", 401), ("resume", 200)] {
         assert_page(&browser.get(&format!("/keys?id={id}")), 200, &[&format!("do={verb}"), "update-key"]);
         assert_page(&browser.confirm(&format!("/change?do={verb}&id={id}")), 200, &[&format!("is {verb}d")]);

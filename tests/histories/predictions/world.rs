@@ -101,7 +101,9 @@ pub fn probes() -> Vec<Probe> {
 
 impl PredictedSite {
     pub fn open(seed: u64) -> Self {
-        let (servers, port, folder) = (UPSTREAMS.map(server), free_port(), tempfile::tempdir().unwrap());
+        let servers = UPSTREAMS.map(server);
+        let port = free_port();
+        let folder = tempfile::tempdir().unwrap();
         let write = |text: &str| {
             let path = folder.path().join(fingerprint(text.as_bytes()));
             fs::write(&path, text).unwrap();
@@ -110,7 +112,8 @@ impl PredictedSite {
         let own = authority("gateway");
         let [chain, key] = issue(&own, HOST);
         let mut file = first_file(port, &chain, &servers);
-        let (trusted, client) = (write(&own.pem()), || Client::new(&format!("127.0.0.1:{port}")));
+        let trusted = write(&own.pem());
+        let client = || Client::new(&format!("127.0.0.1:{port}"));
         let mut certificates = BTreeMap::from([(None, (String::new(), client().tls(&trusted).asking_for(HOST)))]);
         let mut authorities = Vec::new();
         for name in CONSUMERS.into_iter().take(2) {
@@ -122,7 +125,8 @@ impl PredictedSite {
             certificates.insert(Some(name), (chain, client));
             authorities.push(issuer.pem());
         }
-        let (site, keys) = (Site::start(), BTreeMap::new());
+        let site = Site::start();
+        let keys = BTreeMap::new();
         let mut world = Self { random: seed, site, _servers: servers, authorities, keys, certificates, port, file };
         world.must("secrets/set", json!({ "name": "side", "value": STANDARD.encode(key) }));
         world.must("resources/apply", applying(&world.file.to_string()));
@@ -152,11 +156,14 @@ impl PredictedSite {
 
     /// Sets one field, or removes it if the draw is null.
     fn edit(&mut self, file: &mut Value) {
-        let (route, upstream) = (self.pick(&ROUTES), self.pick(&UPSTREAMS));
-        let (route, upstream) = (format!("/routes/{route}"), format!("/upstreams/{upstream}"));
+        let route = self.pick(&ROUTES);
+        let upstream = self.pick(&UPSTREAMS);
+        let route = format!("/routes/{route}");
+        let upstream = format!("/upstreams/{upstream}");
         let [abe, zed] = [&self.authorities[0], &self.authorities[1]];
         let paths = ["/a/notes.*", "/a/[0-9]+", "/a/.*"].map(|regex| json!({ "path": { "regex": regex } }));
-        let (key, certificate) = ("api_key", "client_certificate");
+        let key = "api_key";
+        let certificate = "client_certificate";
         let logins = json!([null, [key], [certificate], [key, certificate], [key, certificate], ["none"]]);
         let rules = json!([null, { "set": { "X-Tenant": "fixed" } }, { "remove": ["X-Tenant"] }]);
         let permits = ["is Consumer", "is Consumer", r#"in Role::"staff""#, r#"== Consumer::"zed""#].map(permit);
@@ -284,7 +291,8 @@ fn authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
 
 /// A certificate for a DNS name, and its key.
 fn issue(issuer: &CertifiedIssuer<'static, KeyPair>, name: &str) -> [String; 2] {
-    let (params, key) = (CertificateParams::new([name.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    let params = CertificateParams::new([name.to_owned()]).unwrap();
+    let key = KeyPair::generate().unwrap();
     [params.signed_by(&key, issuer).unwrap().pem(), key.serialize_pem()]
 }
 

@@ -154,7 +154,8 @@ fn did(info: &RevisionInfo) -> String {
 
 /// `/history/REVISION`: the diff of each resource that the revision changed.
 pub(super) async fn revision(visit: &Visit, revision: &str) -> Result<PageContent, ApiFailure> {
-    let (revision, skip) = (number(revision)?, visit.fields.number("page").unwrap_or(0));
+    let revision = number(revision)?;
+    let skip = visit.fields.number("page").unwrap_or(0);
     let info =
         read(visit.admin.history(ReadAt::Here).get(GetRevisionRequest { revision, skip, compare_access: false }))
             .await?;

@@ -443,7 +443,8 @@ async fn title_case_headers_are_sent_to_the_upstream_if_configured() {
 
 #[tokio::test]
 async fn the_total_timeout_ends_the_retries() {
-    let (first, second) = (Upstream::start(|_| pending()).await, Upstream::echo().await);
+    let first = Upstream::start(|_| pending()).await;
+    let second = Upstream::echo().await;
     let fields = format!("total_timeout: 100ms, backup_targets: ['{}'], targets:", second.url());
     let cluster = Cluster::start(&resources(&first.url()).replace("targets:", &fields)).await;
     assert_eq!(ask(cluster.address(), get("/open/x", "")).await.status, 504);

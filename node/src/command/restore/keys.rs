@@ -35,7 +35,8 @@ pub(super) fn narrowed(backup: &Registry, survivors: &[Survivor]) -> Vec<Command
 
 /// The command that pauses a key. It revokes the key if there is no pause, or the backup's level has none.
 pub(super) fn blocking(backup: &Registry, key: &Key, pause: Option<KeyPause>) -> Command {
-    let (id, precondition) = (key.id, Precondition::Any);
+    let id = key.id;
+    let precondition = Precondition::Any;
     match pause.filter(|_| backup.has(Feature::KeyEdits)) {
         Some(pause) => Command::SetKeyPause { id, pause: Some(pause), precondition },
         None => Command::RevokeKey { id, precondition },

@@ -123,7 +123,8 @@ fn find_binary_secrets(path: &Path, depth: usize, warnings: &mut Vec<Diagnostic>
         Err(error) if error.kind() != io::ErrorKind::NotFound => unreadable(&error),
         Ok(_) | Err(_) => return,
     };
-    let (file, message) = (path.display().to_string(), TEXT_SECRETS.cited(&problem));
+    let file = path.display().to_string();
+    let message = TEXT_SECRETS.cited(&problem);
     warnings.push(Diagnostic { file, line: 0, column: 0, field: String::new(), message });
 }
 

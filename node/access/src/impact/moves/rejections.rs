@@ -127,7 +127,8 @@ impl<'c> MoveSearch<'c> {
         if other.authenticate.is_open() && other.policies.is_none() {
             return None;
         }
-        let (then, now) = (RouteOutlook::new(before, from)?, RouteOutlook::new(after, other)?);
+        let then = RouteOutlook::new(before, from)?;
+        let now = RouteOutlook::new(after, other)?;
         let cost = methods.len() + content::evaluations(&then) + content::evaluations(&now);
         let Some(left) = evaluations_left.checked_sub(cost * consumers().len()) else { return some() };
         *evaluations_left = left;

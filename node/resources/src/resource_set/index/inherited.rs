@@ -76,7 +76,8 @@ impl InheritedParts {
 impl ResourceIndex {
     /// Gives every group of tools what it inherits from its present base routes.
     pub(super) fn follow_base_routes(&mut self, changes: &mut IndexChanges) {
-        let (routes, documents) = (self.routes.clone(), self.documents.clone());
+        let routes = self.routes.clone();
+        let documents = self.documents.clone();
         let rule_of = |name: &Name| match stored(Kind::Limit, name, documents.get(&(Kind::Limit, name.clone()))?) {
             Ok(Resource::Limit(limit)) => Some(limit.rule),
             _ => None,

@@ -51,7 +51,8 @@ fn a_backup_from_before_pauses_has_the_key_revoked_and_listed() {
 
 #[test]
 fn a_paused_imported_key_that_the_backup_lacks_comes_back_paused() {
-    let (consumer, hash) = (name("acme"), SecretHash([5; 32]));
+    let consumer = name("acme");
+    let hash = SecretHash([5; 32]);
     let key = ImportedKey { id: KEY, consumer, label: None, scopes: BTreeSet::new(), hash, not_after: None };
     let survivor = paused(&after(&cluster(), Command::ImportKeys(vec![key])), Some(KeyPause::Operator));
     let related = related(&cluster(), std::slice::from_ref(&survivor));

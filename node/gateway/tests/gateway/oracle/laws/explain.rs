@@ -10,7 +10,9 @@ const OF_PATHS: [&str; 4] = ["path", "no-match", "guarded-as-read", "not-permitt
 
 impl Judged<'_> {
     pub(super) fn explained(&self) -> Result<(), Breach> {
-        let (told, logged, status) = (&self.seen.explained, &self.seen.logged, self.status());
+        let told = &self.seen.explained;
+        let logged = &self.seen.logged;
+        let status = self.status();
         // `explain` takes a URL, headers and a tool's name, so it cannot be told of other spellings or entries.
         let is_told =
             self.step.twists.iter().all(|twist| {
@@ -52,7 +54,8 @@ impl Judged<'_> {
     /// Whether the gateway rejected the request for a cause that `explain` knows. It knows no body, no quota's count, and
     /// no verdict of a guard.
     fn is_rejected_for_access(&self) -> bool {
-        let (intent, status) = (&self.step.intent, self.status());
+        let intent = &self.step.intent;
+        let status = self.status();
         if !self.is_plain() {
             return status == 401 || OF_PATHS.iter().any(|reason| self.seen.logged["reason"] == *reason);
         }
