@@ -65,13 +65,13 @@ pub(crate) struct TrafficSeries {
 /// The history, shared by the task that collects it and the pages.
 #[derive(Default)]
 pub(crate) struct History {
-    sampled: Mutex<SampledTraffic>,
+    sampled: Mutex<ChartedTraffic>,
     /// What the nodes found slow at the last sample, of all teams.
     slow: Mutex<Arc<[SharedSlowness]>>,
 }
 
 #[derive(Default)]
-struct SampledTraffic {
+struct ChartedTraffic {
     cluster: ClusterTraffic,
     teams: TeamHistories,
     /// The cluster's time at the last sample.

@@ -16,7 +16,7 @@ const ASKED_MAX: usize = 32;
 const PRINTED_MAX: usize = 5;
 
 /// A request that a route's hosts, paths and methods match.
-struct SampleRequest {
+struct SuggestedRequest {
     method: String,
     host: Option<String>,
     path: String,
@@ -52,7 +52,7 @@ pub(super) async fn commands(
             others.push(format!("# The route {name} is served only on the listener {}", listeners.join(" and ")));
             continue;
         }
-        let request = SampleRequest::of(route, default_header);
+        let request = SuggestedRequest::of(route, default_header);
         let reply = match operator.explain(request.question(gateway, key)).await {
             Err(DevError::Cluster(why)) => {
                 others.push(format!("# The route {name} could not be checked: {why}"));
@@ -78,7 +78,7 @@ pub(super) async fn commands(
     Ok(text)
 }
 
-impl SampleRequest {
+impl SuggestedRequest {
     fn of(route: &Route, default_header: Option<&KeyHeader>) -> Self {
         let [built_in, _] = KeyHeader::defaults();
         let key_header = route.key_headers.first().or(default_header).cloned().unwrap_or(built_in);
