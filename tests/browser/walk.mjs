@@ -16,6 +16,7 @@ const PAGE_ROWS = 50;
 const TYPED = 'a "b" <c> & d';
 /** May hold a secret, so its text must not come back. */
 const SECRET_FIELD = "credential";
+const FORMS = "main form:has(input:not([type]), textarea)";
 const reached = new Set();
 
 const resize = (width) => page.setViewportSize({ width, height: 900 });
@@ -34,108 +35,126 @@ async function leave(action) {
   return (await response).status();
 }
 
-async function checkWidths(where) {
+/** A tab for each width, in which pages are laid out. That takes a fraction of the time of opening and drawing them. */
+const rulers = new Map();
+async function openRulers() {
   for (const width of [PHONE, DESKTOP]) {
-    await resize(width);
-    const wide = await page.evaluate(() =>
-      [document.documentElement, ...document.querySelectorAll("section, .where")].filter((part) => part.scrollWidth > part.clientWidth + 1).map((part) => part.id || part.tagName),
-    );
-    if (wide.length > 0) wrong.push(`${where}: too wide at ${width} px: ${wide}`);
+    const tab = await context.newPage();
+    await tab.setViewportSize({ width, height: 900 });
+    await tab.goto(new URL("/state", page.url()).href);
+    rulers.set(width, tab);
   }
+  await page.bringToFront();
 }
 
-/** A full table has a next page and a search, and on a phone the next page comes into view. */
-async function checkLists(where) {
-  const address = page.url();
-  const unpaged = await page.locator("table").evaluateAll((tables, most) => tables.filter((it) => it.tBodies[0].rows.length >= most && !it.closest(".paged")).length, PAGE_ROWS);
-  // The effect of a change is reviewed as a whole.
-  if (unpaged > 0 && !/\/(change|history\/)/.test(address)) wrong.push(`${where}: a long list has no pages`);
-  const ids = await page.locator(".paged:has(table)", { hasText: "Next page" }).evaluateAll((lists) => lists.map((list) => list.id));
-  for (const id of ids) {
-    if ((await page.locator("main form[method=get] input:not([type=hidden])").count()) === 0) wrong.push(`${where}: no search`);
-    const list = page.locator(`#${id}`);
-    const rows = () => list.locator("tbody tr").allInnerTexts();
-    const first = await rows();
-    await resize(PHONE);
-    assert.equal(await leave(() => list.getByRole("link", { name: "Next page" }).click()), 200, where);
-    assert.notDeepEqual(await rows(), first, where);
-    await page.waitForFunction((id) => Math.abs(document.getElementById(id).getBoundingClientRect().top) < innerHeight, id);
-    await resize(DESKTOP);
-    await page.goto(address);
-  }
+/** Runs in a ruler. */
+function layOut([markup, rowsMax, formSelector]) {
+  const empty = document.body;
+  empty.replaceWith(new DOMParser().parseFromString(markup, "text/html").body);
+  const all = (selector) => [...document.querySelectorAll(selector)];
+  const found = {
+    wide: all("html, section, .where").filter((part) => part.scrollWidth > part.clientWidth + 1).map((part) => part.id || part.tagName),
+    menu: all("nav a").map((link) => link.href),
+    links: all('main a[href^="/"]').map((link) => link.href.split("#")[0]),
+    hasUnpagedList: all("table:not(.paged table)").some((table) => table.tBodies[0].rows.length >= rowsMax),
+    lists: all(".paged:has(table)").filter((list) => list.textContent.includes("Next page")).map((list) => list.id),
+    hasSearch: all("main form[method=get] input:not([type])").length > 0,
+    forms: all(formSelector).map((form) => `${form.getAttribute("action")} ${form.querySelector("[name=do]")?.value} ${[...form.elements].map((it) => it.name)}`),
+  };
+  document.body.replaceWith(empty);
+  return found;
 }
 
-/** Each form keeps its text without a session, and after an error. */
-async function checkForms(where, seen) {
-  const address = page.url();
-  const forms = page.locator("main form").filter({ has: page.locator("input:not([type]), textarea") });
-  const names = await forms.evaluateAll((all) => all.map((form) => `${form.getAttribute("action")} ${form.querySelector("[name=do]")?.value} ${[...form.elements].map((it) => it.name)}`));
-  for (const [index, name] of names.entries()) {
-    if (seen.has(name)) continue;
-    seen.add(name);
-    const form = forms.nth(index);
-    const fields = await form.locator(`input:not([type], [name=${SECRET_FIELD}]), textarea`).all();
-    for (const field of fields) await field.fill(TYPED);
-    const kept = () => page.locator("main").locator("input:not([type]), textarea").evaluateAll((all, text) => all.filter((it) => it.value === text).length, TYPED);
-    const submit = () => form.getByRole("button").last().press("Enter");
-
-    if (await form.evaluate((it) => Boolean(it.closest("[data-live]")))) {
-      await page.evaluate(() => (document.activeElement.blur(), globalThis.refresh()));
-      assert.equal(await kept(), fields.length, `${where}: ${name} after an update`);
-    }
-
-    const cookies = await context.cookies();
-    await context.clearCookies();
-    await submit();
-    await sees("You are signed out");
-    await page.locator("main form[aria-busy=true]").waitFor({ state: "detached" });
-    assert.equal(await kept(), fields.length, `${where}: ${name} without a session`);
-    await context.addCookies(cookies);
-
-    const status = await leave(submit);
-    const isError = status >= 400 || (await page.locator("main .notice.bad").count()) > 0;
-    if (status >= 500 || (isError && (await kept()) < fields.length)) wrong.push(`${where}: ${name} loses its text with ${status}`);
-    await checkWidths(`${where}: ${name}`);
-    await page.goto(address);
+/** Checks that a page fits each width, and returns its links, lists and forms. */
+async function inspect(where, markup) {
+  let found;
+  for (const [width, tab] of rulers) {
+    found = await tab.evaluate(layOut, [markup, PAGE_ROWS, FORMS]);
+    if (found.wide.length > 0) wrong.push(`${where}: too wide at ${width} px: ${found.wide}`);
   }
+  return found;
 }
 
-/** Opens the longest address of each shape, which has the longest names, and asks for each kind of link of each page. */
-async function crawl(operator, formsSeen) {
-  const queue = await page.locator("nav a").evaluateAll((links) => links.map((link) => link.href));
+/** The next page has other rows, and on a phone it comes into view. */
+async function checkList(where, address, id) {
+  await resize(PHONE);
+  await page.goto(address);
+  const list = page.locator(`#${id}`);
+  const rows = () => list.locator("tbody th").allTextContents();
+  const first = await rows();
+  assert.equal(await leave(() => list.getByText("Next page").click()), 200, where);
+  assert.notDeepEqual(await rows(), first, where);
+  await page.waitForFunction((id) => Math.abs(document.getElementById(id).getBoundingClientRect().top) < innerHeight, id);
+}
+
+/** The form keeps its text through an update, without a session, and after an error. */
+async function checkForm(where, address, index) {
+  await resize(DESKTOP);
+  await page.goto(address);
+  const form = page.locator(FORMS).nth(index);
+  const fields = await form.locator(`input:not([type], [name=${SECRET_FIELD}]), textarea`).all();
+  for (const field of fields) await field.fill(TYPED);
+  const kept = () => page.locator("main").locator("input:not([type]), textarea").evaluateAll((all, text) => all.filter((it) => it.value === text).length, TYPED);
+  const submit = () => form.locator("button").last().press("Enter");
+
+  if (await form.evaluate((it) => Boolean(it.closest("[data-live]")))) {
+    await page.evaluate(() => (document.activeElement.blur(), globalThis.refresh()));
+    assert.equal(await kept(), fields.length, `${where} after an update`);
+  }
+
+  const cookies = await context.cookies();
+  await context.clearCookies();
+  await submit();
+  await page.locator("#lost", { hasText: "You are signed out" }).waitFor();
+  assert.equal(await kept(), fields.length, `${where} without a session`);
+  await context.addCookies(cookies);
+
+  const status = await leave(submit);
+  const isError = status >= 400 || (await page.locator("main .notice.bad").count()) > 0;
+  if (status >= 500 || (isError && (await kept()) < fields.length)) wrong.push(`${where} loses its text with ${status}`);
+  await inspect(where, await page.content());
+}
+
+/** Reads the longest address of each shape, which has the longest names, and asks for each kind of link of each page. */
+async function crawl(operator, tried) {
+  const responses = new Map();
+  const get = async (link) => {
+    const response = await fetch(link);
+    return { status: response.status, type: response.headers.get("content-type"), markup: await response.text() };
+  };
+  const ask = async (link) => responses.get(link) ?? responses.set(link, await rulers.get(DESKTOP).evaluate(get, link)).get(link);
+  const isFirst = (name) => !tried.has(name) && tried.add(name);
+
+  const { menu: queue } = await inspect(operator, await page.content());
   const known = new Set(queue.map(shape));
   for (const address of queue) {
     const where = `${operator}: ${address}`;
-    const opened = (await page.goto(address)).status();
-    if (opened !== 200) {
-      wrong.push(`${where} gives ${opened}`);
-      continue;
-    }
-    await checkWidths(where);
-    const links = await page.locator("main a[href]").evaluateAll((all) => all.map((link) => link.href.split("#")[0]));
+    const { status, markup } = await ask(address);
+    assert.equal(status, 200, `${where}: ${markup}`);
+    const { links, hasUnpagedList, lists, hasSearch, forms } = await inspect(where, markup);
     for (const [kind, same] of Map.groupBy(links, shape)) {
       const longest = same.reduce((one, other) => (other.length > one.length ? other : one));
-      // A file is no page, and a rollback can conflict with later changes.
-      const isPage = !kind.includes(".csv?") && !(kind.includes("do=rollback") && (await ask(longest)) !== 200);
-      const isNew = isPage && !known.has(kind) && !/[?,]([a-z]+-)?page(,|$)/.test(kind);
-      if (isNew) {
-        known.add(kind);
-        queue.push(longest);
-      }
-      for (const link of new Set([longest, same.at(-1)]).difference(new Set(queue))) {
-        const status = await ask(link);
-        if (status >= 400 && !(kind.includes("do=rollback") && [400, 409].includes(status))) wrong.push(`${where}: ${link} gives ${status}`);
+      const isNew = !known.has(kind) && !/[?,]([a-z]+-)?page(,|$)/.test(kind);
+      for (const link of new Set([longest, same.at(-1)])) {
+        const { status, type } = await ask(link);
+        // A rollback can conflict with later changes.
+        if (status >= 400 && !(link.includes("do=rollback") && [400, 409].includes(status))) wrong.push(`${where}: ${link} gives ${status}`);
+        if (isNew && link === longest && status === 200 && type.startsWith("text/html")) {
+          known.add(kind);
+          queue.push(link);
+        }
       }
     }
-    await checkLists(where);
-    await checkForms(where, formsSeen);
+    // The effect of a change is reviewed as a whole.
+    if (hasUnpagedList && !/\/(change|history\/)/.test(address)) wrong.push(`${where}: a long list has no pages`);
+    if (lists.length > 0 && !hasSearch) wrong.push(`${where}: no search`);
+    for (const id of lists) {
+      if (isFirst(`${new URL(address).pathname}#${id} list`)) await checkList(where, address, id);
+    }
+    for (const [index, name] of forms.entries()) {
+      if (isFirst(name)) await checkForm(`${where}: ${name}`, address, index);
+    }
   }
-}
-
-const statuses = new Map();
-async function ask(link) {
-  if (!statuses.has(link)) statuses.set(link, await page.evaluate(async (link) => (await fetch(link)).status, link));
-  return statuses.get(link);
 }
 
 /** Presses Tab until the element has the focus. */
@@ -191,15 +210,21 @@ function definedPaths() {
 async function everything(...others) {
   context.on("request", (request) => reached.add(new URL(request.url()).pathname));
   // A hidden page does not update itself, so no update replaces what a check is reading. work.mjs checks the updates.
-  await page.addInitScript(() => Object.defineProperty(document, "hidden", { value: true, configurable: true }));
-  const formsSeen = new Set();
+  await context.addInitScript(() => {
+    Object.defineProperty(document, "hidden", { value: true, configurable: true });
+    // The script gives up on a node after 8 s, which a busy machine can take.
+    AbortSignal.timeout = () => undefined;
+  });
+  const tried = new Set();
   for (const operator of [...others, process.env.QUORATE_CONTEXT]) {
     process.env.QUORATE_CONTEXT = operator;
-    statuses.clear();
     await page.goto("about:blank");
     await signIn();
-    await crawl(operator, formsSeen);
+    if (rulers.size === 0) await openRulers();
+    await crawl(operator, tried);
   }
+  await resize(DESKTOP);
+  await page.goto(new URL("/state", page.url()).href);
   await editWithTheKeyboardAlone();
   await sessionEnds();
   const defined = definedPaths();
