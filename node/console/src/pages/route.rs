@@ -36,7 +36,14 @@ pub(super) async fn show(visit: &Visit, name: &str) -> Result<PageContent, ApiFa
         requests::recent(visit, name, ""),
         history::newest_of_route(visit, name, traffic::MARKS_MAX),
     );
-    let changes = revisions.as_ref().map_or_else(ApiFailure::to_html, |revisions| changes(visit, revisions));
+    let is_used = |change: &ResourceChange| match change.kind.as_str() {
+        "route" => change.name == name,
+        "upstream" => effective.upstreams.contains(&change.name),
+        "limit" => route.limits.contains(&change.name),
+        "policy" => effective.policies.iter().any(|policy| policy.name == change.name),
+        _ => false,
+    };
+    let changes = revisions.as_ref().map_or_else(ApiFailure::to_html, |revisions| changes(visit, revisions, is_used));
     let no_limits = html!("<p class=\"quiet\">No limit counts this route's requests.</p>");
     let content = html!(
         "{}{}{}{}{}{}{}{}{}",
@@ -116,13 +123,18 @@ fn measured(visit: &Visit, name: &str, revisions: &[RevisionInfo]) -> Html {
     )
 }
 
-fn changes(visit: &Visit, revisions: &[RevisionInfo]) -> Html {
+/// Each revision is shown with the resources that the route uses, or with all if it changed none of those.
+fn changes(visit: &Visit, revisions: &[RevisionInfo], is_used: impl Fn(&ResourceChange) -> bool) -> Html {
     let resource = |ResourceChange { kind, name, .. }: &ResourceChange| {
         html!("<div>{}</div>", link("/history", &[("kind", kind), ("name", name)], &format!("{kind} {name}")))
     };
     let row = |info: &RevisionInfo| {
+        let has_used = info.changes.iter().any(&is_used);
+        let shown = Vec::from_iter(info.changes.iter().filter(|&change| !has_used || is_used(change)));
+        let others = info.changes_count.saturating_sub(u64::try_from(shown.len()).unwrap_or(u64::MAX));
+        let more = (others > 0).then(|| html!("<div class=\"quiet\">and {} more</div>", others));
         vec![
-            info.changes.iter().map(resource).collect(),
+            html!("{}{}", shown.into_iter().map(resource).collect::<Html>(), more),
             link(&history::path(info.revision), &[], &format!("Revision {}", info.revision)),
             ago(info.at_ms, visit.here.now_ms),
             html!("{}", history::actor(info)),
