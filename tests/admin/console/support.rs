@@ -283,6 +283,12 @@ limits: { common: { rate: 5/s, per: route } }",
     assert_eq!(browser.get("/limits?name=common").status, 403);
     let change = &company.dev.ctl().json(["cluster", "status"])["revision"];
     assert_ne!(browser.get(&format!("/change?do=rollback&id={change}")).status, 403);
+
+    company.dev.ctl().apply(r#"policies: { lockdown: 'forbid(principal, action == Action::"DELETE", resource);' }"#);
+    let asked = format!("credential={}&method=DELETE&url=http://shop.test/orders", company.key("shop-filed"));
+    let explained = browser.post("/explain", &asked);
+    assert_page(&explained, 200, &["is rejected", "a rule outside the team"]);
+    assert!(!explained.text().contains("/policies?name=a%20rule"), "{explained}");
 }
 
 #[test]

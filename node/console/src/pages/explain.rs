@@ -167,11 +167,12 @@ fn explained(request: &str, (kind, verdict): (&'static str, &str), reply: &Expla
     let verdict = notice(kind, &format!("{request} {verdict}"), &crate::api::sentence(&reply.reason));
     let named =
         |path: &str, name: &str| if name.is_empty() { Html::default() } else { link(path, &[("name", name)], name) };
-    let policies: Html = reply
-        .policies
-        .iter()
-        .map(|policy| html!("{} ", link("/policies", &[("name", policy.split('#').next().unwrap_or(policy))], policy)))
-        .collect();
+    // A team gets a phrase in place of a policy that it may not read. No name has a space.
+    let policy = |policy: &String| match policy.split('#').next().filter(|name| !name.contains(' ')) {
+        Some(name) => html!("{} ", link("/policies", &[("name", name)], policy)),
+        None => html!("{} ", policy),
+    };
+    let policies: Html = reply.policies.iter().map(policy).collect();
     let decided = facts(&[
         ("Decided at", html!("{}", stage(&reply.stage))),
         ("Route", named("/routes", &reply.route)),
