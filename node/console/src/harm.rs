@@ -2,6 +2,7 @@
 //! neither as failures nor as successes: a flood of bad keys must neither raise an alarm nor hide one.
 //!
 //! This describes the present. Whether a change is to blame is not decided here: the cluster's health says so.
+//! `proto::judge` cannot replace this: it compares traffic before and after a change, and an outage needs no change.
 
 use crate::history::{INTERVAL, Sample, TrafficSeries};
 use std::collections::BTreeMap;

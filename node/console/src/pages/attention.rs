@@ -116,13 +116,14 @@ pub(super) async fn notices(
     targets: Option<&UpstreamHealthReply>,
 ) -> Html {
     let mut suspensions = visit.admin.suspensions(ReadAt::Here);
-    let (routes, suspended) = futures::join!(route_concerns(visit), read(suspensions.list(ListSuspensionsRequest {})));
+    // Failing routes come first within their urgency, so that routes that a change has harmed cannot displace them.
+    let (mut concerns, suspended) =
+        futures::join!(route_concerns(visit), read(suspensions.list(ListSuspensionsRequest {})));
     let problems = health.iter().flat_map(|health| &health.problems);
-    let mut concerns: Vec<Concern> = problems.map(|problem| cluster_concern(visit, problem)).collect();
+    concerns.extend(problems.map(|problem| cluster_concern(visit, problem)));
     if visit.team().is_some() && visit.here.authority_ms == 0 {
         concerns.push(Concern::new(Urgency::Cluster, "bad", CUT_OFF, &cut_off(visit)));
     }
-    concerns.extend(routes);
     let slow = slow::notices(&slow::findings(visit, |_| true), false);
     concerns.extend(slow.into_iter().map(|notice| Concern { urgency: Urgency::Slow, notice }));
     concerns.extend(targets.into_iter().flat_map(upstreams::concerns));
