@@ -11,7 +11,8 @@ const README_URL: &str = "http://127.0.0.1:8000";
 fn the_readme_puts_a_key_and_a_limit_before_an_api() {
     let upstream = Upstream::echo();
     let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md")).unwrap();
-    let readme = readme.replace(README_URL, &upstream.url());
+    // The harness chooses free ports.
+    let readme = readme.replace(README_URL, &upstream.url()).replace(" --base-port 18080", "");
     let file = readme.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a resource file");
     let folder = tempfile::tempdir().unwrap();
     let saved = folder.path().join("api.yaml");
@@ -48,6 +49,8 @@ fn the_readme_puts_a_key_and_a_limit_before_an_api() {
         let admitted = statuses.iter().filter(|status| **status == 200).count();
         assert!(admitted < 1_000, "the quota rejects nothing");
         assert!(admitted >= 95, "only {admitted} were admitted after at most 5 requests above");
+        dev.ctl().json(["keys", "revoke", dev.key().split('_').nth(1).unwrap()]);
+        dev.client(3).send(get("/get").key(dev.key())).problem(401, "unauthenticated");
     }
 }
 
