@@ -150,7 +150,9 @@ def check(work, world):
         run("cp", package, machine.root / "root")
     page = REPOSITORY / "docs/install.md"
     shells = shells_of(world)
-    follow(page, typed(page), shells)
+    commands = typed(page)
+    # The optional sections begin with the dashboards.
+    follow(page, commands[: next(number for number, one in enumerate(commands) if one.command == "quoratectl console")], shells)
     # A reboot would wait for 90 s for a process that has entered from outside.
     for name in world:
         shells[name][0].process.communicate()

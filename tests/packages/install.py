@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Types docs/install.md, the dashboards of docs/install-options.md, docs/recover.md and docs/ansible.md on machines with systemd, and looks at the life of the package on the way:
+"""Types docs/install.md up to its dashboards, docs/recover.md and docs/ansible.md on machines with systemd, and looks at the life of the package on the way:
 installed, started, upgraded and purged. As root:
     tests/packages/install.py target/debug
 With QUORATE_OLD_PROGRAMS (versions.py) it instead upgrades a cluster of that release with Ansible, and rolls it back.
@@ -101,14 +101,13 @@ def install_page(world, package):
     first = next(number for number, one in enumerate(commands) if "quoratectl apply" in one.command)
     follow(page, commands[settings:first], shells)
     assert shells["node1"][0](PATIENT)[0] == 0
-    follow(page, commands[first:], shells)
+    dashboards = next(number for number, one in enumerate(commands) if one.command == "quoratectl console")
+    follow(page, commands[first:dashboards], shells)
     script(world["lb"], NOT_ROOT)
     script(world["node2"], ROTATED)
     script(world["node3"], RUN_BY_ROOT)
-    step("docs/install-options.md: dashboards")
-    page = REPOSITORY / "docs/install-options.md"
-    commands = typed(page)
-    follow(page, commands[: next(number for number, one in enumerate(commands) if "/etc/prometheus" in one.command) + 2], shells)
+    step("docs/install.md: dashboards")
+    follow(page, commands[dashboards : next(number for number, one in enumerate(commands) if "/etc/prometheus" in one.command) + 2], shells)
     step("what the page says is true: there is a console, and Prometheus reads all nodes")
     assert world["node1"].ask("curl", "--silent", "--output", "/dev/null", "--write-out", "%{http_code}", "http://127.0.0.1:9500/sign-in") == "200"
     targets = "http://127.0.0.1:9090/api/v1/targets"
