@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Makes a searchable site of the documentation, and fails if a link in it leads nowhere:
     deploy/site/build.py site        # the folder to make; open site/index.html
-Needs mdBook, and no network. The index, docs/README.md, says in which order the pages stand.
+Needs mdBook, and no network. The indexes, docs/README.md and docs/internals/README.md, say in which order the pages stand.
 """
 import html.parser, os, pathlib, re, shutil, subprocess, sys, tempfile, urllib.parse
 
@@ -9,14 +9,21 @@ REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 CONFIGURATION = REPOSITORY / "deploy/site"
 
 
+def entries(text, folder, indent=""):
+    """The link that opens each item in a part of an index. The items of the internals' index follow the link to it."""
+    for title, link in re.findall(r"^( *- \[[^]\n]+\])\(([^)]+)\)", text, re.MULTILINE):
+        name = os.path.normpath(f"{folder}/{link}")
+        yield f"{indent}{title}({name})"
+        if name == "docs/internals/README.md":
+            yield from entries((REPOSITORY / name).read_text(), "docs/internals", "  ")
+
+
 def summary():
-    """mdBook's table of contents: the sections of the index, and the link that opens each of its items."""
+    """mdBook's table of contents: the sections of the index that list pages, with their entries."""
     lines = ["# Summary", "", "[Quorate](README.md)", "[Index](docs/README.md)"]
-    for line in (REPOSITORY / "docs/README.md").read_text().splitlines():
-        if line.startswith("## "):
-            lines += ["", line[1:], ""]
-        elif item := re.match(r"( *- \[[^]]+\])\(([^)]+)\)", line):
-            lines.append(f"{item[1]}({os.path.normpath('docs/' + item[2])})")
+    for section in (REPOSITORY / "docs/README.md").read_text().split("\n## ")[1:]:
+        if items := list(entries(section, "docs")):
+            lines += ["", "# " + section.splitlines()[0], "", *items]
     return "\n".join(lines) + "\n"
 
 
@@ -74,7 +81,7 @@ with tempfile.TemporaryDirectory() as folder:
     lay_out(pathlib.Path(folder) / "pages")
     subprocess.run(["mdbook", "build", folder, "--dest-dir", site], check=True)
     # mdBook renames a README to index.html, but links to it go by the name of its source.
-    for renamed in (site, site / "docs"):
-        shutil.copy(renamed / "index.html", renamed / "README.html")
+    for name in re.findall(r"\]\(([^)]*README)\.md\)", summary()):
+        shutil.copy((site / name).with_name("index.html"), site / f"{name}.html")
     found = sorted(set(broken(site)))
 sys.exit("\n".join(["Links that lead nowhere:", *found]) if found else 0)

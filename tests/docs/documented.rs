@@ -138,20 +138,22 @@ fn the_documentation_is_a_site_without_broken_links() {
 
 #[test]
 fn the_index_describes_every_page_once() {
-    let index = page("README.md");
-    let items = index.lines().filter_map(|line| line.trim_start().strip_prefix("- ["));
     let mut listed = Vec::new();
-    for item in items {
-        let (link, description) = item.split_once("): ").unwrap_or_else(|| panic!("no description: {item}"));
-        assert!(description.ends_with('.'), "a description is one line: {item}");
-        listed.push(link.split_once("](").expect("a link").1.to_owned());
+    // The internals have an index of their own.
+    for folder in ["", "internals/"] {
+        let index = page(&format!("{folder}README.md"));
+        for item in index.lines().filter_map(|line| line.trim_start().strip_prefix("- [")) {
+            let (link, description) = item.split_once("): ").unwrap_or_else(|| panic!("no description: {item}"));
+            assert!(description.ends_with('.'), "a description is one line: {item}");
+            listed.push(format!("{folder}{}", link.split_once("](").expect("a link").1));
+        }
     }
     let mut expected = pages("");
     expected.retain(|page| page != "README.md");
     expected.extend(["../ARCHITECTURE.md", "../CHANGELOG.md"].map(str::to_owned));
     let missing: Vec<_> = expected.iter().filter(|page| !listed.contains(page)).collect();
-    assert!(missing.is_empty(), "add a line to docs/README.md for each of {missing:?}");
-    assert_eq!(listed.len(), expected.len(), "docs/README.md lists a page twice, or one that does not exist");
+    assert!(missing.is_empty(), "add a line to docs/README.md or docs/internals/README.md for each of {missing:?}");
+    assert_eq!(listed.len(), expected.len(), "an index lists a page twice, or one that does not exist");
 }
 
 /// The Markdown files in and below a folder of `docs`, by their paths from `docs`.

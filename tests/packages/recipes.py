@@ -12,7 +12,7 @@ from sessions import PATIENT, Shell, follow, typed
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 PROGRAMS = pathlib.Path(sys.argv[1]).resolve()
-SERVICES = ["orders", "shop1", "shop2", "crm", "tickets", "llm", "reports", "id"]
+SERVICES = ["orders", "shop1", "shop2", "crm", "tickets", "llm", "reports", "id", "search"]
 # What more than a name is answered.
 ANSWERS = {
     "crm": {"name": "Ann", "note": "prefers ann@example.com", "card": "4111111111111111"},
@@ -35,6 +35,8 @@ class Service(http.server.BaseHTTPRequestHandler):
             status, body = (200, json.dumps(keys)) if keys else (503, "")
         elif name not in ANSWERS:
             kind, body = "text/plain", f"{name}.internal\n"
+        if name == "search":
+            time.sleep(3)
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.send_response(status)
         self.send_header("Content-Type", kind)
@@ -42,7 +44,7 @@ class Service(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body.encode())
 
-    do_POST = do_GET
+    do_POST = do_PUT = do_GET
 
     def log_message(self, *_):
         pass
