@@ -30,7 +30,7 @@ async function ctl(words, input = "") {
 
 function apply(resources, owner, message) {
   writeFileSync(join(folder, "resources.json"), JSON.stringify(resources));
-  return ctl(["apply", "-f", join(folder, "resources.json"), "--owner", owner, "--message", message]);
+  return ctl(["apply", "-f", join(folder, "resources.json"), "--yes", "--owner", owner, "--message", message]);
 }
 
 /** Starts a server that responds after `ms` on average, with a 500 for the share `failing`. Returns its URL. */
@@ -139,7 +139,8 @@ async function drawAll(origin) {
     drawn.add(kindOf(href));
     const response = await page.goto(new URL(href, origin).href);
     if (!response.ok()) console.error(`${href}: ${response.status()}`);
-    queue.push(...(await links('main a[href^="/"]')));
+    // A download is no page, and `goto` fails on it.
+    queue.push(...(await links('main a[href^="/"]:not([href*=".csv"])')));
     await look(kindOf(href), href === "/" ? ["light", "dark"] : ["light"]);
   }
 }

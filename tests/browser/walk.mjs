@@ -54,6 +54,7 @@ function layOut([markup, rowsMax, formSelector]) {
   const all = (selector) => [...document.querySelectorAll(selector)];
   const found = {
     wide: all("html, section, .where").filter((part) => part.scrollWidth > part.clientWidth + 1).map((part) => part.id || part.tagName),
+    hasJoinedTimes: all("time + small").some((part) => getComputedStyle(part).display === "inline"),
     menu: all("nav a").map((link) => link.href),
     links: all('main a[href^="/"]').map((link) => link.href.split("#")[0]),
     hasUnpagedList: all("table:not(.paged table)").some((table) => table.tBodies[0].rows.length >= rowsMax),
@@ -71,6 +72,7 @@ async function inspect(where, markup) {
   for (const [width, tab] of rulers) {
     found = await tab.evaluate(layOut, [markup, PAGE_ROWS, FORMS]);
     if (found.wide.length > 0) wrong.push(`${where}: too wide at ${width} px: ${found.wide}`);
+    if (found.hasJoinedTimes) wrong.push(`${where}: two times run together at ${width} px`);
   }
   return found;
 }
@@ -80,7 +82,8 @@ async function checkList(where, address, id) {
   await resize(PHONE);
   await page.goto(address);
   const list = page.locator(`#${id}`);
-  const rows = () => list.locator("tbody th").allTextContents();
+  // Targets with the same URL differ only in the link to their upstream.
+  const rows = () => list.locator("tbody :is(th, a)").allTextContents();
   const first = await rows();
   assert.equal(await leave(() => list.getByText("Next page").click()), 200, where);
   assert.notDeepEqual(await rows(), first, where);
@@ -181,11 +184,12 @@ async function editWithTheKeyboardAlone() {
   await type("consumers:\n  typed: {}\nlimitz: {}");
   await sees("The text has 1 error");
   assert.match(await page.locator(".places").innerText(), /^line 3 [^`]+$/);
-  assert.equal(await page.locator(".numbers").innerText(), "1\n2\n3");
+  // The script fills in the numbers when the editor is first drawn.
+  await page.locator(".numbers", { hasText: /^1\s2\s3$/ }).waitFor();
   await look("editor-error", ["light", "dark"]);
   await type("consumers: { typed: {} }");
   await enter("button", "Apply");
-  await heading("Applied");
+  await heading(/^Applied$/);
 }
 
 /** The browser drops the cookie after 8 hours, when the node ends the session too. */
@@ -208,6 +212,8 @@ function definedPaths() {
 }
 
 async function everything(...others) {
+  // The console itself may take 60 s for a write among so many resources.
+  context.setDefaultTimeout(90_000);
   context.on("request", (request) => reached.add(new URL(request.url()).pathname));
   // A hidden page does not update itself, so no update replaces what a check is reading. work.mjs checks the updates.
   await context.addInitScript(() => {

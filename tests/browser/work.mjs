@@ -52,7 +52,7 @@ async function correctedTextIsReviewedAgain() {
   await press("Apply");
   await sees("The text has changed since its review");
   await press("Apply");
-  await heading("Applied");
+  await heading(/^Applied$/);
   assert.match(ctl("routes get alpha"), /second/);
 }
 
@@ -89,6 +89,9 @@ async function outlastsItsSession(path, label, text, button, { isSent }) {
   await other.goto(address());
   await other.getByRole("heading", { name: "Overview" }).waitFor();
   await other.close();
+  // The next update removes the notice, which moves the button. That must not happen in the middle of the click.
+  await page.bringToFront();
+  await page.locator("#lost").waitFor({ state: "hidden" });
   await press(button);
 }
 
@@ -114,7 +117,6 @@ async function aNewAddressSignsInAfterSigningOut() {
 }
 
 await walk(async () => {
-  context.setDefaultTimeout(30_000);
   const failures = [];
   for (const check of [
     everyMenuEntry,

@@ -50,7 +50,12 @@ fn fill(ctl: &Ctl, upstream: &Upstream) {
         ];
         kinds.into_iter().for_each(|(kind, spec)| file[kind][&name] = spec);
     }
-    ctl.run_file("apply", &file.to_string(), &["--yes", "--timeout", "5min"]).done();
+    apply_patiently(ctl, &file.to_string());
+}
+
+/// Every apply compiles all resources, which takes a busy machine longer than the default timeout.
+fn apply_patiently(ctl: &Ctl, file: &str) {
+    ctl.run_file("apply", file, &["--yes", "--timeout", "5min"]).done();
 }
 
 #[test]
@@ -128,7 +133,8 @@ fn a_browser_walks_every_list_and_form_over_https_in_each_role() {
     });
     let ctl = cluster.ctl_at(1);
     fill(&ctl, &upstream);
-    ctl.apply(
+    apply_patiently(
+        &ctl,
         "teams: { shop: { hosts: [shop.test] } }\n\
          policies: { no-deletions: 'forbid(principal, action == Action::\"DELETE\", resource);' }",
     );
@@ -138,7 +144,7 @@ fn a_browser_walks_every_list_and_form_over_https_in_each_role() {
         ctl.json(arguments.into_iter().chain(team.into_iter().flat_map(|team| ["--team", team])));
         context
     });
-    Ctl::new(&contexts[1]).apply(TEAM);
+    apply_patiently(&Ctl::new(&contexts[1]), TEAM);
     ctl.key("shop-buyer");
     let key = ctl.key(&name(0));
     let gateway = cluster.node(1).client();
