@@ -146,6 +146,17 @@ routes: { bare: { paths: [/bare], respond: { body: ok } } }",
 #[test]
 #[ignore = "nodes"]
 fn a_change_that_rejects_a_routes_requests_is_named_on_every_page_of_it() {
+    assert_harm_is_named("orders", "limits: { plan: { quota: 1/day, per: consumer } }");
+}
+
+#[test]
+#[ignore = "nodes"]
+fn a_new_route_that_rejects_its_neighbours_callers_is_named_on_every_page_of_it() {
+    assert_harm_is_named("order", "routes: { order: { paths: ['/orders/{id}'], respond: { body: ok } } }");
+}
+
+/// Applies `file` under traffic, after which `route` rejects all of it.
+fn assert_harm_is_named(route: &str, file: &str) {
     let desk = &Desk::start(1, ORDERS);
     let call = get("/orders/7").key(&desk.ctl.key("buyer"));
     let load = Load::start(1, |_| {
@@ -157,9 +168,10 @@ fn a_change_that_rejects_a_routes_requests_is_named_on_every_page_of_it() {
         }
     });
     load.wait_for_more(450);
-    let revision = change(desk, "limits: { plan: { quota: 1/day, per: consumer } }");
+    let revision = change(desk, file);
     let cause = format!("href=\"/history/{revision}\">What was changed");
-    for path in ["/", "/routes?name=orders"] {
+    let own_page = format!("/routes?name={route}");
+    for path in ["/", own_page.as_str()] {
         let page = desk.browser.showing(path, &["<strong>A change harms a route", &cause]);
         assert_lacks(&page, "Nothing needs attention");
     }
