@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Executes docs/keycloak.md with a real Keycloak and a real node, in a network that has only loopback.
+"""Executes "Keycloak" of docs/tokens.md with a real Keycloak and a real node, in a network that has only loopback.
 
     tests/suites/keycloak.py [FOLDER_WITH_PROGRAMS] [PART_OF_A_NAME...]
 

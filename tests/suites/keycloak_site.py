@@ -1,4 +1,4 @@
-"""What a case of keycloak.py works with: the text of docs/keycloak.md, and a realm and a node that follow it."""
+"""What a case of keycloak.py works with: the guide in docs/tokens.md, and a realm and a node that follow it."""
 
 import http.server
 import json
@@ -12,15 +12,21 @@ from harness import attempt
 from keycloak_server import Browser, Realm, send
 from kit.processes import SECONDS_MAX, wait_for
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/keycloak.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/tokens.md"
 PAGE_SERVER = "https://id.example.com"
+
+
+def section():
+    """The page's section about Keycloak."""
+    [found] = [part for part in PAGE.read_text().split("\n## ") if part.startswith("Keycloak\n")]
+    return found
 
 
 class Guide:
     """What the page says, with the address of the real server."""
 
     def __init__(self, server):
-        self.text = PAGE.read_text().replace(PAGE_SERVER, server)
+        self.text = section().replace(PAGE_SERVER, server)
         self.resources, self.login = map(textwrap.dedent, re.findall(r"(?m)(?:^    .*\n)+", self.text))
         self.realm = self.value(r"/realms/(\w+)")
         self.audience = self.value(r"\*\*Included Custom Audience\*\* to `(.+?)`")
@@ -42,7 +48,7 @@ class Guide:
 
 def table():
     """The rows of the page's table, by their first cell without markup."""
-    rows = re.findall(r"(?m)^\| (.+?) \| (.+) \|$", PAGE.read_text())[2:]
+    rows = re.findall(r"(?m)^\| (.+?) \| (.+) \|$", section())[2:]
     return {re.sub(r"\]\(.*\)|[`\[]", "", subject): steps for subject, steps in rows}
 
 
