@@ -125,7 +125,7 @@ fn the_guide_to_a_paid_api_works_as_described() {
 #[ignore = "tools"]
 fn the_guides_to_sign_ups_and_owners_work_as_described() {
     type_tours(&Dev::start(), &[("sign-ups.md", "## Example")]);
-    type_tours(&Dev::start(), &[("owners.md", "## Example")]);
+    type_tours(&Dev::start(), &[("teams.md", "### Example with two owners")]);
 }
 
 #[test]
