@@ -39,7 +39,7 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: revision 1234567 took a route away from requests that keep arriving
-              runbook: docs/alerts.md#quorateroutelost
+              runbook: docs/health.md#quorateroutelost
   - name: QuorateVoteMoved
     interval: 1m
     input_series:
@@ -340,15 +340,15 @@ tests:
           - exp_labels: { severity: warning, route: orders, cause: upstream }
             exp_annotations:
               summary: "route orders is much slower than usual, and the time goes to the upstream: run quoratectl top"
-              runbook: docs/alerts.md#quoraterouteslow
+              runbook: docs/health.md#quoraterouteslow
           - exp_labels: { severity: warning, route: search, cause: limit }
             exp_annotations:
               summary: "route search is much slower than usual, and the time goes to the limit: run quoratectl top"
-              runbook: docs/alerts.md#quoraterouteslow
+              runbook: docs/health.md#quoraterouteslow
           - exp_labels: { severity: warning, route: login, cause: gateway }
             exp_annotations:
               summary: "route login is much slower than usual, and the time goes to the gateway: run quoratectl top"
-              runbook: docs/alerts.md#quoraterouteslow
+              runbook: docs/health.md#quoraterouteslow
   - name: QuorateRouteSlow stays silent
     interval: 1m
     # Long requests alone raise nothing: a route that is always slow, one whose streams begin late, one slow request on a
@@ -458,7 +458,7 @@ tests:
           - exp_labels: { severity: warning, limit: guests, part: leader }
             exp_annotations:
               summary: "limit guests has so many callers that the capacity (leader) is nearly used up: 503 follows"
-              runbook: docs/alerts.md#quoratelimitnearcapacity
+              runbook: docs/health.md#quoratelimitnearcapacity
   - name: QuorateLimitOverflows
     interval: 1m
     input_series:

@@ -37,21 +37,21 @@ fn dashboard(name: &str) -> Value {
 fn every_alert_has_a_runbook_and_a_test_case() {
     let (rules, runbooks, cases) = (
         read("deploy/prometheus/quorate.rules.yml"),
-        read("docs/alerts.md"),
+        read("docs/health.md"),
         read("deploy/prometheus/quorate.test.yml"),
     );
     let alerts: BTreeSet<&str> = rules.split("- alert: ").skip(1).filter_map(|rest| rest.lines().next()).collect();
     assert!(alerts.len() > 20, "{alerts:?}");
     for alert in &alerts {
         assert!(
-            rules.contains(&format!("runbook: docs/alerts.md#{}\n", alert.to_lowercase())),
+            rules.contains(&format!("runbook: docs/health.md#{}\n", alert.to_lowercase())),
             "{alert} names no runbook"
         );
-        assert!(runbooks.contains(&format!("\n### {alert}\n")), "docs/alerts.md has no section {alert}");
+        assert!(runbooks.contains(&format!("\n### {alert}\n")), "docs/health.md has no section {alert}");
         assert!(cases.contains(&format!("\n  - name: {alert}\n")), "quorate.test.yml has no case {alert}");
     }
     let sections: BTreeSet<&str> = runbooks.lines().filter_map(|line| line.strip_prefix("### ")).collect();
-    assert_eq!(sections, alerts, "the sections of docs/alerts.md must match the alerts");
+    assert_eq!(sections, alerts, "the sections of docs/health.md must match the alerts");
 }
 
 #[test]
