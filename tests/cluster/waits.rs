@@ -1,4 +1,4 @@
-//! Every cell of the table in `docs/waits.md`: an outside part is slow, silent or gone. A test causes that, checks what
+//! Every cell of the table in `docs/rules/waits.md`: an outside part is slow, silent or gone. A test causes that, checks what
 //! the cell says, and shows that unrelated requests, a revocation and SIGTERM still work. A cell without a test or a
 //! reason does not compile.
 
@@ -126,7 +126,7 @@ table! {
 
 #[test]
 fn the_manual_has_the_same_cells() {
-    let rows = include_str!("../../docs/waits.md").lines().filter(|line| line.starts_with("| **"));
+    let rows = include_str!("../../docs/rules/waits.md").lines().filter(|line| line.starts_with("| **"));
     let cells: Vec<String> =
         rows.map(|row| row.split('|').skip(1).take(2).collect::<String>().replace('*', "")).collect();
     let expected = PARTS.iter().flat_map(|part| ["slow", "silent", "gone"].map(|state| format!(" {part}  {state} ")));

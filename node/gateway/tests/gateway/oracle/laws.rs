@@ -22,7 +22,7 @@ const EXCEPTIONS: [(&str, &str); 5] = [
     // `one_reading`: a parameter after `;` is not validated, although it counts for a `match`.
     ("validation.md", "A `;` does not separate the parameters"),
     // `twins`: a held request is not checked or charged again.
-    ("guarantees.md", "The request keeps the other options of the route that it first matched"),
+    ("rules/guarantees.md", "The request keeps the other options of the route that it first matched"),
     // `forgeries`: the client's own line or trailer of a header with a default.
     ("headers.md", "The client can choose the value, so a caller's variable is an error in a request."),
 ];
