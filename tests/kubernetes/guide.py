@@ -20,7 +20,7 @@ def guide_works_as_written() -> None:
     build = installation.build()
     # The cluster has its own registry, no route to the outside, and no load balancers.
     for pattern, local in {
-        r"https://\S+/v1\.6\.1/standard-install\.yaml": str(installation.standard_crds()),
+        r"https://\S+/v1\.7\.1/standard-install\.yaml": str(installation.standard_crds()),
         r"quorate-\S+\.tgz": f"{build.chart} --set controller.service.type=ClusterIP",
         r"registry\.example\.com/quorate\b": build.repository,
         r"image: busybox": f"image: {ECHO_IMAGE}",
