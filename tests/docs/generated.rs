@@ -4,7 +4,7 @@
 mod excess;
 mod maxima;
 
-use machine::{Feature, feature::RELEASES};
+use machine::{FEATURE_LEVEL_MIN, Feature, feature::RELEASES};
 use std::{collections::BTreeSet, fs, path::Path};
 use tests::releases::Release;
 
@@ -74,7 +74,7 @@ fn the_lists_of_releases_and_features_are_current() {
     let releases = RELEASES.iter().map(|release| {
         let commit = release.commit.or(current);
         let commit = commit.map_or_else(|| "in development".to_owned(), |commit| format!("`{commit}`"));
-        ("Compatibility", row(&[&commit, release.version, &release.level.to_string()]))
+        (release.level, row(&[&commit, release.version, &release.level.to_string()]))
     });
     let features = Feature::ALL.iter().map(|feature| {
         let (enables, below) = feature.descriptions();
@@ -82,8 +82,25 @@ fn the_lists_of_releases_and_features_are_current() {
         // Only from 0.3.0 on does a version identify a release.
         let by_commit = first.commit.filter(|_| ["0.1.0", "0.2.0"].contains(&first.version));
         let first = by_commit.map_or_else(|| first.version.to_owned(), |commit| format!("`{commit}`"));
-        ("Features by level", row(&[&feature.level().to_string(), &first, enables, below]))
+        (feature.level(), row(&[&feature.level().to_string(), &first, enables, below]))
     });
-    assert_current("upgrade.md", &Vec::from_iter(releases));
-    assert_current("older-releases.md", &Vec::from_iter(features));
+    let mut served: Vec<(&str, String)> = Vec::new();
+    let mut older: Vec<(&str, String)> = Vec::new();
+    for (level, line) in releases {
+        if level >= FEATURE_LEVEL_MIN {
+            served.push(("Compatibility", line));
+        } else {
+            older.push(("Releases", line));
+        }
+    }
+    for (level, line) in features {
+        if level >= FEATURE_LEVEL_MIN {
+            served.push(("Features by level", line));
+        } else {
+            // The links of a feature start at `docs`.
+            older.push(("Features by level", line.replace("](", "](../")));
+        }
+    }
+    assert_current("upgrade.md", &served);
+    assert_current("releases/older-releases.md", &older);
 }

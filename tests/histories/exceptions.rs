@@ -20,9 +20,9 @@ exceptions! {
     PATHS: "gitops.md" "Leaves requests of a busy route without a route",
     TEAM: "gitops.md" "A team's operator sees only the names of the team's own routes and consumers.",
     // Retry
-    OBJECT_GONE: "rules/operate.md" "An `apply`, a rollback, a deletion or a member change | It gets the outcome",
-    NEW_SECRET: "rules/operate.md" "`keys/create` | It returns a new secret for the same key, and ends the first one",
-    LOST_SECRET: "rules/operate.md" "changes nothing and gets 409 (`unknown_secret`)",
+    OBJECT_GONE: "rules/tools.md" "an `apply`, a rollback, a deletion or a member change | The retry gets the outcome",
+    NEW_SECRET: "rules/tools.md" "`keys/create` | The retry returns a new secret for the same key, and ends the first secret",
+    LOST_SECRET: "rules/tools.md" "changes nothing and gets 409 (`unknown_secret`)",
     // Undo
     OWN_PART: "teams.md" "Reads and rolls back the changes of its resources.",
     KEYS: "history.md" "A deleted consumer returns without keys.",

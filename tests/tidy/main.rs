@@ -342,7 +342,7 @@ fn types_are_named_in_the_words_of_the_field() {
 #[test]
 fn comments_and_documents_use_plain_words() {
     let mut texts = sources();
-    for folder in ["", "docs", "docs/internals", "docs/rules", "deploy"] {
+    for folder in ["", "docs", "docs/internals", "docs/releases", "docs/rules", "deploy"] {
         for entry in fs::read_dir(root().join(folder)).expect("a folder").map(|entry| entry.expect("readable").path()) {
             if entry.extension().is_some_and(|extension| extension == "md") {
                 texts.insert(entry.clone(), fs::read_to_string(&entry).expect("UTF-8"));
