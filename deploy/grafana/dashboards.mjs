@@ -22,7 +22,7 @@ const states = (title, about, queries, of) => ({ type: 'state-timeline', width: 
 
 const noneIsGood = ['green', [1, 'red']]
 const alerts = stat('Alerts', 'short',
-  'Alerts that fire now, if Prometheus has the rules of deploy/prometheus. docs/alerts.md says for each what to do.',
+  'Alerts that fire now, if Prometheus has the rules of deploy/prometheus. docs/health.md says for each what to do.',
   `count(ALERTS{cluster="$cluster",alertname=~"Quorate.*",alertstate="firing"}) or vector(0)`, { steps: noneIsGood })
 const notReady = stat('Nodes not ready', 'short',
   'Nodes that do not respond, or whose /readyz returns 503. Load balancers send them nothing. The dashboard Cluster shows which.',

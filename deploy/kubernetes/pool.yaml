@@ -33,7 +33,7 @@ spec:
       terminationGracePeriodSeconds: 60
       containers:
         - name: quorate
-          # The tag of your build (docs/upgrade.md#versions). `helm upgrade` does not change it.
+          # The tag of your build (docs/building.md#versions). `helm upgrade` does not change it.
           image: quorate:0.16.0
           env:
             - name: QUORATE_NAME

@@ -37,7 +37,7 @@ metrics! {
         REQUEST_DURATION_SECONDS: "quorate_request_duration_seconds", ["route", "worker"],
             "Time from the first byte of the request to the last byte of the response headers.";
         ROUTE_SLOW: "quorate_route_slow", ["route", "cause"],
-            "1 while the route is [much slower than usual](rules/operate.md#slow-routes-and-targets) on this node. `cause` is where the time goes: `upstream`, `limit` or `gateway`.";
+            "1 while the route is [much slower than usual](rules/logs.md#slow-routes-and-targets) on this node. `cause` is where the time goes: `upstream`, `limit` or `gateway`.";
         STAGE_DURATION_SECONDS: "quorate_stage_duration_seconds", ["stage", "worker"],
             "Time that a request spent in each stage of the gateway.";
         BODY_BYTES_TOTAL: "quorate_body_bytes_total", ["direction"],
@@ -89,7 +89,7 @@ metrics! {
         UPSTREAM_TARGETS: "quorate_upstream_targets", ["upstream", "state"],
             "Healthy (`well`) and ejected (`passed_over`) targets, as this node sees them.";
         UPSTREAM_SLOW_TARGETS: "quorate_upstream_slow_targets", ["upstream"],
-            "Targets that are [much slower than usual](rules/operate.md#slow-routes-and-targets) on this node, for at least one route.";
+            "Targets that are [much slower than usual](rules/logs.md#slow-routes-and-targets) on this node, for at least one route.";
         UPSTREAM_REQUESTS_MAX: "quorate_upstream_requests_max", ["upstream"],
             "Current cap on concurrent requests to the upstream, if it has a [`requests_max`](upstreams.md#concurrency-limits).";
         UPSTREAM_SHED_TOTAL: "quorate_upstream_shed_total", ["upstream", "priority"],
@@ -129,7 +129,7 @@ metrics! {
         MEMORY_MAX_BYTES: "quorate_memory_max_bytes", [],
             "The `memory_max` setting. Above this much memory, requests are rejected.";
         ACCESS_LOG_DROPPED_TOTAL: "quorate_access_log_dropped_total", [],
-            "Access log lines [dropped](waits.md#logs) because the destination was too slow, or could not be written.";
+            "Access log lines [dropped](rules/waits.md#logs) because the destination was too slow, or could not be written.";
         LOG_DROPPED_TOTAL: "quorate_log_dropped_total", [],
             "Lines of the node's own log that were dropped for the same reasons.";
         TELEMETRY_DROPPED_TOTAL: "quorate_telemetry_dropped_total", ["signal"],
@@ -253,7 +253,7 @@ metrics! {
     }
     "The node" {
         BUILD_INFO: "quorate_build_info", ["version", "commit"],
-            "Always 1. The labels identify the [build](upgrade.md#versions). `commit` is empty in an unoptimised one.";
+            "Always 1. The labels identify the [build](building.md#versions). `commit` is empty in an unoptimised one.";
         HEALTH_PROBLEMS: "quorate_health_problems", ["code", "severity"],
             "The [problems](health.md#problems) that `quoratectl cluster health` lists, updated every 10 s. 0 on a follower that has a lease: take the maximum over all nodes.";
         ROUTE_LOST_REVISION: "quorate_route_lost_revision", [],
@@ -261,7 +261,7 @@ metrics! {
         LEADER_JOB_FAILURES_TOTAL: "quorate_leader_job_failures_total", ["job_name"],
             "Leader jobs that ended unexpectedly and were restarted: `adjustment_expiry`, `backup`, `canary`, `certificates`, `issuer_keys`, `key_notices`, `split_rollback` or `usage_notices`. Any increase is a bug: see the log.";
         CANARY_SECONDS: "quorate_canary_seconds", [],
-            "How long the last revocation of the cluster's [canary key](alerts.md#quoratecanarylate) took on the slowest node. 0 on all nodes but the leader.";
+            "How long the last revocation of the cluster's [canary key](health.md#quoratecanarylate) took on the slowest node. 0 on all nodes but the leader.";
         CANARY_LAST_SUCCESS_TIMESTAMP_SECONDS: "quorate_canary_last_success_timestamp_seconds", [],
             "When this node last revoked the canary key on all nodes. The leader does so once a minute: take the maximum over all nodes.";
         STATES_DIFFERING: "quorate_states_differing", [],

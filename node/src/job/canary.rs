@@ -124,7 +124,7 @@ impl Canary {
             tracing::error!(
                 index = revoked.index,
                 nodes = differing.join(", "),
-                "the state of some nodes differs from that of the others: see docs/alerts.md#quoratestatesdiffer"
+                "the state of some nodes differs from that of the others: see docs/health.md#quoratestatesdiffer"
             );
         }
         if revoked.fence.iter().all(|(_, state)| *state != FenceState::Pending) {

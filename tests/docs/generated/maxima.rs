@@ -248,7 +248,7 @@ fn cluster() -> Vec<String> {
         row(&[
             "Certificates of an operator",
             &count(cap::CERTIFICATES_PER_OPERATOR_MAX),
-            "A new one [displaces another](rules/operate.md#copies-of-a-context).",
+            "A new one [displaces another](rules/tools.md#copies-of-a-context).",
         ]),
     ]
 }

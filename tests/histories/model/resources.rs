@@ -1,4 +1,4 @@
-//! The model of `owners.md`, `teams.md`, `sign-ups.md` and `history.md`: who may change which resource, and what a
+//! The model of `teams.md`, `sign-ups.md` and `history.md`: who may change which resource, and what a
 //! rollback restores.
 
 use super::{ADMIN, Entry, Model, Not, Revision, require, skip_if};

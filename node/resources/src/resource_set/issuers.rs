@@ -189,7 +189,7 @@ fn check_issuer(name: &Name, issuer: &Issuer, findings: &mut Findings) {
     }
     if issuer.issuer.contains("/realms/") && issuer.audiences.iter().any(|one| one == REALM_AUDIENCE) {
         let message = "Keycloak gives the audience \"account\" to every client of the realm: add an Audience mapper \
-                       for this API, and list its audience instead (docs/keycloak.md)";
+                       for this API, and list its audience instead (docs/tokens.md#keycloak)";
         unprotected("audiences", message);
     }
     let (field, url, risk) = match &issuer.introspection {

@@ -1,5 +1,5 @@
 //! The rule for one route or target: it is slow if more of its recent requests are above the threshold of its baseline
-//! than chance explains. The time is an argument. `docs/rules/operate.md` has the rule in words.
+//! than chance explains. The time is an argument. `docs/rules/logs.md` has the rule in words.
 //!
 //! INVARIANT: the requests of an incident never enter the baseline. A request above the threshold is learned only once it
 //! has left the window without causing a suspicion. Watched by `a_long_incident_does_not_become_the_baseline`.
