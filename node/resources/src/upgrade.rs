@@ -19,7 +19,7 @@ use crate::{
     resource_set::{Finding, ResourceSet},
 };
 use machine::{Feature, Registry, resource::Kind};
-use notes::{OPT_OUTS, REQUEST_NOTES};
+use notes::{OPT_OUTS, request_notes};
 use reviewed::{AffectedFields, ReviewedResources};
 
 /// One break.
@@ -27,13 +27,61 @@ use reviewed::{AffectedFields, ReviewedResources};
 pub struct UpgradeNote {
     /// The name by which findings and the changelog refer to it.
     pub name: &'static str,
-    /// The note in the changelog, as Markdown.
-    pub text: &'static str,
+    /// The note in the changelog.
+    pub text: NoteText,
     /// The test that shows the new behaviour.
     pub case: NoteCase,
     checks: &'static [NoteCheck],
     /// The feature from which requests can fail. `None` if an upgraded node suffices.
     waits_for: Option<Feature>,
+}
+
+/// What the changelog says of a break. Each text is Markdown, in whole sentences.
+#[derive(Clone, Copy, Debug)]
+pub struct NoteText {
+    /// The heading under which it stands.
+    pub topic: NoteTopic,
+    /// The situation of the users that it affects.
+    pub applies_if: &'static str,
+    /// What the previous release does.
+    pub before: &'static str,
+    /// What this release does.
+    pub now: &'static str,
+    /// What those users must do, and when.
+    pub step: &'static str,
+}
+
+/// The groups of notes, in the order of the changelog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NoteTopic {
+    /// Old feature levels.
+    Levels,
+    /// Issuers, and routes with several credentials.
+    Tokens,
+    /// API keys and secrets.
+    Keys,
+    /// Policies, and the routes that guard a path.
+    Routes,
+    /// The header rules of routes and upstreams.
+    Headers,
+    /// The gateway's cache, and caches in front of it.
+    Caches,
+    /// Balancing among targets, and among nodes.
+    Balancing,
+    /// Schemas and OpenAPI documents.
+    Validation,
+    /// Presets, other costs and MCP.
+    Models,
+    /// Quotas, their records, and suspensions.
+    Limits,
+    /// The Gateway API controller.
+    Kubernetes,
+    /// `quorate import`.
+    Imports,
+    /// Health and alerts.
+    Monitoring,
+    /// The other commands, and the admin API.
+    Scripts,
 }
 
 /// Where a break is tested.
@@ -166,7 +214,7 @@ impl UpgradeNote {
         format!("{message} [{}]", self.name)
     }
 
-    const fn new(name: &'static str, case: NoteCase, text: &'static str) -> Self {
+    const fn new(name: &'static str, case: NoteCase, text: NoteText) -> Self {
         Self { name, text, case, checks: &[], waits_for: None }
     }
 
@@ -180,5 +228,5 @@ impl UpgradeNote {
 }
 
 fn checks() -> impl Iterator<Item = (&'static UpgradeNote, NoteCheck)> {
-    REQUEST_NOTES.iter().flat_map(|note| note.checks.iter().map(move |check| (note, *check)))
+    request_notes().flat_map(|note| note.checks.iter().map(move |check| (note, *check)))
 }

@@ -1,6 +1,6 @@
 //! Holds the changelog and the cases to the table, and tests the resources nearest to those that a check names.
 
-use super::{COMMAND_NOTES, NoteCase, NoteCheck, PREVIOUS_VERSION, REQUEST_NOTES, UpgradeNote};
+use super::{COMMAND_NOTES, NoteCase, NoteCheck, NoteText, NoteTopic, PREVIOUS_VERSION, UpgradeNote, request_notes};
 use machine::feature::RELEASES;
 use std::{
     collections::BTreeSet,
@@ -9,11 +9,59 @@ use std::{
 };
 
 const HEADING: &str = "\n### Upgrade notes\n\n";
-const OF_REQUESTS: &str = "**These can change what a request gets.** Before you install the release, run its \
-    [`quorate check --upgrade`](docs/upgrade.md#check-your-resources), which names your resources and the notes that they need. \
-    After the upgrade, `quoratectl cluster finalize-upgrade` enables the new [feature level](docs/upgrade.md#feature-levels).";
-const OF_COMMANDS: &str =
-    "**These concern commands, scripts and Kubernetes objects.** `quorate check` cannot see them.";
+const INTRODUCTION: &str = "Read the groups for the features that you use. Before you install the release, run its \
+    [`quorate check --upgrade`](docs/upgrade.md#check-your-resources) on an export of your resources. Each finding \
+    names a resource and its note, such as `[baggage]`.\n\n\
+    A change applies on each node as soon as that node is upgraded, unless its note says that it waits until you \
+    *finalize*. To finalize is to run `quoratectl cluster finalize-upgrade` after all nodes are upgraded, which \
+    enables the new [feature level](docs/upgrade.md#feature-levels). If a stored resource *blocks* that command, \
+    `quoratectl cluster health` reports it as `protection_ineffective`, and you cannot finalize until you correct it.";
+const UNSEEN: &str = "`quorate check --upgrade` cannot tell whether the following notes affect you.";
+
+/// How a topic's heading continues after "If you use".
+const fn used_for(topic: NoteTopic) -> &'static str {
+    match topic {
+        NoteTopic::Levels => "a release before 0.15.0, or its data",
+        NoteTopic::Tokens => "tokens, or several credentials on one route",
+        NoteTopic::Keys => "API keys or secrets",
+        NoteTopic::Routes => "policies, or open routes beside protected routes",
+        NoteTopic::Headers => "header rules",
+        NoteTopic::Caches => "a CDN or the cache",
+        NoteTopic::Balancing => "upstreams with several servers, or HAProxy",
+        NoteTopic::Validation => "request validation",
+        NoteTopic::Models => "language models, metered costs or MCP",
+        NoteTopic::Limits => "quotas, billing or suspension rules",
+        NoteTopic::Kubernetes => "the Gateway API controller",
+        NoteTopic::Imports => "files imported from another gateway",
+        NoteTopic::Monitoring => "the health command or the alert rules",
+        NoteTopic::Scripts => "scripts, pipelines or the admin API",
+    }
+}
+
+/// The list of those notes that have this topic. Empty if there is none.
+fn list_of<'n>(topic: NoteTopic, notes: impl Iterator<Item = &'n UpgradeNote>) -> String {
+    let items = notes.filter(|note| note.text.topic == topic).map(|note| {
+        let name = note.name;
+        let NoteText { applies_if, before, now, step, .. } = note.text;
+        format!("- **{applies_if}** (`{name}`)\n  - *Before:* {before}\n  - *Now:* {now}\n  - *Step:* {step}")
+    });
+    Vec::from_iter(items).join("\n")
+}
+
+/// The changelog's text below [`HEADING`].
+fn upgrade_notes() -> String {
+    let mut blocks = vec![INTRODUCTION.to_owned()];
+    for topic in BTreeSet::from_iter(request_notes().chain(COMMAND_NOTES).map(|note| note.text.topic)) {
+        blocks.push(format!("#### If you use {}", used_for(topic)));
+        blocks.push(list_of(topic, request_notes()));
+        let commands = list_of(topic, COMMAND_NOTES.iter());
+        if !commands.is_empty() {
+            blocks.push(format!("{UNSEEN}\n\n{commands}"));
+        }
+    }
+    blocks.retain(|block| !block.is_empty());
+    blocks.join("\n\n")
+}
 
 fn in_repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
@@ -34,16 +82,12 @@ fn files_of_cases(folder: &str) -> Vec<(String, String)> {
 fn the_changelog_has_the_notes_of_the_table() {
     let [.., previous, _] = RELEASES;
     assert_eq!(PREVIOUS_VERSION, previous.version, "a new version replaces the rows of the table");
-    let list = |notes: &[UpgradeNote]| {
-        Vec::from_iter(notes.iter().map(|note| format!("- `{}`: {}", note.name, note.text))).join("\n")
-    };
-    let requests = list(REQUEST_NOTES);
-    let commands = list(COMMAND_NOTES);
     let path = in_repository("CHANGELOG.md");
     let committed = fs::read_to_string(&path).unwrap();
     let (before, rest) = committed.split_once(HEADING).unwrap();
-    let (_, after) = rest.split_once("\n\n#").unwrap();
-    let expected = format!("{before}{HEADING}{OF_REQUESTS}\n\n{requests}\n\n{OF_COMMANDS}\n\n{commands}\n\n#{after}");
+    let end = ["\n\n### ", "\n\n## "].into_iter().filter_map(|heading| rest.find(heading)).min().unwrap();
+    let (_, after) = rest.split_at(end);
+    let expected = format!("{before}{HEADING}{}{after}", upgrade_notes());
     if std::env::var_os("UPDATE_EXPECTED").is_some() {
         fs::write(&path, expected).unwrap();
     } else {
@@ -53,7 +97,7 @@ fn the_changelog_has_the_notes_of_the_table() {
 
 #[test]
 fn every_note_has_its_case() {
-    let notes = || REQUEST_NOTES.iter().chain(COMMAND_NOTES);
+    let notes = || request_notes().chain(COMMAND_NOTES);
     assert_eq!(names_of(notes()).len(), notes().count(), "a name is used twice");
     for note in notes() {
         if let NoteCase::Test(file, test) = note.case {
@@ -69,14 +113,14 @@ fn every_note_has_its_case() {
 
     let resources = files_of_cases("resources");
     let names_fields = |note: &&UpgradeNote| note.checks.iter().any(|check| !matches!(check, NoteCheck::Question(_)));
-    let checked = names_of(REQUEST_NOTES.iter().filter(names_fields));
+    let checked = names_of(request_notes().filter(names_fields));
     assert_eq!(BTreeSet::from_iter(resources.iter().map(|(name, _)| name.clone())), &rolling | &checked);
     for (name, text) in resources {
         let has_finding =
             ["error", "warning", "traffic"].iter().any(|kind| text.contains(&format!("# {kind} [$name]")));
         assert_eq!(has_finding, checked.contains(&name), "the findings of {name}.diff");
     }
-    assert!(COMMAND_NOTES.iter().all(|note| note.checks.is_empty()), "only the checks of REQUEST_NOTES run");
+    assert!(COMMAND_NOTES.iter().all(|note| note.checks.is_empty()), "the checks of COMMAND_NOTES never run");
 }
 
 /// The fields that the warnings and the open notes name.

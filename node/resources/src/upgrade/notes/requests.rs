@@ -1,9 +1,9 @@
-//! The breaks that can change what a request gets.
+//! The other breaks that can change what a request gets: those of filters, limits and upstreams.
 
 use crate::upgrade::{
     NoteCase::{Rolling, Test},
     NoteCheck::{Error, Question, Traffic, Warning},
-    UpgradeNote, find,
+    NoteText, NoteTopic, UpgradeNote, find,
 };
 use machine::Feature;
 
@@ -11,165 +11,32 @@ use machine::Feature;
 pub const TEXT_SECRETS: UpgradeNote = UpgradeNote::new(
     "text-secrets",
     Test("node/src/secrets.rs", "a_file_is_read_as_the_text_that_its_editor_shows"),
-    "A `file:` [secret](docs/secrets.md) must be text. Write a binary signing key in Base64, and set `base64: true` \
-     in its `shared_secret`.",
+    NoteText {
+        topic: NoteTopic::Keys,
+        applies_if: "A `file:` [secret](docs/secrets.md) holds binary data, such as a raw signing key.",
+        before: "A node used the file's bytes as they were.",
+        now: "The file must be text, in UTF-8 or in UTF-16 with a byte-order mark. A node cannot use any other file as \
+            a secret.",
+        step: "Write the key to the file in Base64, and set `base64: true` in the issuer's `shared_secret`.",
+    },
 );
 
-/// The notes in the order of the changelog. An error belongs to the first that it fits.
-pub const REQUEST_NOTES: &[UpgradeNote] = &[
-    UpgradeNote::new(
-        "served-levels",
-        Test("tests/cluster/upgrade/old_levels.rs", "a_node_below_the_served_levels_starts_only_after_migrate"),
-        "**A node runs only beside 0.15.0, and serves only at feature levels 27 and 28.** It served at lower levels \
-         before. If `quoratectl cluster status` shows one, `quorate run` changes nothing and exits with 78, so you \
-         can reinstall the old release. [Upgrade in steps](docs/upgrade.md#upgrade-procedure) and finalize each, or \
-         stop all nodes and [migrate](docs/upgrade.md#migration).",
-    )
-    .found_by(&[Question(
-        "If `quoratectl cluster status` shows a feature level below 27, finalize the last upgrade first, or migrate.",
-    )]),
-    UpgradeNote::new(
-        "allowed-roles",
-        Rolling,
-        "If a route accepts several issuers or a prefix, and a role grants something there, give each issuer \
-         [`allowed_roles`](docs/tokens.md#roles-of-several-issuers). The list can be written once all nodes are \
-         upgraded, and finalizing needs it. If every issuer may give every role, give the route `intended: \
-         shared_roles`.",
-    )
-    .found_by(&[Error(".authenticate", "intended: shared_roles")]),
-    UpgradeNote::new(
-        "missed-forbid",
-        Rolling,
-        "Correct each [`forbid` that misses](docs/rules/access.md#a-forbid-that-misses): by a misspelt attribute, a \
-         value that no request has, or a path that only an open route serves. `cluster health` names them too.",
-    )
-    .found_by(&[Error("", "a `forbid`")]),
-    UpgradeNote::new(
-        "set-if-absent",
-        Rolling,
-        "Replace `set_if_absent` with `set` where a request's header takes a caller's variable.",
-    )
-    .found_by(&[Error(".set_if_absent", "intended: client_header")]),
-    UpgradeNote::new(
-        "two-consumers",
-        Rolling,
-        "Two credentials that a route requires together must name the same consumer. If they may differ, give the \
-         route `attributes: { intended: two_consumers }` before you upgrade.",
-    )
-    .found_by(&[Traffic(
-        find::two_consumers,
-        "If the two credentials of a request may name different consumers, give the route `intended: two_consumers`.",
-    )]),
-    UpgradeNote::new(
-        "forwarded-token",
-        Rolling,
-        "An upstream with `forward_token` no longer gets a token that was sent beside an accepted key. If it needs \
-         both, require both with `all`, or list the token's method first.",
-    )
-    .found_by(&[Warning(
-        find::forwarded_token,
-        "a token that is sent beside an accepted credential no longer reaches the upstream: list the token's method \
-         first, or require both with `all`",
-    )]),
-    UpgradeNote::new(
-        "address-case",
-        Rolling,
-        "A token whose address differs only in letter case from a consumer's name gets 401. Name the consumer as the \
-         provider spells the address.",
-    )
-    .found_by(&[Traffic(
-        find::address_case,
-        "If a provider sends an address in another letter case than the consumer's name, rename the consumer.",
-    )]),
-    UpgradeNote::new(
-        "namesake-tokens",
-        Test(
-            "node/gateway/tests/gateway/tokens/names.rs",
-            "the_tokens_of_a_deleted_consumer_do_not_stand_for_a_namesake_in_another_team",
-        ),
-        "The tokens of a deleted consumer do not stand for a namesake in another team. If they should, run `consumers \
-         release NAME`.",
-    )
-    .found_by(&[Traffic(
-        find::namesake_tokens,
-        "If a consumer needs the tokens of a deleted namesake in another team, run `consumers release NAME`.",
-    )]),
-    UpgradeNote::new(
-        "imported-keys",
-        Rolling,
-        "An imported key is removed on every route, like an issued one. If the upstream of an open route checks such \
-         keys itself, give the route `authenticate: [api_key, anonymous]` and `forward_key: true`.",
-    )
-    .found_by(&[Question(
-        "If the upstream of an open route checks imported keys itself, give the route `[api_key, anonymous]` and \
-         `forward_key`.",
-    )]),
-    UpgradeNote::new(
-        "host-fallback",
-        Rolling,
-        "`apply` rejects a protected route with `hosts` as `fallback` if another `Host` reaches its paths on the same \
-         upstream through an open route: one without `hosts`, or any if the upstream has `host: target` or a fixed \
-         host. Protect that route or give it `hosts`, or write `attributes: { intended: fallback }` on the protected \
-         one. Stored routes keep working, and health names them.",
-    )
-    .found_by(&[Error(".hosts", "intended: fallback")]),
-    UpgradeNote::new(
-        "method-fallback",
-        Rolling,
-        "`apply` rejects as `fallback` a protected route with `match.path` or `match.params` that lists `GET`, beside \
-         an open route on the same pattern for every method. Give the open route `methods`.",
-    )
-    .found_by(&[Error(".methods", "intended: fallback")]),
-    UpgradeNote::new(
-        "literal-condition",
-        Rolling,
-        "`apply` rejects as `literal` a `match.path` or `match.params` with a mistake of `paths`: `:id`, `{id}`, `/*` \
-         in an expression, percent-encoding, a query, or a path that the route cannot get. Correct it, or write \
-         `intended: literal`.",
-    )
-    .found_by(&[Error(".match.path", "intended: literal"), Error(".match.params", "intended: literal")]),
-    UpgradeNote::new(
-        "outranked-path",
-        Rolling,
-        "A request that a header or a similar condition takes from a route with `match.path` or `match.params` gets \
-         403, unless its own route has the same guards. Repeat the condition on the path in the route that is meant \
-         as an exception.",
-    )
-    .found_by(&[Traffic(
-        find::outranked_path,
-        "If a route is meant as an exception to another route's condition on the path, repeat that condition in it.",
-    )]),
-    UpgradeNote::new(
-        "path-capitals",
-        Rolling,
-        "A condition on the path with a capital letter guards every letter case, and two upstreams with a common port \
-         and resolved address guard each other's spellings. If the servers tell letter case apart, set `exact_paths`.",
-    )
-    .found_by(&[
-        Traffic(
-            find::path_capitals,
-            "If clients need a path that differs from a condition only in letter case, set `exact_paths`.",
-        ),
-        Question("If two upstreams resolve to one server that tells letter case apart, set `exact_paths`."),
-    ]),
-    UpgradeNote::new(
-        "method-parameter",
-        Rolling,
-        "[`_method`](docs/http.md#methods-in-parameters) also counts in the JSON of a `POST`. The method that it \
-         names must also pass the route's authorization service and OpenAPI document, and its own route must have no \
-         further rule for suspensions. Permit the method there. With `forward_auth`, put the parameter before any \
-         file of a form.",
-    )
-    .found_by(&[Question(
-        "If clients name a method with `_method`, also in JSON, permit it in policies, authorization services and \
-         OpenAPI documents.",
-    )]),
+pub(super) const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "private-responses",
         Rolling,
-        "A response to a credential is `private` unless it is `public` or has `s-maxage`, and it loses headers such \
-         as `CDN-Cache-Control`. To let a cache that obeys `Vary` store it for each caller, set `s-maxage`. If only \
-         the client should store it, a header rule can say `private` itself.",
+        NoteText {
+            topic: NoteTopic::Caches,
+            applies_if: "A CDN or another shared cache stores responses to requests that have a credential in a \
+                header.",
+            before: "The gateway only added the credential's header to `Vary`. A CDN that ignores `Vary` could give \
+                one caller's response to other callers.",
+            now: "The gateway also marks such a response `Cache-Control: private`, and removes headers for CDNs such \
+                as `CDN-Cache-Control`. Responses that are `public` or have `s-maxage` are exempt.",
+            step: "If your cache obeys `Vary` and should store a copy for each caller, add `s-maxage` to the \
+                response's `Cache-Control`. If a header rule sets `Cache-Control` only for the client's own cache, add \
+                `private` to that rule, which ends the warning of `quorate check --upgrade`.",
+        },
     )
     .found_by(&[
         Warning(
@@ -182,8 +49,16 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "baggage",
         Rolling,
-        "The [cache](docs/cache.md) keeps requests apart by `Baggage`. If your responses do not depend on it, as with \
-         Sentry's trace data, list it in `cache.ignore_headers`. If they do, list it in `cache.vary`.",
+        NoteText {
+            topic: NoteTopic::Caches,
+            applies_if: "A route has `cache`, and its clients send the header `Baggage`, as Sentry's libraries do.",
+            before: "The [cache](docs/cache.md) ignored `Baggage`, so requests that differed only in that header \
+                shared a response.",
+            now: "Requests with different values of `Baggage` get separate cached responses. If every request has its \
+                own value, no request is served from the cache.",
+            step: "If your responses do not depend on `Baggage`, list it in the route's `cache.ignore_headers`. If \
+                they do, list it in `cache.vary`.",
+        },
     )
     .found_by(&[Warning(
         find::baggage,
@@ -192,8 +67,15 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "exchange-errors",
         Rolling,
-        "A failed [token exchange](docs/tokens.md#token-exchange) has the type `application/json`, and an invalid \
-         `subject_token` gets 400 instead of 401. Read the code from `error`, not from `detail`.",
+        NoteText {
+            topic: NoteTopic::Tokens,
+            applies_if: "A client reads the errors of a [token exchange](docs/tokens.md#token-exchange).",
+            before: "An error had the type `application/problem+json`, and OAuth's error code was part of the text in \
+                `detail`. An invalid `subject_token` got 401.",
+            now: "An error has the type `application/json`, and OAuth's error code is in the member `error`. An \
+                invalid `subject_token` gets 400.",
+            step: "Make the client read the code from `error`, and accept 400 for an invalid `subject_token`.",
+        },
     )
     .found_by(&[Traffic(
         find::exchange_errors,
@@ -202,10 +84,18 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "preset-operations",
         Rolling,
-        "**A cost preset forwards only the operations that it knows**: calls to models, the list of models, and \
-         single stored objects. Any other method or path gets 400, such as Ollama's `/api/chat`, `/health`, `DELETE \
-         /v1/models/NAME`, and any request with a method override. List the path in the route's `paths`. A pattern \
-         counts if it ends in a literal segment.",
+        NoteText {
+            topic: NoteTopic::Models,
+            applies_if: "A route has a cost preset, such as `cost: { preset: openai }`.",
+            before: "The preset forwarded operations that it did not know, including a provider's administration API.",
+            now: "The preset forwards only [the operations that it \
+                knows](docs/rules/limits.md#what-a-preset-forwards): calls to models, the list of models, and single \
+                stored objects. Any other method or path gets 400, such as Ollama's `/api/chat`, `/health` or `DELETE \
+                /v1/models/NAME`. So does any request with a method override.",
+            step: "Add each further path that your clients need to the route's `paths`. The entry must end in a \
+                literal segment, as `/api/chat` and `/model/{name}/invoke` do. A catch-all such as `/{*rest}` does not \
+                count.",
+        },
     )
     .found_by(&[Traffic(
         find::preset_operations,
@@ -214,16 +104,31 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "preset-host",
         Test("node/resources/src/resource_set/upstream_needs.rs", "a_preset_needs_the_host_of_a_named_https_target"),
-        "**`apply` rejects a preset whose upstream has a named `https` target and no `host`.** Stored resources are \
-         served as before. Give the upstream `host: target`, or `host: preserve` if its servers need the client's \
-         `Host`. 0.15.0 does not store `preserve`, so apply that once the nodes are upgraded.",
+        NoteText {
+            topic: NoteTopic::Models,
+            applies_if: "A route has a cost preset, and its upstream has an `https` target with a host name but no \
+                `host` field.",
+            before: "`apply` accepted the route. The provider got the client's `Host` header, which providers \
+                typically reject with 421 or 404.",
+            now: "`apply` rejects the route until the upstream's `host` says which `Host` to send. Stored routes are \
+                served as before.",
+            step: "Give the upstream `host: target`. If its servers need the client's `Host`, write `host: preserve` \
+                instead, and apply that after all nodes are upgraded, because 0.15.0 does not store this value.",
+        },
     )
     .found_by(&[Error(".cost", "`host: target`")]),
     UpgradeNote::new(
         "multipart-costs",
         Rolling,
-        "**A cost that reads a field also reads it from a multipart form.** Such a call got the default before. A \
-         malformed or ambiguous form gets 400. Check that the limits of routes with uploads fit the stated amounts.",
+        NoteText {
+            topic: NoteTopic::Models,
+            applies_if: "A route's `cost` reads a field of the request, as in `reserve: pages or 1`, and clients send \
+                multipart forms.",
+            before: "The gateway did not read multipart forms, so an upload with `pages=5000` cost the default of 1.",
+            now: "The gateway reads the field from the form, so that upload costs 5,000. A malformed or ambiguous form \
+                gets 400.",
+            step: "Check that the route's limits are large enough for the amounts that clients state in their uploads.",
+        },
     )
     .found_by(&[Traffic(
         find::multipart_costs,
@@ -232,9 +137,17 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "validated-forms",
         Rolling,
-        "[Validation](docs/rules/content.md#validation) checks the fields of a multipart form, and a member of JSON \
-         whose name differs from the schema's only in letter case. Correct a schema that does not describe what your \
-         clients send. `mode: report` shows such requests first.",
+        NoteText {
+            topic: NoteTopic::Validation,
+            applies_if: "A route has `validate`, and clients send multipart forms, or JSON whose names differ from the \
+                schema's in letter case.",
+            before: "Multipart forms were not validated. A JSON member `Amount` was not checked against the schema of \
+                `amount`.",
+            now: "[Validation](docs/rules/content.md#validation) checks the fields of a multipart form, and checks \
+                `Amount` against the schema of `amount`. It rejects a request that does not match.",
+            step: "Correct each schema that does not describe what your clients send. To find such requests first, set \
+                `mode: report` in `validate`, which reports invalid requests and rejects none.",
+        },
     )
     .found_by(&[Traffic(
         find::validated_forms,
@@ -244,8 +157,14 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "escaped-commas",
         Rolling,
-        "**In a query, `%2C` separates the items of a list as `,` does.** If an item can contain a comma, describe \
-         the parameter with `explode: true`.",
+        NoteText {
+            topic: NoteTopic::Validation,
+            applies_if: "An OpenAPI document has a query parameter that is a comma-separated list (`explode: false`).",
+            before: "Only a plain `,` separated the items, so `city=Paris%2CTX` was the one item `Paris,TX`.",
+            now: "`%2C` separates items too, so that query has the two items `Paris` and `TX`.",
+            step: "If an item can contain a comma, describe the parameter with `explode: true`. Clients then repeat \
+                the parameter for each item.",
+        },
     )
     .found_by(&[Traffic(
         find::escaped_commas,
@@ -254,9 +173,14 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "json-types",
         Rolling,
-        "**An OpenAPI document's schema for a request in `text/json`, `application/x-amz-json-1.0`, `1.1` or \
-         `application/csp-report` is enforced**, and so is that of `*/*` for these types. Correct the schema if it is \
-         wrong.",
+        NoteText {
+            topic: NoteTopic::Validation,
+            applies_if: "Clients send JSON as `text/json`, `application/x-amz-json-1.0`, `application/x-amz-json-1.1` \
+                or `application/csp-report`, to a route that validates against an OpenAPI document.",
+            before: "The document's schemas for these media types were not enforced.",
+            now: "Such a body must match the document's schema for its media type, or else the schema for `*/*`.",
+            step: "Check that these schemas describe what your clients send, and correct them if they do not.",
+        },
     )
     .found_by(&[Traffic(
         find::json_types,
@@ -266,8 +190,15 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "masked-logprobs",
         Rolling,
-        "**A mask with `find` empties `logprobs`, `logprobsResult` and `prompt_logprobs`.** Exempt the callers that \
-         need them with `unless_roles`.",
+        NoteText {
+            topic: NoteTopic::Models,
+            applies_if: "A route masks a language model's responses with `find`, and callers need the model's \
+                `logprobs`.",
+            before: "The mask left `logprobs` unchanged, so a caller could read a masked value there, token by token.",
+            now: "A mask with `find` empties the members `logprobs`, `logprobsResult` and `prompt_logprobs`.",
+            step: "Give the callers that need these members a role, and list that role in the mask's `unless_roles`. \
+                That exempts them from the whole mask.",
+        },
     )
     .found_by(&[Traffic(
         find::masked_logprobs,
@@ -277,8 +208,14 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "secret-in-response",
         Rolling,
-        "`apply` rejects `secret:NAME` in `respond.headers`, which was sent as text. Remove the header, or give the \
-         route `attributes: { intended: literal }`.",
+        NoteText {
+            topic: NoteTopic::Headers,
+            applies_if: "A route's fixed response has a header with the value `secret:NAME`, in `respond.headers`.",
+            before: "The client got the text `secret:NAME`, and not the secret's value.",
+            now: "`apply` rejects the route. A stored route keeps serving, but blocks `finalize-upgrade`.",
+            step: "Remove the header. If you mean to send that text, give the route `attributes: { intended: literal \
+                }`.",
+        },
     )
     .found_by(&[Error(".respond.headers", "intended: literal")]),
     UpgradeNote::new(
@@ -287,8 +224,15 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
             "raft/machine/tests/usage_ledger/retention.rs",
             "days_by_a_parameter_or_a_header_last_as_long_as_a_customers",
         ),
-        "From level 28, daily and longer [records](docs/rules/limits.md#retention-of-records) by a header or a \
-         parameter last 62 days, which takes more memory. Set `keep_windows` below 13 on quotas that you do not bill.",
+        NoteText {
+            topic: NoteTopic::Limits,
+            applies_if: "A daily quota counts by a header or a parameter, as with `per: \"header:X-Tenant\"`.",
+            before: "The quota's [usage records](docs/rules/limits.md#retention-of-records) were kept for \
+                `keep_windows` windows, which is 13 days by default.",
+            now: "Once you finalize the upgrade, the records of such a quota are kept for at least 62 days if its \
+                window is a day or longer and `keep_windows` is 13 or more. That takes more memory on every node.",
+            step: "If you do not bill from such a quota, set its `keep_windows` to 12 or less.",
+        },
     )
     .found_by(&[Traffic(
         find::longer_records,
@@ -297,8 +241,17 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "organisation-terms",
         Rolling,
-        "From level 28, an organisation has the plan of its first consumer by name that has one, and likewise the \
-         billing day. Before you finalize, make the members of each organisation agree.",
+        NoteText {
+            topic: NoteTopic::Limits,
+            applies_if: "Several consumers share a limit as an [organisation](docs/limits.md#organisations), as with \
+                `per: \"attribute:org\"`, and only some of them have a plan or a billing day.",
+            before: "The first member by name decided both. If `ann` had no plan and `bob` had `pro`, their \
+                organisation had no plan.",
+            now: "Once you finalize the upgrade, the first member by name that has a plan decides the plan, so that \
+                organisation has `pro`. The billing day is chosen in the same way.",
+            step: "Before you finalize, give the members of each organisation the same plan and billing day, or remove \
+                the values that should not count.",
+        },
     )
     .found_by(&[Warning(
         find::organisation_terms,
@@ -309,10 +262,18 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "suspension-caps",
         Test("raft/machine/tests/suspensions.rs", "the_default_cap_follows_the_callers_that_a_rule_counts"),
-        "From level 28, a [suspension rule](docs/suspensions.md#broken-upstreams) without `suspended_max` can suspend \
-         more callers at a time. Its cap was a tenth of the consumers. With `per: key` it now follows the valid keys, \
-         it is at least 2 among three or more keys or consumers, and subjects of tokens have a further 20. If a broken \
-         upstream could then suspend most of your customers, write a lower `suspended_max`.",
+        NoteText {
+            topic: NoteTopic::Limits,
+            applies_if: "A [suspension rule](docs/suspensions.md#broken-upstreams) counts `statuses` or `rate-limited` \
+                for each key or consumer, and has no `suspended_max`.",
+            before: "The number of callers that the rule could suspend at a time was a tenth of the consumers, at \
+                least 1 and at most 20.",
+            now: "Once you finalize the upgrade, the rule can suspend more callers. With `per: key`, the maximum is a \
+                tenth of the valid keys. The maximum is at least 2 if there are three or more keys or consumers. \
+                Callers with a token that names no consumer have a separate maximum of 20.",
+            step: "If a broken upstream could now get most of your customers suspended, give the rule a lower \
+                `suspended_max` before you finalize.",
+        },
     )
     .found_by(&[Traffic(
         find::suspension_caps,
@@ -322,13 +283,20 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "tool-groups",
         Rolling,
-        "**A group of MCP tools [inherits](docs/mcp.md#what-a-group-inherits) from its base route as soon as a node \
-         is upgraded.** Tool calls skipped that route's `limits`, including default ones, and its `headers`, \
-         `firewall`, `validate`, `cors`, `isolated_max`, `on_revoke: cut` and `when_isolated: deny`. A group does not \
-         inherit `cost`, so give it its own if a call must count as more than 1. A group with more than 8 limits in \
-         all gets 503. Remove from the base route any quota that must not count calls. Repeat in the group what it \
-         should inherit, and give it its own rate, header rule or `validate` where the base route's does not fit. \
-         `routes get GROUP` shows the result.",
+        NoteText {
+            topic: NoteTopic::Models,
+            applies_if: "An MCP server has a base route and tool groups, which are further routes with `mcp.tools`.",
+            before: "A call to a group's tool skipped the base route's `limits` (including default limits), `headers`, \
+                `firewall`, `validate`, `cors`, `isolated_max`, `on_revoke: cut` and `when_isolated: deny`.",
+            now: "As soon as a node is upgraded, a group [inherits these settings](docs/mcp.md#what-a-group-inherits) \
+                from its base route, so tool calls count against the base route's quotas. A group does not inherit \
+                `cost`. If a group has more than 8 limits, including the inherited ones, its calls get 503.",
+            step: "Remove from the base route any quota that must not count tool calls. Give a group its own rate, \
+                header rule or `validate` where the base route's does not fit, and its own `cost` if a call must count \
+                as more than 1. Copy the settings that a group should inherit into the group, which ends the warning \
+                of `quorate check --upgrade`. After the upgrade, `quoratectl routes get GROUP` shows all that applies \
+                to the group.",
+        },
     )
     .found_by(&[
         Warning(
@@ -342,17 +310,32 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "upstream-header-limit",
         Rolling,
-        "`apply` rejects as `client_header` a limit or `reserve` that reads a header which the `request_headers` of \
-         the route's upstream set, because the client chooses the value that is read. Count by consumer, or give the \
-         route `attributes: { intended: client_header }`.",
+        NoteText {
+            topic: NoteTopic::Headers,
+            applies_if: "A route's limit or `cost.reserve` reads a header that the `request_headers` of the route's \
+                upstream set.",
+            before: "`apply` accepted the route. But the limit reads the header before the upstream's rule sets it, so \
+                the client chose the value that was counted.",
+            now: "`apply` rejects the route as the [mistake `client_header`](docs/routes.md#rejected-mistakes). A \
+                stored route keeps serving, but blocks `finalize-upgrade`.",
+            step: "Count by something that the client cannot choose, such as `per: consumer`. If the client's value is \
+                what you mean, give the route `attributes: { intended: client_header }`.",
+        },
     )
     .found_by(&[Error("limits[", "intended: client_header"), Error(".cost", "intended: client_header")]),
     UpgradeNote::new(
         "upstream-header-paths",
         Rolling,
-        "If two routes reach one server through upstreams with different `request_headers`, a path that the server \
-         may read as one of the other route is rejected, as with the routes' own header rules. Give both upstreams \
-         the same rules.",
+        NoteText {
+            topic: NoteTopic::Headers,
+            applies_if: "Two routes reach the same server through two upstreams that have different `request_headers`.",
+            before: "A client could avoid an upstream's header rule by spelling the path differently. If the rule \
+                applied to `/reports`, a request for `/Reports` reached the server through the other route, without \
+                the rule.",
+            now: "The gateway rejects a path that the server may read as a path of the other route, such as \
+                `/Reports`. It already did so for the header rules of routes.",
+            step: "If clients need such paths, give both upstreams the same `request_headers`.",
+        },
     )
     .found_by(&[Traffic(
         find::upstream_header_paths,
@@ -362,11 +345,18 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "error-ejection",
         Test("tests/traffic/upstreams/servers.rs", "a_target_that_fails_alone_is_ejected"),
-        "**A target that responds only with 5xx while others succeed is \
-         [ejected](docs/upstreams.md#targets-that-respond-with-errors) as soon as a node is upgraded.** It kept a \
-         share of the requests before. If an upstream has several servers and no `balance: hash:…`, check that half \
-         of them can carry the load. If a failing server must keep its share, as in a test of faults, give it an \
-         upstream of its own in a `split`.",
+        NoteText {
+            topic: NoteTopic::Balancing,
+            applies_if: "An upstream has several servers, and does not use `balance: hash:…`.",
+            before: "A server that responded only with 5xx kept getting a share of the requests, unless it failed a \
+                health check.",
+            now: "As soon as a node is upgraded, it [ejects](docs/upstreams.md#targets-that-respond-with-errors) a \
+                server that responds only with 5xx while the others succeed: it sends that server no requests for a \
+                time. Up to half of an upstream's servers can be ejected in this way.",
+            step: "Check that half of the upstream's servers can carry its load. If a failing server must keep its \
+                share, as in a fault test, put that server into an upstream of its own, and divide the traffic with \
+                the route's `split`.",
+        },
     )
     .found_by(&[Traffic(
         find::error_ejection,
@@ -376,10 +366,17 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "request-timeout",
         Test("node/kubernetes/src/tests/rules.rs", "the_request_timeout_bounds_all_attempts_and_the_body"),
-        "**From level 28, the Gateway API's [`timeouts.request`](docs/rules/gateway-api.md#filters) cuts a response \
-         that lasts longer.** It limited only the wait for the response's beginning. For downloads and event streams, \
-         replace it with `backendRequest`. Such a rule then has an upstream with `total_timeout`, whose name ends in \
-         a digest, also in metrics.",
+        NoteText {
+            topic: NoteTopic::Kubernetes,
+            applies_if: "A rule of an HTTPRoute has [`timeouts.request`](docs/rules/gateway-api.md#filters), and \
+                serves long responses such as downloads or event streams.",
+            before: "`timeouts.request` limited only the wait for the beginning of the response.",
+            now: "Once you finalize the upgrade, `timeouts.request` limits the whole response, and the gateway cuts \
+                off a response that lasts longer. A rule with `timeouts.request` also gets an upstream with \
+                `total_timeout`. That upstream's name ends in a digest, so its label in metrics changes.",
+            step: "Before you finalize, replace `timeouts.request` with `timeouts.backendRequest` in rules that serve \
+                long responses.",
+        },
     )
     .found_by(&[Traffic(
         find::request_timeout,
@@ -389,9 +386,16 @@ pub const REQUEST_NOTES: &[UpgradeNote] = &[
     UpgradeNote::new(
         "route-retries",
         Test("node/kubernetes/src/tests/rules.rs", "only_retry_repeats_a_processed_request"),
-        "The controller's routes no longer repeat a request after a timeout or a closed connection. They did so \
-         twice, and an export now shows `retries: 0`. To keep the retries, install the CRDs of Gateway API 1.7, and \
-         give the rule `retry: { attempts: 2 }`.",
+        NoteText {
+            topic: NoteTopic::Kubernetes,
+            applies_if: "You rely on the gateway to retry failed requests on the controller's routes.",
+            before: "After a timeout or a closed connection, the gateway repeated an idempotent request without a body \
+                up to twice.",
+            now: "The gateway repeats a request that a pod may have processed only if the rule has `retry`. For other \
+                rules, an export shows `retries: 0` on the upstream.",
+            step: "To keep the retries, install the CRDs of Gateway API 1.7, and give the rule `retry: { attempts: 2 \
+                }`.",
+        },
     )
     .found_by(&[Traffic(
         find::route_retries,
