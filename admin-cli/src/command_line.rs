@@ -1,6 +1,7 @@
 //! The clap definition of the command line: names, arguments and help. Each command is implemented in its noun's file.
 
 mod consumers;
+mod examples;
 mod files;
 mod help;
 mod history;
@@ -40,9 +41,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The command tree, with its order and its aliases.
+/// The command tree, with its order, its aliases and its examples.
 pub fn definition() -> Command {
-    help::ordered(verbs::with_aliases(CommandLine::command()))
+    let root = help::with_kinds(verbs::with_aliases(CommandLine::command()));
+    help::ordered(examples::added(root, ""))
 }
 
 /// Parses the arguments of the program. Only a line that ends in help or an error pays for rendering the groups.
@@ -71,12 +73,17 @@ pub struct CommandLine {
 }
 
 const EXIT_CODES: &str = "\
-Exit codes: 0 success, 1 rejected by the cluster, 2 usage error,
-3 no leader or unreachable, 4 permission denied,
-5 conflict (revision mismatch, already exists).
-Destructive commands ask for confirmation only on a terminal. Without one,
-`apply --prune` requires --yes to delete most of the resources. So do `rollback`
-and `apply --prune --owner` to delete consumers with valid keys.";
+Exit codes:
+  0  Success
+  1  Rejected by the cluster
+  2  Usage error
+  3  No leader, no reachable node, or a node has not confirmed the write in time (`pending`)
+  4  Permission denied
+  5  Conflict: another revision, another owner, or the object exists already
+
+Destructive commands ask for confirmation only on a terminal. Without a terminal, a change needs
+--yes if it deletes most of the resources, or loses what no rollback restores, such as valid keys,
+credit or the counts of a quota. A command needs no --yes for deleting the object that it names.";
 
 /// Options for every command.
 #[derive(Args, Debug)]
@@ -102,7 +109,7 @@ pub struct Global {
     /// Do not wait until every node enforces a write.
     #[arg(long, global = true)]
     pub no_wait: bool,
-    /// Skip the confirmation prompt for destructive actions.
+    /// Skip confirmation prompts, and consent to losses that no rollback restores.
     #[arg(short, long, global = true)]
     pub yes: bool,
 }
@@ -136,7 +143,7 @@ pub enum AdminCommand {
     /// Revoke tokens from trusted issuers.
     #[command(subcommand)]
     Tokens(TokensVerb),
-    /// Revoke client certificates.
+    /// Revoke client certificates (for server certificates, see `certificates`).
     #[command(subcommand)]
     Certs(CertsVerb),
     /// Manage API consumers.
@@ -354,7 +361,7 @@ pub enum CertsVerb {
     },
 }
 
-/// `routes`, `upstreams`, `issuers`, `schemas`, `apis`, `certificates`, `teams`.
+/// The subcommands of every kind of resource in `KINDS` of `help.rs`, which puts the kind's name into their help.
 #[derive(Debug, Subcommand)]
 pub enum ResourceVerb {
     /// List all resources of this kind.

@@ -1,6 +1,8 @@
 //! The command line of `quorate`. The commands are implemented in `init`, `enrol`, `boot`, `dev`, `config::check`,
 //! `import`, `inspect` and `renew`.
 
+mod examples;
+
 use crate::config::{WrittenEncryption, WrittenSettings};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -8,7 +10,7 @@ use units::Span;
 
 /// An API gateway whose nodes agree.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version = env!("QUORATE_VERSION"), max_term_width = 120)]
+#[command(name = "quorate", version = env!("QUORATE_VERSION"), max_term_width = 120, after_help = examples::PROGRAM)]
 pub struct NodeCommandLine {
     /// The command to run.
     #[command(subcommand)]
@@ -22,23 +24,31 @@ pub struct NodeCommandLine {
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
     /// Start a local cluster for development and evaluation.
+    #[command(after_help = examples::DEV)]
     Dev(Dev),
     /// Initialize the data directory of a new cluster's first node, and print a join token for the second.
+    #[command(after_help = examples::INIT)]
     Init(Box<Init>),
     /// Initialize the data directory of a node that joins an existing cluster.
+    #[command(after_help = examples::JOIN)]
     Join(Box<JoinArgs>),
     /// Run a node.
+    #[command(after_help = examples::RUN)]
     Run(Box<RunArgs>),
     /// Validate a node settings file, or resource files.
+    #[command(after_help = examples::CHECK)]
     Check(CheckArgs),
     /// Print the JSON Schema of resource files, for editors.
+    #[command(after_help = examples::SCHEMA)]
     Schema,
     /// Convert another gateway's configuration to a resource file.
+    #[command(after_help = examples::IMPORT)]
     Import(Box<import::command::ImportOptions>),
     /// Renew the node's certificate when certificates are signed externally.
     #[command(subcommand)]
     Certificate(CertificateVerb),
     /// Serve all routes on this machine's node during an outage, giving up revocation fences and exact limits.
+    #[command(after_help = examples::SERVE_ISOLATED)]
     ServeIsolated {
         /// How long, at most 24h. It also ends when the node gets a lease. 0s ends it now.
         #[arg(long = "for", value_name = "TIME")]
@@ -51,8 +61,10 @@ pub enum NodeCommand {
         settings: Box<WrittenSettings>,
     },
     /// Recover from the permanent loss of a majority by making this node the only member. It need not be a voter.
+    #[command(after_help = examples::RECOVER)]
     Recover(Box<Recover>),
     /// Prepare a stopped node whose data is older than the previous release.
+    #[command(after_help = examples::MIGRATE)]
     Migrate(Box<crate::command::migrate::MigrateArgs>),
     /// Inspect and restore snapshots (backups).
     #[command(subcommand)]
@@ -139,8 +151,7 @@ pub struct Dev {
     /// Read variables from a file with NAME=VALUE on each line. --var and later files override it.
     #[arg(long = "var-file", value_name = "FILE")]
     pub variable_files: Vec<PathBuf>,
-    /// Proxy all paths to this API instead of the echo server, and require an API key for them. The example's /open
-    /// needs no key.
+    /// Proxy all paths to this API instead of the echo server, and require an API key for all of them.
     #[arg(long, value_name = "URL")]
     pub upstream: Option<String>,
     /// Limit each consumer to this many requests across all nodes, such as 100/min. The unit is s, min, hour, day, week
@@ -346,6 +357,7 @@ pub struct Recover {
 pub enum LocalSnapshotVerb {
     /// Show the contents of a snapshot file and verify its integrity. Reads the entire file, and exits with 1 if it is
     /// corrupt.
+    #[command(after_help = examples::INSPECT)]
     Inspect {
         /// Snapshot file.
         file: PathBuf,
@@ -365,6 +377,7 @@ pub enum LocalSnapshotVerb {
         keys: BackupKeyOptions,
     },
     /// Restore a snapshot file into an empty data directory, as the first node of a new cluster.
+    #[command(after_help = examples::RESTORE)]
     Restore(Box<RestoreArgs>),
 }
 
@@ -428,30 +441,4 @@ pub enum Output {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use clap::CommandFactory;
-
-    #[test]
-    fn the_clap_definition_is_valid() {
-        NodeCommandLine::command().debug_assert();
-    }
-
-    /// The flag and the environment variable of every setting are derived from its name in the file by one rule.
-    #[test]
-    fn settings_have_the_same_name_everywhere() {
-        let command = NodeCommandLine::command();
-        let run = command.find_subcommand("run").unwrap();
-        let mut settings = 0;
-        for argument in run
-            .get_arguments()
-            .filter(|argument| argument.get_help_heading().is_some_and(|heading| heading.starts_with("Node settings")))
-        {
-            let name = argument.get_id().as_str().replace('.', "_");
-            assert_eq!(argument.get_long().unwrap(), name.replace('_', "-"));
-            assert_eq!(argument.get_env().unwrap().to_str().unwrap(), format!("QUORATE_{}", name.to_uppercase()));
-            settings += 1;
-        }
-        assert!(settings > 25, "{settings}");
-    }
-}
+mod tests;

@@ -33,8 +33,9 @@ pub struct VariableArgs {
 /// On whose behalf resource files are applied.
 #[derive(Args, Debug)]
 pub struct OwnerArgs {
-    /// Apply the files as this team, which then owns their resources. Changing a resource of another owner fails.
-    #[arg(long, value_name = "TEAM", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    /// Record this name as the owner of the files' resources. Changing a resource of another owner fails. An owner
+    /// prevents accidents, and restricts no operator.
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub owner: Option<String>,
     /// Take over the resources in the files that have another owner. Without --owner, they then have none.
     #[arg(long)]
@@ -51,8 +52,8 @@ pub struct Apply {
     #[command(flatten)]
     pub owner: OwnerArgs,
     /// Delete the owner's resources that are not in the files; without --owner, those that have no owner. Deleting more
-    /// than half of them, of their routes or of their keys requires --yes or confirmation on a terminal. With --owner, so does
-    /// deleting any valid key.
+    /// than half of them, of their routes or of their keys requires --yes or confirmation on a terminal. So does
+    /// deleting a consumer that has a valid key.
     #[arg(long)]
     pub prune: bool,
     /// Show the changes without applying them, like `diff`.

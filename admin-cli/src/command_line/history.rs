@@ -31,8 +31,8 @@ pub struct HistoryQuery {
 pub struct Rollback {
     /// Revision to undo, as `history` lists it.
     pub revision: u64,
-    /// Fail if the rollback would change a resource of another owner than this team.
-    #[arg(long, value_name = "TEAM", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    /// Fail if the rollback would change a resource of an owner other than this one.
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub owner: Option<String>,
     /// Show the changes, and who gains and loses access, without applying them.
     #[arg(long)]

@@ -25,7 +25,7 @@ const CAPS: ClientCaps = ClientCaps::DEFAULT;
 
 settings! {
     /// Settings of a node. The command line overrides the environment, and the environment overrides the file.
-    #[command(next_help_heading = "Node settings (each can also be set in the --config file)")]
+    #[command(next_help_heading = "Node settings (each can also be set in the --config file; --help lists them all)")]
     WrittenSettings, "" {
         /// Name of the node, unique in the cluster. [default: the stored name, or the host name up to its first dot]
         name: String as "NAME";

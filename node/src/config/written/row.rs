@@ -55,7 +55,10 @@ macro_rules! settings {
                     env = row::variable(concat!($prefix, stringify!($name))),
                     value_name = $placeholder,
                     value_delimiter = row::delimiter($placeholder),
-                    help = row::help(concat!($($help),+), &[$($default.to_string())?])
+                    help = row::help(concat!($($help),+), &[$($default.to_string())?]),
+                    // The man page has only the long help of an argument that `-h` omits.
+                    long_help = row::help(concat!($($help),+), &[$($default.to_string())?]),
+                    hide_short_help = !row::is_common(concat!($prefix, stringify!($name)))
                 )]
                 pub $name: Option<$kind>,
             )+
@@ -94,6 +97,13 @@ macro_rules! settings {
     };
 }
 pub(super) use settings;
+
+/// Whether `-h` shows a setting. `--help` shows all of them, which takes many screens.
+pub(super) fn is_common(name: &str) -> bool {
+    let of_node = ["name", "data_dir", "zone", "log_level", "encryption.key_file"];
+    let addresses = ["gateway.bind", "gateway_tls.bind", "cluster.bind", "cluster.advertise", "ops.bind"];
+    of_node.contains(&name) || addresses.contains(&name)
+}
 
 /// `gateway-lag-max` for `gateway.lag_max`.
 pub(super) fn flag(name: &str) -> &'static str {
