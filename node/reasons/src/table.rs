@@ -125,7 +125,7 @@ reasons! {
     "Keys, passwords and certificates" {
         NoCredential: "no-credential", "401", Line(Route, "authenticate: [CREDENTIAL]"),
             "The request has no credential that the route accepts.",
-            "Send a kind that the route lists.";
+            "Send a credential that the route's `authenticate` lists. The default is an API key in `X-Api-Key` or `Authorization: Bearer`.";
         SeveralCredentials: "several-credentials", "401", NoSetting,
             "The header, subprotocol, parameter or cookie with the credential is repeated.", "Send it once.";
         CrossSiteCookie: "cross-site-cookie", "401", Line(Route, "cors: { origins: [ORIGIN], credentials: true }"),

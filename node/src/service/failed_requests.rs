@@ -3,6 +3,7 @@
 //! release is sure to know their reasons.
 
 mod advice;
+mod credentials;
 mod cure;
 pub(crate) mod file;
 
@@ -23,7 +24,7 @@ use proto::{
     peer::FailureSearch,
 };
 use reasons::Reason;
-use resources::lost_requests::stored_route;
+use resources::{compile::Compiled, lost_requests::stored_route};
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
@@ -186,7 +187,9 @@ impl LocalGateway {
             });
             report.failures = found;
         }
-        let (groups, ungrouped) = if *summarize { grouped(&report, &state.registry) } else { (Vec::new(), 0) };
+        let (_, compiled) = gateway.published();
+        let (groups, ungrouped) =
+            if *summarize { grouped(&report, &state.registry, &compiled) } else { (Vec::new(), 0) };
         let listed = report.failures.iter().take(count_max);
         let complete_since_ms = report.wall_ms(report.complete_since_us);
         let oldest_ms = report.oldest_us.map_or(0, |oldest_us| report.wall_ms(oldest_us));
@@ -200,7 +203,7 @@ impl LocalGateway {
             summary.push_str(&format!(", and some since {}", advice::utc(oldest_ms)));
         }
         FailuresReply {
-            requests: listed.map(|failure| described(failure, &report, &state.registry)).collect(),
+            requests: listed.map(|failure| described(failure, &report, &state.registry, &compiled)).collect(),
             omitted: (report.omitted + report.failures.len().saturating_sub(count_max)) as u64,
             nodes: vec![NodeFailureRecord { summary, complete_since_ms, oldest_ms, ..NodeFailureRecord::default() }],
             groups,
@@ -216,7 +219,7 @@ async fn ask_for_failures(channel: Channel, search: FailureSearch) -> Result<Fai
 }
 
 /// The groups of a report, and the number of requests that are in none. Only the latest of each is put into words.
-fn grouped(report: &FailureReport, registry: &Registry) -> (Vec<FailureGroup>, u64) {
+fn grouped(report: &FailureReport, registry: &Registry, compiled: &Compiled) -> (Vec<FailureGroup>, u64) {
     let mut groups: BTreeMap<_, (u64, u64, &RequestFailure)> = BTreeMap::new();
     for one in &report.failures {
         let detail = one.connect_cause.as_ref().and_then(ConnectCause::code);
@@ -234,7 +237,7 @@ fn grouped(report: &FailureReport, registry: &Registry) -> (Vec<FailureGroup>, u
     let group = |(count, first_us, latest)| FailureGroup {
         count,
         first_ms: report.wall_ms(first_us),
-        latest: Some(described(latest, report, registry)),
+        latest: Some(described(latest, report, registry, compiled)),
     };
     (groups.into_iter().take(GROUPS_MAX).map(group).collect(), ungrouped)
 }
@@ -244,7 +247,12 @@ fn not_searched(problem: &str, summary: &str) -> FailuresReply {
     FailuresReply { nodes: vec![record], ..FailuresReply::default() }
 }
 
-fn described(failure: &RequestFailure, report: &FailureReport, registry: &Registry) -> FailedRequest {
+fn described(
+    failure: &RequestFailure,
+    report: &FailureReport,
+    registry: &Registry,
+    compiled: &Compiled,
+) -> FailedRequest {
     let name = |name: &Option<Name>| name.as_ref().map(Name::to_string).unwrap_or_default();
     let mut request = FailedRequest {
         request_id: failure.request_id.to_string(),
@@ -274,6 +282,14 @@ fn described(failure: &RequestFailure, report: &FailureReport, registry: &Regist
         if limit.is_prepaid {
             advice::add_spent_credit(&mut request);
         }
+    }
+    // A team must not learn the settings of a route that has since passed to another team.
+    if failure.reason == Reason::NoCredential
+        && let Some(route) = failure.route.as_ref().and_then(|name| compiled.route_named(name))
+        && route.team == failure.team
+        && let Some(remedy) = credentials::remedy(route)
+    {
+        request.remedy = remedy;
     }
     cure::add(&mut request, failure.reason, failure.clue);
     if let Some(policy) = &failure.failed_forbid {

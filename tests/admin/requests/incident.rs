@@ -53,6 +53,8 @@ fn two_timeouts_are_not_buried_under_routine_rejections() {
     let expected = json!([["search", 504, "no-answer-in-time", 2], ["orders", 401, "no-credential", 120]]);
     assert_eq!(Value::from_iter(groups), expected);
     assert_eq!(summary["groups"][0]["latest"]["node_name"], "n2");
+    let remedy = text(&summary["groups"][1]["latest"], "remedy");
+    assert!(remedy.starts_with("Send what the route accepts: an API key in X-Api-Key or Authorization"), "{remedy}");
 
     assert_eq!(statuses(&ctl.json(["requests", "list"])), [401; 50]);
     for status in ["5xx", "504", "429,504"] {

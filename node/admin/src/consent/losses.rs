@@ -16,8 +16,7 @@ const BALANCES_NAMED_MAX: usize = 5;
 /// Accounts of a quota without buckets that are searched for use. With more, the quota counts as used.
 const ACCOUNTS_READ_MAX: usize = 1_000;
 /// The remedy for a loss that a number of deletions does not describe.
-const WHOLE_CONSENT: &str = "if that is intended, use `quoratectl --yes` (in the admin API, a `deletions_agreed` above the \
-                             number of deletions)";
+const WHOLE_CONSENT: &str = "if that is intended, repeat it with `quoratectl --yes`";
 
 /// How the message of every loss begins.
 pub(super) const SUBJECT: &str = "nothing was changed: this ";

@@ -56,7 +56,8 @@ fn cause(request: &FailedRequest, clue: FailureClue) -> Option<String> {
 fn general(request: &FailedRequest, reason: Reason) -> Option<String> {
     let ReasonCure::Line(owner, line) = reason.cure() else { return None };
     let line = line.replace("METHOD", &request.method);
-    Some(format!("{} To allow such requests, add {}", request.remedy, placed(request, owner, &line)?))
+    let purpose = if reason == Reason::NoCredential { "accept another kind" } else { "allow such requests" };
+    Some(format!("{} To {purpose}, add {}", request.remedy, placed(request, owner, &line)?))
 }
 
 fn exact(request: &FailedRequest, reason: Reason, clue: FailureClue) -> Option<String> {
