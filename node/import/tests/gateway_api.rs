@@ -49,7 +49,8 @@ fn with_policy(version: &str, kind: &str, namespace: &str, spec: &Value) -> Tran
 
 /// Whether a route leads to each Service. The upstream of a refused Gateway's route exists, but gets no requests.
 fn served(translation: &Translation) -> [bool; 2] {
-    ["a", "b"].map(|name| translation.resources.contains(&format!("upstream: k8s_shop.{name}+80")))
+    let before_upstreams = translation.resources.split("\nupstreams:\n").next().unwrap();
+    ["a", "b"].map(|name| before_upstreams.contains(&format!("k8s_shop.{name}+80")))
 }
 
 fn remarks(translation: &Translation, kind: RemarkKind) -> String {
