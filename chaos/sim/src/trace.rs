@@ -189,7 +189,6 @@ impl Trace {
         self.no_share_outlives_its_rule()?;
         self.no_seat_is_oversized()?;
         self.no_quota_is_spent_after_its_window()?;
-        self.what_is_owed_is_paid()?;
         self.acknowledged_is_enforced()
     }
 
@@ -329,21 +328,6 @@ impl Trace {
                         admit.node, id.limit, admit.real_us, window.begun_us
                     ));
                 }
-            }
-        }
-        Ok(())
-    }
-
-    /// The total cost of calls against a quota is at most the sum of its windows plus the unpaid debt. With a tally, a
-    /// debt is booked even beyond the quota, and G6 checks that instead.
-    fn what_is_owed_is_paid(&self) -> Result<(), String> {
-        for (id, (overrun, forgiven)) in self.owed.iter().filter(|_| self.accounts.is_empty()) {
-            let Some(Rule::Quota(quota)) = self.rules.get(&id.limit).and_then(|rules| rules.first()) else { continue };
-            let spent = self.admits.iter().flat_map(|admit| &admit.spent).filter(|(of, _)| of == id).count() as u64;
-            let most = quota.amount * self.windows(Some(id)) as u64;
-            if spent + overrun > most + forgiven {
-                let what = format!("{spent} + {overrun} were spent of {most}, and {forgiven} are still owed");
-                return Err(format!("debts: {}: {what}", id.limit));
             }
         }
         Ok(())

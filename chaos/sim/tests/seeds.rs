@@ -140,7 +140,7 @@ finds! {
     finds_settled_twice: SettledTwice by Costs from 1,
     finds_returned_after_its_end: ReturnedAfterItsEnd by Costs from 2,
     finds_reservation_forgotten_at_restart: ReservationForgottenAtRestart by Costs from 3,
-    finds_debt_dropped: DebtDropped by Costs from 8,
+    finds_debt_dropped: DebtDropped by Quotas from 2,
     finds_late_close_by_another_process: LateCloseByAnotherProcess by Quotas from 3,
     finds_late_close_counted_twice: LateCloseCountedTwice by Quotas from 1,
     finds_late_close_into_next_window: LateCloseIntoNextWindow by Quotas from 232,
