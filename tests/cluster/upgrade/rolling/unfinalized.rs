@@ -74,7 +74,7 @@ fn a_migration_keeps_credit_records_and_history_also_on_a_learner() {
     });
     let ctl = cluster.ctl();
     let resources = "
-consumers: { buyer: {} }
+consumers: { buyer: {}, leaver: {} }
 limits: { paid: { quota: 2/month, per: consumer } }
 routes: { paid: { paths: [/paid], respond: { status: 200 }, policies: off, limits: [paid] } }
 ";
@@ -83,9 +83,10 @@ routes: { paid: { paths: [/paid], respond: { status: 200 }, policies: off, limit
     let key = ctl.key("buyer");
     let call = |cluster: &Cluster| cluster.node(4).client().send(get("/paid").key(&key)).status;
     assert_eq!([(); 5].map(|()| call(&cluster)), [200; 5]);
-    // The node returns its tokens when it stops, and the reset then ends a period.
+    assert_eq!(cluster.node(4).client().send(get("/paid").key(&ctl.key("leaver"))).status, 200);
+    // The node returns its tokens when it stops, and the deletion then ends a period.
     assert_eq!(cluster.node_mut(4).stop(), Some(0));
-    ctl.json("limits reset paid --subject buyer --yes".split(' '));
+    ctl.json("consumers delete leaver --yes".split(' '));
     let credit_left = || number(&ctl.json("limits usage paid --subject buyer".split(' ')), "credit_left");
     eventually("the period has its record", || {
         let page = ctl.json(["usage", "records"]);
@@ -107,7 +108,7 @@ routes: { paid: { paths: [/paid], respond: { status: 200 }, policies: off, limit
         assert_includes(&ctl.json(line.split(' ')), then, line);
     }
     assert_eq!(credit_left(), 7);
-    assert_eq!((0..100).find(|_| call(&cluster) != 200), Some(2 + 7));
+    assert_eq!((0..100).find(|_| call(&cluster) != 200), Some(7));
 }
 
 #[test]
