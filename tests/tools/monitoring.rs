@@ -35,11 +35,9 @@ fn dashboard(name: &str) -> Value {
 
 #[test]
 fn every_alert_has_a_runbook_and_a_test_case() {
-    let (rules, runbooks, cases) = (
-        read("deploy/prometheus/quorate.rules.yml"),
-        read("docs/health.md"),
-        read("deploy/prometheus/quorate.test.yml"),
-    );
+    let rules = read("deploy/prometheus/quorate.rules.yml");
+    let runbooks = read("docs/health.md");
+    let cases = read("deploy/prometheus/quorate.test.yml");
     let alerts: BTreeSet<&str> = rules.split("- alert: ").skip(1).filter_map(|rest| rest.lines().next()).collect();
     assert!(alerts.len() > 20, "{alerts:?}");
     for alert in &alerts {
